@@ -140,7 +140,8 @@ impl<M: Machine> LeaderClient<M> {
     }
 
     async fn serve<C: LeaderCall>(&self, call: &C, until: Instant) -> Answer<C::Reply> {
-        let mut last = no_leader(self.role);
+        let mut last = None;
+        let or_no_leader = |last: Option<Fault>| last.unwrap_or_else(|| no_leader(self.role));
         let mut leadership = self.leadership.clone();
         // The directory may have the address of the leader's earlier process. Then the address in
         // the log is used.
@@ -180,7 +181,7 @@ impl<M: Machine> LeaderClient<M> {
                 }
                 Route::Alone(age) => Err(Some(self.alone(age))),
                 Route::Nowhere if call.was_handed_on() => {
-                    return self.forwarder.answer(Err(doubt.worst(last)));
+                    return self.forwarder.answer(Err(doubt.worst(or_no_leader(last))));
                 }
                 Route::Nowhere => Err(None),
             };
@@ -189,12 +190,12 @@ impl<M: Machine> LeaderClient<M> {
                 Err(Some(fault)) if !fault.retryable => return self.forwarder.answer(Err(fault)),
                 Err(Some(fault)) => {
                     doubt.add(sent, &fault);
-                    last = fault;
+                    last = Some(fault);
                 }
                 Err(None) => {}
             }
             if !doubt.may_repeat(begun.elapsed()) || Instant::now() + RETRY >= until {
-                return self.forwarder.answer(Err(doubt.worst(last)));
+                return self.forwarder.answer(Err(doubt.worst(or_no_leader(last))));
             }
             // A new leader ends the pause immediately. Temporary errors are retried soon.
             let pause = tokio::time::sleep(RETRY);

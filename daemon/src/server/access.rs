@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::connect::note_refusal;
 use super::counters::{Counters, count};
 use super::greeting::Identity;
-use super::handler::{Call, Caller, NodeHandler};
+use super::handler::{Caller, NodeHandler};
 use super::log_throttle::LogThrottle;
 use super::serve::{NodeService, Scope};
 use crate::security::{Admission, Security};
@@ -68,7 +68,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         head: Head,
         request: LockRequest,
     ) -> BoxFuture<'_, Answer<LockReply>> {
-        let call = self.call_until(until);
+        let call = self.scope.call(until);
         let handle = |head, request| self.handler.lock(call, head, request);
         Box::pin(self.scope.answer("lock", head, request, handle))
     }
@@ -79,7 +79,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         head: Head,
         request: QueueRequest,
     ) -> BoxFuture<'_, Answer<QueueReply>> {
-        let call = self.call_until(until);
+        let call = self.scope.call(until);
         let handle = |head, request| self.handler.queue(call, head, request);
         Box::pin(self.scope.answer("queue", head, request, handle))
     }
@@ -90,7 +90,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         head: Head,
         request: CacheRequest,
     ) -> BoxFuture<'_, Answer<CacheReply>> {
-        let call = self.call_until(until);
+        let call = self.scope.call(until);
         let handle = |head, request| self.handler.cache(call, head, request);
         Box::pin(self.scope.answer("cache", head, request, handle))
     }
@@ -101,15 +101,9 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         head: Head,
         request: AdminRequest,
     ) -> BoxFuture<'_, Answer<AdminReply>> {
-        let call = self.call_until(until);
+        let call = self.scope.call(until);
         let handle = |head, request| self.handler.admin(call, head, request);
         Box::pin(self.scope.answer("admin", head, request, handle))
-    }
-}
-
-impl<N> NodeService<N> {
-    fn call_until(&self, deadline: Instant) -> Call {
-        Call { caller: Arc::clone(&self.scope.caller), deadline }
     }
 }
 

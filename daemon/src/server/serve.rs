@@ -27,6 +27,7 @@ use tarpc::{ChannelError, RequestName, Response, ServerError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::access::NodeAccess;
 use super::counters::{Counters, Gauge, count};
 use super::greeting::Identity;
 use super::handler::{Call, Caller, NodeHandler, PeerHandler};
@@ -182,10 +183,8 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    #[expect(clippy::disallowed_types, reason = "tarpc counts its deadlines on std's clock")]
-    fn call(&self, context: &tarpc::context::Context) -> Call {
-        let left = context.deadline.saturating_duration_since(std::time::Instant::now());
-        Call { caller: Arc::clone(&self.caller), deadline: Instant::now() + time_asked_for(left) }
+    pub(super) fn call(&self, deadline: Instant) -> Call {
+        Call { caller: Arc::clone(&self.caller), deadline }
     }
 
     /// Refuses requests that the caller's role does not allow, and writes the audit log.
@@ -266,6 +265,13 @@ impl Scope {
     }
 }
 
+/// When the caller stops waiting.
+#[expect(clippy::disallowed_types, reason = "tarpc counts its deadlines on std's clock")]
+fn deadline_of(context: &tarpc::context::Context) -> Instant {
+    let left = context.deadline.saturating_duration_since(std::time::Instant::now());
+    Instant::now() + time_asked_for(left)
+}
+
 /// The caller's timeout, calculated from the remaining time on the wire. The time of the transfer
 /// is added back, because it must not influence a simulation run that is repeated.
 fn time_asked_for(left: Duration) -> Duration {
@@ -312,34 +318,31 @@ pub(super) struct NodeService<N> {
 }
 
 impl<N: NodeHandler> Serve for NodeService<N> {
-    type Req = NodeRequest;
-    type Resp = NodeResponse;
+    // tarpc moves the request, the reply and this future several times, so all three are small: what
+    // is large stays in its box.
+    type Req = Box<NodeRequest>;
+    type Resp = Box<NodeResponse>;
 
     async fn serve(
         self,
         context: tarpc::context::Context,
-        request: NodeRequest,
-    ) -> Result<NodeResponse, ServerError> {
-        let Self { handler, scope } = &self;
-        let call = scope.call(&context);
-        Ok(match request {
+        request: Box<NodeRequest>,
+    ) -> Result<Box<NodeResponse>, ServerError> {
+        let until = deadline_of(&context);
+        Ok(Box::new(match *request {
             NodeRequest::Lock { head, request } => {
-                let handle = |head, request| handler.lock(call, head, request);
-                NodeResponse::Lock(scope.answer("lock", head, request, handle).await)
+                NodeResponse::Lock(self.lock(until, head, request).await)
             }
             NodeRequest::Admin { head, request } => {
-                let handle = |head, request| handler.admin(call, head, request);
-                NodeResponse::Admin(scope.answer("admin", head, request, handle).await)
+                NodeResponse::Admin(self.admin(until, head, request).await)
             }
             NodeRequest::Queue { head, request } => {
-                let handle = |head, request| handler.queue(call, head, request);
-                NodeResponse::Queue(scope.answer("queue", head, request, handle).await)
+                NodeResponse::Queue(self.queue(until, head, request).await)
             }
             NodeRequest::Cache { head, request } => {
-                let handle = |head, request| handler.cache(call, head, request);
-                NodeResponse::Cache(scope.answer("cache", head, request, handle).await)
+                NodeResponse::Cache(self.cache(until, head, request).await)
             }
-        })
+        }))
     }
 }
 
@@ -360,7 +363,7 @@ impl<P: PeerHandler> Serve for PeerService<P> {
         request: PeerRequest,
     ) -> Result<PeerResponse, ServerError> {
         let Self { handler, scope } = &self;
-        let call = scope.call(&context);
+        let call = scope.call(deadline_of(&context));
         Ok(match request {
             PeerRequest::Hello { from } => {
                 let handled = handler.hello(call, from);

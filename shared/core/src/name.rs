@@ -1,8 +1,9 @@
 //! Names of locks, owners and nodes: validated when they are created, and valid from then on.
 
 use std::fmt;
+use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::fault::{Code, Fault};
 
@@ -14,9 +15,9 @@ pub const NAME_MAX: usize = 255;
 /// # Errors
 /// All ways to create a name, including deserialisation, refuse an invalid text, so a name from the
 /// network need not be checked again.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Name(Box<str>);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "String")]
+pub struct Name(Arc<str>); // shared, as every grant, event and saved outcome has its names again
 
 impl Name {
     /// Creates a name from a text; `what` describes it in the error.
@@ -55,7 +56,13 @@ impl TryFrom<String> for Name {
 
 impl From<Name> for String {
     fn from(name: Name) -> Self {
-        name.0.into()
+        name.as_str().to_owned()
+    }
+}
+
+impl Serialize for Name {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.0)
     }
 }
 

@@ -81,6 +81,12 @@ impl Reply for NodeResponse {
     }
 }
 
+impl<R: Reply> Reply for Box<R> {
+    fn with_fault(&self, fault: Fault) -> Self {
+        Self::new(R::with_fault(self, fault))
+    }
+}
+
 impl Reply for PeerResponse {
     fn with_fault(&self, fault: Fault) -> Self {
         match self {

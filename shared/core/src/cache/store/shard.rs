@@ -29,11 +29,11 @@ pub struct Shard<K, V> {
 
 impl<K, V> Shard<K, V> {
     /// Overhead of an entry in bytes: its slot, up to 22 bytes of index, up to 16 of the sketch,
-    /// and the overhead of two allocations.
+    /// the overhead of two allocations, and 16 for the counters of the shared key.
     pub const OVERHEAD: u64 = {
         #[expect(clippy::as_conversions, reason = "no other conversion is possible in a constant")]
         let slot = size_of::<Slot<K, V>>() as u64;
-        slot + 64
+        slot + 80
     };
 
     /// An empty shard.
