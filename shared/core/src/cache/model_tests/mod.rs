@@ -15,7 +15,6 @@ mod two_homes_world;
 mod world;
 
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
@@ -126,9 +125,10 @@ impl Model for Setup {
 const ALWAYS: [&str; 3] =
     ["C1 no stale read", "C2 one writer, or readers", "C5 nothing is lost silently"];
 
-/// What was found, over all orders of events, or those that fit in the time.
-fn search(setup: &Setup, at_most: Duration) -> (bool, Vec<&'static str>, String) {
-    let mut checker = setup.clone().checker().threads(2).timeout(at_most);
+/// What was found, over all orders of events. No time limit: the checker would call a search that it has cut
+/// short complete.
+fn search(setup: &Setup) -> (Vec<&'static str>, String) {
+    let mut checker = setup.clone().checker().threads(2);
     if setup.mutant.is_some() || setup.wrong.is_some() {
         checker = checker.finish_when(HasDiscoveries::AnyFailures);
     }
@@ -151,13 +151,8 @@ fn search(setup: &Setup, at_most: Duration) -> (bool, Vec<&'static str>, String)
             writeln!(text, "never seen: {name}").unwrap();
         }
     }
-    println!(
-        "{setup:?}: {} states, depth {}, complete {}",
-        found.unique_state_count(),
-        found.max_depth(),
-        found.is_done(),
-    );
-    (found.is_done(), broken, text)
+    println!("{setup:?}: {} states, depth {}", found.unique_state_count(), found.max_depth());
+    (broken, text)
 }
 
 fn setup(nodes: usize, most: Budget) -> Setup {
@@ -165,9 +160,8 @@ fn setup(nodes: usize, most: Budget) -> Setup {
 }
 
 fn holds(setup: &Setup) {
-    let (complete, broken, text) = search(setup, Duration::from_secs(120));
+    let (broken, text) = search(setup);
     assert!(broken.is_empty(), "{text}");
-    assert!(complete, "not all orders were tried: {setup:?}");
     assert!(text.is_empty(), "{text}");
 }
 
@@ -269,7 +263,7 @@ fn bugs_are_found() {
         (Mutant::RenewalAfterEnd, late, through),
     ] {
         let setup = Setup { policy, mutant: Some(mutant), ..setup(2, most) };
-        let (_, broken, text) = search(&setup, Duration::from_secs(60));
+        let (broken, text) = search(&setup);
         println!("{mutant:?}: {text}");
         if broken.is_empty() {
             missed.push(format!("{mutant:?}"));
@@ -282,7 +276,7 @@ fn bugs_are_found() {
         (Wrong::NotGivenUp, late),
     ] {
         let setup = Setup { wrong: Some(wrong), ..setup(2, most) };
-        let (_, broken, text) = search(&setup, Duration::from_secs(60));
+        let (broken, text) = search(&setup);
         println!("{wrong:?}: {text}");
         if broken.is_empty() {
             missed.push(format!("{wrong:?}"));

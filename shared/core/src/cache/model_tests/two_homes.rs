@@ -2,7 +2,6 @@
 //! replies of the backing store.
 
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
@@ -211,8 +210,8 @@ impl World {
 }
 
 /// What is broken, with the way to it; and what was never seen.
-fn search(setup: &Setup, seconds: u64) -> (bool, String, Vec<&'static str>) {
-    let mut checker = setup.clone().checker().threads(2).timeout(Duration::from_secs(seconds));
+fn search(setup: &Setup) -> (String, Vec<&'static str>) {
+    let mut checker = setup.clone().checker().threads(2);
     if setup.mutant.is_some() || setup.wrong.is_some() {
         checker = checker.finish_when(HasDiscoveries::AnyFailures);
     }
@@ -228,10 +227,10 @@ fn search(setup: &Setup, seconds: u64) -> (bool, String, Vec<&'static str>) {
         }
     }
     let (states, depth) = (found.unique_state_count(), found.max_depth());
-    println!("{setup:?}: {states} states, depth {depth}, complete {}", found.is_done());
+    println!("{setup:?}: {states} states, depth {depth}");
     let never = [SHARE, CACHES, OLD, NEW, REFUSED, OVER, APART, UNKNOWN, NOT];
     let never = never.into_iter().filter(|name| !discoveries.contains_key(name)).collect();
-    (found.is_done(), text, never)
+    (text, never)
 }
 
 fn setup(most: Budget) -> Setup {
@@ -240,9 +239,8 @@ fn setup(most: Budget) -> Setup {
 
 /// Nothing is broken in any order, and each of those is seen.
 fn holds(setup: &Setup, seen: &[&'static str]) {
-    let (complete, broken, never) = search(setup, 100);
+    let (broken, never) = search(setup);
     assert!(broken.is_empty(), "{broken}");
-    assert!(complete, "not all orders were tried: {setup:?}");
     let missed: Vec<_> = seen.iter().filter(|name| never.contains(name)).collect();
     assert!(missed.is_empty(), "never seen: {missed:?}");
 }
@@ -305,7 +303,7 @@ fn bugs_are_found() {
     ];
     let mut missed = Vec::new();
     for setup in setups {
-        let (_, broken, _) = search(&setup, 20);
+        let (broken, _) = search(&setup);
         println!("{:?} {:?}: {broken}", setup.mutant, setup.wrong);
         if broken.is_empty() {
             missed.push(format!("{:?} {:?}", setup.mutant, setup.wrong));
