@@ -47,6 +47,15 @@ fn told(outcome: &Outcome, args: &Release, ctx: &Ctx) -> Result<Exit> {
         ctx.out.show(&released(args.name.as_str(), *token, *remaining))?;
         return Ok(Exit::Done);
     }
+    // The token is right, but each level belongs to a command that releases it when it ends.
+    if let Outcome::NotHolder { current } = outcome
+        && let Some(grant) = current.iter().find(|holder| Some(holder.token) == args.token)
+        && grant.count > 1
+    {
+        let (name, count) = (&args.name, grant.count);
+        let text = format!("{name} is held by {count} commands of dsctl, until they end");
+        return Err(Failure::new(Code::Conflict, text).hint("end these commands"));
+    }
     Err(refusal::of(outcome, args.name.as_str()).of_request(ctx.request_id))
 }
 

@@ -68,6 +68,15 @@ async fn a_command_enters_the_locks_of_those_around_it() {
     }
 }
 
+#[tokio::test]
+async fn a_lock_that_only_commands_hold_is_released_when_they_end() {
+    let cluster = Cluster::start(1).await;
+    let text = "dsctl lock run k -- dsctl lock run k -- \
+                sh -c 'dsctl lock release k --token $DSYNC_LOCK_TOKEN'";
+    let run = script(&cluster, text).await;
+    assert!(run.expect(73).stderr.contains("k is held by 2 commands of dsctl"), "{run}");
+}
+
 /// As `make -j` starts them: the same command is around them, and yet they exclude each other.
 #[tokio::test]
 async fn commands_beside_each_other_exclude_each_other() {

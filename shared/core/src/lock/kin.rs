@@ -260,7 +260,8 @@ impl LockMachine {
             && guests.iter().all(|guest| self.keeps(*guest))
     }
 
-    fn keeps(&self, session: SessionId) -> bool {
+    /// True for the session of a command that renews it until it ends.
+    pub(super) fn keeps(&self, session: SessionId) -> bool {
         self.state.sessions.get(&session).is_some_and(|s| KEEPERS.contains(&s.meta.as_str()))
     }
 
@@ -273,6 +274,7 @@ impl LockMachine {
         {
             session.forget_grant(&owner, lock);
             step.maybe_idle.insert(holder);
+            self.end_leaning(step, (holder, &owner), lock, None);
         }
     }
 

@@ -53,7 +53,7 @@ impl LockMachine {
     }
 
     /// Renews the lease of the session that holds the grant, and of those that have entered it: all
-    /// of them use the same token.
+    /// of them use the same token. A command that keeps its session renews that itself, or is dead.
     pub(super) fn renew(
         &mut self,
         step: &Step,
@@ -65,7 +65,8 @@ impl LockMachine {
         let Some(session) = token.and_then(|token| Some(self.held(lock, token)?.session)) else {
             return Outcome::NotHolder { current: self.holders_shown(lock) };
         };
-        let guests: Vec<SessionId> = token.into_iter().flat_map(|t| self.guests(t)).collect();
+        let mut guests: Vec<SessionId> = token.into_iter().flat_map(|t| self.guests(t)).collect();
+        guests.retain(|guest| !self.keeps(*guest));
         let is_alone = guests.is_empty();
         let mut left = Vec::with_capacity(guests.len() + 1);
         for id in std::iter::once(session).chain(guests) {
