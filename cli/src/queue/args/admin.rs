@@ -140,7 +140,7 @@ pub(crate) struct LimitArgs {
     /// Maximum deliveries per second, on average; 0: no limit
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1_000_000), allow_negative_numbers = true)]
     pub(crate) rate: Option<u32>,
-    /// Maximum burst of deliveries above --rate after a pause [default: a tenth of --rate]
+    /// Maximum burst of deliveries above --rate after a pause [default: a tenth of --rate, which follows when that changes]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1_000_000), allow_negative_numbers = true)]
     pub(crate) burst: Option<u32>,
     /// How long the ids of acknowledged jobs are remembered, to detect duplicates

@@ -23,12 +23,12 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The burst if `rate` is set without one: in the same proportion, unless it was set by itself. What becomes due while a pop is on its way would be lost
-    /// without a burst: so there is room for the deliveries of a tenth of a second.
+    /// The burst if `rate` is set without one: the deliveries of a tenth of a second, unless another one was
+    /// chosen. Without a burst, what becomes due while a pop is on its way would be lost.
     #[doc(hidden)]
     pub const fn burst_with(&self, rate: Option<u32>) -> u32 {
         match rate {
-            Some(rate) if self.burst == self.rate_per_s / 10 => rate / 10,
+            Some(rate) if self.burst == 0 || self.burst == self.rate_per_s / 10 => rate / 10,
             Some(_) | None => self.burst,
         }
     }

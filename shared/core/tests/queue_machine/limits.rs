@@ -56,6 +56,13 @@ fn a_limit_that_was_lowered_is_reached_by_dropping() {
 }
 
 #[test]
+fn a_burst_follows_the_rate_unless_another_one_was_chosen() {
+    let after =
+        |burst| Limits { rate_per_s: 100, burst, ..Limits::default() }.burst_with(Some(5_000));
+    assert_eq!([0, 10, 7].map(after), [500, 500, 7]);
+}
+
+#[test]
 fn no_more_are_in_flight_than_allowed() {
     let mut bench = Bench::default();
     limit(&mut bench, Limits { max_in_flight: 2, ..Limits::default() });
