@@ -171,15 +171,19 @@ impl Cache {
         Some(self.got(item, Source::Memory, ttl_ms.map(|ttl| sent + ttl)))
     }
 
-    /// A copy that is recent enough.
+    /// Reads a copy that is recent enough.
     pub(super) fn stale(&self, key: &Key, most: u64) -> Option<Got> {
+        self.recent(key, most).inspect(|_| count(&self.shared.tally.stale))
+    }
+
+    /// A copy that is recent enough, without counting a read.
+    pub(super) fn recent(&self, key: &Key, most: u64) -> Option<Got> {
         let (item, session, until) = self.shared.table.kept(key)?;
         let now = self.now();
         if until.is_some_and(|until| now >= until) {
             return None;
         }
         let age = self.shared.acting.read().age(session, now).filter(|age| *age <= most)?;
-        count(&self.shared.tally.stale);
         Some(self.got(item, Source::Stale(age), until))
     }
 

@@ -234,14 +234,18 @@ impl CacheRole {
                 return self.forwarder.answer(Err(self.cache.unavailable("no lease")));
             }
             if let (Some(most), [key]) = (max_stale_ms, &keys[..])
-                && let Some(old) = self.cache.stale(key, *most)
+                && self.cache.recent(key, *most).is_some()
             {
                 let strict = CacheRequest::Get { keys: keys.clone(), max_stale_ms: None };
                 let soon = until.min(Instant::now() + CURRENT);
-                return match self.elsewhere(head, &strict, soon).await {
-                    Some(answer) if answer.result.is_ok() => answer,
-                    _ => self.forwarder.answer(Ok(CacheReply::Read(vec![old]))),
-                };
+                let current = self.elsewhere(head, &strict, soon).await;
+                if let Some(answer) = current.filter(|answer| answer.result.is_ok()) {
+                    return answer;
+                }
+                // The copy has grown older meanwhile.
+                if let Some(old) = self.cache.stale(key, *most) {
+                    return self.forwarder.answer(Ok(CacheReply::Read(vec![old])));
+                }
             }
         }
         if let Some(answer) = self.elsewhere(head, &request, until).await {

@@ -22,7 +22,8 @@ async fn a_value_has_a_version_and_conditions() {
     assert_eq!((read.status, read.body.as_slice(), read.header("etag")), (200, value, &*tag));
     let known = key(&dev, "GET", &[("If-None-Match", &tag)], b"").await;
     assert_eq!((known.status, known.body.len()), (304, 0));
-    let json = key(&dev, "GET", &[("Accept", "application/json")], b"").await.expect(200);
+    let accept = "application/json, application/problem+json";
+    let json = key(&dev, "GET", &[("Accept", accept)], b"").await.expect(200);
     assert_eq!((&json["key"], &json["value_base64"]), (&json!("user/42"), &json!("AGFkYf8=")));
 
     let unmet = key(&dev, "PUT", &[("If-None-Match", "*")], b"bob").await.expect(412);

@@ -78,8 +78,10 @@ pub(super) async fn one(asked: Asked) -> Result<Reply> {
 
 /// Whether a client accepts JSON and nothing else. Many accept anything, and name JSON first.
 fn json_alone(accept: &str) -> bool {
-    let mut kinds = accept.split(',').map(|kind| kind.split(';').next().unwrap_or_default().trim());
-    kinds.all(|kind| kind == "application/json")
+    let kinds = accept.split(',').map(|kind| kind.split(';').next().unwrap_or_default().trim());
+    // That is the type of errors.
+    let mut kinds = kinds.filter(|kind| *kind != "application/problem+json").peekable();
+    kinds.peek().is_some() && kinds.all(|kind| kind == "application/json")
 }
 
 /// Several keys, each with its current value, but not read together.
