@@ -36,9 +36,9 @@ mod handlers;
 mod info;
 mod logs;
 mod refused;
+mod upgrade;
 
 pub use self::info::CATCHING_UP;
-mod upgrade;
 
 /// Maximum number of nodes of another role that are tried for one request.
 const ELSEWHERE_MAX: usize = 5;

@@ -42,8 +42,8 @@ impl NodeService {
         let state = match (hello.initialized && votes, parts.raft.has_leader()) {
             (false, _) => "forming",
             (true, false) => parts.raft.idle_state(),
-            (true, true) if !parts.raft.has_caught_up() => CATCHING_UP,
             (true, true) if parts.role.holds_back().is_some() => "joining",
+            (true, true) if !parts.raft.has_caught_up() => CATCHING_UP,
             (true, true) => "serving",
         };
         NodeInfo {
