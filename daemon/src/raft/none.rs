@@ -171,6 +171,7 @@ impl Group for NoGroup {
             return;
         }
         let Ok(users) = self.link.users().await else { return };
+        self.link.forget_outdated(&users).await;
         let peers = heard.peers();
         let waits_for = users.waits_for(&peers);
         let waits = !waits_for.is_empty();

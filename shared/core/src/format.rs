@@ -19,10 +19,7 @@ use crate::node::Role;
 
 /// A format level.
 ///
-/// | level | contains |
-/// |---|---|
-/// | 1 | everything of commit af809c8, whose nodes announce no level |
-/// | 2 | format levels: an entry that raises the level, and snapshots with a level |
+/// `docs/formats.md` has the table of what each one contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Format(pub u16);
 

@@ -69,7 +69,7 @@ async fn an_upgrade_is_finished_when_every_node_was_heard_and_not_before() {
     assert_eq!(status(&cluster).await["unfinished_upgrades"][0]["role"], "lock");
     let finding = found(&cluster).await;
     assert_eq!(finding["status"], "warn", "{finding:#}");
-    assert_eq!(finding["fix"], "dsctl cluster upgrade --finish");
+    assert!(finding["fix"].as_str().unwrap().ends_with("dsctl cluster upgrade --finish"));
 
     // Who has not been heard since the others started may run whatever version.
     cluster.stop_all().await;

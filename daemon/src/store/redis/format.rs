@@ -90,6 +90,13 @@ pub(super) async fn announce(wire: &mut Wire, me: &Announcement) -> RedisResult<
     Ok(())
 }
 
+/// Deletes the announcements with these fields.
+pub(super) async fn forget(wire: &mut Wire, fields: &[String]) -> RedisResult<()> {
+    let mut del = redis::cmd("HDEL");
+    del.arg(FORMATS).arg(fields);
+    del.query_async::<Value>(wire).await.map(drop)
+}
+
 /// Activates a format.
 pub(super) async fn raise(wire: &mut Wire, format: Format) -> RedisResult<()> {
     set(wire, LAYOUT, &formats::layout(format), false).await?;

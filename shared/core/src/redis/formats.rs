@@ -163,6 +163,17 @@ impl Users {
         members.into_values().collect()
     }
 
+    /// The fields of announcements that an earlier run of a live node has made: it may have gone
+    /// back to the first format. If they stayed, they would speak for it once it is down.
+    pub fn outdated(&self) -> Vec<String> {
+        let is_outdated = |one: &&Announcement| {
+            let mut signs =
+                self.signs.iter().filter(|sign| sign.role == one.role && sign.node == one.node);
+            signs.clone().next().is_some() && signs.all(|sign| sign.incarnation != one.incarnation)
+        };
+        self.announced.iter().filter(is_outdated).map(Announcement::field).collect()
+    }
+
     /// The configured peers that have not announced the latest format, neither in the store nor in
     /// their greeting.
     pub fn waits_for(&self, peers: &[Member]) -> Vec<String> {
@@ -250,6 +261,12 @@ mod tests {
         let latest = Some(Format::LATEST.0);
         let wanted = [("a", latest), ("b", None), ("c", None)];
         assert_eq!(seen(&users), wanted.map(|(node, format)| (node.to_owned(), format, true)));
+    }
+
+    #[test]
+    fn an_announcement_is_outdated_by_another_run_and_not_by_silence() {
+        let said = ["same", "back", "down"].map(|node| announcement(Role::Queue, node, 1, &[]));
+        assert_eq!(users(&said, &[beat("same", 1), beat("back", 2)]).outdated(), ["queue/back"]);
     }
 
     #[test]

@@ -86,6 +86,18 @@ impl RedisLink {
         read.await.map_err(|error| judge(&up.met.address, &error).fault)
     }
 
+    /// Deletes the outdated announcements of these nodes. One that has only just started makes its
+    /// own again.
+    pub async fn forget_outdated(&self, users: &Users) {
+        let fields = users.outdated();
+        if !fields.is_empty()
+            && let Ok(up) = self.up()
+            && let Err(error) = format::forget(&mut up.met.wire.clone(), &fields).await
+        {
+            tracing::debug!(%error, "cannot delete outdated announcements yet");
+        }
+    }
+
     /// Activates a format: nodes that do not support it are refused from then on.
     ///
     /// # Errors

@@ -46,7 +46,8 @@ fn an_upgrade_that_nobody_finished() {
     };
     let seen = Observations { upgrades: vec![open.clone()], ..healthy() };
     let report = root_is(&seen, Verdict::Degraded, "DS-NET-016", None);
-    assert_eq!(report.root_cause.unwrap().fix, "dsctl cluster upgrade --finish");
+    let fix = "start this version on every node, then: dsctl cluster upgrade --finish";
+    assert_eq!(report.root_cause.unwrap().fix, fix);
     let check = report.checks.iter().find(|check| check.is_finding()).unwrap();
     assert!(check.evidence[1].starts_with("lock-3 runs an earlier version"), "{check:?}");
     for closed in

@@ -81,8 +81,8 @@ parts.push = function()
         s.duplicates = s.duplicates + 1
       else
         local full = limits.jobs > 0 and live >= limits.jobs
-        -- Two for one: a limit that was lowered is reached step by step.
-        for _ = 1, 2 do
+        -- Two for one: a limit that was lowered is reached step by step. The first format drops one.
+        for _ = 1, sub(ARGV[3], -1) == '1' and 1 or 2 do
           local dropped = limits.jobs > 0 and live >= limits.jobs and limits.drop == 1 and drop_oldest()
           if dropped then here[dropped], live, full = 'x', live - 1, false end
         end
