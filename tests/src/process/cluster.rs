@@ -194,7 +194,8 @@ impl Cluster {
             let goal = views.get(leader.at)?.as_ref()?.committed;
             let running = self.nodes.iter().filter(|n| n.pid().is_some()).count();
             let there = views.iter().flatten().filter(|v| v.applied >= goal).count();
-            (there == running).then_some(())
+            // Every leader commits an entry of its own: before that, the others may not have heard of it.
+            (goal > 0 && there == running).then_some(())
         })
         .await;
     }

@@ -10,6 +10,10 @@ use std::process::Command;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+/// That of `dsd`, which is quicker too.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// How many seeds a test checks: as many as it wants, or as `DSYNC_SIM_SEEDS` asks for.
 fn seeds(wanted: u64) -> u64 {
     let asked = std::env::var("DSYNC_SIM_SEEDS").ok().and_then(|text| text.parse().ok());
