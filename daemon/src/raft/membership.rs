@@ -52,7 +52,8 @@ impl Members {
 
     /// Why this node is not a member yet; empty if it is.
     pub fn waiting_for(&self) -> String {
-        self.said.lock().clone()
+        // The log may have come since the last round of greetings.
+        if self.voters().is_empty() { self.said.lock().clone() } else { String::new() }
     }
 
     /// Logs a state once per change.

@@ -150,7 +150,8 @@ impl Compose {
             }
             let late = begun.elapsed() > HEALTHY;
             assert!(!late, "not healthy: {all:?}\n{}", self.run(&["logs", "--tail", "20"]));
-            sleep(Duration::from_millis(200)).await;
+            // Each look starts a program, and takes its time from the nodes.
+            sleep(Duration::from_millis(500)).await;
         }
     }
 }

@@ -44,7 +44,7 @@ async fn nodes_learn_what_the_others_call_them() {
     let said = cluster.nodes[0].logged();
     assert!(said.contains(&format!("know this node as {first}")), "{said}");
     // That it is open is told, and nothing that does not work.
-    assert_eq!(Diagnosis::of(&cluster.endpoints()).await.run.code, 0);
+    Diagnosis::of(&cluster.endpoints()).await.run.expect(0);
     cluster.dsctl(&["lock", "acquire", "a", "--ttl", "1m"]).await.expect(0);
     assert_eq!(cluster.stop_all().await, [0, 0, 0]);
     cluster.spawn_all().await;
