@@ -14,9 +14,13 @@ pub(crate) fn leader(group: &Group) -> Result<&RaftStatus, String> {
     let said = &group.said;
     let answers: Vec<&RaftStatus> =
         said.iter().filter_map(|one| one.answer.as_ref().ok()).collect();
-    let highest = answers.iter().map(|status| status.term).max().unwrap_or(0);
-    let claims: Vec<&RaftStatus> =
-        answers.iter().copied().filter(|status| status.state == "leader").collect();
+    // A node with the data of another cluster counts other terms, and may lead that one.
+    let size = |of: &RaftStatus| answers.iter().filter(|one| one.cluster == of.cluster).count();
+    let most = answers.iter().filter(|one| one.cluster.is_some()).map(|one| size(one)).max();
+    let own =
+        answers.iter().copied().filter(|one| one.cluster.is_none() || Some(size(one)) == most);
+    let highest = own.clone().map(|status| status.term).max().unwrap_or(0);
+    let claims: Vec<&RaftStatus> = own.filter(|status| status.state == "leader").collect();
     if let Some(leader) = claims.iter().copied().find(|claim| objection(claim, highest).is_none()) {
         return Ok(leader);
     }

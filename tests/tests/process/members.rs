@@ -94,19 +94,15 @@ async fn a_node_with_the_data_of_another_cluster_replaces_nobody() {
     assert!(std::fs::rename(&data, &kept).is_ok() && std::fs::rename(foreign, &data).is_ok());
     cluster.node(at).spawn();
     cluster
-        .wait_until("the stranger to answer", async || {
-            cluster.raft().await.get(at)?.as_ref().map(drop)
+        .wait_until("the stranger to lead, in a later term", async || {
+            (cluster.raft().await.get(at)?.as_ref()?.state == "leader").then_some(())
         })
         .await;
     // Not the stranger itself is asked: it leads its own cluster.
     let leads = cluster.node(leader.at).listen.clone();
     let ask = ["raft", "replace", &name, "--timeout", "20s", "-o", "json"];
-    // It is refused each time, at first for what the leader has heard of the earlier process.
-    let told = async || {
-        let said = dsctl::run(&leads, &ask).await.expect(73).json();
-        said.to_string().contains("has data of another cluster").then_some(())
-    };
-    cluster.wait_until("the leader to name the other cluster", told).await;
+    let said = dsctl::run(&leads, &ask).await.expect(73).json();
+    assert!(said.to_string().contains("has data of another cluster"), "{said:#}");
     let show = dsctl::run(&leads, &["lock", "show", "kept", "-o", "json"]).await.ok();
     assert_eq!(show["holders"][0]["token"], held["token"], "{show:#}");
     // With its own data it is welcome again.
