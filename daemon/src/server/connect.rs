@@ -10,6 +10,7 @@ use dsync::net::Stream;
 use dsync::preamble::{Hail, Plane, Refusal};
 use dsync::secure::member_of;
 use dsync::transport::Pace;
+use dsync::transport::serve::{Link, Room};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -20,7 +21,7 @@ use super::greeting::{self, Beginning};
 use super::handler::{Caller, NodeHandler, PeerHandler};
 use super::log_throttle::LogThrottle;
 use super::room::Place;
-use super::serve::{self, Link, NodeService, PeerService, Scope, serve};
+use super::serve::{NodeService, PeerService, Scope};
 use crate::doors::http;
 use crate::security::Admission;
 
@@ -309,7 +310,7 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
         Plane::Client => (FRAME_MAX_CLIENT, limits.in_flight_client),
         Plane::Forward | Plane::Peer | Plane::Bulk => (FRAME_MAX_PEER, limits.in_flight_peer),
     };
-    let room = serve::Room { frame_max, in_flight, drain: limits.drain };
+    let room = Room { frame_max, in_flight, drain: limits.drain };
     let busy = || {
         if caller.plane == Plane::Client {
             note_busy(shared, caller);
@@ -318,11 +319,11 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
     match caller.plane {
         Plane::Client | Plane::Forward => {
             let service = NodeService { handler: shared.handlers.node.clone(), scope };
-            Box::pin(serve(link, service, room, busy, &shared.stop)).await
+            link.serve_client(&service, room, &busy, &shared.stop).await
         }
         Plane::Peer | Plane::Bulk => {
             let service = PeerService { handler: shared.handlers.peer.clone(), scope };
-            Box::pin(serve(link, service, room, busy, &shared.stop)).await
+            link.serve_peer(&service, room, &shared.stop).await
         }
     }
 }

@@ -42,4 +42,3 @@ pub use counters::{Counters, Reading};
 pub use greeting::Identity;
 pub use handler::{Call, Caller, Handlers, NodeHandler, PeerHandler};
 pub use limits::Limits;
-pub(crate) use serve::finish_within;

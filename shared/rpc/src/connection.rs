@@ -27,8 +27,8 @@ use crate::codec::{ClientCodec, FRAME_MAX_CLIENT, FRAME_MAX_PEER};
 use crate::dial::{ConnectError, Greeted, dial, whole_ms};
 use crate::net::Net;
 use crate::peer::{
-    CacheAnswer, CacheCall, CacheFrom, Destination, LastWords, PeerClient, RaftCall, RaftReply,
-    WITH_STANDING,
+    CacheAnswer, CacheCall, CacheFrom, Destination, LastWords, PeerClient, PeerRequest,
+    PeerResponse, RaftCall, RaftReply, WITH_STANDING,
 };
 use crate::preamble::{Greeting, Hail, Plane};
 use crate::transport::{Pace, Transport, Turns};
@@ -158,6 +158,10 @@ impl<C> Connection<C> {
     }
 }
 
+fn mismatch() -> CallError {
+    CallError::Lost("the reply belongs to another kind of request".to_owned())
+}
+
 fn call_error(error: RpcError, limit: Duration) -> CallError {
     match error {
         RpcError::Send(source) => CallError::TooLarge(source.to_string()),
@@ -215,7 +219,8 @@ impl NodeConnection {
                 self.greeting().id
             )));
         }
-        self.call(limit, request.send(&self.stub, context(limit), head).boxed()).await
+        let call = self.stub.call(context(limit), request.into_message(head));
+        R::answer_in(self.call(limit, call).await?).ok_or_else(mismatch)
     }
 
     /// Calls the lock service.
@@ -306,6 +311,14 @@ impl PeerConnection {
         opening.boxed()
     }
 
+    fn ask(
+        &self,
+        request: PeerRequest,
+        limit: Duration,
+    ) -> impl Future<Output = Result<PeerResponse, CallError>> {
+        self.call(limit, self.stub.call(context(limit), request))
+    }
+
     /// Exchanges greetings with another node.
     ///
     /// # Errors
@@ -319,7 +332,8 @@ impl PeerConnection {
         from: Hello,
         limit: Duration,
     ) -> Result<Result<Hello, Fault>, CallError> {
-        self.call(limit, self.stub.hello(context(limit), from).boxed()).await
+        let response = self.ask(PeerRequest::Hello { from }, limit).await?;
+        if let PeerResponse::Hello(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
 
     /// Makes a Raft call.
@@ -336,7 +350,8 @@ impl PeerConnection {
         call: RaftCall,
         limit: Duration,
     ) -> Result<Result<RaftReply, Fault>, CallError> {
-        self.call(limit, self.stub.raft(context(limit), to, call).boxed()).await
+        let response = self.ask(PeerRequest::Raft { to, call }, limit).await?;
+        if let PeerResponse::Raft(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
 
     /// Makes a call between cache nodes.
@@ -353,7 +368,8 @@ impl PeerConnection {
         call: CacheCall,
         limit: Duration,
     ) -> Result<Result<CacheAnswer, Fault>, CallError> {
-        self.call(limit, self.stub.cache(context(limit), from, call).boxed()).await
+        let response = self.ask(PeerRequest::Cache { from, call }, limit).await?;
+        if let PeerResponse::Cache(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
 
     /// Reports why this node stops.
@@ -372,7 +388,8 @@ impl PeerConnection {
         if self.format() < WITH_STANDING {
             return Err(CallError::Unreadable("it runs an earlier version".to_owned()));
         }
-        self.call(limit, self.stub.ends(context(limit), words).boxed()).await
+        let response = self.ask(PeerRequest::Ends { words }, limit).await?;
+        if let PeerResponse::Ends(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
 }
 

@@ -9,7 +9,10 @@ use dsync_core::Fault;
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use tarpc::client::RpcError;
+use tarpc::context::Context;
 
 mod cache;
 
@@ -26,6 +29,17 @@ pub trait Peer {
     async fn cache(from: CacheFrom, call: CacheCall) -> Result<CacheAnswer, Fault>;
     /// Reports why a node stops or cannot start. Since [`WITH_STANDING`].
     async fn ends(words: LastWords) -> Result<(), Fault>;
+}
+
+impl PeerClient {
+    /// Sends any request, as `NodeClient::call` does.
+    pub(crate) fn call(
+        &self,
+        context: Context,
+        request: PeerRequest,
+    ) -> BoxFuture<'_, Result<PeerResponse, RpcError>> {
+        Box::pin(self.0.call(context, request))
+    }
 }
 
 /// Why a node is down, as it reported itself.

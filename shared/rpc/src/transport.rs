@@ -16,6 +16,7 @@
 
 mod arrivals;
 mod gate;
+pub mod serve;
 
 use std::future::Future;
 use std::io;

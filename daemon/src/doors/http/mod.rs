@@ -36,6 +36,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use dsync::net::Stream;
 use dsync::preamble::Refusal;
+use dsync::transport::serve::finish_within;
 use dsync_core::Code;
 use http::Request;
 use hyper::body::Incoming;
@@ -47,7 +48,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::pace::{Paced, Progress};
 use self::problem::Problem;
-use crate::server::{Entrance, Identity, Limits, MessageBudget, finish_within};
+use crate::server::{Entrance, Identity, Limits, MessageBudget};
 
 /// Maximum size of the first line and the headers of a request.
 pub(crate) const HEAD_MAX: usize = 16 * 1024;

@@ -1,14 +1,14 @@
 //! What nodes and clients must know of a request, whatever service it is for.
 
-use std::future::Future;
 use std::time::Duration;
 
 use dsync_core::access::Right;
 use dsync_core::format::Format;
+use futures::future::BoxFuture;
 use tarpc::client::RpcError;
 use tarpc::context::Context;
 
-use super::{Answer, Head, NodeClient};
+use super::{Answer, Head, NodeClient, NodeRequest, NodeResponse};
 
 /// A request of a client. `rights.rs` has them all.
 pub trait ServiceRequest: Clone + Send + Sync {
@@ -31,13 +31,23 @@ pub trait ServiceRequest: Clone + Send + Sync {
         Format::FIRST
     }
 
-    /// Sends it.
-    fn send(
-        self,
-        to: &NodeClient,
+    /// The message that carries it.
+    fn into_message(self, head: Head) -> NodeRequest;
+
+    /// Its answer, unless the response is that of another service.
+    fn answer_in(response: NodeResponse) -> Option<Answer<Self::Reply>>;
+}
+
+impl NodeClient {
+    /// Sends a request of any service. The generated methods hold it several times, and are compiled in each
+    /// crate that awaits them.
+    pub(crate) fn call(
+        &self,
         context: Context,
-        head: Head,
-    ) -> impl Future<Output = Result<Answer<Self::Reply>, RpcError>> + Send;
+        request: NodeRequest,
+    ) -> BoxFuture<'_, Result<NodeResponse, RpcError>> {
+        Box::pin(self.0.call(context, request))
+    }
 }
 
 /// What one node is in charge of: whoever answers is worth going to directly next time.

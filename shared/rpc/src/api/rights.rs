@@ -4,13 +4,11 @@ use dsync_core::access::Right;
 use dsync_core::cache::command::Selector;
 use dsync_core::format::Format;
 use dsync_core::{lock, queue};
-use tarpc::client::RpcError;
-use tarpc::context::Context;
 
 use super::request::{Affinity, Rules, ServiceRequest};
 use super::{
     AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
-    NodeClient, QueueReply, QueueRequest,
+    NodeRequest, NodeResponse, QueueReply, QueueRequest,
 };
 
 impl ServiceRequest for LockRequest {
@@ -74,13 +72,12 @@ impl ServiceRequest for LockRequest {
         }
     }
 
-    async fn send(
-        self,
-        to: &NodeClient,
-        context: Context,
-        head: Head,
-    ) -> Result<Answer<LockReply>, RpcError> {
-        to.lock(context, head, self).await
+    fn into_message(self, head: Head) -> NodeRequest {
+        NodeRequest::Lock { head, request: self }
+    }
+
+    fn answer_in(response: NodeResponse) -> Option<Answer<LockReply>> {
+        if let NodeResponse::Lock(answer) = response { Some(answer) } else { None }
     }
 }
 
@@ -151,13 +148,12 @@ impl ServiceRequest for AdminRequest {
         }
     }
 
-    async fn send(
-        self,
-        to: &NodeClient,
-        context: Context,
-        head: Head,
-    ) -> Result<Answer<AdminReply>, RpcError> {
-        to.admin(context, head, self).await
+    fn into_message(self, head: Head) -> NodeRequest {
+        NodeRequest::Admin { head, request: self }
+    }
+
+    fn answer_in(response: NodeResponse) -> Option<Answer<AdminReply>> {
+        if let NodeResponse::Admin(answer) = response { Some(answer) } else { None }
     }
 }
 
@@ -224,13 +220,12 @@ impl ServiceRequest for QueueRequest {
         Some(Affinity::Queues(queue::partition_of(queue)))
     }
 
-    async fn send(
-        self,
-        to: &NodeClient,
-        context: Context,
-        head: Head,
-    ) -> Result<Answer<QueueReply>, RpcError> {
-        to.queue(context, head, self).await
+    fn into_message(self, head: Head) -> NodeRequest {
+        NodeRequest::Queue { head, request: self }
+    }
+
+    fn answer_in(response: NodeResponse) -> Option<Answer<QueueReply>> {
+        if let NodeResponse::Queue(answer) = response { Some(answer) } else { None }
     }
 }
 
@@ -267,12 +262,11 @@ impl ServiceRequest for CacheRequest {
         Some(Affinity::Cache)
     }
 
-    async fn send(
-        self,
-        to: &NodeClient,
-        context: Context,
-        head: Head,
-    ) -> Result<Answer<CacheReply>, RpcError> {
-        to.cache(context, head, self).await
+    fn into_message(self, head: Head) -> NodeRequest {
+        NodeRequest::Cache { head, request: self }
+    }
+
+    fn answer_in(response: NodeResponse) -> Option<Answer<CacheReply>> {
+        if let NodeResponse::Cache(answer) = response { Some(answer) } else { None }
     }
 }

@@ -1,0 +1,235 @@
+//! The accepting side of a connection after its greeting: reads requests, and writes what a [`Service`] answers.
+//!
+//! Nothing generic leaves this file, so tarpc's server is compiled once, here, with this crate's optimization.
+
+use std::future::{Future, poll_fn};
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
+use serde::de::DeserializeOwned;
+use tarpc::server::{BaseChannel, Channel as _, Config, Requests, Serve};
+use tarpc::{ChannelError, RequestName, Response, ServerError};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::{Arrivals, Gate, Pace, Transport, Turns};
+use crate::api::{NodeRequest, NodeResponse};
+use crate::codec::{Reply, ServerCodec};
+use crate::connection::{DEADLINE_SLACK, whole_steps};
+use crate::net::Stream;
+use crate::peer::{PeerRequest, PeerResponse};
+
+/// Answers the requests of one connection.
+///
+/// tarpc moves the request, the reply and the future between them several times, so all three come in boxes.
+pub trait Service<Req, Resp>: Sync {
+    /// The reply for a caller that waits until that time. The future is dropped if the caller cancels the request.
+    fn answer(&self, until: Instant, request: Box<Req>) -> BoxFuture<'_, Box<Resp>>;
+}
+
+/// A connection after its greeting.
+pub struct Link {
+    /// Its socket.
+    pub stream: Stream,
+    /// What was read after the greeting.
+    pub leftover: BytesMut,
+    /// How long it may make no progress.
+    pub pace: Pace,
+    /// Long messages wait here for memory.
+    pub arrivals: Option<Arc<Arrivals>>,
+}
+
+impl std::fmt::Debug for Link {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Link").field("pace", &self.pace).finish_non_exhaustive()
+    }
+}
+
+/// Limits of a connection.
+#[derive(Debug, Clone, Copy)]
+pub struct Room {
+    /// Maximum size of a frame.
+    pub frame_max: usize,
+    /// Maximum number of requests in flight.
+    pub in_flight: usize,
+    /// How long these may take after the node has begun to stop.
+    pub drain: Duration,
+}
+
+impl Link {
+    /// Serves requests of clients until the connection ends, or until `stop` and the last reply. `busy` is called
+    /// when the maximum number of requests is in flight.
+    ///
+    /// # Errors
+    /// Why it ended: `UnexpectedEof` (closed by the peer), `InvalidData` (a frame that cannot be
+    /// decoded), `TimedOut` (idle or stalled), or another network error.
+    pub fn serve_client<'a>(
+        self,
+        service: &'a dyn Service<NodeRequest, NodeResponse>,
+        room: Room,
+        busy: &'a (dyn Fn() + Sync),
+        stop: &'a CancellationToken,
+    ) -> BoxFuture<'a, io::Result<()>> {
+        serve(self, service, room, busy, stop).boxed()
+    }
+
+    /// Serves requests of a node in the same way.
+    ///
+    /// # Errors
+    /// Those of [`Self::serve_client`].
+    pub fn serve_peer<'a>(
+        self,
+        service: &'a dyn Service<PeerRequest, PeerResponse>,
+        room: Room,
+        stop: &'a CancellationToken,
+    ) -> BoxFuture<'a, io::Result<()>> {
+        serve(self, service, room, &|| (), stop).boxed()
+    }
+}
+
+/// A service as tarpc wants it.
+struct Served<'a, Req, Resp>(&'a dyn Service<Req, Resp>);
+
+impl<Req: RequestName, Resp> Serve for Served<'_, Req, Resp> {
+    type Req = Box<Req>;
+    type Resp = Box<Resp>;
+
+    async fn serve(
+        self,
+        context: tarpc::context::Context,
+        request: Box<Req>,
+    ) -> Result<Box<Resp>, ServerError> {
+        Ok(self.0.answer(deadline_of(&context), request).await)
+    }
+}
+
+async fn serve<Req: DeserializeOwned + RequestName, Resp: Reply>(
+    link: Link,
+    service: &dyn Service<Req, Resp>,
+    room: Room,
+    busy: &(dyn Fn() + Sync),
+    stop: &CancellationToken,
+) -> io::Result<()> {
+    let turns = Turns::default();
+    let gate = Gate::new(room.in_flight);
+    let codec = ServerCodec::new(room.frame_max);
+    let mut wire = Transport::new(link.stream, link.leftover, codec, link.pace, turns.clone())
+        .gated(Arc::clone(&gate));
+    if let Some(arrivals) = link.arrivals {
+        wire = wire.sharing(arrivals);
+    }
+    // Never full, because it has room for the replies to all requests in flight.
+    let config = Config { pending_response_buffer: room.in_flight };
+    let channel = BaseChannel::new(config, wire);
+    turns.drive(run(channel, service, (&gate, busy), room, stop)).await
+}
+
+type Wire<Req, Resp> = BaseChannel<Req, Resp, Transport<ServerCodec<Req, Resp>, Response<Resp>>>;
+
+async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
+    channel: Wire<Box<Req>, Box<Resp>>,
+    service: &dyn Service<Req, Resp>,
+    (gate, busy): (&Arc<Gate>, &(dyn Fn() + Sync)),
+    room: Room,
+    stop: &CancellationToken,
+) -> io::Result<()> {
+    let mut requests = pin!(channel.requests());
+    let mut running = FuturesUnordered::new();
+    let mut stopped = pin!(stop.cancelled());
+    loop {
+        tokio::select! {
+            biased;
+            // Checked first: a client that always sends another request must not delay a stop.
+            () = &mut stopped => break,
+            next = requests.next() => match next {
+                Some(Ok(request)) => {
+                    let pass = gate.enter();
+                    if gate.in_flight() >= room.in_flight {
+                        busy();
+                    }
+                    running.push(async move {
+                        gate.writable().await;
+                        request.execute(Served(service)).await;
+                        drop(pass);
+                    });
+                }
+                Some(Err(error)) => return Err(into_io(error)),
+                None => return Ok(()),
+            },
+            Some(()) = running.next(), if !running.is_empty() => {}
+        }
+    }
+    gate.close();
+    let last = async {
+        poll_fn(|cx| finish(&mut requests, &mut running, cx)).await?;
+        requests.as_mut().channel_pin_mut().close().await.map_err(into_io)
+    };
+    finish_within(room.drain, last).await
+}
+
+/// Waits for the last answers on a connection of a stopping node, and drops those that are late.
+///
+/// # Errors
+/// That of `last`.
+pub async fn finish_within<T>(
+    drain: Duration,
+    last: impl Future<Output = Result<(), T>>,
+) -> Result<(), T> {
+    tokio::time::timeout(drain, last).await.unwrap_or_else(|_| {
+        tracing::warn!("a request had no answer {drain:?} after this node began to stop");
+        Ok(())
+    })
+}
+
+/// Ready when every request in flight was answered, or when the connection has ended.
+fn finish<Req, Resp, F>(
+    requests: &mut Pin<&mut Requests<Wire<Req, Resp>>>,
+    running: &mut FuturesUnordered<F>,
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<()>>
+where
+    Req: DeserializeOwned,
+    Resp: Reply,
+    F: Future<Output = ()>,
+{
+    while let Poll::Ready(Some(())) = running.poll_next_unpin(cx) {}
+    // No more requests are read. This only sends the replies.
+    match requests.poll_next_unpin(cx) {
+        Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(into_io(error))),
+        Poll::Ready(None) => return Poll::Ready(Ok(())),
+        Poll::Ready(Some(Ok(_))) => cx.waker().wake_by_ref(),
+        Poll::Pending => {}
+    }
+    let done = running.is_empty() && requests.channel().in_flight_requests() == 0;
+    if done { Poll::Ready(Ok(())) } else { Poll::Pending }
+}
+
+fn into_io(error: ChannelError<io::Error>) -> io::Error {
+    let (ChannelError::Read(source)
+    | ChannelError::Ready(source)
+    | ChannelError::Write(source)
+    | ChannelError::Flush(source)
+    | ChannelError::Close(source)) = error;
+    io::Error::new(source.kind(), source.to_string())
+}
+
+/// When the caller stops waiting.
+#[expect(clippy::disallowed_types, reason = "tarpc counts its deadlines on std's clock")]
+fn deadline_of(context: &tarpc::context::Context) -> Instant {
+    let left = context.deadline.saturating_duration_since(std::time::Instant::now());
+    Instant::now() + time_asked_for(left)
+}
+
+/// The caller's timeout, calculated from the remaining time on the wire. The time of the transfer
+/// is added back, because it must not influence a simulation run that is repeated.
+fn time_asked_for(left: Duration) -> Duration {
+    // Clients other than dsync's may send less than the slack.
+    whole_steps(left.checked_sub(DEADLINE_SLACK).unwrap_or(left))
+}
