@@ -14,6 +14,7 @@ use dsync_core::node::Role;
 use crate::args::DevArgs;
 use crate::assembly::{CannotStart, RunningNode};
 use crate::run::{Signals, real_host};
+use crate::task::join_few;
 use crate::telemetry::{Recent, Telemetry};
 use crate::{exit, report};
 
@@ -177,7 +178,7 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
         }
         () = greeting => {}
     }
-    let stopping = futures::future::join_all(nodes.into_iter().map(RunningNode::stop));
+    let stopping = join_few(nodes.into_iter().map(RunningNode::stop));
     tokio::select! {
         _ = stopping => ExitCode::SUCCESS,
         _ = signals.next() => ExitCode::from(130),
@@ -204,7 +205,7 @@ async fn settled(nodes: &[RunningNode]) {
         let mut reason = node.service().parts().telemetry.readiness.subscribe();
         async move { drop(reason.wait_for(Option::is_none).await) }
     };
-    let all = futures::future::join_all(nodes.iter().map(serves));
+    let all = join_few(nodes.iter().map(serves));
     drop(tokio::time::timeout(SETTLING, all).await);
 }
 

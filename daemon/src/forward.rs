@@ -1,6 +1,5 @@
 //! Forwards requests to the node that can serve them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use dsync::net::Net;
 use dsync::preamble::Plane;
 use dsync::{CallError, NodeConnection};
 use dsync_core::config::NodeConfig;
+use dsync_core::vec_map::VecMap;
 use dsync_core::{Code, Fault};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -45,7 +45,7 @@ pub struct Forwarder {
     node: String,
     address: String,
     nodes: Arc<Nodes>,
-    ways: Mutex<BTreeMap<(String, bool), Arc<Route>>>,
+    ways: Mutex<VecMap<(String, bool), Arc<Route>>>,
 }
 
 impl Forwarder {
@@ -102,7 +102,7 @@ impl Forwarder {
 
     fn way(&self, address: &str, waits: bool) -> Arc<Route> {
         let mut ways = self.ways.lock();
-        Arc::clone(ways.entry((address.to_owned(), waits)).or_default())
+        Arc::clone(ways.get_or_default((address.to_owned(), waits)))
     }
 
     /// Sends no more requests on the connections to this address, because the node may never answer

@@ -1,7 +1,7 @@
 //! Sends greetings to all configured nodes: forms the cluster, fills the directory, and detects
 //! missing nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,12 +16,13 @@ use dsync_core::format::{Format, Member};
 use dsync_core::node::{DirectoryEntry, Hello, Role};
 use dsync_core::raft::called::{called, is_itself};
 use dsync_core::raft::formation::PeerAnswer;
-use futures::future::join_all;
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::directory::{Nodes, OwnGreeting};
+use crate::task::join_few;
 
 /// Maximum length of the reason that a stopped node reported.
 const WORDS_MAX: usize = 1_000;
@@ -56,11 +57,11 @@ struct Inner {
     peers: Vec<String>,
     others: Vec<String>,
     nodes: Arc<Nodes>,
-    slots: Mutex<BTreeMap<String, Slot>>,
+    slots: Mutex<VecMap<String, Slot>>,
     /// Current addresses of members that have moved and are in no list.
     moved: Mutex<BTreeSet<String>>,
     /// Why and when nodes stopped, by NODE_ID, until they are back.
-    ended: Mutex<BTreeMap<String, (Instant, LastWords)>>,
+    ended: Mutex<VecMap<String, (Instant, LastWords)>>,
     /// The address that the others use for this node, once it was verified.
     called: watch::Sender<Option<String>>,
 }
@@ -75,7 +76,7 @@ impl Greeter {
             peers: config.peers.clone(),
             others: config.cluster.clone(),
             nodes,
-            slots: Mutex::new(BTreeMap::new()),
+            slots: Mutex::new(VecMap::new()),
             moved: Mutex::new(BTreeSet::new()),
             ended: Mutex::default(),
             called: watch::Sender::new(None),
@@ -96,7 +97,7 @@ impl Greeter {
     ) -> Vec<PeerAnswer> {
         let moved = self.look_for(me, members, beside);
         let all = self.inner.peers.iter().chain(&self.inner.others).chain(&moved);
-        join_all(all.map(|address| self.greet(address, me))).await;
+        join_few(all.map(|address| self.greet(address, me))).await;
         self.answers()
     }
 
@@ -133,7 +134,7 @@ impl Greeter {
         let open = self.inner.slots.lock().get(address).and_then(|slot| slot.connection.clone());
         let answer = self.ask(address, open, me).await;
         let mut slots = self.inner.slots.lock();
-        let slot = slots.entry(address.to_owned()).or_default();
+        let slot = slots.get_or_default(address.to_owned());
         // A later greeting may already have been answered by another run of the node.
         if slot.asked > asked {
             return;

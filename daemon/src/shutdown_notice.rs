@@ -10,10 +10,10 @@ use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
-use futures::future::join_all;
 
 use crate::assembly::CannotStart;
 use crate::directory::OwnGreeting;
+use crate::task::join_few;
 
 /// Timeout, because a supervisor waits for the end of the node.
 const WITHIN: Duration = Duration::from_millis(500);
@@ -51,7 +51,7 @@ impl ShutdownNotice {
                 drop(peer.ends(words.clone(), WITHIN).await);
             }
         });
-        drop(tokio::time::timeout(WITHIN, join_all(telling)).await);
+        drop(tokio::time::timeout(WITHIN, join_few(telling)).await);
     }
 }
 

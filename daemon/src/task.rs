@@ -1,8 +1,11 @@
-//! Starts tasks.
+//! Starts tasks, and waits for several futures at once.
 
 use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
 use futures::FutureExt as _;
+use futures::future::{MaybeDone, maybe_done};
 use tokio::task::JoinHandle;
 use tracing::Instrument as _;
 
@@ -10,4 +13,58 @@ use tracing::Instrument as _;
 /// result, and not for each task.
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(task.boxed().in_current_span())
+}
+
+/// `join_all` for a future per node: whenever one is woken, all are polled. That of `futures` does the same up to
+/// thirty, and brings a scheduler for more, which is compiled anew for each use.
+pub(crate) fn join_few<F: Future>(futures: impl IntoIterator<Item = F>) -> JoinFew<F> {
+    let mut all = Vec::new();
+    for future in futures {
+        all.push(Box::pin(maybe_done(future)));
+    }
+    JoinFew(all)
+}
+
+/// The outputs of several futures, in their order.
+pub(crate) struct JoinFew<F: Future>(Vec<Pin<Box<MaybeDone<F>>>>);
+
+impl<F: Future> Future for JoinFew<F> {
+    type Output = Vec<F::Output>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut waits = false;
+        for one in &mut self.0 {
+            waits |= one.as_mut().poll(cx).is_pending();
+        }
+        if waits {
+            return Poll::Pending;
+        }
+        let mut outputs = Vec::with_capacity(self.0.len());
+        for one in &mut self.0 {
+            if let Some(output) = one.as_mut().take_output() {
+                outputs.push(output);
+            }
+        }
+        Poll::Ready(outputs)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn futures_run_side_by_side_and_their_outputs_keep_their_order() {
+        let begun = Instant::now();
+        let after = async |seconds| {
+            sleep(Duration::from_secs(seconds)).await;
+            begun.elapsed().as_secs()
+        };
+        assert_eq!(join_few([3, 0, 2].map(after)).await, [3, 0, 2]);
+        assert!(join_few([].map(after)).await.is_empty());
+    }
 }

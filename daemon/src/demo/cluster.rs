@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::Broken;
 use crate::assembly::CannotStart;
 use crate::dev::Ports;
+use crate::task::join_few;
 use crate::telemetry::Recent;
 use crate::{dev, exit};
 
@@ -104,7 +105,7 @@ impl Cluster {
     /// Stops all nodes cleanly.
     pub(super) async fn stop(mut self) -> Result<(), Broken> {
         let nodes: Vec<LiveNode> = self.live.iter_mut().filter_map(Option::take).collect();
-        let ended = futures::future::join_all(nodes.into_iter().map(|n| n.end(End::Stop))).await;
+        let ended = join_few(nodes.into_iter().map(|n| n.end(End::Stop))).await;
         ended.into_iter().collect()
     }
 
@@ -122,7 +123,7 @@ impl Cluster {
 
     /// The Raft status of each node.
     pub(super) async fn statuses(&self) -> Vec<Result<RaftStatus, Fault>> {
-        futures::future::join_all(self.asked.iter().map(status)).await
+        join_few(self.asked.iter().map(status)).await
     }
 
     /// The leader with the highest term, recently acknowledged by a quorum.

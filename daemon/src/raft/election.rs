@@ -1,10 +1,11 @@
 //! Reasons and results of elections, as text.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dsync::peer::RaftReply;
 use dsync_core::logs::NodeEvent;
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 
@@ -36,7 +37,7 @@ struct Round {
     term: u64,
     pre: bool,
     why: String,
-    answers: BTreeMap<String, String>,
+    answers: VecMap<String, String>,
     said: Instant,
 }
 
@@ -75,7 +76,7 @@ impl Elections {
             inner.last = Some(self.failed(&round));
         }
         tracing::info!(node = self.node, term, pre_vote = pre, reason = %why, "election begins");
-        let (answers, said) = (BTreeMap::new(), Instant::now());
+        let (answers, said) = (VecMap::new(), Instant::now());
         inner.round = Some(Round { term, pre, why, answers, said });
         if !pre {
             self.metrics.election(reason);

@@ -1,7 +1,6 @@
 //! Disk problems with which a node keeps running: reported in its status, and so by the doctor.
 
-use std::collections::BTreeMap;
-
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 
 /// The affected part.
@@ -19,7 +18,7 @@ pub(super) enum ProblemKind {
 
 /// One message per kind, until the problem is solved.
 #[derive(Debug, Default)]
-pub(super) struct Problems(Mutex<BTreeMap<ProblemKind, String>>);
+pub(super) struct Problems(Mutex<VecMap<ProblemKind, String>>);
 
 impl Problems {
     /// Sets a problem; logs it once per kind.

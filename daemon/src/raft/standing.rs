@@ -19,14 +19,14 @@ use dsync::{PeerConnection, peer};
 use dsync_core::format::Format;
 use dsync_core::node::RaftId;
 use dsync_core::raft::room::Rooms;
-use futures::future::join_all;
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::engine::Core;
 use super::fs::REJOIN;
 use super::types::{LogId, RaftNode};
-use crate::task::spawn;
+use crate::task::{join_few, spawn};
 
 /// Timeout of one request.
 const WITHIN: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ struct Told {
 /// What this node and the others know about each other.
 #[derive(Debug, Default)]
 pub(super) struct PeerReports {
-    told: Mutex<BTreeMap<RaftId, Told>>,
+    told: Mutex<VecMap<RaftId, Told>>,
     /// Members that have confirmed this node's position since it started.
     vouched: Mutex<BTreeSet<RaftId>>,
     /// The last one of them, because most calls come from the leader.
@@ -56,7 +56,7 @@ pub(super) struct PeerReports {
     /// When the last attempt to ask a leader failed: it may reach this node, but not the other way
     /// round.
     in_vain: Mutex<Option<Instant>>,
-    links: Mutex<BTreeMap<RaftId, PeerConnection>>,
+    links: Mutex<VecMap<RaftId, PeerConnection>>,
     /// Since when this node's disk is nearly full.
     short: Mutex<Option<Instant>>,
     /// The disk space of all voters, with the time of the last check.
@@ -150,7 +150,7 @@ impl Core {
         for (id, _) in membership.nodes().filter(|(id, _)| **id != self.transport().raft_id()) {
             let kept = self.known_of(*id);
             let mut told = self.standings().told.lock();
-            told.entry(*id).or_insert(Told { kept, short: None }).kept = kept;
+            told.get_or_insert_with(*id, || Told { kept, short: None }).kept = kept;
         }
     }
 
@@ -161,7 +161,7 @@ impl Core {
         let members = metrics.membership_config.membership().nodes();
         let told = members.filter(|(id, _)| vouched.contains(id));
         let told = told.map(|(id, member)| self.stand_before(*id, member));
-        drop(tokio::time::timeout(ALL_WITHIN, join_all(told)).await);
+        drop(tokio::time::timeout(ALL_WITHIN, join_few(told)).await);
     }
 
     /// Handles the report of a member; returns its previously known position.
@@ -216,7 +216,7 @@ impl Core {
             let (engine, id, member) = (self.clone(), *id, member.clone());
             spawn(async move { engine.stand_before(id, &member).await })
         });
-        drop(tokio::time::timeout(ALL_WITHIN, join_all(asked)).await);
+        drop(tokio::time::timeout(ALL_WITHIN, join_few(asked)).await);
         if let Some(why) = self.ended() {
             return Err(why.clone());
         }
@@ -268,7 +268,7 @@ impl Core {
                 tracing::debug!(node = %member.node, why, "cannot report the end of the log");
             }
         });
-        join_all(all).await;
+        join_few(all).await;
     }
 
     async fn stand_before(&self, id: RaftId, member: &RaftNode) -> Result<(), String> {

@@ -12,6 +12,7 @@ use dsync::peer::Destination;
 use dsync::preamble::Plane;
 use dsync_core::config::Timers;
 use dsync_core::node::{ClusterId, RaftId};
+use dsync_core::vec_map::VecMap;
 use dsync_core::{Code, Fault};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -56,7 +57,7 @@ pub struct Transport {
     clock: RwLock<Option<Clock>>,
     on_time: RwLock<Option<OnTime>>,
     names: RwLock<BTreeMap<RaftId, String>>,
-    contacts: Mutex<BTreeMap<RaftId, Contact>>,
+    contacts: Mutex<VecMap<RaftId, Contact>>,
     leader_heard: Mutex<Option<(RaftId, Instant)>>,
     /// Log index that the leader had committed when it was heard for the first time, or again.
     owed: AtomicU64,
@@ -98,7 +99,7 @@ impl Transport {
             clock: RwLock::new(None),
             on_time: RwLock::new(None),
             names: RwLock::new(BTreeMap::new()),
-            contacts: Mutex::new(BTreeMap::new()),
+            contacts: Mutex::new(VecMap::new()),
             leader_heard: Mutex::new(None),
             owed: AtomicU64::new(0),
             led: Mutex::new(None),
@@ -321,16 +322,16 @@ impl Transport {
 
     pub(super) fn note_success(&self, peer: RaftId) {
         let mut contacts = self.contacts.lock();
-        let contact =
-            contacts.entry(peer).or_insert(Contact { last_success: None, last_failure: None });
+        let contact = contacts
+            .get_or_insert_with(peer, || Contact { last_success: None, last_failure: None });
         contact.last_success = Some(Instant::now());
     }
 
     /// Records a failure, and logs it once per outage.
     pub(super) fn note_failure(&self, peer: RaftId, node: &RaftNode, why: &str) {
         let mut contacts = self.contacts.lock();
-        let contact =
-            contacts.entry(peer).or_insert(Contact { last_success: None, last_failure: None });
+        let contact = contacts
+            .get_or_insert_with(peer, || Contact { last_success: None, last_failure: None });
         let first = match (&contact.last_success, &contact.last_failure) {
             (Some(good), Some((bad, _))) => good > bad,
             (_, last) => last.is_none(),

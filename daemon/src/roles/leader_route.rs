@@ -14,12 +14,12 @@ use dsync::PeerConnection;
 use dsync::api::{AdminReply, AdminRequest, Head};
 use dsync_core::node::RaftId;
 use dsync_core::promised::Class;
-use futures::future::join_all;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::forward::Forwarder;
 use crate::raft::{Core, RaftNode};
+use crate::task::join_few;
 
 /// Time between two checks.
 const LOOK: Duration = Duration::from_millis(200);
@@ -89,7 +89,7 @@ impl LeaderRoute {
         let addresses: Vec<String> =
             others.map(|(_, node)| self.forwarder.address_of(node)).collect();
         let (to, until) = (self.forwarder.address_of(at), Instant::now() + ASK);
-        let tried = join_all(addresses.into_iter().map(|address| {
+        let tried = join_few(addresses.into_iter().map(|address| {
             let request = AdminRequest::DialCheck { address: to.clone() };
             async move {
                 let head = Head::default();

@@ -1,8 +1,8 @@
 //! Limits how often similar events are logged.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -11,7 +11,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 
 /// Tracks when the next line may be logged for each kind of event.
 #[derive(Debug, Default)]
-pub(super) struct LogThrottle(Mutex<BTreeMap<&'static str, Instant>>);
+pub(super) struct LogThrottle(Mutex<VecMap<&'static str, Instant>>);
 
 impl LogThrottle {
     /// True for the first event of this kind, and for the first one after each pause.

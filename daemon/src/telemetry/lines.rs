@@ -5,11 +5,12 @@
 //! numbered from 1 in each run of a process, so that a client that follows them detects restarts
 //! and missing lines.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dsync::api::{LOGS_MAX, LogLevel, LogLine, LogPage};
 use dsync_core::config::LogFormat;
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -56,7 +57,7 @@ struct Rings {
     last: u64,
     /// Lines logged outside of all nodes, with which the buffer of each node starts.
     outside: Ring,
-    nodes: BTreeMap<String, Ring>,
+    nodes: VecMap<String, Ring>,
 }
 
 #[derive(Debug, Clone, Default)]

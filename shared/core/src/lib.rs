@@ -40,5 +40,7 @@ pub mod redis;
 #[cfg_attr(promised, doc(hidden))]
 pub mod text;
 mod tree;
+#[cfg_attr(promised, doc(hidden))]
+pub mod vec_map;
 
 pub use fault::{Code, Effect, Fault};

@@ -309,10 +309,8 @@ enum PutError {
 fn put<T: Serialize>(item: &T, max: usize, to: &mut BytesMut) -> Result<(), PutError> {
     let start = to.len();
     to.put_bytes(0, HEADER);
-    let end = start + HEADER + max;
-    let written = postcard::serialize_with_flavor(item, Into { to, end });
-    match written {
-        Ok(()) => {
+    let error = match postcard::serialize_with_flavor(item, Into { to, size: 0, max }) {
+        Ok(size) if size <= max => {
             if let Some((header, body)) =
                 to.get_mut(start..).and_then(<[u8]>::split_first_chunk_mut::<HEADER>)
             {
@@ -320,32 +318,32 @@ fn put<T: Serialize>(item: &T, max: usize, to: &mut BytesMut) -> Result<(), PutE
                 let whole = u64::from(length) << 32 | u64::from(crc32c::crc32c(body));
                 *header = whole.to_be_bytes();
             }
-            Ok(())
+            return Ok(());
         }
-        Err(error) => {
-            to.truncate(start);
-            match postcard::experimental::serialized_size(item) {
-                Ok(size) if size > max => Err(PutError::TooLarge(size)),
-                _ => Err(PutError::Codec(error)),
-            }
-        }
-    }
+        Ok(size) => PutError::TooLarge(size),
+        Err(error) => PutError::Codec(error),
+    };
+    to.truncate(start);
+    Err(error)
 }
 
-/// Writes to a buffer with a size limit.
+/// Writes to a buffer. Beyond `max` it only counts, so that the error can tell the size.
 struct Into<'a> {
     to: &'a mut BytesMut,
-    end: usize,
+    size: usize,
+    max: usize,
 }
 
 impl Flavor for Into<'_> {
-    type Output = ();
+    type Output = usize;
 
+    // Or it is written out for each field of each message.
+    #[inline(never)]
     fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
-        if data.len() > self.end.saturating_sub(self.to.len()) {
-            return Err(postcard::Error::SerializeBufferFull);
+        self.size = self.size.saturating_add(data.len());
+        if self.size <= self.max {
+            self.to.extend_from_slice(data);
         }
-        self.to.extend_from_slice(data);
         Ok(())
     }
 
@@ -353,8 +351,8 @@ impl Flavor for Into<'_> {
         self.try_extend(&[data])
     }
 
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
+    fn finalize(self) -> postcard::Result<usize> {
+        Ok(self.size)
     }
 }
 

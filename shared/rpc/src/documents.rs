@@ -8,6 +8,14 @@
 //! Fields keep their order in a program that builds `serde_json` with `preserve_order`. This crate does not
 //! turn that on: it would change the maps of every program that uses the library.
 
+/// `json!` for one object whose values are expressions. That macro writes out the insertion of each field, which for
+/// all documents takes longer to compile than anything else in this crate.
+macro_rules! object {
+    ({ $($name:tt : $value:expr),* $(,)? }) => {
+        $crate::documents::object_of(&[$(($name, &$value)),*])
+    };
+}
+
 pub mod cache;
 pub mod cluster;
 pub mod doctor;
@@ -24,6 +32,22 @@ use serde_json::{Value, json};
 
 /// Version of every document.
 const API_VERSION: &str = "dsync/v1";
+
+/// The value of a field.
+trait Field {
+    fn json(&self) -> Value;
+}
+
+impl<T: serde::Serialize> Field for T {
+    fn json(&self) -> Value {
+        json!(self)
+    }
+}
+
+#[inline(never)]
+fn object_of(fields: &[(&str, &dyn Field)]) -> Value {
+    Value::Object(fields.iter().map(|(name, value)| ((*name).to_owned(), value.json())).collect())
+}
 
 /// A document before it is text.
 #[derive(Debug, Clone)]
@@ -48,7 +72,7 @@ impl Document {
         item_kind: &'static str,
         items: impl IntoIterator<Item = Value>,
     ) -> Self {
-        let fields = json!({ "items": Value::from_iter(items) });
+        let fields = object!({ "items": Value::from_iter(items) });
         Self { kind, item_kind: Some(item_kind), fields }
     }
 
@@ -85,7 +109,7 @@ impl Document {
 }
 
 fn whole(kind: &str, fields: &Value) -> Value {
-    joined(json!({"apiVersion": API_VERSION, "kind": kind}), fields.clone())
+    joined(object!({"apiVersion": API_VERSION, "kind": kind}), fields.clone())
 }
 
 /// An object with the fields of another one after its own.

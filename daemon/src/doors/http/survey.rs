@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, Head};
 use dsync::documents::node::{NodeRef, NodeReply};
-use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::asked::{Asked, ForNode, Said};
 use super::problem::{Problem, Result};
+use crate::task::join_few;
 
 /// Maximum time for one node.
 const EACH: Duration = Duration::from_secs(1);
@@ -53,5 +53,5 @@ pub(super) async fn of_each<R: ForNode + Sync, T>(
             said.and_then(|said| read(said.reply).ok_or_else(|| Problem::unexpected(&said.by)));
         NodeReply { known, answer: answer.map_err(Problem::into_fault) }
     };
-    join_all(known.into_iter().map(ask)).await
+    join_few(known.into_iter().map(ask)).await
 }

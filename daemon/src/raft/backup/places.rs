@@ -1,11 +1,11 @@
 //! Places for the backups that are being transferred: there are only a few, because each backup is
 //! in memory as a whole.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Fault;
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ struct Transfer<T> {
 
 /// The places for one direction. Cheap to clone.
 #[derive(Debug)]
-pub(super) struct Places<T>(Arc<Mutex<BTreeMap<u64, Transfer<T>>>>);
+pub(super) struct Places<T>(Arc<Mutex<VecMap<u64, Transfer<T>>>>);
 
 impl<T> Clone for Places<T> {
     fn clone(&self) -> Self {

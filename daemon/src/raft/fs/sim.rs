@@ -1,6 +1,5 @@
 //! A file system in memory that can fail like a disk.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -8,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::raft::room::Space;
+use dsync_core::vec_map::{VecMap, VecSet};
 use parking_lot::Mutex;
 
 use super::{Fs, FsFile, FsLock};
@@ -36,14 +36,14 @@ pub struct SimFs(Arc<Mutex<State>>);
 
 #[derive(Debug, Default, Clone)]
 struct State {
-    inodes: BTreeMap<u64, Inode>,
+    inodes: VecMap<u64, Inode>,
     /// Names, as programs see them.
-    names: BTreeMap<PathBuf, u64>,
+    names: VecMap<PathBuf, u64>,
     /// Names that survive a power failure.
-    durable_names: BTreeMap<PathBuf, u64>,
+    durable_names: VecMap<PathBuf, u64>,
     /// Created folders, and whether they survive a power failure. All others have always existed.
-    folders: BTreeMap<PathBuf, bool>,
-    locks: BTreeSet<PathBuf>,
+    folders: VecMap<PathBuf, bool>,
+    locks: VecSet<PathBuf>,
     next_inode: u64,
     generation: u64,
     written: u64,
@@ -173,7 +173,7 @@ impl SimFs {
         }
         state.lose_folders();
         state.durable_names = state.names.clone();
-        let used: BTreeSet<u64> = state.names.values().copied().collect();
+        let used: VecSet<u64> = state.names.values().copied().collect();
         state.inodes.retain(|id, _| used.contains(id));
     }
 
@@ -268,7 +268,7 @@ impl State {
     }
 
     fn used(&self) -> u64 {
-        let files: BTreeSet<u64> = self.names.values().copied().collect();
+        let files: VecSet<u64> = self.names.values().copied().collect();
         let sizes = files.iter().filter_map(|id| self.inodes.get(id));
         sizes.map(|inode| u64::try_from(inode.current.len()).unwrap_or(u64::MAX)).sum()
     }
@@ -303,7 +303,7 @@ impl Fs for SimFs {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         self.now(|state| {
             for one in dir.ancestors().filter(|one| one.components().count() > 2) {
-                state.folders.entry(one.to_path_buf()).or_insert(false);
+                state.folders.get_or_default(one.to_path_buf());
             }
             Ok(())
         })
@@ -344,7 +344,7 @@ impl Fs for SimFs {
             let inside = state.names.keys().filter_map(|path| path.strip_prefix(dir).ok());
             let names = inside.filter_map(|path| path.components().next());
             let names = names.map(|name| name.as_os_str().to_string_lossy().into_owned());
-            let names: BTreeSet<String> = names.collect();
+            let names: VecSet<String> = names.collect();
             Ok(names.into_iter().collect())
         })
     }
@@ -458,7 +458,7 @@ impl Drop for SimLock {
     fn drop(&mut self) {
         let mut state = self.fs.0.lock();
         if state.generation == self.generation {
-            state.locks.remove(&self.path);
+            state.locks.retain(|path| *path != self.path);
         }
     }
 }

@@ -15,6 +15,7 @@ use dsync_core::cache::store::hash_of;
 use dsync_core::cache::told::Revocation;
 use dsync_core::cache::view::Member;
 use dsync_core::name::Name;
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -84,7 +85,7 @@ pub(super) struct Home {
     executor: Name,
     /// Keys that nodes with write-back may have changed when their session or the view ended, until
     /// they open another session.
-    before: Arc<Mutex<BTreeMap<Name, Vec<UnwrittenKey>>>>,
+    before: Arc<Mutex<VecMap<Name, Vec<UnwrittenKey>>>>,
     /// The generation that it writes with. After a repeated write, the old generation is fenced
     /// off.
     generation: Arc<AtomicU64>,

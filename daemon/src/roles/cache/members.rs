@@ -13,14 +13,13 @@ use dsync_core::cache::told::WritePolicy;
 use dsync_core::cache::view::{Member, View, partition_of};
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
-use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::backing::BackingStore;
 use super::remote_calls::Cache;
-use crate::task::spawn;
+use crate::task::{join_few, spawn};
 use crate::telemetry::wall_ms;
 
 /// The part of a node's lease that is left when it stops writing dirty keys. The others wait until
@@ -455,7 +454,7 @@ impl Members {
                 tokio::time::sleep(SOON).await;
             }
         });
-        drop(tokio::time::timeout(self.third(), join_all(asking)).await);
+        drop(tokio::time::timeout(self.third(), join_few(asking)).await);
     }
 
     /// Removes the heartbeat of this node, and reads the view. If that fails, the others notice by

@@ -1,6 +1,5 @@
 //! Connections to the other cache nodes, one for each.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,6 +11,7 @@ use dsync::{CallError, PeerConnection};
 use dsync_core::Fault;
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -34,7 +34,7 @@ struct Shared {
     node: Name,
     incarnation: u64,
     cluster: watch::Receiver<Option<ClusterId>>,
-    connections: Mutex<BTreeMap<String, PeerConnection>>,
+    connections: Mutex<VecMap<String, PeerConnection>>,
     calls: AtomicU64,
 }
 

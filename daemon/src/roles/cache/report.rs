@@ -14,11 +14,11 @@ use dsync_core::cache::store::Policy;
 use dsync_core::cache::told::LineState;
 use dsync_core::cache::view::{Member, partition_of};
 use dsync_core::name::Name;
-use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::CacheRole;
 use super::table::Figures;
+use crate::task::join_few;
 use crate::telemetry::{CacheMetrics, CacheNow as Now};
 
 /// Maximum time for one node to answer.
@@ -41,7 +41,7 @@ impl CacheRole {
         let (directory, backing, lines) = tokio::join!(
             self.directory_of(home.as_ref(), key, by),
             self.cache.read_memory(key, by),
-            join_all(lines)
+            join_few(lines)
         );
         let (directory, holders, waiting) = directory;
         let (item, ttl_ms, _) = backing?;

@@ -1,11 +1,11 @@
 //! Examines Redis with a separate connection, and reports the result.
 
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
 use dsync_core::doctor::{RedisClass, RedisSeen, UNSYNCED};
+use dsync_core::vec_map::VecMap;
 use futures::future::select_ok;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::cluster_async::ClusterConnection;
@@ -267,7 +267,7 @@ async fn write(to: &mut impl ConnectionLike, seen: &mut RedisSeen) -> Result<(),
 
 /// Reads the fields of `INFO`.
 fn read(info: &str, seen: &mut RedisSeen) {
-    let fields: BTreeMap<&str, &str> =
+    let fields: VecMap<&str, &str> =
         info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
     let get = |name: &str| fields.get(name).map(|value| (*value).to_owned());
     let number = |name: &str| fields.get(name).and_then(|value| value.parse().ok());

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
-use futures::future::join_all;
 use redis::{AsyncConnectionConfig, ErrorKind, RedisError, RedisResult};
 
 use super::connect;
 use super::fault::said;
+use crate::task::join_few;
 
 /// Timeout of one Sentinel.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -40,7 +40,7 @@ pub(super) async fn master(redis: &Redis) -> Result<(String, u16), String> {
         ask(sentinel, redis).await.map_err(|why| format!("{sentinel}: {why}"))
     });
     let (mut known, mut failures) = (Vec::new(), Vec::new());
-    for answer in join_all(answers).await {
+    for answer in join_few(answers).await {
         match answer {
             Ok(one) => known.push(one),
             Err(why) => failures.push(why),

@@ -1,5 +1,6 @@
 //! Information about a Redis server, and whether it is safe for data.
 
+use dsync_core::vec_map::VecMap;
 use std::collections::BTreeMap;
 
 /// When a server writes its data to disk.
@@ -46,7 +47,7 @@ impl Server {
     /// Reads the output of `INFO` and, if it is allowed, `CONFIG GET *appendfsync*`: names and
     /// values alternate.
     pub(super) fn read(info: &str, config: &[String]) -> Self {
-        let fields: BTreeMap<&str, &str> =
+        let fields: VecMap<&str, &str> =
             info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
         let get = |name: &str| fields.get(name).copied().unwrap_or_default();
         let aof = get("aof_enabled") == "1";

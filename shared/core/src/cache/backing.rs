@@ -6,13 +6,12 @@
 //! version. This module decides for a single key; [`machine`](super::machine) stores all keys, and
 //! the model checker stores one.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use super::command::By;
 use super::item::{Item, Operation, Session};
 use super::told::Change;
+use crate::vec_map::VecMap;
 
 /// Versions to skip if some assigned versions may be lost: more than a node can assign to a key
 /// before it writes the value back ([`line`](super::line)).
@@ -40,7 +39,7 @@ pub struct Gate<P: Ord, N: Ord> {
     /// The epoch in which writes are accepted; 0: none.
     serving: u64,
     /// The first generation that may write, per partition and node.
-    fences: BTreeMap<P, BTreeMap<N, u64>>,
+    fences: VecMap<P, VecMap<N, u64>>,
     /// The highest version of any key.
     versions: u64,
 }
@@ -72,7 +71,7 @@ pub enum Judged<V, Out> {
 
 impl<P: Ord, N: Ord> Default for Gate<P, N> {
     fn default() -> Self {
-        Self { serving: 0, fences: BTreeMap::new(), versions: 0 }
+        Self { serving: 0, fences: VecMap::new(), versions: 0 }
     }
 }
 
@@ -105,8 +104,8 @@ impl<P: Ord + Clone, N: Ord + Clone> Gate<P, N> {
     pub fn fence(&mut self, partition: &P, node: &N, session: Session, skip: u64) -> bool {
         let serves = self.serving > 0 && session.epoch == self.serving;
         if serves {
-            let of_partition = self.fences.entry(partition.clone()).or_default();
-            let fence = of_partition.entry(node.clone()).or_default();
+            let of_partition = self.fences.get_or_default(partition.clone());
+            let fence = of_partition.get_or_default(node.clone());
             let first = session.generation.saturating_add(1);
             if first > *fence {
                 *fence = first;
@@ -125,7 +124,7 @@ impl<P: Ord + Clone, N: Ord + Clone> Gate<P, N> {
     /// Accepts no writes until the next [`take_over`](Self::take_over), and continues the versions
     /// from this one.
     pub fn shut(&mut self, versions: u64) {
-        *self = Self { serving: 0, fences: BTreeMap::new(), versions };
+        *self = Self { serving: 0, fences: VecMap::new(), versions };
     }
 
     /// Decides about a write to a key of this partition with this state. It changes nothing; call

@@ -6,9 +6,10 @@
 //! read again. Checking the version would not be enough, because a late write would also increase
 //! it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use super::item::{Gid, Item, Right, Session, Take};
+use crate::vec_map::VecMap;
 
 /// Id of a request, assigned by the home.
 pub type RequestId = u64;
@@ -131,7 +132,7 @@ struct Holder {
 /// Nodes that hold the key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Holders<N> {
-    Shared(BTreeMap<N, Holder>),
+    Shared(VecMap<N, Holder>),
     Exclusive(N, Holder),
 }
 
@@ -150,7 +151,7 @@ struct Serving<N, O> {
     request: Request<N, O>,
     stage: Stage,
     /// Revocations that are not acknowledged yet.
-    waiting: BTreeMap<N, (u64, Session)>,
+    waiting: VecMap<N, (u64, Session)>,
 }
 
 /// The directory entry of a key. `Default`: no node holds it.
@@ -168,7 +169,7 @@ pub struct Entry<N, O> {
 impl<N: Ord, O> Default for Entry<N, O> {
     fn default() -> Self {
         Self {
-            holders: Holders::Shared(BTreeMap::new()),
+            holders: Holders::Shared(VecMap::new()),
             given: None,
             unfenced: Vec::new(),
             serving: None,
@@ -427,7 +428,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
                 Want::Line(Right::Exclusive) | Want::Execute(_) | Want::Clear => Take::Invalidate,
             };
             let stage = Stage::Revoking;
-            self.serving = Some(Serving { request, stage, waiting: BTreeMap::new() });
+            self.serving = Some(Serving { request, stage, waiting: VecMap::new() });
             self.revoke_all(numbers, take, out);
         }
     }
@@ -492,7 +493,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
                 let next = self.queue.pop_front();
                 let stage = Stage::Revoking;
                 self.serving =
-                    next.map(|request| Serving { request, stage, waiting: BTreeMap::new() });
+                    next.map(|request| Serving { request, stage, waiting: VecMap::new() });
                 self.advance(out);
             }
         }

@@ -14,12 +14,13 @@
 //!   Then all known nodes count as silent, and a node that knows nothing also waits for their
 //!   longest lease. So all nodes should have the same lease if the backing store can lose data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::session::with_margin;
 use super::snapshot::RAFT_RUN;
 use super::view::{Member, Seen, View, next_view, view_anew, view_without};
 use crate::name::Name;
+use crate::vec_map::{VecMap, VecSet};
 
 /// An action for the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +62,7 @@ pub struct Membership {
     /// When the fence was last requested.
     asked_at: Option<u64>,
     /// Heartbeats of other runs, including those with the name of this node.
-    lives: BTreeMap<Name, (Member, Heartbeat)>,
+    lives: VecMap<Name, (Member, Heartbeat)>,
     /// How often the backing store was read.
     looks: u64,
     /// Since when a new view is needed.
@@ -81,7 +82,7 @@ impl Membership {
             ready: BTreeSet::new(),
             taken_over: false,
             asked_at: None,
-            lives: BTreeMap::new(),
+            lives: VecMap::new(),
             looks: 0,
             wanted: None,
             leaving: false,
@@ -300,7 +301,7 @@ impl Membership {
         let forgotten = !self.current;
         // Nothing is known about the time after the request was sent, so a late answer removes no
         // node.
-        let mut live: BTreeSet<Member> = self
+        let mut live: VecSet<Member> = self
             .lives
             .values()
             .filter(|(member, life)| is_fresh(member, life, sent))
@@ -308,7 +309,7 @@ impl Membership {
             .collect();
         live.retain(|member| member.node != self.me.node);
         live.insert(self.me.clone());
-        let members: BTreeSet<Member> = self.view.members.iter().cloned().collect();
+        let members: VecSet<Member> = self.view.members.iter().cloned().collect();
         if live == members && !forgotten {
             self.wanted = None;
             return;

@@ -4,9 +4,8 @@
 //! request arrived, plus a margin. So a node never reads after its home has expired the session, as
 //! long as the rates of their clocks differ by less than the margin.
 
-use std::collections::BTreeMap;
-
 use super::item::Session;
+use crate::vec_map::VecMap;
 
 /// The margin of a home: a twentieth of the lease.
 pub const MARGIN_DIVISOR: u64 = 20;
@@ -88,17 +87,17 @@ pub enum Opening {
 pub struct HomeSessions<N> {
     epoch: u64,
     lease_ms: u64,
-    open: BTreeMap<N, Opened>,
-    generations: BTreeMap<N, u64>,
+    open: VecMap<N, Opened>,
+    generations: VecMap<N, u64>,
     /// The last request of each node: the run of the node, and the number of the request in that
     /// run.
-    asked: BTreeMap<N, (u64, u64)>,
+    asked: VecMap<N, (u64, u64)>,
 }
 
 impl<N: Ord + Clone> HomeSessions<N> {
     /// No sessions.
     pub fn new(epoch: u64, lease_ms: u64) -> Self {
-        let (open, generations, asked) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let (open, generations, asked) = (VecMap::new(), VecMap::new(), VecMap::new());
         Self { epoch, lease_ms, open, generations, asked }
     }
 
@@ -118,7 +117,7 @@ impl<N: Ord + Clone> HomeSessions<N> {
         }
         let ended = before.map(|one| one.session);
         self.asked.insert(node.clone(), (incarnation, number));
-        let generation = self.generations.entry(node.clone()).or_default();
+        let generation = self.generations.get_or_default(node.clone());
         *generation += 1;
         let session = Session { epoch: self.epoch, generation: *generation };
         let until = now + with_margin(self.lease_ms);
@@ -150,7 +149,7 @@ impl<N: Ord + Clone> HomeSessions<N> {
 
     /// Ends and returns all expired sessions.
     pub fn run_out(&mut self, now: u64) -> Vec<(N, Session)> {
-        let (open, gone): (BTreeMap<N, Opened>, BTreeMap<N, Opened>) =
+        let (open, gone): (VecMap<N, Opened>, VecMap<N, Opened>) =
             std::mem::take(&mut self.open).into_iter().partition(|(_, open)| now < open.until);
         self.open = open;
         gone.into_iter().map(|(node, open)| (node, open.session)).collect()

@@ -1,7 +1,5 @@
 //! Snapshots of the backing store in canonical form: equal states give equal bytes.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
 use super::backing::Gate;
@@ -14,6 +12,7 @@ use crate::format::Format;
 use crate::name::Name;
 use crate::raft::moved;
 use crate::tree::Tree;
+use crate::vec_map::VecSet;
 
 /// Version of the snapshot format.
 pub const SNAPSHOT_VERSION: u32 = 1;
@@ -102,7 +101,7 @@ impl BackingMachine {
         machine.check_counters()?;
         let (here, there) = (&self.view, &machine.view);
         let known = [&here.members, &here.silent, &there.members, &there.silent];
-        let silent: BTreeSet<Member> = known.into_iter().flatten().cloned().collect();
+        let silent: VecSet<Member> = known.into_iter().flatten().cloned().collect();
         let view = View {
             epoch: here.epoch.max(there.epoch).saturating_add(1),
             run: RAFT_RUN.to_owned(),

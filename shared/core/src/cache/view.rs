@@ -4,13 +4,12 @@
 //! nodes that were removed from earlier views: they may be alive, and may read their copies until
 //! their leases expire.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
 use super::backing::{SKIP, SKIP_ANEW};
 use super::op::Key;
 use crate::name::Name;
+use crate::vec_map::VecSet;
 
 /// Number of partitions of the keys; each has one home.
 pub const PARTITIONS: u16 = 1_024;
@@ -180,7 +179,7 @@ pub struct Seen {
 }
 
 /// Some node in these views, or some live node, uses write-back.
-fn back(views: &[&View], live: &BTreeSet<Member>) -> bool {
+fn back(views: &[&View], live: &VecSet<Member>) -> bool {
     let of_view = |view: &&View| {
         view.back || view.members.iter().chain(&view.silent).any(|one| one.writes_back)
     };
@@ -189,9 +188,9 @@ fn back(views: &[&View], live: &BTreeSet<Member>) -> bool {
 
 /// The next view, with exactly the live nodes. `settled`: all leases of removed nodes have
 /// expired.
-pub fn next_view(now: &View, live: &BTreeSet<Member>, settled: bool) -> View {
+pub fn next_view(now: &View, live: &VecSet<Member>, settled: bool) -> View {
     let settled = settled || mutant!(SilentDropped);
-    let silent: BTreeSet<Member> = if now.is_anew() && !settled {
+    let silent: VecSet<Member> = if now.is_anew() && !settled {
         // Unknown leases may still be valid, so the next view inherits this uncertainty.
         [&now.members, &now.silent].into_iter().flatten().chain(live).cloned().collect()
     } else {
@@ -214,12 +213,12 @@ pub fn next_view(now: &View, live: &BTreeSet<Member>, settled: bool) -> View {
 pub fn view_anew(
     (now, found): (&View, &View),
     run: &str,
-    live: &BTreeSet<Member>,
+    live: &VecSet<Member>,
     keeps: bool,
 ) -> View {
     let before = [&now.members, &now.silent, &found.members, &found.silent].into_iter().flatten();
     let unknown = !keeps && !mutant!(NothingWasBefore);
-    let silent: BTreeSet<Member> = before.chain(live.iter().filter(|_| unknown)).cloned().collect();
+    let silent: VecSet<Member> = before.chain(live.iter().filter(|_| unknown)).cloned().collect();
     View {
         epoch: now.epoch + 1,
         run: run.to_owned(),
@@ -233,7 +232,7 @@ pub fn view_anew(
 pub fn view_without(now: &View, member: &Member, settled: bool) -> View {
     let members = now.members.iter().filter(|one| *one != member).cloned().collect();
     let silent = if settled { Vec::new() } else { now.silent.clone() };
-    let back = back(&[now], &BTreeSet::new());
+    let back = back(&[now], &VecSet::new());
     View { epoch: now.epoch + 1, run: now.run.clone(), members, silent, back }
 }
 
@@ -311,7 +310,7 @@ mod tests {
     #[test]
     fn of_a_memory_that_forgot_nobody_is_excused() {
         let (a, b) = (member("a", 1), member("b", 1));
-        let live: BTreeSet<Member> = [a.clone()].into_iter().collect();
+        let live: VecSet<Member> = [a.clone()].into_iter().collect();
         let (none, one) = (View::default(), view(slice::from_ref(&a)));
         let restarted = view_anew((&one, &none), "s", &live, false);
         assert_eq!((restarted.epoch, restarted.run.as_str()), (5, "s"));

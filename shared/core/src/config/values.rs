@@ -1,9 +1,8 @@
 //! The given values with their places, and their precedence.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::problem::{Problem, Warning, one_line, shown};
 use super::{Key, Secret};
+use crate::vec_map::{VecMap, VecSet};
 
 /// A value from the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,12 +82,12 @@ pub(super) struct Given {
 /// The effective values, problems and warnings; filled while the configuration is built.
 #[derive(Debug, Default)]
 pub(super) struct Values {
-    given: BTreeMap<Key, Given>,
-    texts: BTreeMap<String, Result<String, String>>,
+    given: VecMap<Key, Given>,
+    texts: VecMap<String, Result<String, String>>,
     /// Secrets in files that the environment overrides with another value.
     hidden: Vec<(Key, Given)>,
-    refused: BTreeSet<Key>,
-    settings: BTreeMap<Key, Setting>,
+    refused: VecSet<Key>,
+    settings: VecMap<Key, Setting>,
     pub(super) problems: Vec<Problem>,
     pub(super) warnings: Vec<Warning>,
 }
@@ -129,7 +128,7 @@ impl Values {
 
     fn take_file(&mut self, file: &EnvFile) {
         let name = one_line(&file.name);
-        let mut seen: BTreeMap<Key, &EnvLine> = BTreeMap::new();
+        let mut seen: VecMap<Key, &EnvLine> = VecMap::new();
         for line in &file.lines {
             let place = format!("{name}:{}", line.number);
             let Some(key) = Key::find(&line.key) else {

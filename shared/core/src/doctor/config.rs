@@ -3,13 +3,13 @@
 pub(super) mod agreement;
 mod lists;
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use self::lists::Node;
 use super::{Check, Report};
 use crate::config::{self, EnvFile, EnvLine, Inputs, Key, Problem};
 use crate::node::Role;
+use crate::vec_map::VecMap;
 
 /// The advertised address of a node whose file leaves it to the others, which this machine's name
 /// must not stand for: the node may run on another one.
@@ -161,8 +161,8 @@ fn valid(one: NodeFile, role: Role, host_name: &str, checks: &mut Vec<Check>) ->
 
 fn doubles(nodes: &[Node]) -> Vec<Check> {
     let mut found = Vec::new();
-    let mut ids: BTreeMap<&str, &str> = BTreeMap::new();
-    let mut places: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut ids: VecMap<&str, &str> = VecMap::new();
+    let mut places: VecMap<&str, &str> = VecMap::new();
     for Node { file, config: node, tells, .. } in nodes {
         if node.node_id != config::AUTO
             && let Some(other) = ids.insert(&node.node_id, file)

@@ -6,13 +6,12 @@ mod others;
 mod unanswered;
 mod ways;
 
-use std::collections::BTreeMap;
-
 use super::disks::{ENDED, LastWords};
 use super::docker::ContainerSeen;
 use super::security::{self, shut};
 use super::seen::{Dial, DialClass, Listed, NodeSeen, Observations, Reach};
 use super::{Check, clusters, list};
+use crate::vec_map::VecMap;
 
 /// All checks of the network.
 pub(super) fn checks(seen: &Observations) -> Vec<Check> {
@@ -182,7 +181,7 @@ fn in_a_container(node: &NodeSeen) -> Vec<Check> {
 /// Checks the connections of a node to its peers.
 fn of_its_peers(seen: &Observations, node: &NodeSeen) -> Vec<Check> {
     let mut found = Vec::new();
-    let mut at: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut at: VecMap<&str, &str> = VecMap::new();
     for peer in node.peers() {
         let Some((peer, dial)) = node.dials.get_key_value(&peer) else { continue };
         let dial = heard(seen, peer, dial);
@@ -447,9 +446,9 @@ fn from_here(seen: &Observations) -> Vec<Check> {
 }
 
 fn versions(seen: &Observations) -> Option<Check> {
-    let mut of: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut of: VecMap<&str, Vec<String>> = VecMap::new();
     for node in &seen.nodes {
-        of.entry(&node.version).or_default().push(node.node.clone());
+        of.get_or_default(&node.version).push(node.node.clone());
     }
     (of.len() > 1).then(|| {
         Check::warn("DS-NET-015", "nodes run different versions")

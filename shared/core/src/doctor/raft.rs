@@ -1,6 +1,6 @@
 //! Leaders and Raft logs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::clusters::{self, Members};
 use super::disks::{self, ENDED};
@@ -8,6 +8,7 @@ use super::members;
 use super::seen::{Dial, DialClass, NodeSeen, Observations, RaftSeen};
 use super::{Check, list};
 use crate::node::Role;
+use crate::vec_map::VecMap;
 
 /// A leader without the acknowledgement of a majority for this long does not count.
 const FRESH_MS: u64 = 1_500;
@@ -254,9 +255,9 @@ fn formation(group: &Group<'_>) -> Option<Check> {
         }
         evidence.extend(raft.problems.iter().map(|why| format!("{}: {why}", node.node)));
     }
-    let lists: BTreeMap<u64, Vec<String>> =
-        group.nodes.iter().fold(BTreeMap::new(), |mut all, (node, raft)| {
-            all.entry(raft.fingerprint).or_insert_with(Vec::new).push(node.node.clone());
+    let lists: VecMap<u64, Vec<String>> =
+        group.nodes.iter().fold(VecMap::new(), |mut all, (node, raft)| {
+            all.get_or_default(raft.fingerprint).push(node.node.clone());
             all
         });
     let differ = lists.len() > 1;
@@ -317,15 +318,15 @@ pub(super) fn ms(us: u64) -> f64 {
 /// Voters that answer `dsctl`, but cannot reach each other.
 fn apart(group: &Group<'_>) -> Option<Check> {
     let mut evidence = Vec::new();
-    let mut cut: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut cut: VecMap<&str, usize> = VecMap::new();
     for (node, _) in &group.nodes {
         for (other, _) in group.nodes.iter().filter(|(other, _)| other.node != node.node) {
             if let Some(dial) = node.dials.get(&other.address).filter(|d| d.class != DialClass::Ok)
             {
                 evidence
                     .push(format!("{} does not reach {}: {}", node.node, other.node, dial.detail));
-                *cut.entry(&node.node).or_default() += 1;
-                *cut.entry(&other.node).or_default() += 1;
+                *cut.get_or_default(&node.node) += 1;
+                *cut.get_or_default(&other.node) += 1;
             }
         }
     }

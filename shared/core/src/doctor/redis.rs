@@ -1,10 +1,9 @@
 //! Redis, as each node sees it.
 
-use std::collections::BTreeMap;
-
 use super::network::is_contained;
 use super::seen::{NodeSeen, Observations, RedisClass, RedisSeen};
 use super::{Check, list, off};
+use crate::vec_map::VecMap;
 
 /// Clock differences above this are reported.
 const SKEW_MS: u64 = 1_000;
@@ -301,13 +300,13 @@ fn is_old(version: &str) -> bool {
 /// Nodes of one type that use different servers.
 fn several(users: &[(&NodeSeen, &RedisSeen)]) -> Vec<Check> {
     let mut found = Vec::new();
-    let mut by_role: BTreeMap<&str, BTreeMap<String, Vec<&NodeSeen>>> = BTreeMap::new();
+    let mut by_role: VecMap<&str, VecMap<String, Vec<&NodeSeen>>> = VecMap::new();
     for (node, redis) in users {
         if let Some(run) = redis.run_id.as_deref().filter(|run| !run.is_empty()) {
             // Each database is a separate store.
             let db = node.settings.get("REDIS_DB").filter(|db| *db != "0");
             let store = db.map_or_else(|| run.to_owned(), |db| format!("{run}, REDIS_DB={db}"));
-            by_role.entry(node.role.as_str()).or_default().entry(store).or_default().push(node);
+            by_role.get_or_default(node.role.as_str()).get_or_default(store).push(node);
         }
     }
     for (role, runs) in by_role {

@@ -1,12 +1,11 @@
 //! Access control: missing protection, and callers that are rejected by mistake.
 
-use std::collections::BTreeMap;
-
 use super::Check;
 use super::network::label;
 use super::seen::{Dial, DialClass, NodeSeen, Observations};
 use crate::access::{TOKENS_FAILURE, TOKENS_LISTED};
 use crate::config::{OLD_REDIS_PASSWORD, is_exposed, is_writable};
+use crate::vec_map::VecMap;
 
 pub(super) fn checks(seen: &Observations) -> Vec<Check> {
     let of = |node| {
@@ -161,10 +160,10 @@ fn broken(node: &NodeSeen) -> Option<Check> {
 /// Nodes that accept other tokens than most nodes. Another check reports lists that cannot be read.
 fn lists(nodes: &[NodeSeen]) -> Option<Check> {
     let readable = nodes.iter().filter(|node| !node.settings.contains_key(TOKENS_FAILURE));
-    let mut lists: BTreeMap<&str, Vec<&NodeSeen>> = BTreeMap::new();
+    let mut lists: VecMap<&str, Vec<&NodeSeen>> = VecMap::new();
     for node in readable {
         if let Some(marks) = node.settings.get(TOKENS_LISTED) {
-            lists.entry(marks).or_default().push(node);
+            lists.get_or_default(marks).push(node);
         }
     }
     let (usual, _) = lists.iter().max_by_key(|(_, nodes)| nodes.len())?;

@@ -1,10 +1,9 @@
 //! Checks that all nodes of a type use the same store, and no other cluster uses it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::seen::{NodeSeen, Observations};
 use super::{Check, list};
 use crate::node::Role;
+use crate::vec_map::{VecMap, VecSet};
 
 pub(super) fn checks(seen: &Observations) -> Vec<Check> {
     let of = |role: Role| seen.nodes.iter().filter(move |node| node.role == role).collect();
@@ -19,10 +18,10 @@ fn names(nodes: &[&NodeSeen]) -> String {
 /// Some nodes have STORE=raft and others STORE=redis, usually because REDIS_HOST is missing or
 /// misspelled.
 fn mixed(nodes: &[&NodeSeen]) -> Option<Check> {
-    let mut by: BTreeMap<&str, Vec<&NodeSeen>> = BTreeMap::new();
+    let mut by: VecMap<&str, Vec<&NodeSeen>> = VecMap::new();
     for node in nodes {
         if let Some(store) = node.settings.get("STORE") {
-            by.entry(store).or_default().push(node);
+            by.get_or_default(store).push(node);
         }
     }
     let (store, odd) = by.iter().min_by_key(|(_, nodes)| nodes.len()).filter(|_| by.len() > 1)?;
@@ -49,13 +48,13 @@ fn mixed(nodes: &[&NodeSeen]) -> Option<Check> {
 
 /// Nodes that share a Redis database although their lists do not connect them.
 fn shared(nodes: &[&NodeSeen]) -> Vec<Check> {
-    let mut by: BTreeMap<(&str, &str), Vec<&NodeSeen>> = BTreeMap::new();
+    let mut by: VecMap<(&str, &str), Vec<&NodeSeen>> = VecMap::new();
     for node in nodes {
         let run = node.redis.as_ref().and_then(|redis| redis.run_id.as_deref());
         let db = node.settings.get("REDIS_DB").map_or("0", String::as_str);
         // A node with a generated name that lists nobody finds the others through Redis.
         if let Some(run) = run.filter(|run| !run.is_empty() && !node.peers().is_empty()) {
-            by.entry((run, db)).or_default().push(node);
+            by.get_or_default((run, db)).push(node);
         }
     }
     by.values().filter_map(|users| apart(users)).collect()
@@ -69,7 +68,7 @@ fn apart(users: &[&NodeSeen]) -> Option<Check> {
         })
     };
     let first = users.first()?;
-    let mut together: BTreeSet<&str> = BTreeSet::from([first.node.as_str()]);
+    let mut together: VecSet<&str> = VecSet::from([first.node.as_str()]);
     for _ in users {
         let near = |node: &&&NodeSeen| {
             let mut there = users.iter().filter(|other| together.contains(other.node.as_str()));

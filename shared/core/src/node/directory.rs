@@ -1,9 +1,10 @@
 //! The directory of known nodes, with expiry.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{DirectoryEntry, Role};
 use crate::name::Name;
+use crate::vec_map::VecMap;
 
 /// Maximum number of nodes in a directory.
 pub const DIRECTORY_MAX: usize = 1_024;
@@ -21,7 +22,7 @@ const BEFORE: u64 = 1 << 48;
 /// them.
 #[derive(Debug, Clone, Default)]
 pub struct Directory {
-    entries: BTreeMap<Name, (DirectoryEntry, u64)>,
+    entries: VecMap<Name, (DirectoryEntry, u64)>,
     kept: BTreeSet<String>,
 }
 

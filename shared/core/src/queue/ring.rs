@@ -13,10 +13,11 @@
 //! D. Thaler, C. Ravishankar, "A name-based mapping scheme for rendezvous" (1996); V. Mirrokni, M.
 //! Thorup, M. Zadimoghaddam, "Consistent hashing with bounded loads" (SODA 2018).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::PARTITIONS;
 use crate::name::Name;
+use crate::vec_map::VecMap;
 
 /// How many percent more partitions than the average a node may have.
 const SLACK_PERCENT: usize = 5;
@@ -24,7 +25,7 @@ const SLACK_PERCENT: usize = 5;
 /// The node in charge of each partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Assignment {
-    owners: BTreeMap<u8, Name>,
+    owners: VecMap<u8, Name>,
 }
 
 impl Assignment {
@@ -40,10 +41,10 @@ impl Assignment {
             .flat_map(|node| (0..=u8::MAX).map(move |part| (weight(node, part), part, node)))
             .collect();
         pairs.sort_unstable_by(|a, b| b.cmp(a));
-        let mut owners: BTreeMap<u8, Name> = BTreeMap::new();
-        let mut loads: BTreeMap<&Name, usize> = BTreeMap::new();
+        let mut owners: VecMap<u8, Name> = VecMap::new();
+        let mut loads: VecMap<&Name, usize> = VecMap::new();
         for (_, partition, node) in pairs {
-            let load = loads.entry(node).or_default();
+            let load = loads.get_or_default(node);
             if *load < cap && !owners.contains_key(&partition) {
                 *load += 1;
                 owners.insert(partition, node.clone());

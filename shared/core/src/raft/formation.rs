@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::called::{called_by, is_itself};
 use crate::format::Format;
 use crate::node::{Hello, RaftId, Role};
+use crate::vec_map::VecSet;
 
 /// The answer of a configured peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +43,7 @@ pub enum Decision {
 
 /// Fingerprint of a member list, independent of its order.
 pub fn fingerprint(members: &[String]) -> u64 {
-    let sorted: BTreeSet<&str> = members.iter().map(String::as_str).collect();
+    let sorted: VecSet<&str> = members.iter().map(String::as_str).collect();
     let joined = sorted.into_iter().collect::<Vec<_>>().join("\n");
     xxhash_rust::xxh3::xxh3_64(joined.as_bytes())
 }
@@ -67,8 +68,8 @@ pub fn decide(me: &Hello, peers: &[PeerAnswer]) -> Decision {
         ));
     }
     let hellos: Vec<&Hello> = peers.iter().filter_map(|p| p.hello.as_ref().ok()).collect();
-    let names: BTreeSet<&str> = hellos.iter().map(|h| h.node.as_str()).collect();
-    let hashes: BTreeSet<u64> = hellos.iter().map(|h| h.raft_id).chain([me.raft_id]).collect();
+    let names: VecSet<&str> = hellos.iter().map(|h| h.node.as_str()).collect();
+    let hashes: VecSet<u64> = hellos.iter().map(|h| h.raft_id).chain([me.raft_id]).collect();
     if names.len() != hellos.len() {
         return Decision::Wait("two peers have the same NODE_ID: give each its own".to_owned());
     }
@@ -184,7 +185,7 @@ fn obstacle(me: &Hello, peer: &PeerAnswer) -> Option<String> {
 }
 
 fn sorted(members: &[String]) -> String {
-    let set: BTreeSet<&str> = members.iter().map(String::as_str).collect();
+    let set: VecSet<&str> = members.iter().map(String::as_str).collect();
     set.into_iter().collect::<Vec<_>>().join(", ")
 }
 

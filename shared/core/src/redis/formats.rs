@@ -9,13 +9,12 @@
 //! Nodes of the first format write only `dsync:layout`. They are detected by heartbeats without an
 //! announcement, and by the greetings of their peers.
 
-use std::collections::BTreeMap;
-
 use super::Reply;
 use crate::cache;
 use crate::format::{Format, Member};
 use crate::node::Role;
 use crate::queue;
+use crate::vec_map::VecMap;
 
 /// Key of the layout.
 pub const LAYOUT: &str = "dsync:layout";
@@ -132,7 +131,7 @@ impl Users {
         (role, mine): (Role, &[String]),
         heard: impl Fn(Role, &str, &str) -> Member,
     ) -> Vec<Member> {
-        let mut members = BTreeMap::new();
+        let mut members = VecMap::new();
         let mut awaited: Vec<(Role, &String)> = mine.iter().map(|one| (role, one)).collect();
         for sign in &self.signs {
             let said = self.announced.iter().find(|one| {
@@ -157,7 +156,7 @@ impl Users {
             let is_it = |member: &Member| member.node == *node || member.address == *node;
             let is_there = |member: &Member| member.role == role && is_it(member);
             if !members.values().any(is_there) {
-                members.entry((role, node.clone())).or_insert_with(|| heard(role, node, node));
+                members.get_or_insert_with((role, node.clone()), || heard(role, node, node));
             }
         }
         members.into_values().collect()

@@ -32,7 +32,7 @@ fn value(key: &Key, read: &Read) -> Value {
         Some(Ok(text)) => ("value", Some(text.to_owned())),
         Some(Err(base64)) => ("value_base64", Some(base64)),
     };
-    json!({
+    object!({
         "key": key.as_str(),
         "version": there.then(|| long(read.version)),
         name: value,
@@ -51,12 +51,12 @@ fn tags(tags: &[Tag]) -> Value {
 /// Of `cache set`.
 pub fn set(key: &Key, changed: &Changed) -> Document {
     let (version, by) = (long(changed.version), &changed.served_by);
-    Document::new("CacheSet", json!({"key": key.as_str(), "version": version, "served_by": by}))
+    Document::new("CacheSet", object!({"key": key.as_str(), "version": version, "served_by": by}))
 }
 
 /// Of `cache incr`. The number is a string: it may have more digits than JSON keeps.
 pub fn sum(key: &Key, sum: &Sum) -> Document {
-    let fields = json!({
+    let fields = object!({
         "key": key.as_str(),
         "number": sum.number.to_string(),
         "version": long(sum.version),
@@ -84,7 +84,7 @@ pub fn outcomes(
 ) -> Document {
     let item = |(key, KeyOutcome { result, version, error }): &(&Key, KeyOutcome)| {
         let version = version.map(long);
-        json!({"key": key.as_str(), "result": result, "version": version, "error": error})
+        object!({"key": key.as_str(), "result": result, "version": version, "error": error})
     };
     Document::list(kind, item_kind, all.iter().map(item))
 }
@@ -95,13 +95,13 @@ pub fn invalidated(of: &Selector, count: u64) -> Document {
         Selector::Prefix(prefix) => (Some(prefix), None),
         Selector::Tag(tag) => (None, Some(tag.as_str())),
     };
-    Document::new("CacheInvalidation", json!({"prefix": prefix, "tag": tag, "deleted": count}))
+    Document::new("CacheInvalidation", object!({"prefix": prefix, "tag": tag, "deleted": count}))
 }
 
 /// Of `cache keys`: all, or one page.
 pub fn keys(keys: &[KeyView]) -> Document {
     let item = |one: &KeyView| {
-        json!({
+        object!({
             "key": one.key.as_str(),
             "version": long(one.version),
             "bytes": one.bytes,
@@ -114,7 +114,7 @@ pub fn keys(keys: &[KeyView]) -> Document {
 
 /// Of `cache inspect`.
 pub fn inspected(key: &Key, seen: &Inspected) -> Document {
-    let fields = json!({
+    let fields = object!({
         "key": key.as_str(),
         "version": seen.memory.map(|(version, _)| long(version)),
         "bytes": seen.memory.map(|(_, bytes)| bytes),
@@ -133,7 +133,7 @@ pub fn inspected(key: &Key, seen: &Inspected) -> Document {
 
 fn line((node, line): &(String, Result<LineView, String>)) -> Value {
     let (line, error) = (line.as_ref().ok(), line.as_ref().err());
-    json!({
+    object!({
         "node": node,
         "state": line.map(|line| &line.state),
         "version": line.and_then(|line| line.version).map(long),
@@ -158,7 +158,7 @@ pub fn stats(said: &[NodeReply<CacheStats>], rates: Option<&Rates>) -> Document 
     let item = |one: &NodeReply<CacheStats>| {
         let Some(rates) = rates else { return figures(one) };
         let rate = rates.get(one.known.label());
-        let rate = json!({
+        let rate = object!({
             "reads_per_s": rate.map(|rate| tenths(rate.reads)),
             "writes_per_s": rate.map(|rate| tenths(rate.writes)),
         });
@@ -172,7 +172,7 @@ fn figures(one: &NodeReply<CacheStats>) -> Value {
     let stats = one.answer.as_ref().ok();
     let count = |of: fn(&CacheStats) -> u64| stats.map(of);
     let states = |stats: &CacheStats| stats.states.iter().cloned().collect::<Value>();
-    json!({
+    object!({
         "node": one.known.node,
         "address": one.known.address,
         "reachable": stats.is_some(),
@@ -198,7 +198,7 @@ fn figures(one: &NodeReply<CacheStats>) -> Value {
         "policy": stats.map(|stats| &stats.policy),
         "store": stats.map(|stats| &stats.store),
         "memory": stats.and_then(|stats| stats.memory).map(
-            |size| json!({"keys": size.keys, "bytes": size.bytes, "bytes_max": size.limit})
+            |size| object!({"keys": size.keys, "bytes": size.bytes, "bytes_max": size.limit})
         ),
     })
 }
@@ -213,7 +213,7 @@ pub fn hit_percent(stats: &CacheStats) -> Option<f64> {
 /// Of `cache lost`.
 pub fn lost(said: &[NodeReply<Vec<LostKey>>]) -> Document {
     let item = |one: &LostKey| {
-        json!({
+        object!({
             "key": one.key.as_str(),
             "version": long(one.version),
             "node": one.node,
@@ -222,9 +222,9 @@ pub fn lost(said: &[NodeReply<Vec<LostKey>>]) -> Document {
         })
     };
     let silent = said.iter().filter_map(|one| Some((one.known.label(), one.error()?)));
-    let silent: Value = silent.map(|(node, why)| json!({"node": node, "error": why})).collect();
+    let silent: Value = silent.map(|(node, why)| object!({"node": node, "error": why})).collect();
     Document::list("CacheLostList", "CacheLost", losses(said).into_iter().map(item))
-        .and(json!({ "unreachable": silent }))
+        .and(object!({ "unreachable": silent }))
 }
 
 /// What the nodes know, each change once and in order of time.
@@ -249,9 +249,9 @@ fn losses(said: &[NodeReply<Vec<LostKey>>]) -> Vec<&LostKey> {
 /// Of `cache view`.
 pub fn view(view: &ViewReport) -> Document {
     let member = |member: &ViewMember| {
-        joined(json!(member), json!({"incarnation": long(member.incarnation)}))
+        joined(json!(member), object!({"incarnation": long(member.incarnation)}))
     };
-    let more = json!({
+    let more = object!({
         "epoch": long(view.epoch),
         "silent": view.silent,
         "store": view.store,

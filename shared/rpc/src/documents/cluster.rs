@@ -3,7 +3,7 @@
 use dsync_core::Fault;
 use dsync_core::format::{Member, Upgrade};
 use dsync_core::node::{RaftId, Role};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::ids::long;
 use super::node::{NodeRef, NodeReply};
@@ -27,7 +27,7 @@ impl NodeReply<NodeInfo> {
 pub fn status(said: &[NodeReply<NodeInfo>]) -> Document {
     let item = |one: &NodeReply<NodeInfo>| {
         let info = one.answer.as_ref().ok();
-        json!({
+        object!({
             "node": one.known.node,
             "role": one.known.role.map(Role::as_str),
             "address": info.map_or(&one.known.address, |info| &info.address),
@@ -65,7 +65,7 @@ impl Part<'_> {
 
     fn fields(&self) -> Value {
         let newest = self.newest;
-        json!({
+        object!({
             "cluster": newest.and_then(|status| status.cluster).map(|id| id.to_string()),
             "leader": self.leader.map(|status| &status.node),
             "term": newest.map(|status| long(status.term)),
@@ -84,7 +84,7 @@ pub fn topology(
     sorted.sort_by_key(|one| (one.role, one.label()));
     let node = |one: &NodeRef| {
         let node = one.node.as_deref();
-        json!({
+        object!({
             "node": node,
             "role": one.role.map(Role::as_str),
             "address": one.address,
@@ -93,19 +93,19 @@ pub fn topology(
         })
     };
     let group = |part: &Part<'_>| {
-        joined(part.fields(), json!({"role": part.role.as_str(), "raft": part.raft}))
+        joined(part.fields(), object!({"role": part.role.as_str(), "raft": part.raft}))
     };
     let first = parts.iter().find(|part| part.raft).or(parts.first());
-    let more = json!({
+    let more = object!({
         "nodes": sorted.into_iter().map(node).collect::<Value>(),
         "groups": parts.iter().map(group).collect::<Value>(),
     });
-    Document::new("ClusterTopology", first.map_or_else(|| json!({}), Part::fields)).and(more)
+    Document::new("ClusterTopology", first.map_or_else(|| object!({}), Part::fields)).and(more)
 }
 
 /// Of `cluster wait`.
 pub fn waited(goal: &str, found: &str, waited_ms: u64) -> Document {
-    let fields = json!({"goal": goal, "found": found, "waited_ms": waited_ms});
+    let fields = object!({"goal": goal, "found": found, "waited_ms": waited_ms});
     Document::new("ClusterWait", fields)
 }
 
@@ -117,7 +117,7 @@ pub fn upgrades(upgrades: &[Upgrade]) -> Document {
 /// How far the nodes of a role are with an upgrade.
 pub fn upgrade(one: &Upgrade) -> Value {
     let member = |member: &Member| {
-        json!({
+        object!({
             "node": member.node,
             "role": member.role.as_str(),
             "address": member.address,
@@ -126,7 +126,7 @@ pub fn upgrade(one: &Upgrade) -> Value {
             "format": member.format.map(|format| format.0),
         })
     };
-    json!({
+    object!({
         "role": one.role.as_str(),
         "format": one.in_force.0,
         "latest": one.latest.0,

@@ -3,7 +3,7 @@
 use dsync_core::lock::{
     CycleStep, Event, EventKind, Grant, Holder, LockView, SessionId, Token, Waiter,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Document;
 use super::ids::{long, mode};
@@ -21,7 +21,7 @@ pub struct Taken<'a> {
 
 /// Of `lock acquire`.
 pub fn taken(taken: &Taken<'_>) -> Document {
-    let fields = json!({
+    let fields = object!({
         "name": taken.grant.lock,
         "mode": mode(taken.grant.mode),
         "owner": taken.owner,
@@ -37,25 +37,25 @@ pub fn taken(taken: &Taken<'_>) -> Document {
 /// Of `lock release`.
 pub fn released(name: &str, token: Token, remaining: u32) -> Document {
     let token = long(token.0);
-    let fields = json!({"name": name, "released": true, "token": token, "remaining": remaining});
+    let fields = object!({"name": name, "released": true, "token": token, "remaining": remaining});
     Document::new("LockRelease", fields)
 }
 
 /// Of `lock force-release`.
 pub fn forced(name: &str, token: Token, reason: &str) -> Document {
     let token = long(token.0);
-    let fields = json!({"name": name, "released": true, "token": token, "reason": reason});
+    let fields = object!({"name": name, "released": true, "token": token, "reason": reason});
     Document::new("LockForceRelease", fields)
 }
 
 /// Of `lock raise-token`.
 pub fn token_raised(last: Token) -> Document {
-    Document::new("LockToken", json!({"last_token": long(last.0)}))
+    Document::new("LockToken", object!({"last_token": long(last.0)}))
 }
 
 /// Of `lock renew`.
 pub fn renewed(name: &str, token: Token, session: SessionId, expires_in_ms: u64) -> Document {
-    let fields = json!({
+    let fields = object!({
         "name": name,
         "token": long(token.0),
         "session": long(session.0),
@@ -67,16 +67,16 @@ pub fn renewed(name: &str, token: Token, session: SessionId, expires_in_ms: u64)
 /// Of `lock convert`.
 pub fn converted(grant: &Grant) -> Document {
     let (mode, token) = (mode(grant.mode), long(grant.token.0));
-    Document::new("LockConversion", json!({"name": grant.lock, "mode": mode, "token": token}))
+    Document::new("LockConversion", object!({"name": grant.lock, "mode": mode, "token": token}))
 }
 
 /// Of `lock validate`, when the token holds.
 pub fn valid(name: &str, by: &Holder) -> Document {
-    Document::new("LockValidation", json!({"name": name, "valid": true})).and(holder(by))
+    Document::new("LockValidation", object!({"name": name, "valid": true})).and(holder(by))
 }
 
 fn holder(holder: &Holder) -> Value {
-    json!({
+    object!({
         "owner": holder.owner,
         "session": long(holder.session.0),
         "mode": mode(holder.mode),
@@ -86,7 +86,7 @@ fn holder(holder: &Holder) -> Value {
 }
 
 fn waiter(waiter: &Waiter) -> Value {
-    json!({
+    object!({
         "owner": waiter.owner,
         "session": long(waiter.session.0),
         "mode": mode(waiter.mode),
@@ -100,7 +100,7 @@ fn waiter(waiter: &Waiter) -> Value {
 /// Of `lock list`.
 pub fn list(locks: &[LockView]) -> Document {
     let summary = |lock: &LockView| {
-        json!({
+        object!({
             "name": lock.name,
             "mode": lock.mode.map(mode),
             "holders": holders(lock),
@@ -124,8 +124,8 @@ pub fn waiters(lock: &LockView) -> u64 {
 
 /// Of `lock show`.
 pub fn show(lock: &LockView) -> Document {
-    let counted = |one: &Holder| super::joined(holder(one), json!({"count": one.count}));
-    let fields = json!({
+    let counted = |one: &Holder| super::joined(holder(one), object!({"count": one.count}));
+    let fields = object!({
         "name": lock.name,
         "mode": lock.mode.map(mode),
         "holders": lock.holders.iter().map(counted).collect::<Value>(),
@@ -140,7 +140,7 @@ pub fn show(lock: &LockView) -> Document {
 
 /// Of `lock deadlocks`: who waits for whom; `more` when not all of it fits.
 pub fn waits(steps: &[CycleStep], more: bool) -> Document {
-    Document::list("LockWaitGraph", "LockWait", steps.iter().map(step)).and(json!({"more": more}))
+    Document::list("LockWaitGraph", "LockWait", steps.iter().map(step)).and(object!({"more": more}))
 }
 
 /// A cycle in one line: `a waits for x behind b, b waits for y behind a`. Waiters of one name, such as
@@ -161,7 +161,7 @@ pub fn cycle(steps: &[CycleStep]) -> String {
 }
 
 fn step(step: &CycleStep) -> Value {
-    json!({
+    object!({
         "waiter": step.waiter,
         "session": long(step.session.0),
         "lock": step.lock,
@@ -174,28 +174,29 @@ pub fn event(event: &Event) -> Document {
     let (what, fields) = match &event.kind {
         EventKind::Granted { grant, owner, session } => (
             "granted",
-            json!({
+            object!({
                 "name": grant.lock, "mode": mode(grant.mode), "owner": owner,
                 "session": long(session.0), "token": long(grant.token.0),
             }),
         ),
-        EventKind::Released { lock, token, owner, why } => {
-            ("released", json!({"name": lock, "owner": owner, "token": long(token.0), "why": why}))
-        }
+        EventKind::Released { lock, token, owner, why } => (
+            "released",
+            object!({"name": lock, "owner": owner, "token": long(token.0), "why": why}),
+        ),
         EventKind::Revoke { lock, token, session, by, grace_ms } => (
             "revoke",
-            json!({
+            object!({
                 "name": lock, "token": long(token.0), "session": long(session.0), "by": by,
                 "grace_ms": grace_ms,
             }),
         ),
         EventKind::SessionExpired { session, owner } => {
-            ("session-expired", json!({"session": long(session.0), "owner": owner}))
+            ("session-expired", object!({"session": long(session.0), "owner": owner}))
         }
         EventKind::Deadlock(steps) => {
-            ("deadlock", json!({"cycle": steps.iter().map(step).collect::<Value>()}))
+            ("deadlock", object!({"cycle": steps.iter().map(step).collect::<Value>()}))
         }
     };
-    let head = json!({"event": what, "index": long(event.index), "at_ms": event.at_ms});
+    let head = object!({"event": what, "index": long(event.index), "at_ms": event.at_ms});
     Document::new("LockEvent", head).and(fields)
 }

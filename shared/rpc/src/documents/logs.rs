@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::Document;
 use super::ids::long;
@@ -54,7 +54,7 @@ const fn kind_of_one(kind: Kind) -> &'static str {
 pub fn fields(one: &Logged) -> Value {
     let line = &one.line;
     let fields = line.fields.iter().map(|(name, value)| (name.clone(), value.as_str().into()));
-    json!({
+    object!({
         "node": one.node,
         "at": utc(line.at_ms),
         "at_ms": line.at_ms,

@@ -68,12 +68,12 @@ impl<T> NodeReply<T> {
 /// Of `node info`.
 pub fn info(info: &NodeInfo) -> Document {
     let peer = |peer: &PeerView| {
-        json!({
+        object!({
             "node": peer.node, "address": peer.address,
             "last_hello_age_ms": peer.last_hello_ms_ago, "last_error": peer.last_error,
         })
     };
-    let fields = json!({
+    let fields = object!({
         "node": info.node,
         "role": info.role.as_str(),
         "state": info.state,
@@ -100,12 +100,13 @@ pub fn config(info: &NodeInfo) -> Document {
 
 /// Of `node version`.
 pub fn version(info: &NodeInfo) -> Document {
-    Document::new("NodeVersion", json!({"node": info.node, "version": info.version}))
+    Document::new("NodeVersion", object!({"node": info.node, "version": info.version}))
 }
 
 /// Of `node ping`: who answered, after how many microseconds.
 pub fn pings(address: &str, pings: &[(String, u64)]) -> Document {
-    let ping = |(node, us): &(String, u64)| json!({"node": node, "address": address, "rtt_us": us});
+    let ping =
+        |(node, us): &(String, u64)| object!({"node": node, "address": address, "rtt_us": us});
     Document::list("NodePings", "NodePing", pings.iter().map(ping))
 }
 

@@ -15,11 +15,11 @@ use crate::api::{Durability, Ring};
 pub fn pushed(queue: &Name, id: &str, pushed: &Pushed, durability: Durability) -> Document {
     let (status, state) = match pushed {
         Pushed::Created => ("created", Value::Null),
-        Pushed::Duplicate { state } => ("duplicate", json!({"state": state.as_str()})),
+        Pushed::Duplicate { state } => ("duplicate", object!({"state": state.as_str()})),
         Pushed::Refused(_) => ("refused", Value::Null),
     };
     let durability = durability.as_str();
-    let fields = json!({"queue": queue, "id": id, "status": status, "durability": durability});
+    let fields = object!({"queue": queue, "id": id, "status": status, "durability": durability});
     Document::new("QueuePush", fields).and(state)
 }
 
@@ -43,7 +43,7 @@ impl Count {
 
 /// Of `queue push --jsonl` and `queue import`.
 pub fn pushed_many(queue: &Name, count: &Count) -> Document {
-    let fields = json!({
+    let fields = object!({
         "queue": queue,
         "pushed": count.all(),
         "created": count.created,
@@ -57,7 +57,7 @@ pub fn pushed_many(queue: &Name, count: &Count) -> Document {
 pub fn popped(queue: &Name, jobs: &[Delivery]) -> Document {
     let job = |job: &Delivery| {
         let (name, payload) = payload(&job.payload, false);
-        json!({
+        object!({
             "id": job.receipt.id,
             "receipt": job.receipt.to_string(),
             name: payload,
@@ -70,7 +70,7 @@ pub fn popped(queue: &Name, jobs: &[Delivery]) -> Document {
             "last_error": job.last_error,
         })
     };
-    Document::list("QueueJobList", "QueueJob", jobs.iter().map(job)).and(json!({"queue": queue}))
+    Document::list("QueueJobList", "QueueJob", jobs.iter().map(job)).and(object!({"queue": queue}))
 }
 
 /// Of `queue ack`, `nack`, `reject`, `release`, `extend`: what was done with each receipt.
@@ -81,10 +81,10 @@ pub fn settled(queue: &Name, verb: &str, done: &[(&Receipt, Settled)]) -> Docume
             Settled::Dead => "dead",
             Settled::Stale => "stale",
         };
-        json!({"id": receipt.id, "receipt": receipt.to_string(), "result": result})
+        object!({"id": receipt.id, "receipt": receipt.to_string(), "result": result})
     };
     Document::list("QueueReceiptList", "QueueReceipt", done.iter().map(item))
-        .and(json!({"queue": queue, "verb": verb}))
+        .and(object!({"queue": queue, "verb": verb}))
 }
 
 /// Of `queue peek` and `queue dlq list`.
@@ -94,16 +94,16 @@ pub fn jobs(
     queue: &Name,
     jobs: &[JobView],
 ) -> Document {
-    Document::list(kind, item_kind, jobs.iter().map(fields)).and(json!({"queue": queue}))
+    Document::list(kind, item_kind, jobs.iter().map(fields)).and(object!({"queue": queue}))
 }
 
 /// Of `queue peek --id` and `queue dlq show`.
 pub fn job(queue: &Name, job: &JobView) -> Document {
-    Document::new("QueueJobView", fields(job)).and(json!({"queue": queue}))
+    Document::new("QueueJobView", fields(job)).and(object!({"queue": queue}))
 }
 
 fn fields(job: &JobView) -> Value {
-    let fields = json!({
+    let fields = object!({
         "id": job.id,
         "state": job.state.as_str(),
         "priority": job.priority,
@@ -112,13 +112,13 @@ fn fields(job: &JobView) -> Value {
         "age_ms": job.age_ms,
     });
     let time = match job.state {
-        State::Delayed => json!({"due_ms": job.time_ms}),
-        State::Leased => json!({"expires_in_ms": job.time_ms}),
-        State::Dead => json!({"died_ms_ago": job.time_ms}),
+        State::Delayed => object!({"due_ms": job.time_ms}),
+        State::Leased => object!({"expires_in_ms": job.time_ms}),
+        State::Dead => object!({"died_ms_ago": job.time_ms}),
         State::Ready | State::Done => Value::Null,
     };
     let (name, payload) = payload(&job.payload, is_cut(job));
-    let more = json!({
+    let more = object!({
         "consumer": job.consumer,
         "errors": job.errors,
         "cause": job.cause,
@@ -169,7 +169,7 @@ pub type Rates = BTreeMap<Name, Rate>;
 fn rate(stats: &Stats, rates: Option<&Rates>) -> Value {
     let Some(rates) = rates else { return Value::Null };
     let rate = rates.get(&stats.queue);
-    json!({
+    object!({
         "pushed_per_s": rate.map(|rate| tenths(rate.pushed)),
         "acked_per_s": rate.map(|rate| tenths(rate.acked)),
     })
@@ -183,7 +183,7 @@ pub fn list(queues: &[Stats], rates: Option<&Rates>) -> Document {
 
 /// Of `queue show`, and of `queue stats` with a name.
 pub fn stats(kind: &'static str, seen: &Seen, rates: Option<&Rates>) -> Document {
-    let more = json!({
+    let more = object!({
         "owner": seen.owner,
         "store": seen.store,
         "limits": limit_fields(&seen.stats.limits),
@@ -193,7 +193,7 @@ pub fn stats(kind: &'static str, seen: &Seen, rates: Option<&Rates>) -> Document
 }
 
 fn counts(stats: &Stats) -> Value {
-    json!({
+    object!({
         "queue": stats.queue,
         "ready": stats.ready,
         "delayed": stats.delayed,
@@ -207,7 +207,7 @@ fn counts(stats: &Stats) -> Value {
 
 /// Of `queue limit`.
 pub fn limits(queue: &Name, limits: &Limits) -> Document {
-    Document::new("QueueLimits", json!({"queue": queue, "limits": limit_fields(limits)}))
+    Document::new("QueueLimits", object!({"queue": queue, "limits": limit_fields(limits)}))
 }
 
 fn limit_fields(limits: &Limits) -> Value {
@@ -215,29 +215,29 @@ fn limit_fields(limits: &Limits) -> Value {
         Overflow::Reject => "reject",
         Overflow::DropOldest => "drop-oldest",
     };
-    joined(json!(limits), json!({ "overflow": overflow }))
+    joined(json!(limits), object!({ "overflow": overflow }))
 }
 
 /// Of `queue pause` and `resume`.
 pub fn paused(queue: &Name, reason: Option<&str>) -> Document {
-    let fields = json!({"queue": queue, "paused": reason.is_some(), "reason": reason});
+    let fields = object!({"queue": queue, "paused": reason.is_some(), "reason": reason});
     Document::new("QueuePause", fields)
 }
 
 /// Of `queue purge`, `dlq redrive`, `dlq purge`: how many jobs.
 pub fn moved(queue: &Name, what: &str, jobs: u64) -> Document {
-    Document::new("QueueChange", json!({"queue": queue, "action": what, "jobs": jobs}))
+    Document::new("QueueChange", object!({"queue": queue, "action": what, "jobs": jobs}))
 }
 
 /// Of `queue export` to a file.
 pub fn exported(queue: &Name, file: &str, jobs: u64) -> Document {
-    Document::new("QueueExport", json!({"queue": queue, "file": file, "jobs": jobs}))
+    Document::new("QueueExport", object!({"queue": queue, "file": file, "jobs": jobs}))
 }
 
 /// Of `queue audit`.
 pub fn audit(queue: &Name, findings: &[String]) -> Document {
     let verdict = if findings.is_empty() { "healthy" } else { "failed" };
-    let fields = json!({"queue": queue, "verdict": verdict, "findings": findings});
+    let fields = object!({"queue": queue, "verdict": verdict, "findings": findings});
     Document::new("QueueAudit", fields)
 }
 
@@ -245,7 +245,7 @@ pub fn audit(queue: &Name, findings: &[String]) -> Document {
 pub fn ring(ring: &Ring, queue: Option<&Name>) -> Document {
     let mut members: Vec<_> = ring.members.iter().collect();
     members.sort_by_key(|member| &member.node);
-    let fields = json!({
+    let fields = object!({
         "store": ring.store,
         "items": members,
         "members": members,

@@ -1,7 +1,7 @@
 //! Raft: leader, peers, figures, probes, snapshots.
 
 use dsync_core::node::{RaftId, Role};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Document;
 use super::ids::long;
@@ -14,8 +14,8 @@ pub type Led<'a> = (Role, Result<&'a RaftStatus, String>);
 /// Of `raft leader`: the leader that was asked for, and those of all groups.
 pub fn leader(role: Role, leader: &RaftStatus, all: &[Led<'_>]) -> Document {
     let fields = |role: Role, leader: &RaftStatus| {
-        json!({
-            "leader": {"id": long(leader.id), "node": leader.node, "address": leader.address},
+        object!({
+            "leader": object!({"id": long(leader.id), "node": leader.node, "address": leader.address}),
             "term": long(leader.term),
             "quorum_ack_age_ms": leader.quorum_ack_age_ms,
             "role": role.as_str(),
@@ -23,10 +23,10 @@ pub fn leader(role: Role, leader: &RaftStatus, all: &[Led<'_>]) -> Document {
     };
     let group = |(role, led): &Led<'_>| match led {
         Ok(leader) => fields(*role, leader),
-        Err(why) => json!({"role": role.as_str(), "leader": null, "error": why}),
+        Err(why) => object!({"role": role.as_str(), "leader": Value::Null, "error": why}),
     };
     let groups: Value = all.iter().map(group).collect();
-    Document::new("RaftLeader", fields(role, leader)).and(json!({ "groups": groups }))
+    Document::new("RaftLeader", fields(role, leader)).and(object!({ "groups": groups }))
 }
 
 /// One peer, reachable or not.
@@ -77,7 +77,7 @@ pub fn peers_of<'a>(role: Role, said: &'a [NodeReply<RaftStatus>]) -> Vec<Peer<'
 pub fn peers(peers: &[Peer<'_>]) -> Document {
     let peer = |peer: &Peer<'_>| {
         let status = peer.status;
-        json!({
+        object!({
             "id": peer.id.map(long),
             "node": peer.node,
             "address": peer.address,
@@ -101,20 +101,20 @@ pub fn peers(peers: &[Peer<'_>]) -> Document {
 /// Of `raft status`.
 pub fn status(s: &RaftStatus) -> Document {
     let follower = |one: &Replication| {
-        json!({
+        object!({
             "id": long(one.id), "node": one.node, "matched": one.matched.map(long),
             "lag": one.lag, "heartbeat_age_ms": one.heartbeat_age_ms,
         })
     };
     let (shortest, longest) = s.election_timeout_ms;
-    let fields = json!({
+    let fields = object!({
         "node": s.node,
         "address": s.address,
         "id": long(s.id),
         "cluster": s.cluster.map(|id| id.to_string()),
         "state": s.state,
         "term": long(s.term),
-        "vote": s.vote.map(|(id, won)| json!({"id": long(id), "elected": won})),
+        "vote": s.vote.map(|(id, won)| object!({"id": long(id), "elected": won})),
         "leader": s.leader,
         "last_log_index": long(s.last_log_index),
         "flushed": long(s.flushed),
@@ -132,7 +132,7 @@ pub fn status(s: &RaftStatus) -> Document {
         "fsync_p99_us": s.fsync_p99_us,
         "elections_last_minute": s.elections_last_minute,
         "last_election": s.last_election,
-        "election_timeout_ms": {"shortest": shortest, "longest": longest},
+        "election_timeout_ms": object!({"shortest": shortest, "longest": longest}),
         "fingerprint": format!("{:016x}", s.fingerprint),
         "state_hash": format!("{:016x}", s.state_hash),
         "problems": s.problems,
@@ -141,7 +141,7 @@ pub fn status(s: &RaftStatus) -> Document {
 }
 
 fn members(members: &[(String, String, RaftId)]) -> Value {
-    let member = |(node, address, id): &(String, String, RaftId)| json!({"id": long(*id), "node": node, "address": address});
+    let member = |(node, address, id): &(String, String, RaftId)| object!({"id": long(*id), "node": node, "address": address});
     members.iter().map(member).collect()
 }
 
@@ -155,9 +155,9 @@ pub struct Probed {
 
 /// Of `raft probe`.
 pub fn probes(role: Role, probes: &[Probed]) -> Document {
-    let acked = |(node, us): &(String, u64)| json!({"node": node, "us": us});
+    let acked = |(node, us): &(String, u64)| object!({"node": node, "us": us});
     let probe = |Probed { probe, replied_us, served_by }: &Probed| {
-        json!({
+        object!({
             "index": long(probe.index),
             "term": long(probe.term),
             "leader": served_by,
@@ -175,13 +175,13 @@ pub fn probes(role: Role, probes: &[Probed]) -> Document {
 /// Of `raft transfer` and `raft replace`.
 pub fn done(kind: &'static str, node: &str, message: &str, role: Role, by: &str) -> Document {
     let role = role.as_str();
-    let fields = json!({"node": node, "message": message, "served_by": by, "role": role});
+    let fields = object!({"node": node, "message": message, "served_by": by, "role": role});
     Document::new(kind, fields)
 }
 
 /// Of `raft snapshot save` and `restore`.
 pub fn snapshot(kind: &'static str, file: &str, bytes: u64, role: Role, by: &str) -> Document {
     let role = role.as_str();
-    let fields = json!({"file": file, "bytes": bytes, "served_by": by, "role": role});
+    let fields = object!({"file": file, "bytes": bytes, "served_by": by, "role": role});
     Document::new(kind, fields)
 }

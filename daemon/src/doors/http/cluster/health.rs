@@ -1,7 +1,6 @@
 //! What is wrong with the cluster, by the rules of the doctor. All nodes are asked at the same time, and each
 //! asks those around it; nothing is written.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest};
@@ -13,7 +12,7 @@ use dsync_core::doctor::{
 use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
 use dsync_core::queue::{Query, Seen};
-use futures::future::join_all;
+use dsync_core::vec_map::VecSet;
 use tokio::time::Instant;
 
 use super::node_info;
@@ -21,6 +20,7 @@ use crate::doors::http::asked::Asked;
 use crate::doors::http::problem::Result;
 use crate::doors::http::reply::Reply;
 use crate::doors::http::survey::{ask_one, directory, of_each};
+use crate::task::join_few;
 
 /// Maximum time for what a node has to ask another one for.
 const EACH: Duration = Duration::from_millis(1_300);
@@ -37,9 +37,9 @@ pub(super) async fn health(asked: Asked) -> Result<Reply> {
     said.extend(of_each(&asked, unmet, &AdminRequest::NodeInfo, node_info).await);
     let begun = Instant::now();
     let met = met(&said, &by);
-    let views = join_all(met.iter().map(|(known, info)| view(&asked, known, info)));
+    let views = join_few(met.iter().map(|(known, info)| view(&asked, known, info)));
     let (reach, mut nodes, queues, upgrades) = tokio::join!(
-        join_all(said.iter().map(|one| reach(&asked, one, &by))),
+        join_few(said.iter().map(|one| reach(&asked, one, &by))),
         views,
         queues(&asked),
         upgrades(&asked, &met),
@@ -50,7 +50,7 @@ pub(super) async fn health(asked: Asked) -> Result<Reply> {
     }
     if nodes.iter().any(NodeSeen::is_uneasy) {
         tokio::time::sleep_until(begun + BETWEEN).await;
-        let again = join_all(met.iter().map(|(known, _)| raft(&asked, known))).await;
+        let again = join_few(met.iter().map(|(known, _)| raft(&asked, known))).await;
         for (node, status) in nodes.iter_mut().zip(again) {
             node.raft.extend(status);
         }
@@ -62,7 +62,7 @@ pub(super) async fn health(asked: Asked) -> Result<Reply> {
 /// Addresses in the lists of nodes at which none was met: the directory has only one node of each name.
 fn unmet(said: &[NodeReply<NodeInfo>]) -> Vec<NodeRef> {
     let infos = said.iter().filter_map(|one| one.answer.as_ref().ok());
-    let listed: BTreeSet<&String> =
+    let listed: VecSet<&String> =
         infos.flat_map(|info| &info.peers).map(|peer| &peer.address).collect();
     let is_it = |one: &NodeReply<NodeInfo>, address: &String| match &one.answer {
         Ok(info) => info.address == *address,
@@ -148,7 +148,7 @@ async fn view(asked: &Asked, known: &NodeRef, info: &NodeInfo) -> NodeSeen {
         (ask(asked, known, request).await, wall_ms())
     };
     let (dials, raft, (around, answered)) =
-        tokio::join!(join_all(addresses.iter().map(dial)), raft(asked, known), around);
+        tokio::join!(join_few(addresses.iter().map(dial)), raft(asked, known), around);
     node.dials = dials.into_iter().flatten().collect();
     node.raft.extend(raft);
     if let Some(AdminReply::Surroundings(around)) = around {
@@ -200,6 +200,6 @@ async fn upgrades(asked: &Asked, met: &[(&NodeRef, &NodeInfo)]) -> Vec<Upgrade> 
         }
         None
     };
-    let all = join_all([Role::Lock, Role::Queue, Role::Cache].map(of_role)).await;
+    let all = join_few([Role::Lock, Role::Queue, Role::Cache].map(of_role)).await;
     all.into_iter().flatten().collect()
 }

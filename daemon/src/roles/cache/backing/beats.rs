@@ -2,12 +2,12 @@
 //! A node is excluded because of what other nodes observed, and not because its heartbeat is
 //! missing here.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dsync_core::cache::command::Sign;
 use dsync_core::cache::view::{Beat, View};
 use dsync_core::name::Name;
+use dsync_core::vec_map::VecMap;
 use tokio::time::Instant;
 
 /// How long the heartbeat of a node outside the view is remembered.
@@ -16,7 +16,7 @@ const FORGET: Duration = Duration::from_secs(60);
 /// The last heartbeats.
 #[derive(Debug, Default)]
 pub(super) struct Beats {
-    of: BTreeMap<Name, (Beat, Instant)>,
+    of: VecMap<Name, (Beat, Instant)>,
 }
 
 impl Beats {

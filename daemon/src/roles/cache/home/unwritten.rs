@@ -52,7 +52,7 @@ impl Home {
     pub(super) fn remember(&self, node: &Name, session: Option<Session>) {
         let now = self.unwritten(node, session);
         if !now.is_empty() {
-            self.before.lock().entry(node.clone()).or_default().extend(now);
+            self.before.lock().get_or_default(node.clone()).extend(now);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Compares the lists of nodes. A cluster forms only if all its nodes have the same members, each of
 //! them included: see `raft::formation`.
 
+use crate::vec_map::VecSet;
 use std::collections::BTreeSet;
 
 /// The members of a cluster according to one node.
@@ -63,7 +64,7 @@ impl Difference {
 pub(in crate::doctor) fn differences(lists: &[Members]) -> Vec<Difference> {
     let difference = |(at, list): (usize, &Members)| {
         let group = connected(lists, list);
-        let all: BTreeSet<&String> = group.iter().flat_map(|one| one.all()).collect();
+        let all: VecSet<&String> = group.iter().flat_map(|one| one.all()).collect();
         let (members, strays): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|member| is_member(&group, member));
         let lacks: Vec<_> = members.into_iter().filter(|one| !list.has(one)).cloned().collect();
@@ -78,7 +79,7 @@ pub(in crate::doctor) fn differences(lists: &[Members]) -> Vec<Difference> {
 fn connected<'a>(lists: &'a [Members], list: &'a Members) -> Vec<&'a Members> {
     let mut group = vec![list];
     loop {
-        let known: BTreeSet<&String> = group.iter().flat_map(|one| one.all()).collect();
+        let known: VecSet<&String> = group.iter().flat_map(|one| one.all()).collect();
         let is_near = |one: &&Members| one.all().any(|member| known.contains(member));
         let next: Vec<&Members> = lists.iter().filter(is_near).collect();
         if next.len() == group.len() {

@@ -1,11 +1,10 @@
 //! PEER_ADDRESSES of node files, compared with each other.
 
-use std::collections::BTreeSet;
-
 use super::agreement::{Difference, Members, differences};
 use crate::config::{NodeConfig, Store, spelt};
 use crate::doctor::{Check, list};
 use crate::node::Role;
+use crate::vec_map::VecSet;
 
 /// A valid node file.
 #[derive(Debug)]
@@ -41,7 +40,7 @@ pub(super) fn locate(nodes: &mut [Node]) {
             let Some(node) = nodes.get(at).filter(|node| !node.tells) else { continue };
             let others = || nodes.iter().enumerate().filter(|(other, _)| *other != at);
             let peers = others().filter(|(_, one)| one.config.role == node.config.role);
-            let listed: BTreeSet<&String> = peers.flat_map(|(_, one)| &one.peers).collect();
+            let listed: VecSet<&String> = peers.flat_map(|(_, one)| &one.peers).collect();
             let is_free = |address: &&String| !others().any(|(_, one)| one.is_at(address));
             let own = called(node, listed.into_iter().filter(is_free));
             if own != node.own

@@ -1,16 +1,15 @@
 //! Nodes of other types, which are in CLUSTER_ADDRESSES.
 
-use std::collections::BTreeMap;
-
 use super::super::seen::{DialClass, Listed, NodeSeen, Observations};
 use super::super::{Check, list};
 use super::{absent, explained, who};
+use crate::vec_map::VecMap;
 
 /// Nodes that were reachable before have failed. If nobody has heard of a node, it may not exist
 /// yet.
 pub(super) fn checks(seen: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
-    let mut unheard: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut unheard: VecMap<String, Vec<String>> = VecMap::new();
     for node in &seen.nodes {
         for address in node.addresses("CLUSTER_ADDRESSES") {
             let Some(dial) = node.dials.get(&address) else { continue };
@@ -26,7 +25,7 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
             let said = format!("{} connected to {address}: {}", node.node, dial.detail);
             let Some(name) = name else {
                 if dial.class.is_nobody() || dial.class == DialClass::Timeout {
-                    unheard.entry(address).or_default().push(said);
+                    unheard.get_or_default(address).push(said);
                     continue;
                 }
                 let check = absent(&address, &address, dial).at(&address).because(said);
@@ -51,7 +50,7 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
 }
 
 /// After a restart of all other nodes, nodes that are down look like nodes that never existed.
-fn never_heard(seen: &Observations, unheard: BTreeMap<String, Vec<String>>) -> Option<Check> {
+fn never_heard(seen: &Observations, unheard: VecMap<String, Vec<String>>) -> Option<Check> {
     let addresses: Vec<String> = unheard.keys().cloned().collect();
     let first = addresses.first()?;
     let text =
