@@ -1,6 +1,5 @@
 //! The Raft group of a node, independent of its state machine.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use dsync_core::Fault;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::formation::PeerAnswer;
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -55,7 +55,7 @@ pub trait Group: fmt::Debug + Send + Sync {
     /// Names of voters and learners.
     fn names(&self) -> Vec<String>;
     /// Voters, by raft id.
-    fn voters(&self) -> BTreeMap<RaftId, RaftNode>;
+    fn voters(&self) -> VecMap<RaftId, RaftNode>;
     /// True once the log contains a membership.
     async fn initialized(&self) -> bool;
     /// Why this node is not a member yet; empty if it is.
@@ -185,7 +185,7 @@ impl Group for RaftGroup {
         self.members.names().collect()
     }
 
-    fn voters(&self) -> BTreeMap<RaftId, RaftNode> {
+    fn voters(&self) -> VecMap<RaftId, RaftNode> {
         self.members.voters()
     }
 

@@ -8,13 +8,13 @@
 //! its disk has lost the entries it acknowledged, so it must not vote under its old id. A counter
 //! would be lost with the disk.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dsync::peer::Extent;
 use dsync_core::node::{ClusterId, RaftId, Role};
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -223,7 +223,7 @@ impl Identity {
                 starts: 0,
                 incarnation: 0,
                 log: None,
-                seen: BTreeMap::new(),
+                seen: VecMap::new(),
             }
         };
         let mut identity = Self { fs, dir: dir.to_path_buf(), stored, lock };
@@ -263,7 +263,7 @@ impl Identity {
     }
 
     /// The log positions of other nodes when this one stopped, by raft id.
-    pub fn seen(&self) -> &BTreeMap<RaftId, Extent> {
+    pub fn seen(&self) -> &VecMap<RaftId, Extent> {
         &self.stored.seen
     }
 
@@ -271,7 +271,7 @@ impl Identity {
     ///
     /// # Errors
     /// [`IdentityError::Io`].
-    pub fn remember(&mut self, seen: BTreeMap<RaftId, Extent>) -> Result<(), IdentityError> {
+    pub fn remember(&mut self, seen: VecMap<RaftId, Extent>) -> Result<(), IdentityError> {
         if seen == self.stored.seen {
             return Ok(());
         }

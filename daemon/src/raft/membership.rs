@@ -8,6 +8,7 @@ use std::time::Duration;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, Hello, RaftId};
 use dsync_core::raft::formation::{self, Decision, PeerAnswer};
+use dsync_core::vec_map::VecMap;
 use dsync_core::{Code, Fault};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -183,7 +184,7 @@ impl Members {
     }
 
     /// Voters and learners by name, with their addresses in the log.
-    pub fn addresses(&self) -> BTreeMap<String, String> {
+    pub fn addresses(&self) -> VecMap<String, String> {
         let membership = self.engine.metrics().membership_config;
         let members = membership.membership().nodes();
         members.map(|(_, member)| (member.node.clone(), member.address.clone())).collect()
@@ -195,7 +196,7 @@ impl Members {
     }
 
     /// Voters by raft id.
-    pub fn voters(&self) -> BTreeMap<RaftId, RaftNode> {
+    pub fn voters(&self) -> VecMap<RaftId, RaftNode> {
         let membership = self.engine.metrics().membership_config;
         let membership = membership.membership();
         membership

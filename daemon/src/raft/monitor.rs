@@ -1,10 +1,10 @@
 //! Watches the state of openraft: the current leader, and the results of elections.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::RaftId;
+use dsync_core::vec_map::VecMap;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
@@ -70,7 +70,7 @@ pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
 fn observe(engine: &Core) -> Leadership {
     let metrics = engine.metrics();
     let membership = metrics.membership_config.membership();
-    let names: BTreeMap<RaftId, String> =
+    let names: VecMap<RaftId, String> =
         membership.nodes().map(|(id, node)| (*id, node.node.clone())).collect();
     engine.transport().set_names(names);
     if metrics.state == ServerState::Leader {

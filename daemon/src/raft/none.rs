@@ -1,6 +1,5 @@
 //! Nodes without Raft, whose state is in another store.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +11,7 @@ use dsync::peer::{Destination, RaftCall, RaftReply};
 use dsync_core::format::{Format, Member, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::formation::PeerAnswer;
+use dsync_core::vec_map::VecMap;
 use dsync_core::{Code, Fault};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -104,8 +104,8 @@ impl Group for NoGroup {
         Vec::new()
     }
 
-    fn voters(&self) -> BTreeMap<RaftId, RaftNode> {
-        BTreeMap::new()
+    fn voters(&self) -> VecMap<RaftId, RaftNode> {
+        VecMap::new()
     }
 
     async fn initialized(&self) -> bool {

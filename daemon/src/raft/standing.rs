@@ -10,7 +10,7 @@
 //! After a start, a node gives its vote only to candidates that have confirmed its position. Nodes
 //! store the positions of the others when they stop.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -74,13 +74,13 @@ fn most(one: Extent, other: Extent) -> Extent {
 
 impl PeerReports {
     /// Restores the positions stored when this node stopped.
-    pub(super) fn begin(&self, seen: &BTreeMap<RaftId, Extent>) {
+    pub(super) fn begin(&self, seen: &VecMap<RaftId, Extent>) {
         let told = seen.iter().map(|(id, kept)| (*id, Told { kept: *kept, short: None }));
         self.told.lock().extend(told);
     }
 
     /// The positions of these members to store.
-    pub(super) fn of(&self, members: &BTreeMap<RaftId, RaftNode>) -> BTreeMap<RaftId, Extent> {
+    pub(super) fn of(&self, members: &VecMap<RaftId, RaftNode>) -> VecMap<RaftId, Extent> {
         let told = self.told.lock();
         let of_member = told.iter().filter(|(id, _)| members.contains_key(id));
         of_member.map(|(id, told)| (*id, told.kept)).collect()
@@ -103,7 +103,7 @@ impl PeerReports {
 
     /// How many voters have nearly full disks. Similar disks fill up together, so reports from
     /// before this node's own disk became full are ignored.
-    pub(super) fn rooms(&self, me: RaftId, voters: &BTreeMap<RaftId, RaftNode>) -> Rooms {
+    pub(super) fn rooms(&self, me: RaftId, voters: &VecMap<RaftId, RaftNode>) -> Rooms {
         let told = self.told.lock();
         let mine = *self.short.lock();
         let mut rooms = Rooms { voters: voters.len(), short: 0, unsure: 0 };
@@ -254,7 +254,7 @@ impl Core {
     }
 
     /// Reports this node's position to all reachable members. `formats`: their announced formats.
-    pub(super) async fn stand_before_all(&self, formats: &BTreeMap<String, Format>) {
+    pub(super) async fn stand_before_all(&self, formats: &VecMap<String, Format>) {
         self.learn();
         let metrics = self.metrics();
         let me = self.transport().raft_id();
@@ -319,10 +319,10 @@ mod tests {
     fn only_members_are_remembered_and_counted() {
         let standings = PeerReports::default();
         let kept = Extent { term: 1, index: 5 };
-        standings.begin(&BTreeMap::from([(1, kept), (2, kept), (9, kept)]));
+        standings.begin(&VecMap::from_iter([(1, kept), (2, kept), (9, kept)]));
         let member = |node: &str| RaftNode { node: node.to_owned(), address: String::new() };
-        let voters = BTreeMap::from([(1, member("a")), (2, member("b")), (3, member("c"))]);
-        assert_eq!(standings.of(&voters), BTreeMap::from([(1, kept), (2, kept)]));
+        let voters = VecMap::from_iter([(1, member("a")), (2, member("b")), (3, member("c"))]);
+        assert_eq!(standings.of(&voters), VecMap::from_iter([(1, kept), (2, kept)]));
         assert_eq!(standings.rooms(3, &voters), Rooms { voters: 3, short: 0, unsure: 0 });
         let tell = |id, short| {
             let short = Some((short, Instant::now()));

@@ -1,6 +1,5 @@
 //! State shared by all connections to peers: identity, addresses, cluster time and recent errors.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -56,7 +55,7 @@ pub struct Transport {
     cluster: watch::Sender<Option<ClusterId>>,
     clock: RwLock<Option<Clock>>,
     on_time: RwLock<Option<OnTime>>,
-    names: RwLock<BTreeMap<RaftId, String>>,
+    names: RwLock<VecMap<RaftId, String>>,
     contacts: Mutex<VecMap<RaftId, Contact>>,
     leader_heard: Mutex<Option<(RaftId, Instant)>>,
     /// Log index that the leader had committed when it was heard for the first time, or again.
@@ -65,7 +64,7 @@ pub struct Transport {
     elections: Elections,
     transfers: AtomicU64,
     /// Addresses in the directory at which another node answered, perhaps an old instance.
-    astray: Mutex<BTreeMap<RaftId, String>>,
+    astray: Mutex<VecMap<RaftId, String>>,
     /// A leader that this node cannot connect to, and the follower that can.
     around: Mutex<Option<(RaftId, String)>>,
     /// A leader that no node can connect to, and until when it is not followed.
@@ -98,7 +97,7 @@ impl Transport {
             cluster: watch::Sender::new(None),
             clock: RwLock::new(None),
             on_time: RwLock::new(None),
-            names: RwLock::new(BTreeMap::new()),
+            names: RwLock::new(VecMap::new()),
             contacts: Mutex::new(VecMap::new()),
             leader_heard: Mutex::new(None),
             owed: AtomicU64::new(0),
@@ -254,7 +253,7 @@ impl Transport {
     }
 
     /// Sets the names of members, for logs.
-    pub(super) fn set_names(&self, names: BTreeMap<RaftId, String>) {
+    pub(super) fn set_names(&self, names: VecMap<RaftId, String>) {
         *self.names.write() = names;
     }
 

@@ -1,11 +1,11 @@
 //! The format of the file `identity`.
 
-use std::collections::BTreeMap;
 use std::num::ParseIntError;
 
 use dsync::peer::Extent;
 use dsync_core::format::Format;
 use dsync_core::node::{ClusterId, RaftId, Role};
+use dsync_core::vec_map::VecMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::raft::log::LogEnd;
@@ -29,7 +29,7 @@ pub(super) struct Stored {
     /// are unknown.
     pub(super) log: Option<LogEnd>,
     /// The log positions of other nodes, by raft id.
-    pub(super) seen: BTreeMap<RaftId, Extent>,
+    pub(super) seen: VecMap<RaftId, Extent>,
 }
 
 /// Formats the whole file.
@@ -85,11 +85,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Stored, String> {
         // Files of the first versions do not have this line.
         incarnation: if value("incarnation").is_ok() { number("incarnation")? } else { 0 },
         log: value("log").ok().map(str::parse).transpose()?,
-        seen: value("seen").map_or_else(|_| Ok(BTreeMap::new()), seen)?,
+        seen: value("seen").map_or_else(|_| Ok(VecMap::new()), seen)?,
     })
 }
 
-fn seen(text: &str) -> Result<BTreeMap<RaftId, Extent>, String> {
+fn seen(text: &str) -> Result<VecMap<RaftId, Extent>, String> {
     let one = |part: &str| {
         let mut numbers = part.split(':').map(|number| u64::from_str_radix(number, 16).ok());
         let mut next = || numbers.next().flatten();
@@ -113,13 +113,13 @@ mod tests {
             starts: 3,
             incarnation: 4,
             log: "1:2:3".parse().ok(),
-            seen: BTreeMap::from([
+            seen: VecMap::from_iter([
                 (u64::MAX, Extent { term: 1, index: 200 }),
                 (5, Extent { term: 0, index: 0 }),
             ]),
         };
         assert_eq!(decode(encode(&stored).as_bytes()), Ok(stored.clone()));
-        let bare = Stored { log: None, seen: BTreeMap::new(), ..stored };
+        let bare = Stored { log: None, seen: VecMap::new(), ..stored };
         let text = encode(&bare);
         assert_eq!(text.lines().count(), 8, "as the first version writes it: {text}");
         assert_eq!(decode(text.as_bytes()), Ok(bare));
