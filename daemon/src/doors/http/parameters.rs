@@ -1,11 +1,11 @@
 //! Parameters of a request: in the query, or in a JSON object as its body. Pure.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
 use dsync_core::name::Name;
 use dsync_core::text::utf8;
-use dsync_core::vec_map::VecMap;
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
 
@@ -38,7 +38,7 @@ pub(super) const FIELD: (&str, Kind) = ("field", Kind::Text);
 
 /// The parameters of one request.
 #[derive(Debug, Default)]
-pub(super) struct Parameters(VecMap<String, Value>);
+pub(super) struct Parameters(BTreeMap<String, Value>);
 
 /// The longest duration. More is probably a mistake.
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
@@ -49,7 +49,7 @@ impl Parameters {
     /// # Errors
     /// A name that the route does not know, or one that is given twice; text that is not UTF-8.
     pub(super) fn read(query: &str, body: Option<&[u8]>, takes: Takes) -> Result<Self> {
-        let mut given: VecMap<String, Value> = VecMap::new();
+        let mut given: BTreeMap<String, Value> = BTreeMap::new();
         // Otherwise different names in Latin-1 would become one.
         if percent_decode_str(query).decode_utf8().is_err() {
             return Err(Problem::usage("the query is not UTF-8"));

@@ -8,6 +8,8 @@
 
 use std::collections::VecDeque;
 
+pub use super::numbers::Numbers;
+
 use super::item::{Gid, Item, Right, Session, Take};
 use crate::vec_map::VecMap;
 
@@ -34,35 +36,6 @@ pub struct Request<N, O> {
     pub by: Option<(N, Session)>,
     /// The request.
     pub want: Want<O>,
-}
-
-/// Counters of a home, shared by all its keys.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Numbers {
-    epoch: u64,
-    grants: u64,
-    revocations: u64,
-}
-
-impl Numbers {
-    /// Counters for a new epoch.
-    pub fn new(epoch: u64) -> Self {
-        Self { epoch, grants: 0, revocations: 0 }
-    }
-
-    fn grant(&mut self) -> Gid {
-        self.grants += 1;
-        self.so_far()
-    }
-
-    fn so_far(&self) -> Gid {
-        Gid { epoch: self.epoch, seq: self.grants }
-    }
-
-    fn revocation(&mut self) -> u64 {
-        self.revocations += 1;
-        self.revocations
-    }
 }
 
 /// An action that the home must perform for a key.

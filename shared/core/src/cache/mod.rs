@@ -35,6 +35,7 @@ pub mod line;
 pub mod losses;
 pub mod machine;
 pub mod membership;
+mod numbers;
 pub mod op;
 mod records;
 pub mod redis;

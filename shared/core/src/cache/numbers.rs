@@ -1,0 +1,32 @@
+//! The numbers that a home gives to its grants and revocations.
+
+use super::item::Gid;
+
+/// Counters of a home, shared by all its keys.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Numbers {
+    epoch: u64,
+    grants: u64,
+    revocations: u64,
+}
+
+impl Numbers {
+    /// Counters for a new epoch.
+    pub fn new(epoch: u64) -> Self {
+        Self { epoch, grants: 0, revocations: 0 }
+    }
+
+    pub(super) fn grant(&mut self) -> Gid {
+        self.grants += 1;
+        self.so_far()
+    }
+
+    pub(super) fn so_far(&self) -> Gid {
+        Gid { epoch: self.epoch, seq: self.grants }
+    }
+
+    pub(super) fn revocation(&mut self) -> u64 {
+        self.revocations += 1;
+        self.revocations
+    }
+}
