@@ -16,8 +16,10 @@ use tokio::time::{Instant, sleep};
 
 /// Services of the compose file.
 const SERVICES: usize = 11;
-/// What the image may add to its base. Tests have one of programs that are not optimized; for users it is smaller.
-const IMAGE_MB: u64 = 80;
+/// What the image may add to its base.
+const IMAGE_MB: u64 = 60;
+/// The same where `tests/run` had to take programs that are not optimized.
+const UNOPTIMIZED_IMAGE_MB: u64 = 80;
 
 /// The published ports, as `dsctl` has them by default.
 const ANY: &str = "";
@@ -52,7 +54,9 @@ async fn up_and_down_and_up_again() {
         "the image adds {:.1} MB to its base",
         f64::from(u32::try_from(added / 1_000).unwrap_or(0)) / 1_000.0
     );
-    assert!(added < IMAGE_MB * 1_000_000, "{added} bytes");
+    let unoptimized = std::env::var_os("DSYNC_TEST_UNOPTIMIZED_IMAGE").is_some();
+    let limit = if unoptimized { UNOPTIMIZED_IMAGE_MB } else { IMAGE_MB };
+    assert!(added < limit * 1_000_000, "{added} bytes");
     let lock = ok(&["lock", "acquire", "kept", "--ttl", "1h"]).await;
     ok(&["queue", "push", "q", "work", "--id", "kept"]).await;
     for port in [7001, 7002, 7003] {

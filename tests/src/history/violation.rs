@@ -48,7 +48,8 @@ pub struct Report {
 }
 
 impl Report {
-    pub(super) fn of(history: &History) -> Self {
+    /// What a history has so far, unchecked.
+    pub fn of(history: &History) -> Self {
         let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
         for op in &history.ops {
             for kind in kinds_of(op) {

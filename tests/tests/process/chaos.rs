@@ -87,7 +87,11 @@ impl Load {
 async fn the_leader_is_killed_again_and_again() {
     let mut cluster = Cluster::start(3).await;
     let load = Load::start(&cluster, 1, Mix::default(), &["kill -9 of the leader"]);
-    for _ in 0..11 {
+    for kills in 0..60 {
+        // A busy machine does less work between two kills, and so gets more of them.
+        if kills >= 11 && Report::of(&load.recorder.history()).grants > 500 {
+            break;
+        }
         // Time for work, and for a lease or two to end.
         sleep(Duration::from_secs(2)).await;
         let leader = cluster.wait_for_leader().await;
@@ -98,7 +102,7 @@ async fn the_leader_is_killed_again_and_again() {
     }
     sleep(Duration::from_secs(2)).await;
     let report = load.finish(&cluster).await;
-    assert!(report.grants > 100, "hardly any work was done: {report}");
+    assert!(report.grants > 500, "hardly any work was done: {report}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -105,9 +105,7 @@ fn three_nodes_are_linearizable() {
 
 #[test]
 fn five_nodes_are_linearizable() {
-    // Fewer seeds have fewer kinds of faults.
-    let total = check_many("five", 8, |total| total.faults.len() >= 8 && total.views > 2);
-    assert_eq!(total.lost, 0);
+    check_through("five", 8);
 }
 
 #[test]

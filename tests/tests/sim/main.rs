@@ -14,10 +14,10 @@ use serde::de::DeserializeOwned;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How many seeds a test checks: as many as it wants, or as `DSYNC_SIM_SEEDS` asks for.
+/// How many seeds a test checks: as many as it wants, `DSYNC_SIM_TIMES` times over; or as `DSYNC_SIM_SEEDS` asks for.
 fn seeds(wanted: u64) -> u64 {
-    let asked = std::env::var("DSYNC_SIM_SEEDS").ok().and_then(|text| text.parse().ok());
-    asked.unwrap_or(wanted)
+    let asked = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    asked("DSYNC_SIM_SEEDS").unwrap_or(wanted * asked("DSYNC_SIM_TIMES").unwrap_or(1))
 }
 
 /// Shows what the nodes log, from the level on that `DSYNC_SIM_LOG` names.
