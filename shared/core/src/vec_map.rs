@@ -3,7 +3,8 @@
 //! They behave and serialise as `BTreeMap` and `BTreeSet` do, and take no more memory than their entries. Each
 //! type of B-tree takes the compiler a quarter of a second; these take a fraction of that.
 //!
-//! An insertion moves the entries behind it: never use them for what grows with locks, jobs or keys.
+//! An insertion moves the entries behind it: never use them for what grows with locks, jobs or keys, or with the
+//! size of a request.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -36,7 +36,7 @@ pub(super) type Takes = &'static [(&'static str, Kind)];
 /// Every route whose answer is a document takes this one, and gives only that field, as text.
 pub(super) const FIELD: (&str, Kind) = ("field", Kind::Text);
 
-/// The parameters of one request.
+/// The parameters of one request. A job may have any number of `headers.NAME`, so this is no `VecMap`.
 #[derive(Debug, Default)]
 pub(super) struct Parameters(BTreeMap<String, Value>);
 

@@ -183,7 +183,11 @@ pub async fn finish_within<T>(
     last: impl Future<Output = Result<(), T>>,
 ) -> Result<(), T> {
     tokio::time::timeout(drain, last).await.unwrap_or_else(|_| {
-        tracing::warn!("a request had no answer {drain:?} after this node began to stop");
+        // The target by which operators know this line, and which their `LOG_LEVEL` may name.
+        tracing::warn!(
+            target: "dsd::server::serve",
+            "a request had no answer {drain:?} after this node began to stop"
+        );
         Ok(())
     })
 }
