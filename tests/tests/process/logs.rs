@@ -35,12 +35,17 @@ fn is(line: &Value, node: &str, event: NodeEvent) -> bool {
 async fn the_death_of_a_leader_is_an_event_at_the_others() {
     let mut cluster = Cluster::start(3).await;
     let names: Vec<String> = cluster.nodes.iter().map(|node| node.name.clone()).collect();
-    let before = cluster.dsctl(&["events", "-o", "json"]).await.ok();
+    // Two nodes elect a leader: the third may hear of it later.
+    let before = cluster
+        .wait_until("all to tell of their start and of the leader", async || {
+            let told = cluster.dsctl(&["events", "-o", "json"]).await.ok();
+            let by_all = |event| {
+                names.iter().all(|name| items(&told).iter().any(|line| is(line, name, event)))
+            };
+            (by_all(NodeEvent::NodeStarted) && by_all(NodeEvent::LeaderChanged)).then_some(told)
+        })
+        .await;
     shape::document(&before, "NodeEventList", &[("/items/0/at_ms", shape::Is::Number)]);
-    for name in &names {
-        let of_it = |event| items(&before).iter().any(|line| is(line, name, event));
-        assert!(of_it(NodeEvent::NodeStarted) && of_it(NodeEvent::LeaderChanged), "{before:#}");
-    }
     let times: Vec<u64> = items(&before).iter().filter_map(|line| line["at_ms"].as_u64()).collect();
     assert!(times.is_sorted() && times.len() > 6, "{times:?}");
 

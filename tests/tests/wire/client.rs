@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use dsd::server::Limits;
-use dsync::api::{AdminReply, AdminRequest, Answer, LockReply, LockRequest};
+use dsync::api::{AdminReply, AdminRequest, Answer, Head, LockReply, LockRequest, NodeResponse};
 use dsync::net::{Listener, Network, Stream, TcpNetwork};
-use dsync::{CallOptions, Client, ClientConfig};
+use dsync::preamble::Plane;
+use dsync::{CallOptions, Client, ClientConfig, NodeConnection};
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::node::{ClusterId, Role};
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::wire::{TestServer, answering, name, net};
+use dsync_tests::wire::{TestServer, answering, frame, hail, name, net};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -291,8 +293,39 @@ async fn a_doubt_names_the_request() {
     assert_eq!(fault.effect, Effect::Unknown);
 }
 
+const GREETING: &[u8] = b"DSYNC/1 OK id=deaf role=lock cluster=- proto=1..1 ver=0.1.0\r\n";
+
 async fn answering_and_hanging_up() -> String {
-    answering(b"DSYNC/1 OK id=deaf role=lock cluster=- proto=1..1 ver=0.1.0\r\n").await
+    answering(GREETING).await
+}
+
+#[tokio::test]
+async fn a_reply_of_another_service_leaves_the_outcome_unknown() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let serving = async {
+        let (mut socket, _) = listener.accept().await.unwrap();
+        let pong = Answer {
+            served_by: "deaf".into(),
+            address: String::new(),
+            result: Ok(AdminReply::Pong),
+        };
+        // As tarpc lays out the reply to the first request.
+        let reply = postcard::to_stdvec(&(0_u64, Ok::<_, ()>(NodeResponse::Admin(pong)))).unwrap();
+        for bytes in [GREETING, &frame(&reply)] {
+            assert!(socket.read(&mut [0; 512]).await.unwrap() > 0);
+            socket.write_all(bytes).await.unwrap();
+        }
+        socket
+    };
+    let calling = async {
+        let node =
+            NodeConnection::open(&net(), &address, &hail(Plane::Client), LONG).await.unwrap();
+        node.lock(Head::default(), command(1), LONG).await.unwrap_err()
+    };
+    let (_socket, error) = tokio::join!(serving, calling);
+    assert!(error.to_string().contains("another kind of request"), "{error}");
+    assert!(!error.not_executed());
 }
 
 #[tokio::test]
