@@ -51,6 +51,8 @@ mod other_store;
 
 /// Timeout for transferring leadership during a stop.
 const HAND_OVER: Duration = Duration::from_secs(1);
+/// Timeout for writing the cache's dirty keys during a stop. Docker kills after 10 s.
+const WRITE_BACK: Duration = Duration::from_secs(5);
 
 /// The environment of a node.
 #[derive(Debug, Clone)]
@@ -218,6 +220,7 @@ impl RunningNode {
                 drop(tokio::time::timeout(HAND_OVER, role.leave()).await);
             }
             RunningRole::Cache(role) => {
+                drop(tokio::time::timeout(WRITE_BACK, role.write_back()).await);
                 drop(tokio::time::timeout(HAND_OVER, role.leave()).await);
             }
         }

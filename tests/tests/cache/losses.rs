@@ -228,6 +228,26 @@ async fn planned_stops_lose_nothing_on_redis() {
     nothing_is_lost_by_planned_stops(true).await;
 }
 
+/// A node that stops gives the others a second to take over. Its dirty keys have longer.
+#[tokio::test]
+async fn a_planned_stop_waits_for_a_backing_store_that_stalls() {
+    let mut nodes = Nodes::start(true, false, &format!("{BACK}CACHE_LEASE_MS=6000\n")).await;
+    let dirty = dirty_at(&nodes, 0).await;
+    nodes.redis.as_ref().unwrap().stop();
+    nodes.cluster.node(0).signal(Signal::TERM);
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    nodes.redis.as_ref().unwrap().cont();
+    assert_eq!(nodes.cluster.node(0).exit_code(Duration::from_secs(20)).await, 0);
+    nodes.cluster.spawn_all().await;
+    nodes.all_serve(3).await;
+    for at in 0..3 {
+        assert_eq!(lost(&nodes, at).await, Vec::new());
+    }
+    for one in &dirty {
+        assert_eq!(nodes.at(1).get(&one.name).await.unwrap().as_deref(), Some("gone"), "{one:?}");
+    }
+}
+
 /// Redis, which keeps nothing on disk, and all nodes start anew at once: nobody knows what there was.
 #[tokio::test]
 async fn a_memory_that_has_forgotten_everything_gives_no_version_again() {

@@ -42,6 +42,8 @@ struct Kept {
     losses: Losses,
     /// `None`: the list is only in memory.
     file: Option<NoteFile>,
+    /// No more keys may become dirty.
+    closed: bool,
 }
 
 /// The file, for one key.
@@ -76,15 +78,15 @@ impl Journal {
             );
         }
         file.rewrite(losses.notes());
-        Self { kept: Mutex::new(Kept { losses, file: Some(file) }) }
+        Self { kept: Mutex::new(Kept { losses, file: Some(file), closed: false }) }
     }
 
     /// Records that the backing store may lack this version of the key and later ones. Returns
-    /// false if it cannot be recorded, or if there are too many dirty keys.
+    /// false if it cannot be recorded, if there are too many dirty keys, or if the node stops.
     fn dirty(&self, key: &Key, version: u64) -> bool {
         let note = Note::Dirty(key.clone(), version);
         let mut kept = self.kept.lock();
-        if kept.losses.dirty() >= DIRTY_MAX.get() {
+        if kept.closed || kept.losses.dirty() >= DIRTY_MAX.get() {
             return false;
         }
         let noted = kept.write(std::slice::from_ref(&note));
@@ -92,6 +94,11 @@ impl Journal {
             kept.losses.take(&note);
         }
         noted
+    }
+
+    /// Lets no more keys become dirty: their changes are written through.
+    pub(super) fn close(&self) {
+        self.kept.lock().closed = true;
     }
 
     /// Records that the backing store has the current value of the key.
@@ -319,6 +326,8 @@ mod tests {
         assert!(journal.dirty(&key("c"), 3), "it is not full any more");
         let listed = listed(&Journal::open(&path, "n", true));
         assert_eq!(listed, [("a".to_owned(), 1, false), ("c".to_owned(), 3, false)], "a in vain");
+        journal.close();
+        assert!(!journal.dirty(&key("d"), 4), "the node stops");
         let nowhere = Journal::open(Path::new("/proc/none/cache-dirty.log"), "n", true);
         assert!(!nowhere.dirty(&key("a"), 1), "nor is there a file");
     }

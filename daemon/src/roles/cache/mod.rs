@@ -168,6 +168,17 @@ impl CacheRole {
         (!acting.serving).then_some(waits)
     }
 
+    /// Writes the dirty keys, and from now on writes through. The node still serves, and renews its
+    /// leases: once it leaves, it has only the rest of them.
+    pub async fn write_back(&self) {
+        let (cache, shared) = (&self.cache, &*self.cache.shared);
+        shared.journal.close();
+        while shared.table.dirty() > 0 && cache.now() < shared.acting.read().until {
+            cache.with(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
     /// Leaves the cache, so that the others need not wait for this node.
     pub async fn leave(&self) {
         // This is rare and large. The box keeps other futures small.
