@@ -44,3 +44,8 @@ mod tree;
 pub mod vec_map;
 
 pub use fault::{Code, Effect, Fault};
+
+/// The model checkers copy millions of small states.
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
