@@ -20,8 +20,8 @@ pub struct Compose {
     project: String,
 }
 
-/// Tests wait for healthy services again and again.
-const HEALTH: (&str, &str) = ("HEALTH_INTERVAL", "2s");
+/// Tests wait for healthy services again and again; but each check starts a process in each container.
+const HEALTH: (&str, &str) = ("HEALTH_INTERVAL", "3s");
 
 impl Compose {
     /// Of `docker/<file>`; starts nothing.

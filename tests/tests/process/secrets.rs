@@ -1,6 +1,6 @@
 //! The secret is changed as docs/secrets.md says, by the commands that stand there, while clients work.
 //!
-//! `tests/tests/docker_compose.rs` does the same in containers.
+//! `tests/tests/docker_secrets.rs` does the same in containers.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};

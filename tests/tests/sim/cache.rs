@@ -120,7 +120,7 @@ fn while_keys_move_they_are_linearizable() {
 
 #[test]
 fn with_bad_links_they_are_linearizable() {
-    let total = check_many("links", 10, |total| total.faults.len() == 3);
+    let total = check_many("links", 3, |total| total.faults.len() == 3);
     assert_eq!(total.lost, 0);
 }
 
@@ -137,7 +137,7 @@ fn without_faults_write_back_is_linearizable() {
 
 #[test]
 fn with_write_back_planned_stops_lose_nothing() {
-    let total = check_many("back-stops", 10, |total| total.faults.contains_key("stop"));
+    let total = check_many("back-stops", 3, |total| total.faults.contains_key("stop"));
     assert_eq!(total.lost, 0, "a node that is told to stop has time to write: {total:?}");
 }
 

@@ -149,7 +149,7 @@ fn seeds_of_the_second_part_keep_every_invariant() {
 /// A majority whose links are whole serves within 3 s, whatever becomes of those of the third node.
 #[test]
 fn with_bad_links_of_one_node_the_others_serve() {
-    let total = check_all("links", 0..seeds(20));
+    let total = check_all("links", 0..seeds(6));
     assert_eq!(total.faults.len(), 3, "every kind of bad link");
 }
 

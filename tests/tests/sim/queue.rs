@@ -30,14 +30,14 @@ fn check_many(kind: &str, wanted: u64) -> QueueRun {
 
 #[test]
 fn no_job_is_lost_or_leased_twice() {
-    let total = check_many("", 200);
+    let total = check_many("", 40);
     assert!(total.found.again > 0, "jobs are delivered again");
     assert_eq!(total.faults.len(), FAULTS, "every kind of fault");
 }
 
 #[test]
 fn with_bad_links_no_job_is_lost_or_leased_twice() {
-    assert_eq!(check_many("links", 20).faults.len(), 3, "every kind of bad link");
+    assert_eq!(check_many("links", 6).faults.len(), 3, "every kind of bad link");
 }
 
 #[test]

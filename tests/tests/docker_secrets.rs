@@ -1,0 +1,58 @@
+//! A change of the secret under Compose. It restarts containers for minutes: `tests/run --long`. The same steps
+//! without containers are in `process/secrets.rs`.
+
+use dsync::secure::ClusterSecret;
+use dsync_tests::process::compose::Compose;
+use dsync_tests::process::steps::{Steps, only_the_new_one_opens};
+
+/// As docs/secrets.md has it. Locks and jobs have clients at work; the nodes of the cache stay out of it, for each
+/// restart takes its time.
+#[tokio::test]
+async fn the_secret_is_changed_by_the_steps() {
+    const NODES: [&str; 6] = [
+        "node_lock_1",
+        "node_lock_2",
+        "node_lock_3",
+        "node_queue_1",
+        "node_queue_2",
+        "node_queue_3",
+    ];
+    let compose = Compose::of("docker-compose.yml");
+    let start = [&["up", "-d", "--no-build"][..], &NODES].concat();
+    compose.run(&start);
+    // Those, and Redis.
+    compose.wait_healthy(NODES.len() + 1).await;
+    compose.enter();
+    let secret = || {
+        let text = compose.run(&["exec", "-T", "node_lock_1", "cat", "/etc/dsync/cluster.secret"]);
+        ClusterSecret::parse(&text).expect("a secret")
+    };
+    let old = secret();
+    let home = tempfile::TempDir::new().expect("a home");
+    let follow = async |commands: String| {
+        let mut shell = compose.shell(home.path(), &commands);
+        let output = tokio::task::spawn_blocking(move || shell.output()).await;
+        let output = output.expect("it ends").expect("there is a shell");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{commands}\n{said}");
+    };
+    let export =
+        "docker-compose -f docker/docker-compose.yml exec -T node_lock_1 dsctl context export";
+    follow(format!("{export} | dsctl context import -")).await;
+    let endpoints: Vec<String> =
+        [8001, 8002, 8003, 9001, 9002, 9003].map(|port| format!("127.0.0.1:{port}")).to_vec();
+    let mut steps = Steps::read("Compose");
+    steps.site = format!("{}nodes='{}'\n", steps.site, NODES.join(" "));
+    steps.take(&endpoints, home.path(), follow).await;
+    let new = secret();
+    only_the_new_one_opens(&old, &new, &endpoints.join(",")).await;
+    let opens = |secret: &ClusterSecret| {
+        let password = secret.redis_password();
+        let ping = ["redis-cli", "--user", "dsync", "--pass", &password, "PING"];
+        compose.run(&[&["exec", "-T", "redis"], &ping[..]].concat()).contains("PONG")
+    };
+    assert!(opens(&new) && !opens(&old));
+    // `init` has nothing against what it finds.
+    compose.run(&start);
+    compose.wait_healthy(NODES.len() + 1).await;
+}
