@@ -90,7 +90,7 @@ async fn each_broken_variant_is_named() {
     let cases: [Case<'_>; 12] = [
         (DOCKERFILE, "FROM debian", "FRUM debian", "DS-DOCK-030", "init"),
         (DOCKERFILE, "--from=build", "--from=bild", "DS-DOCK-030", "init"),
-        (DOCKERFILE, "COPY shared shared", "COPY sharde shared", "DS-DOCK-031", "init"),
+        (DOCKERFILE, "COPY .cargo .cargo", "COPY .crago .cargo", "DS-DOCK-031", "init"),
         (
             COMPOSE,
             "dockerfile: docker/Dockerfile.node",
