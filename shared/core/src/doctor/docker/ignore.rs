@@ -8,6 +8,10 @@
 /// The Dockerfile reference, ".dockerignore file".
 pub fn is_ignored(patterns: &str, path: &str) -> bool {
     let path = path.trim_start_matches("./").trim_matches('/');
+    if matches!(path, "" | ".") {
+        // `COPY . .` takes whatever the patterns leave.
+        return false;
+    }
     let mut ignored = false;
     let mut again = false;
     for line in patterns.lines().map(str::trim) {
@@ -22,7 +26,7 @@ pub fn is_ignored(patterns: &str, path: &str) -> bool {
         if covers(pattern, path) {
             ignored = !takes_in;
         }
-        again |= takes_in && pattern.starts_with(path) && pattern.len() > path.len();
+        again |= takes_in && pattern.strip_prefix(path).is_some_and(|rest| rest.starts_with('/'));
     }
     ignored && !again
 }
@@ -93,6 +97,9 @@ mod tests {
             ("*\n!shared", "daemon", true),
             ("*\n!tests/Cargo.toml", "tests/Cargo.toml", false),
             ("*\n!tests/Cargo.toml", "tests", false),
+            ("*\n!tests/Cargo.toml", "test", true),
+            ("*\n!src", ".", false),
+            ("*\n!src", "./", false),
             ("# all\n\n/a?c", "abc", true),
             ("", "x", false),
             ("a/**", "a/b/c", true),
