@@ -51,8 +51,8 @@ mod other_store;
 
 /// Timeout for transferring leadership during a stop.
 const HAND_OVER: Duration = Duration::from_secs(1);
-/// Timeout for writing the cache's dirty keys during a stop. Docker kills after 10 s.
-const WRITE_BACK: Duration = Duration::from_secs(5);
+/// Timeout for writing the cache's dirty keys during a stop. All steps of a stop together have 10 s.
+const WRITE_BACK: Duration = Duration::from_secs(3);
 
 /// The environment of a node.
 #[derive(Debug, Clone)]
