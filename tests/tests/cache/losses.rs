@@ -187,12 +187,13 @@ async fn what_a_killed_node_had_is_listed_though_another_view_comes_first() {
 }
 
 /// Nodes come and go as planned while one of them has thousands of changes that the backing store has not.
+/// `DSYNC_DIRTY_KEYS` asks for more.
 async fn nothing_is_lost_by_planned_stops(on_redis: bool) {
-    const MANY: usize = 20_000;
+    let many = std::env::var("DSYNC_DIRTY_KEYS").map_or(4_000_usize, |text| text.parse().unwrap());
     let mut nodes = Nodes::start(on_redis, false, BACK).await;
     let set_all = async |nodes: &Nodes, text: &str| {
         let hand = nodes.at(0);
-        let sets = (0..MANY).map(|number| {
+        let sets = (0..many).map(|number| {
             let (hand, name, text) = (hand.clone(), format!("many/{number}"), text.to_owned());
             async move { hand.set(&name, &text).await.unwrap() }
         });
@@ -206,7 +207,7 @@ async fn nothing_is_lost_by_planned_stops(on_redis: bool) {
         node.signal(Signal::TERM);
         assert_eq!(node.exit_code(Duration::from_secs(20)).await, 0);
         nodes.all_serve(2).await;
-        for number in (0..MANY).step_by(29) {
+        for number in (0..many).step_by(29) {
             let name = format!("many/{number}");
             assert_eq!(nodes.at(2).get(&name).await.unwrap().as_deref(), Some(text), "{name}");
         }

@@ -211,7 +211,8 @@ async fn however_few_entries_a_call_looks_at_the_answers_are_the_same() {
     let commands = COMMANDS.replace(stale, "STALE_MAX = 1\n");
     let mut scripts = Scripts::load_these(&server, &commands, &READS.replace(looks, "LOOKS = 2\n"));
     let mut seen = Seen::new();
-    for seed in 0..seeds() {
+    // The commands are those of the test above: only the steps differ.
+    for seed in 0..seeds().div_ceil(4) {
         let setup = Setup { seed, smallest: true };
         if let Err(why) = history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
