@@ -80,7 +80,7 @@ async fn up_and_down_and_up_again() {
         compose.run(&inside).contains("\"kept\""),
         "dsctl works inside, of another role's node"
     );
-    let user = compose.run(&["exec", "-T", "node_lock_1", "id", "-u"]);
+    let user = compose.exec("node_lock_1", &["id", "-u"]);
     assert_ne!(user.trim(), "0", "no node is root");
     compose.down(&[]);
     compose.run(&["up", "-d", "--no-build"]);
@@ -144,17 +144,16 @@ async fn containers_that_die_and_are_cut_off() {
 /// What the engine tells of containers and of the image, what runs in them and what they log has neither
 /// the secret nor what follows from it.
 fn nothing_secret_is_shown(compose: &Compose) {
-    let read =
-        |file: &str| compose.run(&["exec", "-T", "node_lock_1", "cat", file]).trim().to_owned();
+    let read = |file: &str| compose.exec("node_lock_1", &["cat", file]).trim().to_owned();
     let mut secrets = vec![read("/etc/dsync/cluster.secret"), read("/etc/dsync/redis.password")];
     for role in ["reader", "writer", "admin"] {
-        let show = ["exec", "-T", "node_lock_1", "dsctl", "token", "show", "--role", role];
-        let token = compose.run(&[&show[..], &["-o", "name"]].concat());
+        let show = ["dsctl", "token", "show", "--role", role, "-o", "name"];
+        let token = compose.exec("node_lock_1", &show);
         secrets.push(token.trim().to_owned());
     }
     let history = ["history", "--no-trunc", "dsync-node"];
     let mut shown = compose.run(&["logs"]) + &String::from_utf8_lossy(&docker(&history).stdout);
-    for id in compose.run(&["ps", "-q"]).lines() {
+    for id in &compose.containers(None) {
         shown += &String::from_utf8_lossy(&docker(&["inspect", id]).stdout);
         shown += &String::from_utf8_lossy(&docker(&["top", id]).stdout);
     }

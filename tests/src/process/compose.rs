@@ -21,7 +21,7 @@ pub struct Compose {
 }
 
 /// Tests wait for healthy services again and again; but each check starts a process in each container.
-const HEALTH: (&str, &str) = ("HEALTH_INTERVAL", "3s");
+const HEALTH: (&str, &str) = ("HEALTH_INTERVAL", "5s");
 
 impl Compose {
     /// Of `docker/<file>`; starts nothing.
@@ -63,9 +63,8 @@ impl Compose {
     pub fn down(&self, arguments: &[&str]) {
         const NAMES: &str = "{{range .Mounts}}{{if eq .Type \"volume\"}}{{.Name}} {{end}}{{end}}";
         let mut nameless = Vec::new();
-        let listed = self.command().args(["ps", "-q"]).output().map(|output| output.stdout);
-        for id in String::from_utf8_lossy(&listed.unwrap_or_default()).lines() {
-            let output = docker(&["inspect", "--format", NAMES, id]);
+        for id in self.containers(None) {
+            let output = docker(&["inspect", "--format", NAMES, &id]);
             let names = String::from_utf8_lossy(&output.stdout).into_owned();
             let drawn =
                 |name: &&str| name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit());
@@ -108,10 +107,31 @@ impl Compose {
         command
     }
 
-    /// Name of the container of a service.
+    /// Ids of the containers, of one service or of all. The engine is asked, as compose 1 takes a second to start.
+    pub fn containers(&self, service: Option<&str>) -> Vec<String> {
+        let project = format!("label=com.docker.compose.project={}", self.project);
+        let service = service.map(|name| format!("label=com.docker.compose.service={name}"));
+        let mut arguments = vec!["ps", "--all", "--quiet", "--filter", &project];
+        arguments.extend(service.iter().flat_map(|filter| ["--filter", filter]));
+        String::from_utf8_lossy(&docker(&arguments).stdout).lines().map(str::to_owned).collect()
+    }
+
+    /// Id of the container of a service.
+    ///
+    /// # Panics
+    /// If it has none.
     pub fn container(&self, service: &str) -> String {
-        let id = self.run(&["ps", "-q", service]);
-        id.lines().next().unwrap_or_default().to_owned()
+        self.containers(Some(service)).pop().unwrap_or_else(|| panic!("{service} has no container"))
+    }
+
+    /// What a command prints in the container of a service.
+    ///
+    /// # Panics
+    /// If it fails.
+    pub fn exec(&self, service: &str, command: &[&str]) -> String {
+        let output = docker(&[&["exec", &self.container(service)], command].concat());
+        assert!(output.status.success(), "{command:?} in {service}\n{}", shown(&output));
+        String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     /// Takes what lets this machine's `dsctl` and clients in, as the README says.
@@ -119,8 +139,8 @@ impl Compose {
     /// # Panics
     /// If the cluster exports nothing that can be read.
     pub fn enter(&self) {
-        let exec = ["exec", "-T", "node_lock_1", "dsctl", "context", "export"];
-        let context: Value = serde_json::from_str(&self.run(&exec)).expect("an exported context");
+        let exported = self.exec("node_lock_1", &["dsctl", "context", "export"]);
+        let context: Value = serde_json::from_str(&exported).expect("an exported context");
         let access = context.get("access").expect("a closed cluster");
         Access::read(access).expect("authorities and a token").enter();
     }

@@ -111,9 +111,10 @@ impl Watch {
         let rules = root().join("docker/observability/alerts.yml");
         let all = std::fs::read_to_string(&rules).expect("the rules are there");
         let series = self.series(&format!("{all}{question}"));
-        // What never comes is wanted: so what does come is printed.
+        // What never comes is wanted: so what does come is printed. No rule waits for less than 15 s, and
+        // each evaluation costs time.
         let test = format!(
-            "rule_files: ['{}']\nevaluation_interval: 5s\ntests:\n  - interval: 5s\n    input_series:\n\
+            "rule_files: ['{}']\nevaluation_interval: 15s\ntests:\n  - interval: 5s\n    input_series:\n\
              {series}    promql_expr_test:\n      - expr: {}\n        eval_time: {minutes}m\n        \
              exp_samples: [{{labels: 'never', value: 1}}]\n",
             rules.display(),
