@@ -27,7 +27,7 @@ impl Format {
     /// The level of nodes that announce none.
     pub const FIRST: Self = Self(1);
     /// The highest level that this program supports.
-    pub const LATEST: Self = Self(2);
+    pub const LATEST: Self = Self(3);
 
     /// Checks that this program supports the level.
     ///
@@ -171,6 +171,6 @@ mod tests {
     fn a_later_level_is_refused_by_name() {
         assert_eq!(Format::LATEST.check(), Ok(Format::LATEST));
         let why = Format(Format::LATEST.0 + 1).check().unwrap_err();
-        assert!(why.contains("uses format 3") && why.contains("up to 2: run the later"), "{why}");
+        assert!(why.contains("uses format 4") && why.contains("up to 3: run the later"), "{why}");
     }
 }

@@ -1,0 +1,1 @@
+//! Time that passes while a cluster is idle stays passed.

@@ -1,0 +1,1 @@
+//! Replicas whose logs or states differ.
