@@ -35,6 +35,7 @@ pub(super) async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
         wait,
         policy: args.policy.into(),
         line: if is_alone { Vec::new() } else { owner::line(around, id, ctx.request_id) },
+        stays: args.keepalive,
     };
     let wish = Wish { ask, id: ctx.request_id, once: false };
     let mut signals = Signals::ending()?;

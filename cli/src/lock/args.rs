@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use dsync_core::lock::{Mode, Policy, Token};
+use dsync_core::lock::{Mode, Policy, SessionId, Token};
 use dsync_core::name::Name;
 
 use crate::parse;
@@ -23,6 +23,10 @@ pub(crate) enum Lock {
     ///
     /// Without --token, releases what this owner holds; if that is more than one grant, lists their
     /// tokens. What a `dsctl` process holds, such as `lock run`, needs --token.
+    ///
+    /// Commands with one --id, or inside `lock run`, share a token, and each has a level of the lock.
+    /// --session names one; otherwise the level that ends first is released. If its lease has ended,
+    /// the exit code is 73, and the other levels keep the lock.
     #[command(before_help = "Example:\n  dsctl lock release deploy/prod --token 4711")]
     Release(Release),
     /// Extend the lease of a lock
@@ -72,9 +76,9 @@ pub(crate) enum Lock {
     Deadlocks,
     /// Make all later fencing tokens larger than a number
     ///
-    /// For a cluster that replaces a lost one: resources reject tokens smaller than one they have
-    /// seen, and a new cluster starts at 1. Without --to, later tokens are larger than any that an
-    /// earlier cluster can have issued until now.
+    /// Resources reject tokens smaller than one they have seen. A new cluster begins its tokens from the
+    /// clock, so this is for one that was formed by an earlier version, or that follows a system with
+    /// larger tokens. Without --to, they are raised to the clock.
     #[command(before_help = "Example:\n  dsctl lock raise-token")]
     RaiseToken(RaiseToken),
 }
@@ -182,6 +186,9 @@ pub(crate) struct Release {
     /// Token of the grant
     #[arg(long, value_parser = token, conflicts_with = "owner")]
     pub(crate) token: Option<Token>,
+    /// Release the level of this session, as `lock acquire -o json` has printed it
+    #[arg(long, value_parser = session, requires = "token")]
+    pub(crate) session: Option<SessionId>,
     /// Owner that holds the lock
     #[arg(
         long,
@@ -201,6 +208,9 @@ pub(crate) struct Renew {
     /// Token of the grant
     #[arg(long, value_parser = token)]
     pub(crate) token: Token,
+    /// Renew only the level of this session, as `lock acquire -o json` has printed it
+    #[arg(long, value_parser = session)]
+    pub(crate) session: Option<SessionId>,
     /// Length of the new lease [default: that of the old one]
     #[arg(long, value_name = "DURATION", value_parser = parse::ttl, allow_hyphen_values = true)]
     pub(crate) ttl: Option<Duration>,
@@ -226,7 +236,7 @@ pub(crate) struct Run {
     #[command(flatten)]
     pub(crate) common: Common,
     /// Hold the locks for at least this time: if the command ends earlier, dsctl ends with it, and
-    /// the cluster holds the locks for the rest. If the rest is shorter than --ttl, dsctl waits for it
+    /// the cluster holds the locks for the rest
     #[arg(long, value_name = "DURATION", value_parser = parse::ttl, allow_hyphen_values = true)]
     pub(crate) hold_at_least: Option<Duration>,
     /// After a loss of the locks, wait for them again and run the command again
@@ -363,6 +373,11 @@ fn token(text: &str) -> Result<Token, String> {
         Ok(number) if number > 0 => Ok(Token(number)),
         _ => Err(format!("{text:?} is not a token; `dsctl lock show NAME` lists the tokens")),
     }
+}
+
+fn session(text: &str) -> Result<SessionId, String> {
+    let hint = "`dsctl lock acquire -o json` prints it";
+    text.parse().map(SessionId).map_err(|_| format!("{text:?} is not a session; {hint}"))
 }
 
 /// A reason: a line of at most 255 bytes.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync::take;
-use dsync_core::lock::{Command, Lease, Outcome, RequestKey};
+use dsync_core::lock::{Command, Lease, MIN_TTL_MS, Outcome, RequestKey};
 
 use crate::error::Result;
 use crate::exit::Exit;
@@ -49,7 +49,9 @@ async fn wait(ctx: &Ctx, args: &Convert, key: RequestKey) -> Result<Outcome> {
         let decided = known(ctx, key).await?;
         return Ok(decided.unwrap_or(Outcome::NotHolder { current: holders }));
     };
-    let lease = Lease { confirmed: sent, ttl: Duration::from_millis(own.expires_in_ms) };
+    // Of several levels the last end is shown, and the holder's own lease may be much shorter.
+    let most = if own.count > 1 { MIN_TTL_MS } else { u64::MAX };
+    let lease = Lease { confirmed: sent, ttl: Duration::from_millis(own.expires_in_ms.min(most)) };
     let mut keeper = Keeper::start(ctx.client(), ctx.net(), own.session, lease, &[]);
     let spinner = progress::spinner(
         &ctx.out,

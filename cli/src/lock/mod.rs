@@ -4,6 +4,7 @@ mod acquire;
 pub(crate) mod args;
 mod convert;
 mod force_release;
+mod hold;
 pub(crate) mod lease;
 pub(super) mod list;
 mod owner;
@@ -32,6 +33,8 @@ use self::args::Lock;
 /// Descriptions of sessions that a running dsctl keeps alive.
 const BY_RUN: &str = KEEPERS[0];
 const BY_KEEPALIVE: &str = KEEPERS[1];
+/// Description of the session of a `lock run` that has ended.
+const BY_HOLD: &str = "dsctl lock run --hold-at-least";
 
 /// Runs a subcommand.
 pub(super) async fn run(verb: Lock, ctx: &Ctx) -> Result<Exit> {

@@ -1,7 +1,7 @@
 //! Turns outcomes of lock requests into failures with an exit code and a hint.
 
 use dsync_core::Code;
-use dsync_core::lock::{Delay, Holder, Outcome};
+use dsync_core::lock::{Delay, Holder, Outcome, SessionId, Token};
 use dsync_core::name::Name;
 
 use crate::error::Failure;
@@ -102,6 +102,25 @@ fn stale_token(what: &str, current: &[Holder]) -> Failure {
         .hint("the lease expired, or the lock was taken away; acquire it again")
 }
 
+/// The grant of a token, if a request with it was refused although it holds the lock.
+pub(super) fn still_held(outcome: &Outcome, token: Token) -> Option<&Holder> {
+    let Outcome::NotHolder { current } = outcome else { return None };
+    current.iter().find(|holder| holder.token == token)
+}
+
+/// Several commands have shared a grant, and the level that a request was for has ended.
+pub(super) fn level_is_over(name: &Name, token: Token, session: Option<SessionId>) -> Failure {
+    let what = match session {
+        Some(session) => format!("session {} has no level of {name}", session.0),
+        None => format!("the lease of a level of {name} has ended"),
+    };
+    let text = format!("{what}; other commands still hold it with token {}", token.0);
+    Failure::new(Code::Conflict, text).hint(
+        "each command that acquires the lock has a lease of its own: give it a longer --ttl, or \
+         renew it; --session names the level that is meant",
+    )
+}
+
 /// The holders, at most three by name.
 pub(crate) fn holder_list(holders: &[Holder]) -> String {
     let mut parts: Vec<_> = holders
@@ -119,7 +138,7 @@ pub(crate) fn holder_list(holders: &[Holder]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use dsync_core::lock::{CycleStep, Grant, Mode, SessionId, Token};
+    use dsync_core::lock::{CycleStep, Grant, Mode};
 
     use super::*;
 

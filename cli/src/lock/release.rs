@@ -2,16 +2,17 @@
 
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::Code;
-use dsync_core::lock::{Command, Holder, KEEPERS, Outcome, RequestKey, SessionId};
+use dsync_core::lock::{Command, Holder, Outcome, RequestKey, SessionId, Token};
 use dsync_core::name::Name;
 
 use crate::ctx::unexpected;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
+use crate::output::human;
 
 use super::args::Release;
 use super::view::released;
-use super::{Ctx, change, get, known, refusal};
+use super::{BY_HOLD, BY_KEEPALIVE, BY_RUN, Ctx, change, get, known, refusal};
 
 /// Releases a grant.
 pub(super) async fn run(args: Release, ctx: &Ctx) -> Result<Exit> {
@@ -19,27 +20,35 @@ pub(super) async fn run(args: Release, ctx: &Ctx) -> Result<Exit> {
     if let Some(id) = ctx.settings.request_id
         && let Some(outcome) = known(ctx, RequestKey::Detached(id)).await?
     {
-        return told(&outcome, &args, ctx);
+        return told(&outcome, &args, ctx).await;
     }
-    let token = if let Some(token) = args.token {
-        token
-    } else {
-        let owner = ctx.settings.owner(args.owner.as_ref())?;
-        let holders = get(ctx, &args.name).await?.map(|lock| lock.holders).unwrap_or_default();
-        let grant = only_grant(&args.name, &owner, &holders)?;
-        // Inside `lock run`, a lock that was entered once more is left once.
-        let entered = grant.count > 1 && !ctx.settings.lock_ids.is_empty();
-        if !entered && let Some(keeper) = keeper_of(ctx, grant.session).await? {
-            return Err(kept(&args.name, grant, keeper));
-        }
-        grant.token
+    let token = match args.token {
+        Some(token) => token,
+        None => own_token(&args, ctx).await?,
     };
-    let command =
-        Command::Release { lock: args.name.clone(), token: Some(token), owner: None, all: false };
-    told(&change(ctx, command).await?, &args, ctx)
+    let lock = args.name.clone();
+    let command = match args.session {
+        Some(session) => Command::ReleaseLevel { lock, token, session },
+        None => Command::Release { lock, token: Some(token), owner: None, all: false },
+    };
+    let args = Release { token: Some(token), ..args };
+    told(&change(ctx, command).await?, &args, ctx).await
 }
 
-fn told(outcome: &Outcome, args: &Release, ctx: &Ctx) -> Result<Exit> {
+/// The token of what this owner holds.
+async fn own_token(args: &Release, ctx: &Ctx) -> Result<Token> {
+    let owner = ctx.settings.owner(args.owner.as_ref())?;
+    let holders = get(ctx, &args.name).await?.map(|lock| lock.holders).unwrap_or_default();
+    let grant = only_grant(&args.name, &owner, &holders)?;
+    // Inside `lock run`, a lock that was entered once more is left once.
+    let entered = grant.count > 1 && !ctx.settings.lock_ids.is_empty();
+    if !entered && let Some(keeper) = keeper_of(ctx, grant.session).await? {
+        return Err(kept(&args.name, grant, keeper));
+    }
+    Ok(grant.token)
+}
+
+async fn told(outcome: &Outcome, args: &Release, ctx: &Ctx) -> Result<Exit> {
     // With another token it is the outcome of another request under the same id.
     if let Outcome::Released { token, remaining } = outcome
         && args.token.is_none_or(|asked| asked == *token)
@@ -47,19 +56,19 @@ fn told(outcome: &Outcome, args: &Release, ctx: &Ctx) -> Result<Exit> {
         ctx.out.show(&released(args.name.as_str(), *token, *remaining))?;
         return Ok(Exit::Done);
     }
-    // The token is right, but each level belongs to a command that releases it when it ends.
-    if let Outcome::NotHolder { current } = outcome
-        && let Some(grant) = current.iter().find(|holder| Some(holder.token) == args.token)
-        && grant.count > 1
-    {
-        let (name, count) = (&args.name, grant.count);
+    let Some(grant) = args.token.and_then(|token| refusal::still_held(outcome, token)) else {
+        return Err(refusal::of(outcome, args.name.as_str()).of_request(ctx.request_id));
+    };
+    let (name, count) = (&args.name, grant.count);
+    if args.session.is_none() && count > 1 && keeper_of(ctx, grant.session).await?.is_some() {
         let text = format!("{name} is held by {count} commands of dsctl, until they end");
-        return Err(Failure::new(Code::Conflict, text).hint("end these commands"));
+        return Err(Failure::new(Code::Conflict, text)
+            .hint("end these commands; a level whose lease has ended needs no release"));
     }
-    Err(refusal::of(outcome, args.name.as_str()).of_request(ctx.request_id))
+    Err(refusal::level_is_over(name, grant.token, args.session))
 }
 
-/// The `dsctl` command that keeps a session alive, if there is one.
+/// The `dsctl` command that keeps a session alive, or has left it to the cluster, if there is one.
 async fn keeper_of(ctx: &Ctx, session: SessionId) -> Result<Option<&'static str>> {
     let request = LockRequest::Sessions { after: SessionId(session.0.saturating_sub(1)), limit: 1 };
     let answer = ctx.lock(request).await?;
@@ -67,15 +76,21 @@ async fn keeper_of(ctx: &Ctx, session: SessionId) -> Result<Option<&'static str>
         return Err(unexpected(&answer.served_by));
     };
     let found = items.iter().find(|view| view.session == session);
-    Ok(found.and_then(|view| KEEPERS.into_iter().find(|by| *by == view.meta)))
+    let keepers = [BY_RUN, BY_KEEPALIVE, BY_HOLD];
+    Ok(found.and_then(|view| keepers.into_iter().find(|by| *by == view.meta)))
 }
 
 /// The lock may have gone on to another command of the same user, after the lease of the caller
 /// expired.
 fn kept(name: &Name, grant: &Holder, by: &str) -> Failure {
     let token = grant.token.0;
+    let other_way = if by == BY_HOLD {
+        format!("its command has ended: wait for {}", human::ms(grant.expires_in_ms))
+    } else {
+        "end that command".to_owned()
+    };
     Failure::new(Code::NotOwner, format!("{name} is held by `{by}` (token {token})"))
-        .hint(format!("end that command, or release its grant with --token {token}"))
+        .hint(format!("{other_way}, or release its grant with --token {token}"))
 }
 
 /// This owner's grant, if it has exactly one.
@@ -106,7 +121,7 @@ fn only_grant<'a>(name: &Name, owner: &Name, holders: &'a [Holder]) -> Result<&'
 
 #[cfg(test)]
 mod tests {
-    use dsync_core::lock::{Mode, Token};
+    use dsync_core::lock::Mode;
 
     use super::*;
 

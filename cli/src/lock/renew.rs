@@ -13,16 +13,19 @@ use super::{Ctx, refusal};
 
 /// Extends the lease of a grant.
 pub(super) async fn run(args: Renew, ctx: &Ctx) -> Result<Exit> {
-    let command = Command::Renew {
-        lock: args.name.clone(),
-        token: args.token,
-        ttl_ms: args.ttl.map(human::millis),
+    let (lock, token, ttl_ms) = (args.name.clone(), args.token, args.ttl.map(human::millis));
+    let command = match args.session {
+        Some(session) => Command::RenewLevel { lock, token, session, ttl_ms },
+        None => Command::Renew { lock, token, ttl_ms },
     };
     // Under a request id it would get the answer of an earlier renewal. A second one does no harm.
     match take::change(ctx, take::new_key(), command).await?.0 {
         Outcome::Renewed { expires_in_ms, session } => {
             ctx.out.show(&renewed(args.name.as_str(), args.token, session, expires_in_ms))?;
             Ok(Exit::Done)
+        }
+        other if refusal::still_held(&other, token).is_some() => {
+            Err(refusal::level_is_over(&args.name, token, args.session))
         }
         other => Err(refusal::of(&other, args.name.as_str()).of_request(ctx.request_id)),
     }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dsync::take::{Ask, WAITING, change, new_key};
+use dsync::take::{Ask, WAITING};
 use dsync_core::Code;
-use dsync_core::lock::{Command, DAY_MS, GROUP_MAX, Grant, MIN_TTL_MS, Outcome, Want};
+use dsync_core::lock::{DAY_MS, GROUP_MAX, Grant, Want};
 use dsync_core::name::Name;
 use rustix::process::Signal;
 
@@ -20,7 +20,7 @@ use super::args::Run;
 use super::lease::deadline::{self, Phase};
 use super::lease::keeper::{Keeper, Kept};
 use super::lease::take::{Held, Wish, give_back, take};
-use super::{BY_RUN, Ctx, owner};
+use super::{BY_RUN, Ctx, hold, owner};
 
 /// Time between TERM and KILL if the lock is certainly lost: less than the lock-delay.
 const SHORT_GRACE: Duration = Duration::from_millis(500);
@@ -87,44 +87,14 @@ async fn once(args: &Run, ctx: &Ctx, signals: &mut Signals) -> Result<Exit> {
     let limit = if result.is_ok() { patience } else { FAREWELL / 4 };
     let ran = ctx.net().boot_time().saturating_sub(began);
     let rest = args.hold_at_least.and_then(|least| least.checked_sub(ran));
-    // Not one that belongs to a command around this one.
-    let own = held.grants.iter().find(|grant| grant.count == 1);
-    let settled = match (rest.filter(|rest| !rest.is_zero() && result.is_ok()), own) {
-        (Some(rest), Some(grant)) => leave(ctx, (&held, grant), rest, limit, signals).await,
-        _ => give_back(ctx, held.session, limit, signals).await,
+    let settled = match rest.filter(|rest| !rest.is_zero() && result.is_ok()) {
+        Some(rest) => hold::leave(ctx, &held, rest, limit, signals).await,
+        None => give_back(ctx, held.session, limit, signals).await,
     };
     if !settled && result.is_ok() {
         ctx.out.note("the release was not confirmed; the lease will expire");
     }
     result
-}
-
-/// Leaves the locks to the cluster, which holds them for the rest of --hold-at-least. No renewal shortens a
-/// lease: if it is longer than the rest, the locks are released here in time.
-async fn leave(
-    ctx: &Ctx,
-    (held, grant): (&Held, &Grant),
-    rest: Duration,
-    limit: Duration,
-    signals: &mut Signals,
-) -> bool {
-    let stays = rest < held.lease.ttl;
-    let least = if stays { rest + FAREWELL } else { rest };
-    let ttl_ms = human::millis(least).max(MIN_TTL_MS);
-    let command =
-        Command::Renew { lock: grant.lock.clone(), token: grant.token, ttl_ms: Some(ttl_ms) };
-    ctx.renew_time();
-    let renewing = change(ctx, new_key(), command);
-    let renewed = tokio::time::timeout(limit, renewing).await;
-    let renewed = matches!(renewed, Ok(Ok((Outcome::Renewed { .. }, _))));
-    if !renewed || !stays {
-        return renewed;
-    }
-    tokio::select! {
-        () = tokio::time::sleep(rest) => give_back(ctx, held.session, limit, signals).await,
-        // The lease ends by itself, and not too early.
-        _ = signals.next_ending() => true,
-    }
 }
 
 /// The request for the locks.
@@ -159,6 +129,7 @@ fn wish(args: &Run, ctx: &Ctx) -> Result<Wish> {
         wait,
         policy: args.policy.into(),
         line: owner::line(&ctx.settings.lock_ids, args.common.id.as_ref(), random_id()),
+        stays: true,
     };
     // Never the id from --request-id, because two commands must not share a grant.
     Ok(Wish { ask, id: random_id(), once: true })

@@ -176,11 +176,13 @@ impl From<&LockRequest> for RequestKind {
         match request {
             LockRequest::Do(request) => match request.command {
                 Command::OpenSession { .. } => Self::OpenSession,
-                Command::CloseSession => Self::CloseSession,
-                Command::Acquire { .. } | Command::Take { .. } => Self::Acquire,
+                Command::CloseSession | Command::CloseLater { .. } => Self::CloseSession,
+                Command::Acquire { .. } | Command::Take { .. } | Command::TakeAndKeep { .. } => {
+                    Self::Acquire
+                }
                 Command::Cancel { .. } => Self::Cancel,
-                Command::Release { .. } => Self::Release,
-                Command::Renew { .. } => Self::Renew,
+                Command::Release { .. } | Command::ReleaseLevel { .. } => Self::Release,
+                Command::Renew { .. } | Command::RenewLevel { .. } => Self::Renew,
                 Command::Convert { .. } => Self::Convert,
                 Command::ForceRelease { .. } => Self::ForceRelease,
                 Command::Acknowledge { .. } => Self::Acknowledge,

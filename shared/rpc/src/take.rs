@@ -18,6 +18,9 @@ use crate::lease::has_ended;
 /// machines that are suspended or overloaded for a moment.
 pub const WAITING: Duration = Duration::from_secs(10);
 
+/// Number of the request that closes a session.
+const LAST_REQUEST: u64 = 0xffff_ffff;
+
 /// The lock service, as its caller reaches it.
 pub trait Service {
     /// An error, as the caller's user is told of it.
@@ -94,6 +97,8 @@ pub struct Ask {
     pub policy: Policy,
     /// Ids of the commands around this one, and its own.
     pub line: Vec<u128>,
+    /// The caller renews the session itself, until it closes it.
+    pub stays: bool,
 }
 
 /// A request that was granted, or waits.
@@ -145,28 +150,44 @@ impl Ask {
         id: u128,
         opened: impl Fn(SessionId),
     ) -> Result<Begun, S::Failure> {
-        match self.begin_at_once(service, id).await {
-            // The cluster has not finished an upgrade.
-            Err(failure) if failure.as_ref().code == Code::Incompatible => {
-                self.begin_in_steps(service, id, opened).await
+        // A cluster that has not finished an upgrade knows only the earlier ways to ask.
+        let ways: &[bool] = if self.stays { &[true, false] } else { &[false] };
+        for stays in ways {
+            match self.begin_at_once(service, id, *stays).await {
+                Err(failure) if failure.as_ref().code == Code::Incompatible => {}
+                begun => return begun.inspect(|begun| opened(begun.session)),
             }
-            begun => begun.inspect(|begun| opened(begun.session)),
+        }
+        self.begin_in_steps(service, id, opened).await
+    }
+
+    fn command(&self, stays: bool) -> Command {
+        let Self { wants, owner, meta, policy, line, .. } = self.clone();
+        let [ttl_ms, waiting_ttl_ms, wait_ms] = [self.ttl, self.waiting, self.wait].map(millis);
+        if stays {
+            Command::TakeAndKeep {
+                wants,
+                owner,
+                meta,
+                ttl_ms,
+                waiting_ttl_ms,
+                wait_ms,
+                policy,
+                line,
+            }
+        } else {
+            Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
         }
     }
 
-    async fn begin_at_once<S: Service>(&self, service: &S, id: u128) -> Result<Begun, S::Failure> {
+    async fn begin_at_once<S: Service>(
+        &self,
+        service: &S,
+        id: u128,
+        stays: bool,
+    ) -> Result<Begun, S::Failure> {
         let key = RequestKey::Detached(id);
-        let command = Command::Take {
-            wants: self.wants.clone(),
-            owner: self.owner.clone(),
-            meta: self.meta.clone(),
-            ttl_ms: millis(self.ttl),
-            waiting_ttl_ms: millis(self.waiting),
-            wait_ms: millis(self.wait),
-            policy: self.policy,
-            line: self.line.clone(),
-        };
-        let (outcome, served_by) = change(service, key, command).await?;
+        let (outcome, served_by) = change(service, key, self.command(stays)).await?;
         let (session, ttl_ms, grants) = if let Outcome::Taken { session, ttl_ms, grants } = outcome
         {
             (session, ttl_ms, Ok(grants))
@@ -253,6 +274,21 @@ pub const fn only_request(session: SessionId) -> RequestKey {
     RequestKey::Session { session, seq: 1 }
 }
 
+/// Has the cluster close a session after a time, and describe it by `meta` until then. False: it had ended.
+///
+/// # Errors
+/// Those of the service; `Incompatible` until an upgrade is finished.
+pub async fn close_later<S: Service>(
+    service: &S,
+    session: SessionId,
+    after: Duration,
+    meta: &str,
+) -> Result<bool, S::Failure> {
+    let key = RequestKey::Session { session, seq: LAST_REQUEST - 1 };
+    let command = Command::CloseLater { after_ms: millis(after), meta: meta.to_owned() };
+    Ok(matches!(change(service, key, command).await?, (Outcome::Renewed { .. }, _)))
+}
+
 /// Withdraws a request whose answer has not arrived, or releases what it was granted.
 ///
 /// # Errors
@@ -275,7 +311,7 @@ pub async fn close<S: Service>(
     service: &S,
     session: SessionId,
 ) -> Result<(bool, String), S::Failure> {
-    let key = RequestKey::Session { session, seq: u64::from(u32::MAX) };
+    let key = RequestKey::Session { session, seq: LAST_REQUEST };
     let (outcome, served_by) = change(service, key, Command::CloseSession).await?;
     let was_open = outcome == Outcome::SessionClosed;
     if was_open || outcome == Outcome::SessionExpired {

@@ -15,6 +15,7 @@ variants! {
     Command {
         OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease;
         never: Acknowledge RaiseToken Take // since format 2
+        TakeAndKeep ReleaseLevel RenewLevel CloseLater // since format 3
     }
     Outcome {
         SessionOpened SessionClosed Granted Queued WouldBlock Timeout Deadlock Wounded Cancelled

@@ -153,7 +153,11 @@ impl State {
             Command::Renew { .. }
             | Command::ForceRelease { .. }
             | Command::RaiseToken { .. }
-            | Command::Take { .. } => Outcome::Invalid("not in this test".into()),
+            | Command::Take { .. }
+            | Command::TakeAndKeep { .. }
+            | Command::ReleaseLevel { .. }
+            | Command::RenewLevel { .. }
+            | Command::CloseLater { .. } => Outcome::Invalid("not in this test".into()),
         })
     }
 

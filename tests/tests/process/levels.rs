@@ -1,1 +1,141 @@
 //! Locks that are entered several times: each level has its own lease and release.
+
+use std::time::Duration;
+
+use dsync::CallOptions;
+use dsync::api::{LockReply, LockRequest};
+use dsync_core::lock::{Command, KEEPERS, Mode, Outcome, Policy, Request, RequestKey, Want};
+use dsync_core::name::Name;
+use dsync_tests::process::{Cluster, Plan};
+
+use super::shell_owners::script;
+
+/// Shell functions: `levels LOCK N` waits until a lock is entered N times, `waiting N` until there are N waiters.
+const WAITS: &str = r#"
+    levels() { until [ "$(dsctl lock show $1 -o json | jq '.holders[0].count')" = $2 ]; do sleep 0.05; done; }
+    waiting() { until [ "$(dsctl lock deadlocks -o name | wc -l)" = $1 ]; do sleep 0.05; done; }
+    export -f levels waiting
+"#;
+
+/// What a script prints, which must end with 0.
+async fn said(cluster: &Cluster, text: &str) -> (String, String) {
+    let run = script(cluster, &format!("{WAITS}{text}")).await;
+    (run.expect(0).stdout.clone(), run.stderr.clone())
+}
+
+#[tokio::test]
+async fn the_late_release_of_an_inner_level_leaves_the_outer_one() {
+    let cluster = Cluster::start(1).await;
+    let text = "t=$(dsctl lock acquire a --id X --ttl 1h -o token)
+        dsctl lock acquire a --id X --ttl 2s > /dev/null; levels a 1
+        dsctl lock release a --token $t > /dev/null || echo late $?
+        dsctl lock acquire a --owner stranger > /dev/null || echo stranger $?
+        dsctl lock release a --token $t > /dev/null; dsctl lock show a || echo free $?";
+    let (out, errors) = said(&cluster, text).await;
+    assert_eq!(out, "late 73\nstranger 75\nfree 66\n");
+    assert!(errors.contains("the lease of a level of a has ended"), "{errors}");
+
+    let text = "dsctl lock run r -- bash -ec '
+        t=$(dsctl lock acquire r --ttl 2s -o token); levels r 1
+        dsctl lock renew r --token $t > /dev/null || echo renewal $?
+        dsctl lock release r --token $t > /dev/null || echo late $?
+        dsctl lock validate r --token $t > /dev/null; echo goes on'";
+    assert_eq!(said(&cluster, text).await.0, "renewal 73\nlate 73\ngoes on\n");
+}
+
+#[tokio::test]
+async fn levels_are_released_in_any_order() {
+    let cluster = Cluster::start(1).await;
+    let text = r#"left() { dsctl lock show $1 -o json | jq '.holders[0].expires_in_ms / 3600000 | ceil'; }
+        t=$(dsctl lock acquire a --id X --ttl 1h -o token); dsctl lock acquire a --id X --ttl 5h > /dev/null
+        dsctl lock release a --token $t > /dev/null; left a
+
+        t=$(dsctl lock acquire b --id X --ttl 1h -o token)
+        s=$(dsctl lock acquire b --id X --ttl 5h -o json | jq -r .session)
+        dsctl lock renew b --token $t --session $s --ttl 9h > /dev/null; left b
+        dsctl lock release b --token $t --session $s > /dev/null; left b
+        dsctl lock release b --token $t --session $s || echo again $?; left b"#;
+    assert_eq!(said(&cluster, text).await.0, "5\n9\n1\nagain 73\n1\n");
+}
+
+/// A `dsctl` of format 2 says only by the description of its session that it renews it.
+#[tokio::test]
+async fn the_command_of_an_earlier_dsctl_keeps_its_level() {
+    let cluster = Cluster::start(1).await;
+    let name = |text| Name::parse("name", text).unwrap();
+    let command = Command::Take {
+        wants: vec![Want { lock: name("r"), mode: Mode::Exclusive }],
+        owner: name("earlier"),
+        meta: KEEPERS[0].to_owned(),
+        ttl_ms: 600_000,
+        waiting_ttl_ms: 1_000,
+        wait_ms: 0,
+        policy: Policy::Detect,
+        line: vec![0xa],
+    };
+    let take = Request { key: RequestKey::Detached(1), first_outstanding: 0, command };
+    let options = CallOptions { timeout: Duration::from_secs(30), ..CallOptions::default() };
+    let reply =
+        cluster.client("earlier").lock(LockRequest::Do(take), options).await.unwrap().result;
+    assert!(matches!(reply, Ok(LockReply::Outcome(Outcome::Taken { .. }))), "{reply:?}");
+    let text = "t=$(DSYNC_LOCK_IDS=a dsctl lock acquire r --ttl 1h -o token)
+        dsctl lock release r --token $t > /dev/null
+        dsctl lock show r -o json | jq -r '.holders[0].owner'";
+    assert_eq!(said(&cluster, text).await.0, "earlier\n");
+}
+
+#[tokio::test]
+async fn restored_levels_belong_to_their_lock_if_another_has_the_same_token() {
+    let plan = || Plan { size: 1, lines: "COUNT_FROM=1\n".to_owned(), ..Plan::default() };
+    let (lost, next) = tokio::join!(Cluster::start_plan(plan()), Cluster::start_plan(plan()));
+    let backup = lost.folder().join("backup").display().to_string();
+    let text = format!(
+        "dsctl lock acquire a --id X --ttl 1h -o token; dsctl lock acquire a --id X --ttl 2h -o token
+        dsctl raft snapshot save {backup} > /dev/null"
+    );
+    assert_eq!(said(&lost, &text).await.0, "1\n1\n");
+    let text = format!(
+        "dsctl lock run b -- sh -ec 'echo $DSYNC_LOCK_TOKEN; dsctl raft snapshot restore {backup} --yes >&2'
+        dsctl lock show b || echo free $?
+        dsctl lock release a --token 1 -o json | jq .remaining"
+    );
+    assert_eq!(said(&next, &text).await.0, "1\nfree 66\n1\n");
+}
+
+#[tokio::test]
+async fn a_cycle_that_a_grant_closes_is_refused() {
+    let cluster = Cluster::start(1).await;
+    let text =
+        "t=$(dsctl lock acquire ca --ttl 1h -o token); dsctl lock acquire cb --id B --ttl 1h >&2
+        dsctl lock acquire ca --id A --wait 60 >&2 & waiting 1
+        dsctl lock acquire cb --id A --wait 60 >&2 & closes=$!; waiting 2
+        dsctl lock acquire ca --id B --wait 60 >&2 & last=$!; waiting 3
+        dsctl lock release ca --token $t >&2; wait $closes || echo refused $?
+        dsctl lock release ca >&2; wait $last; wait";
+    assert_eq!(said(&cluster, text).await.0, "refused 81\n");
+}
+
+#[tokio::test]
+async fn two_waiters_with_one_id_are_granted_together() {
+    let cluster = Cluster::start(1).await;
+    let text = "t=$(dsctl lock acquire w --ttl 1h -o token)
+        dsctl lock acquire w --id A --ttl 1h --wait 30 -o token > one & one=$!; waiting 1
+        dsctl lock acquire w --id A --ttl 1h --wait 30 -o token > two & two=$!; waiting 2
+        dsctl lock release w --token $t >&2; wait $one; wait $two; cmp one two
+        dsctl lock show w -o json | jq '.holders[0].count'";
+    assert_eq!(said(&cluster, text).await.0, "2\n");
+}
+
+#[tokio::test]
+async fn the_cluster_holds_the_rest_however_long_the_lease_is() {
+    let cluster = Cluster::start(1).await;
+    // A `dsctl` that stayed for the hour would be ended by the script's time limit.
+    let text = "dsctl lock run n --ttl 5h --hold-at-least 1h -- true
+        dsctl lock show n -o json | jq '.holders[0].expires_in_ms / 3600000 | ceil'
+        dsctl lock release n || echo refused $?
+        dsctl lock run x -- dsctl lock run x --hold-at-least 1h -- true
+        dsctl lock acquire x || echo inner $?";
+    let (out, errors) = said(&cluster, text).await;
+    assert_eq!(out, "1\nrefused 77\ninner 75\n");
+    assert!(errors.contains("its command has ended: wait for"), "{errors}");
+}

@@ -12,7 +12,7 @@ use dsync_tests::process::{Background, Cluster, Run, binaries, dsctl, family};
 use rustix::process::Signal;
 
 /// Runs a script as a user types it, with `dsctl` on the PATH.
-async fn script(cluster: &Cluster, text: &str) -> Run {
+pub(crate) async fn script(cluster: &Cluster, text: &str) -> Run {
     let mut shell = Command::new("timeout");
     shell.args(["100", "bash", "-ec", text]).current_dir(cluster.folder()).env_clear();
     shell.env("PATH", binaries::path()).env("DSCTL_ENDPOINTS", cluster.endpoints());

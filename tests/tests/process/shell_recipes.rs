@@ -63,7 +63,7 @@ async fn a_job_of_cron_runs_on_one_host() {
     // And not only after its lease, if that is longer.
     let long = ["lock", "run", "v", "--ttl", "10m", "--hold-at-least", "1", "--", "true"];
     cluster.dsctl(&long).await.expect(0);
-    cluster.dsctl(&["lock", "acquire", "v", "-n"]).await.expect(0);
+    cluster.dsctl(&["lock", "acquire", "v", "-w", "60"]).await.expect(0);
 }
 
 #[tokio::test]

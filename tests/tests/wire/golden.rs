@@ -151,6 +151,19 @@ pub(super) fn commands_all() -> Vec<Command> {
             policy: Policy::Detect,
             line: vec![1, 300],
         },
+        Command::TakeAndKeep {
+            wants: vec![Want { lock: name("l"), mode: Mode::Exclusive }],
+            owner: name("o"),
+            meta: "m".into(),
+            ttl_ms: 60_000,
+            waiting_ttl_ms: 5_000,
+            wait_ms: 1_000,
+            policy: Policy::Detect,
+            line: vec![1, 300],
+        },
+        Command::ReleaseLevel { lock: name("l"), token, session: SessionId(3) },
+        Command::RenewLevel { lock: name("l"), token, session: SessionId(3), ttl_ms: Some(2_000) },
+        Command::CloseLater { after_ms: 2_000, meta: "m".into() },
     ]
 }
 
@@ -160,7 +173,7 @@ fn commands() {
     insta::assert_snapshot!(golden(
         &samples,
         variants!(Command: OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease
-            Acknowledge RaiseToken Take)
+            Acknowledge RaiseToken Take TakeAndKeep ReleaseLevel RenewLevel CloseLater)
     ));
 }
 

@@ -35,13 +35,18 @@ pub(super) fn of_lock(request: &LockRequest) -> About<'_> {
         LockRequest::Do(request) => match &request.command {
             Command::OpenSession { .. }
             | Command::CloseSession
+            | Command::CloseLater { .. }
             | Command::Cancel { .. }
             | Command::Acknowledge { .. } => About::Nothing,
-            Command::Acquire { wants, .. } | Command::Take { wants, .. } => {
+            Command::Acquire { wants, .. }
+            | Command::Take { wants, .. }
+            | Command::TakeAndKeep { wants, .. } => {
                 About::Names(wants.iter().map(|want| want.lock.as_str()).collect())
             }
             Command::Release { lock, .. }
+            | Command::ReleaseLevel { lock, .. }
             | Command::Renew { lock, .. }
+            | Command::RenewLevel { lock, .. }
             | Command::Convert { lock, .. }
             | Command::ForceRelease { lock, .. } => About::Names(vec![lock.as_str()]),
             Command::RaiseToken { .. } => About::All(""),

@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use dsync::api::{Answer, Head, LockReply, LockRequest};
 use dsync_core::config::NodeConfig;
-use dsync_core::lock::{Batch, Command, Outcome, Request, RequestKey, Settings, check};
+use dsync_core::lock::{
+    Batch, Command, Outcome, Request, RequestKey, Settings, WITH_LEVELS, check,
+};
 use dsync_core::logs::NodeEvent;
 use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
@@ -119,11 +121,18 @@ impl LockRole {
         }
         if matches!(
             request.command,
-            Command::OpenSession { .. } | Command::Acquire { .. } | Command::Take { .. }
+            Command::OpenSession { .. }
+                | Command::Acquire { .. }
+                | Command::Take { .. }
+                | Command::TakeAndKeep { .. }
         ) {
             self.engine().check_room()?;
         }
-        let reply = self.propose(Change::Do(request.clone()), until).await.map_err(|f| {
+        let mut change = request.clone();
+        if self.engine().format() >= WITH_LEVELS {
+            change.command = change.command.with_keeper_named();
+        }
+        let reply = self.propose(Change::Do(change), until).await.map_err(|f| {
             if f.effect == Effect::Unknown { name_request(f, &request.key) } else { f }
         })?;
         if let Command::ForceRelease { lock, token, actor, reason } = &request.command

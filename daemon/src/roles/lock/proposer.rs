@@ -70,13 +70,18 @@ fn size(request: &Request) -> usize {
     let variable = match &request.command {
         Command::OpenSession { owner, meta, .. } => owner.as_str().len() + meta.len(),
         Command::Acquire { wants, owner, .. } => sizes(wants) + owner.as_str().len(),
-        Command::Take { wants, owner, meta, line, .. } => {
+        Command::Take { wants, owner, meta, line, .. }
+        | Command::TakeAndKeep { wants, owner, meta, line, .. } => {
             sizes(wants) + owner.as_str().len() + meta.len() + line.len() * 19
         }
         Command::Release { lock, owner, .. } => {
             lock.as_str().len() + owner.as_ref().map_or(0, |o| o.as_str().len())
         }
-        Command::Renew { lock, .. } | Command::Convert { lock, .. } => lock.as_str().len(),
+        Command::CloseLater { meta, .. } => meta.len(),
+        Command::Renew { lock, .. }
+        | Command::RenewLevel { lock, .. }
+        | Command::ReleaseLevel { lock, .. }
+        | Command::Convert { lock, .. } => lock.as_str().len(),
         Command::ForceRelease { lock, actor, reason, .. } => {
             lock.as_str().len() + actor.as_str().len() + reason.len()
         }

@@ -3,7 +3,10 @@
 use super::grant::Grantee;
 use super::machine::{LockMachine, Step};
 use super::state::{Standing, Ticket, TicketWant};
-use super::{GRANTS_MAX, Grant, LOCKS_MAX, Mode, Outcome, Policy, RequestKey, SessionId, Want};
+use super::{
+    Command, GRANTS_MAX, Grant, LOCKS_MAX, Mode, Outcome, Policy, RequestKey, SessionId,
+    WITH_LEVELS, Want,
+};
 use crate::name::Name;
 
 /// An `Acquire` request.
@@ -20,6 +23,30 @@ pub(super) struct Ask<'a> {
 }
 
 impl LockMachine {
+    /// Handles an `Acquire`.
+    pub(super) fn acquire_in_session(
+        &mut self,
+        step: &mut Step,
+        key: RequestKey,
+        command: &Command,
+    ) -> Outcome {
+        let (
+            RequestKey::Session { session, .. },
+            Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms },
+        ) = (key, command)
+        else {
+            return Outcome::SessionExpired;
+        };
+        // So each level of a grant that commands share is one session.
+        if self.format >= WITH_LEVELS && self.has_line(session) {
+            let text = "a Take with ids makes no other request in its session: send another Take";
+            return Outcome::Invalid(text.to_owned());
+        }
+        let age = if *age == 0 { session.0 } else { *age };
+        let (wait_ms, policy, max_hold_ms) = (*wait_ms, *policy, *max_hold_ms);
+        self.acquire(step, &Ask { key, session, owner, wants, wait_ms, policy, age, max_hold_ms })
+    }
+
     /// Grants the locks, starts to wait, or returns why neither is possible.
     pub(super) fn acquire(&mut self, step: &mut Step, ask: &Ask<'_>) -> Outcome {
         if let Some(refusal) = self.already_waits(ask.session, ask.owner) {
@@ -141,6 +168,7 @@ impl LockMachine {
                 .flatten()
                 .and_then(|token| self.enter(to.session, &want.lock, token));
             grants.push(held.unwrap_or_else(|| self.grant(step, want, to)));
+            self.level_changed(step, to.session, &want.lock);
         }
         grants
     }

@@ -38,17 +38,22 @@ pub(super) fn check_key(request: &Request) -> Result<(), Fault> {
             format!("first_outstanding is {first} with a detached key"),
             "it must be 0: only sessions number their requests",
         )),
-        (RequestKey::Session { .. }, Command::Take { .. }) => Err(invalid(
-            "Take has a session's key",
-            "use a detached key: it opens a session of its own",
-        )),
+        (RequestKey::Session { .. }, Command::Take { .. } | Command::TakeAndKeep { .. }) => {
+            Err(invalid(
+                "Take has a session's key",
+                "use a detached key: it opens a session of its own",
+            ))
+        }
         (RequestKey::Session { .. }, Command::OpenSession { .. }) => Err(invalid(
             "OpenSession has a session's key",
             "use a detached key: the session does not exist yet",
         )),
         (
             RequestKey::Detached(_),
-            Command::Acquire { .. } | Command::CloseSession | Command::Acknowledge { .. },
+            Command::Acquire { .. }
+            | Command::CloseSession
+            | Command::CloseLater { .. }
+            | Command::Acknowledge { .. },
         ) => Err(invalid("this command has a detached key", "open a session and use a key of it")),
         (RequestKey::Detached(_), Command::Release { token: None, .. }) => {
             Err(invalid("a release has neither a token nor a session", "name the grant's token"))
@@ -68,7 +73,8 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
             check_wait(*wait_ms)?;
             check_wants(wants)
         }
-        Command::Take { wants, meta, ttl_ms, waiting_ttl_ms, wait_ms, line, .. } => {
+        Command::Take { wants, meta, ttl_ms, waiting_ttl_ms, wait_ms, line, .. }
+        | Command::TakeAndKeep { wants, meta, ttl_ms, waiting_ttl_ms, wait_ms, line, .. } => {
             check_ttl(*ttl_ms)?;
             check_ttl(*waiting_ttl_ms)?;
             check_text("the session's description", meta)?;
@@ -80,7 +86,12 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
             }
             check_wants(wants)
         }
-        Command::Renew { ttl_ms: Some(ttl_ms), .. } => check_ttl(*ttl_ms),
+        Command::Renew { ttl_ms: Some(ttl_ms), .. }
+        | Command::RenewLevel { ttl_ms: Some(ttl_ms), .. } => check_ttl(*ttl_ms),
+        Command::CloseLater { after_ms, meta } => {
+            check_ttl((*after_ms).max(MIN_TTL_MS))?;
+            check_text("the session's description", meta)
+        }
         Command::Convert { to, wait_ms, .. } => {
             check_wait(*wait_ms)?;
             if matches!(to, Mode::Permits { .. }) {
@@ -109,6 +120,8 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
         | Command::Cancel { .. }
         | Command::Release { .. }
         | Command::Renew { .. }
+        | Command::ReleaseLevel { .. }
+        | Command::RenewLevel { .. }
         | Command::Acknowledge { .. }
         | Command::RaiseToken { .. } => Ok(()),
     }

@@ -28,6 +28,8 @@ pub const GRANTS_MAX: usize = 10_000;
 pub const SESSIONS_MAX: usize = 100_000;
 /// Maximum number of ids of an owner that spans several commands.
 pub const LINE_MAX: usize = 16;
+/// Maximum number of expired levels that a grant remembers, for their late releases.
+pub const EXPIRED_MAX: usize = 1_024;
 /// Maximum number of locks that are held or waited for.
 pub const LOCKS_MAX: usize = 1_000_000;
 /// Maximum number of awaited requests in an acknowledgement.
@@ -152,7 +154,8 @@ pub enum Command {
         target: RequestKey,
     },
     /// Releases a grant (one level of a re-entrant one, unless `all`). Needs the token, or a
-    /// session key and the owner label.
+    /// session key and the owner label. Of the levels of several commands, a detached key releases the
+    /// one that ends first; if that has expired, the outcome is `NotHolder`.
     Release {
         /// The lock.
         lock: Name,
@@ -216,7 +219,8 @@ pub enum Command {
         owner: Name,
         /// Any description of the session, at most [`META_MAX`] bytes.
         meta: String,
-        /// Lease from the grant on. After a wait it begins with the first keep-alive.
+        /// Lease from the grant on. After a wait it begins with the first keep-alive, which must come
+        /// before the token is used.
         ttl_ms: u64,
         /// Lease while the request waits: if its client is dead, a free lock waits for it this
         /// long.
@@ -229,6 +233,55 @@ pub enum Command {
         /// [`LINE_MAX`]. It can enter the locks that these hold, and while it waits, they wait too.
         line: Vec<u128>,
     },
+    /// A `Take` whose client stays: it renews the session with keep-alives, and closes it. If it shares
+    /// a grant with others, no request with only the token releases or renews its level. Since
+    /// [`WITH_LEVELS`].
+    TakeAndKeep {
+        /// The locks.
+        wants: Vec<Want>,
+        /// Name of the owner.
+        owner: Name,
+        /// Any description of the session.
+        meta: String,
+        /// Lease from the grant on.
+        ttl_ms: u64,
+        /// Lease while the request waits.
+        waiting_ttl_ms: u64,
+        /// Maximum wait.
+        wait_ms: u64,
+        /// What to do if the request would have to wait.
+        policy: Policy,
+        /// Ids of the commands around this one, and its own.
+        line: Vec<u128>,
+    },
+    /// Releases the level that one session has of a grant. Since [`WITH_LEVELS`].
+    ReleaseLevel {
+        /// The lock.
+        lock: Name,
+        /// The token of the grant.
+        token: Token,
+        /// The session that was granted the lock, or has entered it.
+        session: SessionId,
+    },
+    /// Renews the level that one session has of a grant. Since [`WITH_LEVELS`].
+    RenewLevel {
+        /// The lock.
+        lock: Name,
+        /// The token of the grant.
+        token: Token,
+        /// The session that was granted the lock, or has entered it.
+        session: SessionId,
+        /// New length of the lease; `None`: unchanged.
+        ttl_ms: Option<u64>,
+    },
+    /// Closes the session of the key after a time, however long its lease is: its locks stay held
+    /// although its client has left. The outcome is `Renewed`. Since [`WITH_LEVELS`].
+    CloseLater {
+        /// The time, at most [`DAY_MS`].
+        after_ms: u64,
+        /// The description of the session from now on, at most [`META_MAX`] bytes.
+        meta: String,
+    },
 }
 
 /// The first format with `Acknowledge` and `RaiseToken`.
@@ -237,6 +290,9 @@ pub const WITH_ACKNOWLEDGE: Format = Format(2);
 /// The first format with `Take`.
 #[doc(hidden)]
 pub const WITH_TAKE: Format = Format(2);
+/// The first format in which each level of a grant has its own lease and its own release.
+#[doc(hidden)]
+pub const WITH_LEVELS: Format = Format(3);
 
 impl Command {
     /// The format that must be active for this command.
@@ -245,6 +301,10 @@ impl Command {
         match self {
             Self::Acknowledge { .. } | Self::RaiseToken { .. } => WITH_ACKNOWLEDGE,
             Self::Take { .. } => WITH_TAKE,
+            Self::TakeAndKeep { .. }
+            | Self::ReleaseLevel { .. }
+            | Self::RenewLevel { .. }
+            | Self::CloseLater { .. } => WITH_LEVELS,
             Self::OpenSession { .. }
             | Self::CloseSession
             | Self::Acquire { .. }

@@ -21,7 +21,7 @@ impl LockMachine {
         let token = self.own_grant(key, lock, token, None);
         let Some((token, held)) = token.and_then(|token| Some((token, self.held(lock, token)?)))
         else {
-            return Outcome::NotHolder { current: self.holders_shown(lock) };
+            return self.not_holder(lock);
         };
         match (held.mode, to) {
             (Mode::Exclusive, Mode::Shared) => self.downgrade(step, lock, token),
@@ -94,6 +94,7 @@ impl LockMachine {
         occupancy.add(held.mode);
         let (session, owner, count) = (held.session, held.owner.clone(), held.count);
         step.touched.insert(name.clone());
+        self.levels(name, token).for_each(|level| self.level_changed(step, level, name));
         self.end_leaning(step, (session, &owner), name, Some(Mode::Shared));
         Outcome::Converted(Grant { lock: name.clone(), mode: Mode::Shared, token, count })
     }

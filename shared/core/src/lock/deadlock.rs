@@ -10,9 +10,9 @@
 //!    for permits, where a ticket waits for enough permits of several holders, but not for each of
 //!    them.
 //!
-//! Only a new ticket can close a cycle: when a waiter is granted its lock, this changes who is a
-//! holder and who is ahead, but not who waits for whom. Wounded grants do not count, because they
-//! end by themselves.
+//! When a waiter is granted its lock, this changes who is a holder and who is ahead, but not who waits
+//! for whom. So only a new ticket can close a cycle, or a grant to an owner that waits elsewhere too
+//! (`reconsider.rs`). Wounded grants do not count, because they end by themselves.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -20,7 +20,7 @@ use std::ops::Bound;
 use super::machine::LockMachine;
 use super::occupancy::Occupancy;
 use super::state::{Held, Lock, Place, Ticket, TicketId};
-use super::{CycleStep, Mode, Token};
+use super::{CycleStep, Mode, Token, WITH_LEVELS};
 use crate::name::Name;
 
 /// Maximum number of steps of a reported cycle.
@@ -47,16 +47,48 @@ impl LockMachine {
         if search.nobody_waits_for(ticket) {
             return None;
         }
-        let reached = search.reach(start, ticket)?;
-        let stuck = search.reduce(reached);
-        if !stuck.iter().any(|(id, _)| *id == start) {
-            return None;
-        }
-        search.shortest_cycle(start, &stuck)
+        let (reached, back) = search.reach(start, ticket);
+        back.then(|| search.cycle_among(start, reached)).flatten()
+    }
+
+    /// The cycle on which any ticket is. Others may wait behind it, which is a way back too.
+    pub(super) fn cycle_through(&self, start: TicketId) -> Option<Vec<CycleStep>> {
+        let search = Search { machine: self, victims: &Victims::new() };
+        let (reached, _) = search.reach(start, self.state.tickets.get(&start)?);
+        search.cycle_among(start, reached)
+    }
+
+    /// The request for which the holder of a grant waits.
+    pub(super) fn ticket_of(&self, held: &Held) -> Option<TicketId> {
+        self.state.sessions.get(&held.session)?.tickets.get(&held.owner).copied()
+    }
+
+    /// The requests of a holder, and of commands inside it: all must end before it can release.
+    pub(super) fn tickets_of(
+        &self,
+        lock: &Name,
+        token: Token,
+        held: &Held,
+    ) -> impl Iterator<Item = TicketId> + use<> {
+        self.ticket_of(held).into_iter().chain(self.waiting_inside(held.session, lock, token))
     }
 }
 
 impl<'a> Search<'a> {
+    /// The cycle through `start`, if it is stuck among the tickets that it reaches.
+    fn cycle_among(&self, start: TicketId, reached: BTreeSet<TicketId>) -> Option<Vec<CycleStep>> {
+        let stuck = self.reduce(reached);
+        if !stuck.iter().any(|(id, _)| *id == start) {
+            return None;
+        }
+        self.shortest_cycle(start, &stuck)
+    }
+
+    /// True if a ticket can wait for a command around it, which cannot end before it: a cycle of one.
+    fn can_wait_for_itself(&self, ticket: &Ticket) -> bool {
+        self.machine.format >= WITH_LEVELS && self.machine.has_line(ticket.session)
+    }
+
     /// True if no one waits for a lock of the owner. Checks only a few grants: if there are many,
     /// the search itself is cheaper.
     fn nobody_waits_for(&self, ticket: &Ticket) -> bool {
@@ -67,8 +99,8 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// Step 1: all tickets reachable from `start`, or `None` if there is no way back.
-    fn reach(&self, start: TicketId, from: &Ticket) -> Option<BTreeSet<TicketId>> {
+    /// Step 1: all tickets reachable from `start`, and whether one waits for a lock of its owner.
+    fn reach(&self, start: TicketId, from: &Ticket) -> (BTreeSet<TicketId>, bool) {
         let state = &self.machine.state;
         let own: Vec<_> = self.machine.kept_by(from.session, &from.owner).collect();
         let mut seen = BTreeSet::from([start]);
@@ -79,7 +111,7 @@ impl<'a> Search<'a> {
             let Some(ticket) = state.tickets.get(&id) else { continue };
             for (name, _, place) in ticket.places(id) {
                 let Some(lock) = state.locks.get(name) else { continue };
-                back |= id != start
+                back |= (id != start || self.can_wait_for_itself(from))
                     && own
                         .iter()
                         .filter_map(|grants| lock.holders.get_key_value(grants.get(name)?))
@@ -99,13 +131,13 @@ impl<'a> Search<'a> {
                     let holders = lock.holders.iter();
                     let waiting = holders
                         .filter(|(token, held)| !self.ends_by_itself(name, **token, held))
-                        .flat_map(|(token, held)| self.tickets_of(*token, held));
+                        .flat_map(|(token, held)| self.machine.tickets_of(name, *token, held));
                     open.extend(waiting.filter(|t| seen.insert(*t)));
                 }
             }
         }
         seen.retain(|id| !self.leans_on_an_ending_grant(*id));
-        back.then_some(seen)
+        (seen, back)
     }
 
     /// Step 2: the tickets that can never be granted, with the locks at which they are stuck.
@@ -262,7 +294,11 @@ impl<'a> Search<'a> {
                 continue;
             };
             let holders = self.lasting(name, lock, ids).filter(|(_, h)| h.mode.conflicts(mode));
-            let holders = holders.flat_map(|(waiting, _)| waiting).filter(|other| *other != id);
+            // An upgrade does not wait for the grant that it converts.
+            let itself = self.can_wait_for_itself(ticket);
+            let holders = holders.filter(|(_, held)| !itself || held.who() != ticket.who());
+            let holders = holders.flat_map(|(waiting, _)| waiting);
+            let holders = holders.filter(|other| itself || *other != id);
             let ahead = lock.queue.range(..place);
             let ahead = ahead.filter(|(p, other)| ids.contains(&p.ticket) && other.conflicts(mode));
             found.extend(holders.map(|t| (t, name)));
@@ -282,17 +318,11 @@ impl<'a> Search<'a> {
             .iter()
             .filter(|(token, held)| !self.ends_by_itself(name, **token, held))
             .map(|(token, held)| {
-                let waiting = self.tickets_of(*token, held).filter(|id| tickets.contains(id));
+                let waiting = self.machine.tickets_of(name, *token, held);
+                let waiting = waiting.filter(|id| tickets.contains(id));
                 (waiting.collect::<Vec<_>>(), held)
             })
             .filter(|(waiting, _)| !waiting.is_empty())
-    }
-
-    /// The requests of a holder, and of commands inside it: all must end before it can release.
-    fn tickets_of(&self, token: Token, held: &Held) -> impl Iterator<Item = TicketId> {
-        let session = self.machine.state.sessions.get(&held.session);
-        let own = session.and_then(|session| session.tickets.get(&held.owner)).copied();
-        own.into_iter().chain(self.machine.waiting_inside(held.session, token))
     }
 
     /// True for a ticket that depends on a grant that will end by itself; the ticket then ends too.

@@ -1,9 +1,10 @@
 //! Grants: creating, re-entering, releasing and revoking them.
 
 use super::deadlines::Due;
+use super::levels::Expired;
 use super::machine::{LockMachine, Step};
 use super::state::{Held, Lost};
-use super::{EventKind, Grant, MAX_HOLD, Mode, Outcome, SessionId, Token, Want};
+use super::{EventKind, Grant, MAX_HOLD, Mode, SessionId, Token, WITH_LEVELS, Want};
 use crate::format::Format;
 use crate::name::Name;
 
@@ -56,6 +57,7 @@ impl LockMachine {
                 age: to.age,
                 hold_until_ms,
                 wound: None,
+                expired: Expired::default(),
             };
             lock.holders.insert(token, held);
             lock.occupancy.add(want.mode);
@@ -94,7 +96,9 @@ impl LockMachine {
         if !all && held.count > 1 {
             held.count -= 1;
             let count = held.count;
-            self.dismiss(step, lock, token, count);
+            if self.format < WITH_LEVELS {
+                self.dismiss(step, lock, token, count);
+            }
             return Some(count);
         }
         self.end_grant(step, lock, token, end);
@@ -126,6 +130,7 @@ impl LockMachine {
             self.deadlines.remove(wound.until_ms, Due::Wound(name.clone(), token));
         }
         self.dismiss_all(step, name, token);
+        self.level_changed(step, held.session, name);
         step.touched.insert(name.clone());
         step.event(EventKind::Released {
             lock: name.clone(),
@@ -161,8 +166,8 @@ impl LockMachine {
             })
         });
         if leans {
-            let current = self.holders_shown(lock);
-            self.settle(step, ticket, Outcome::NotHolder { current });
+            let outcome = self.not_holder(lock);
+            self.settle(step, ticket, outcome);
         }
     }
 

@@ -4,8 +4,7 @@
 //! - It can enter a lock that one of those holds: under the same token, one level deeper. Commands
 //!   beside each other exclude each other as always.
 //! - While it waits, those around it cannot continue. So a cycle over several commands is found.
-//! - If the session that holds a lock ends before one that has entered it, the lock passes on to
-//!   that one, under the same token.
+//! - Each of them has a level of the grant, with its own lease (`levels.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use super::acquire::Ask;
 use super::grant::End;
+use super::levels::Keeper;
 use super::machine::{LockMachine, Step};
-use super::state::TicketId;
-use super::{Command, DAY_MS, Grant, Outcome, RequestKey, SessionId, Token};
+use super::state::{Session, TicketId};
+use super::{Command, DAY_MS, Grant, Outcome, RequestKey, SessionId, Token, WITH_LEVELS};
+use crate::format::Format;
 use crate::name::Name;
 use crate::tree::Tree;
-
-/// What `lock run` and `lock acquire --keepalive` say about their sessions. These keep a lock until
-/// they close them.
-pub const KEEPERS: [&str; 2] = ["dsctl lock run", "dsctl lock acquire --keepalive"];
 
 /// What a `Take` adds to its session.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -32,6 +29,9 @@ pub(super) struct Kin {
     ttl_ms: u64,
     /// Grants of other sessions that it has entered.
     entered: Tree<Name, Token>,
+    /// Since format 3, stored after the rest of the state.
+    #[serde(skip)]
+    pub(super) keeper: Keeper,
 }
 
 /// The indexes of [`Kin`].
@@ -42,20 +42,46 @@ pub(super) struct Kinship {
     /// Sessions by all ids of their lines.
     inside: BTreeMap<u128, BTreeSet<SessionId>>,
     /// Sessions that have entered a grant of another one.
-    guests: BTreeMap<Token, BTreeSet<SessionId>>,
+    guests: BTreeMap<(Token, Option<Name>), BTreeSet<SessionId>>,
+    /// Grants are known by their tokens alone, as by the rules of format 2.
+    by_token_alone: bool,
 }
 
 impl Kinship {
-    /// Adds a session.
-    pub(super) fn add(&mut self, session: SessionId, kin: &Kin) {
+    /// The indexes of these sessions.
+    pub(super) fn of(sessions: &Tree<SessionId, Kin>, format: Format) -> Self {
+        let mut kinship = Self { by_token_alone: format < WITH_LEVELS, ..Self::default() };
+        for (id, kin) in sessions {
+            kinship.add(*id, kin);
+        }
+        kinship
+    }
+
+    /// Names a grant. After a restore from another cluster, grants of two locks can have one token.
+    fn key(&self, lock: &Name, token: Token) -> (Token, Option<Name>) {
+        (token, (!self.by_token_alone).then(|| lock.clone()))
+    }
+
+    /// Returns false if the session has entered the grant before.
+    fn add_guest(&mut self, lock: &Name, token: Token, session: SessionId) -> bool {
+        let key = self.key(lock, token);
+        self.guests.entry(key).or_default().insert(session)
+    }
+
+    fn remove_guest(&mut self, lock: &Name, token: Token, session: SessionId) {
+        let key = self.key(lock, token);
+        take_out(&mut self.guests, &key, session);
+    }
+
+    fn add(&mut self, session: SessionId, kin: &Kin) {
         for id in &kin.line {
             self.inside.entry(*id).or_default().insert(session);
         }
         if let Some(own) = kin.line.last() {
             self.own.entry(*own).or_default().insert(session);
         }
-        for token in kin.entered.values() {
-            self.guests.entry(*token).or_default().insert(session);
+        for (lock, token) in &kin.entered {
+            self.add_guest(lock, *token, session);
         }
     }
 
@@ -64,8 +90,8 @@ impl Kinship {
             take_out(&mut self.inside, id, session);
             take_out(&mut self.own, id, session);
         }
-        for token in kin.entered.values() {
-            take_out(&mut self.guests, token, session);
+        for (lock, token) in &kin.entered {
+            self.remove_guest(lock, *token, session);
         }
     }
 }
@@ -90,20 +116,57 @@ impl Kin {
     pub(super) fn has_line(&self) -> bool {
         !self.line.is_empty()
     }
+
+    /// The grants that its session has, or has entered.
+    pub(super) fn levels<'a>(
+        &'a self,
+        session: &'a Session,
+    ) -> impl Iterator<Item = (&'a Name, &'a Token)> {
+        session.grants.values().chain([&self.entered]).flatten()
+    }
+
+    /// The id of its own command.
+    pub(super) fn own_id(&self) -> Option<u128> {
+        self.line.last().copied()
+    }
+
+    /// True if the session has the lease that it asked for.
+    pub(super) fn has_begun(&self) -> bool {
+        self.ttl_ms == 0
+    }
+
+    /// Its client leaves, and renews it no more.
+    pub(super) fn leave_to_cluster(&mut self) {
+        (self.keeper, self.ttl_ms) = (Keeper::Cluster, 0);
+    }
 }
 
 impl LockMachine {
     /// Opens a session and makes its only request. Nothing remains after a refusal.
     pub(super) fn take(&mut self, step: &mut Step, key: RequestKey, command: &Command) -> Outcome {
-        let Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line } =
-            command
+        let (Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
+        | Command::TakeAndKeep {
+            wants,
+            owner,
+            meta,
+            ttl_ms,
+            waiting_ttl_ms,
+            wait_ms,
+            policy,
+            line,
+        }) = command
         else {
             return Outcome::SessionExpired;
         };
         let opened = self.open_session(step, *waiting_ttl_ms, owner, meta, true);
         let Outcome::SessionOpened { session, .. } = opened else { return opened };
         let ttl_ms = (*ttl_ms).max(step.settings.min_ttl_ms).min(DAY_MS);
-        let kin = Kin { line: line.clone(), ttl_ms, entered: Tree::default() };
+        let mut kin = Kin { line: line.clone(), ttl_ms, ..Kin::default() };
+        if self.format < WITH_LEVELS {
+            kin.read_keeper(meta);
+        } else if matches!(command, Command::TakeAndKeep { .. }) {
+            kin.keeper = Keeper::Client;
+        }
         self.kinship.add(session, &kin);
         self.state.kin.insert(session, kin);
         // An owner is as old as its oldest session.
@@ -191,7 +254,7 @@ impl LockMachine {
         if holder == session {
             return self.enter_again(lock, token);
         }
-        if !self.kinship.guests.entry(token).or_default().insert(session) {
+        if !self.kinship.add_guest(lock, token, session) {
             return Some(Grant { lock: lock.clone(), mode, token, count });
         }
         self.change_kin(session, |kin| {
@@ -200,22 +263,41 @@ impl LockMachine {
         self.enter_again(lock, token)
     }
 
-    /// Requests of commands inside the one that holds a grant, and of those that have entered it:
-    /// it cannot be released before they end.
-    pub(super) fn waiting_inside(&self, session: SessionId, token: Token) -> Vec<TicketId> {
-        let own = self.state.kin.get(&session).and_then(|kin| kin.line.last());
-        let inside = own.and_then(|id| self.kinship.inside.get(id));
-        let guests = self.kinship.guests.get(&token);
-        let sessions: BTreeSet<SessionId> =
-            inside.into_iter().chain(guests).flatten().copied().collect();
-        let sessions = sessions.iter().filter(|other| **other != session);
-        let sessions = sessions.filter_map(|id| self.state.sessions.get(id));
-        sessions.flat_map(|session| session.tickets.values()).copied().collect()
+    /// Requests of commands inside those that have a level of a grant, but not of its holder: it
+    /// cannot be released before they end.
+    pub(super) fn waiting_inside(
+        &self,
+        holder: SessionId,
+        lock: &Name,
+        token: Token,
+    ) -> Vec<TicketId> {
+        let mut sessions: BTreeSet<SessionId> = self.guests(lock, token).collect();
+        let guests = sessions.iter().filter(|_| self.format >= WITH_LEVELS);
+        let levels = guests.chain([&holder]).filter_map(|id| self.state.kin.get(id));
+        let owners: BTreeSet<u128> = levels.filter_map(Kin::own_id).collect();
+        sessions.extend(owners.iter().filter_map(|id| self.kinship.inside.get(id)).flatten());
+        sessions.remove(&holder);
+        self.tickets_in(&sessions).collect()
+    }
+
+    /// Requests of the commands that have this id, and of those inside them.
+    pub(super) fn waiting_with(&self, owner: u128) -> impl Iterator<Item = TicketId> {
+        self.kinship.inside.get(&owner).into_iter().flat_map(|sessions| self.tickets_in(sessions))
+    }
+
+    fn tickets_in(&self, sessions: &BTreeSet<SessionId>) -> impl Iterator<Item = TicketId> {
+        let sessions = sessions.iter().filter_map(|id| self.state.sessions.get(id));
+        sessions.flat_map(|session| session.tickets.values()).copied()
     }
 
     /// The sessions that have entered a grant.
-    pub(super) fn guests(&self, token: Token) -> impl Iterator<Item = SessionId> {
-        self.kinship.guests.get(&token).into_iter().flatten().copied()
+    pub(super) fn guests(&self, lock: &Name, token: Token) -> impl Iterator<Item = SessionId> {
+        self.kinship.guests.get(&self.kinship.key(lock, token)).into_iter().flatten().copied()
+    }
+
+    /// True if a session belongs to an owner that may span several.
+    pub(super) fn has_line(&self, session: SessionId) -> bool {
+        self.state.kin.get(&session).is_some_and(Kin::has_line)
     }
 
     /// True if a session has entered a grant of another one.
@@ -224,69 +306,48 @@ impl LockMachine {
     }
 
     /// Leaves the grants that an ended session had entered.
-    pub(super) fn leave_entered(&mut self, step: &mut Step, session: SessionId) {
+    pub(super) fn leave_entered(&mut self, step: &mut Step, session: SessionId, ended: &Session) {
+        let Some(kin) = self.state.kin.get(&session) else { return };
+        for lock in kin.levels(ended).map(|(lock, _)| lock) {
+            self.level_changed(step, session, lock);
+        }
         let Some(kin) = self.state.kin.remove(&session) else { return };
         self.kinship.remove(session, &kin);
-        for (lock, token) in kin.entered {
-            self.leave(step, &lock, token, false, &End::released());
-        }
-    }
-
-    /// One level of a grant was released. If each session has only one left, it was that of the last
-    /// one that does not keep its own until it ends.
-    pub(super) fn dismiss(&mut self, step: &mut Step, lock: &Name, token: Token, count: u32) {
-        let Some(holder) = self.held(lock, token).map(|held| held.session) else { return };
-        let Some(guests) = self.kinship.guests.get(&token) else { return };
-        if guests.len() < usize::try_from(count).unwrap_or(0) {
+        if self.format < WITH_LEVELS {
+            for (lock, token) in kin.entered {
+                self.leave(step, &lock, token, false, &End::released());
+            }
             return;
         }
-        let last = guests.iter().rev().find(|guest| !self.keeps(**guest)).copied();
-        match last.or_else(|| guests.last().copied().filter(|_| self.keeps(holder))) {
-            Some(last) => self.let_go(step, lock, token, last),
-            None => self.hand_on(step, lock, token),
-        }
+        kin.entered.iter().for_each(|(lock, token)| self.count_down(lock, *token));
     }
 
-    /// True if several commands have this grant, and each keeps its level until it ends: then there is
-    /// none to release.
-    pub(super) fn is_kept_by_all(&self, lock: &Name, token: Token) -> bool {
-        let (Some(held), Some(guests)) = (self.held(lock, token), self.kinship.guests.get(&token))
-        else {
-            return false;
-        };
-        let levels = usize::try_from(held.count).unwrap_or(usize::MAX);
-        levels == guests.len() + 1
-            && self.keeps(held.session)
-            && guests.iter().all(|guest| self.keeps(*guest))
-    }
-
-    /// True for the session of a command that renews it until it ends.
-    pub(super) fn keeps(&self, session: SessionId) -> bool {
-        self.state.sessions.get(&session).is_some_and(|s| KEEPERS.contains(&s.meta.as_str()))
-    }
-
-    /// The holder has released its level, and the lock stays with those that have entered it.
-    fn hand_on(&mut self, step: &mut Step, lock: &Name, token: Token) {
-        let Some(held) = self.held(lock, token) else { return };
+    /// The holder has released its level, and the lock stays with those that have entered it. Returns
+    /// false if there are none.
+    pub(super) fn hand_on(&mut self, step: &mut Step, lock: &Name, token: Token) -> bool {
+        let Some(held) = self.held(lock, token) else { return false };
         let (holder, owner) = (held.session, held.owner.clone());
-        if self.pass_on(lock, token)
-            && let Some(session) = self.state.sessions.get_mut(&holder)
-        {
+        let passed = self.pass_on(lock, token);
+        if passed && let Some(session) = self.state.sessions.get_mut(&holder) {
             session.forget_grant(&owner, lock);
             step.maybe_idle.insert(holder);
             self.end_leaning(step, (holder, &owner), lock, None);
+            self.level_changed(step, holder, lock);
         }
+        passed
     }
 
     /// A grant has ended, also for those that have entered it.
     pub(super) fn dismiss_all(&mut self, step: &mut Step, lock: &Name, token: Token) {
-        for guest in self.kinship.guests.get(&token).cloned().unwrap_or_default() {
+        for guest in self.guests(lock, token).collect::<Vec<_>>() {
             self.let_go(step, lock, token, guest);
         }
     }
 
-    fn let_go(&mut self, step: &mut Step, lock: &Name, token: Token, guest: SessionId) {
-        take_out(&mut self.kinship.guests, &token, guest);
+    /// Takes a session out of a grant that it has entered.
+    pub(super) fn let_go(&mut self, step: &mut Step, lock: &Name, token: Token, guest: SessionId) {
+        self.kinship.remove_guest(lock, token, guest);
+        self.level_changed(step, guest, lock);
         self.change_kin(guest, |kin| {
             kin.entered.remove(lock);
         });
@@ -296,16 +357,18 @@ impl LockMachine {
     /// Passes a grant of an ended session on to one that has entered it. Returns false if there is
     /// none.
     pub(super) fn pass_on(&mut self, lock: &Name, token: Token) -> bool {
-        let guests = self.kinship.guests.get(&token).cloned().unwrap_or_default();
-        let heir = guests.first().and_then(|id| Some((*id, self.state.sessions.get(id)?)));
+        let guests = self.kinship.guests.get(&self.kinship.key(lock, token));
+        let count = guests.map_or(0, BTreeSet::len);
+        let heir = guests.and_then(BTreeSet::first);
+        let heir = heir.and_then(|id| Some((*id, self.state.sessions.get(id)?)));
         let Some((heir, owner)) = heir.map(|(id, session)| (id, session.owner.clone())) else {
             return false;
         };
         let Some(held) = self.held_mut(lock, token) else { return false };
         held.session = heir;
         held.owner = owner.clone();
-        held.count = u32::try_from(guests.len()).unwrap_or(u32::MAX);
-        take_out(&mut self.kinship.guests, &token, heir);
+        held.count = u32::try_from(count).unwrap_or(u32::MAX);
+        self.kinship.remove_guest(lock, token, heir);
         self.change_kin(heir, |kin| {
             kin.entered.remove(lock);
         });
@@ -317,12 +380,13 @@ impl LockMachine {
 
     /// A conversion has given a grant a new token.
     pub(super) fn renumber(&mut self, lock: &Name, old: Token, new: Token) {
+        let (old, key) = (self.kinship.key(lock, old), self.kinship.key(lock, new));
         let Some(guests) = self.kinship.guests.remove(&old) else { return };
         for guest in &guests {
             self.change_kin(*guest, |kin| {
                 kin.entered.insert(lock.clone(), new);
             });
         }
-        self.kinship.guests.insert(new, guests);
+        self.kinship.guests.insert(key, guests);
     }
 }

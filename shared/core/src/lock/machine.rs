@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::acquire::Ask;
 use super::backup::WITH_MERGE;
 use super::check::{check_command, check_key};
 use super::deadlines::{Deadlines, Due};
 use super::kin::Kinship;
+use super::reconsider::Doubts;
 use super::snapshot::WITH_HISTORY;
 use super::state::{State, TicketId};
 use super::{
     Applied, At, Batch, Command, Event, EventKind, Outcome, Request, RequestKey, SessionId,
-    Settings, Token,
+    Settings, Token, WITH_LEVELS,
 };
 use crate::fault::{Code, Fault};
 use crate::format::Format;
@@ -48,6 +48,8 @@ pub(super) struct Step {
     pub(super) touched: BTreeSet<Name>,
     /// Ephemeral sessions that may have nothing left.
     pub(super) maybe_idle: BTreeSet<SessionId>,
+    /// Waiting requests that a change of levels may concern.
+    pub(super) doubts: Doubts,
 }
 
 impl Step {
@@ -70,7 +72,11 @@ impl LockMachine {
 
     /// Activates a format.
     pub fn set_format(&mut self, format: Format) {
+        let other_rules = (self.format < WITH_LEVELS) != (format < WITH_LEVELS);
         self.format = format;
+        if other_rules {
+            self.kinship = Kinship::of(&self.state.kin, format);
+        }
     }
 
     /// Applies a log entry. Never panics, whatever the entry contains.
@@ -87,10 +93,15 @@ impl LockMachine {
             applied: Applied::default(),
             touched: BTreeSet::new(),
             maybe_idle: BTreeSet::new(),
+            doubts: Doubts::default(),
         };
         if is_first && self.format >= WITH_MERGE {
             // A restore may have freed them.
             step.touched.clone_from(&self.awaited);
+        }
+        if is_first && self.format >= WITH_LEVELS {
+            self.recount_levels();
+            self.doubt_all(&mut step);
         }
         step.applied.keep_alives = batch.keep_alives.iter().map(|s| self.keep_alive(*s)).collect();
         self.end_what_is_due(&mut step, at);
@@ -143,6 +154,9 @@ impl LockMachine {
         }
         while let Some(due) = self.deadlines.pop(clock, self.state.no_expiry_before_ms) {
             match due {
+                Due::Session(session) if self.closes_later(session) => {
+                    self.end_session(step, session);
+                }
                 Due::Session(session) => self.expire_session(step, session),
                 Due::Hold(lock, token) => self.end_hold(step, &lock, token),
                 Due::Wound(lock, token) => self.end_wound(step, &lock, token),
@@ -175,6 +189,9 @@ impl LockMachine {
     /// Serves the queues of released locks, and ends idle ephemeral sessions.
     fn finish(&mut self, step: &mut Step) {
         self.serve(step);
+        while self.reconsider(step) {
+            self.serve(step);
+        }
         self.end_idle(step);
     }
 
@@ -185,25 +202,7 @@ impl LockMachine {
                 self.open_session(step, *ttl_ms, owner, meta, *ephemeral)
             }
             Command::CloseSession => self.close_session(step, key),
-            Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms } => {
-                let RequestKey::Session { session, .. } = key else {
-                    return Outcome::SessionExpired;
-                };
-                let age = if *age == 0 { session.0 } else { *age };
-                self.acquire(
-                    step,
-                    &Ask {
-                        key,
-                        session,
-                        owner,
-                        wants,
-                        wait_ms: *wait_ms,
-                        policy: *policy,
-                        age,
-                        max_hold_ms: *max_hold_ms,
-                    },
-                )
-            }
+            Command::Acquire { .. } => self.acquire_in_session(step, key, command),
             Command::Cancel { target } => self.cancel(step, key, *target),
             Command::Release { lock, token, owner, all } => {
                 self.release(step, key, lock, (*token, owner.as_ref()), *all)
@@ -218,7 +217,14 @@ impl LockMachine {
                 self.force_release(step, (lock, *token), actor, reason)
             }
             Command::Acknowledge { awaited } => self.acknowledge(key, awaited),
-            Command::Take { .. } => {
+            Command::ReleaseLevel { lock, token, session } => {
+                self.release_level(step, (lock, *token), *session)
+            }
+            Command::RenewLevel { lock, token, session, ttl_ms } => {
+                self.renew_level(step, (lock, *token), *session, *ttl_ms)
+            }
+            Command::CloseLater { after_ms, meta } => self.close_later(step, key, *after_ms, meta),
+            Command::Take { .. } | Command::TakeAndKeep { .. } => {
                 self.name_history(key);
                 self.take(step, key, command)
             }

@@ -31,7 +31,8 @@
 //! A **take** is a session with a single request, for commands of a shell. While it waits, its lease
 //! is short; the one that it asks for begins with the first keep-alive after the grant. An owner can
 //! span several takes, which run inside each other (`kin.rs`): the inner ones enter the locks of the
-//! outer ones.
+//! outer ones. Each has a **level** of the grant, with its own lease and its own release, and the
+//! grant lasts while any level does (`levels.rs`).
 //!
 //! # Granting
 //! - **Modes.** Shared holders can hold a lock together. Permits `k` of `n` are granted while there
@@ -58,7 +59,8 @@
 //!
 //! # Deadlocks
 //! A request that would close a cycle of waiters fails, and its outcome contains the cycle; other
-//! requests are not affected (`deadlock.rs` has the algorithm). Requests can choose a policy based
+//! requests are not affected (`deadlock.rs` has the algorithm). If a grant to an owner of several
+//! takes closes one, the youngest request of that owner on it fails (`reconsider.rs`). Requests can choose a policy based
 //! on age, where a smaller number is older: with **wound-wait**, the request takes the lock from
 //! younger holders after a revoke event and a grace period, and immediately ends the requests for
 //! which their owners wait; with **wait-die**, it fails if a holder or a waiter ahead of it is
@@ -88,6 +90,8 @@
 //! - **L9** Every deadlock is prevented by refusing one request, and no request is refused without
 //!   a cycle.
 //! - **L10** acquire, release and get of a lock are linearizable.
+//! - **L11** A grant with several levels lasts as long as any of their clients was promised, unless
+//!   that client has released it.
 //!
 //! `tests/lock` checks them: with transcripts of each rule, random histories against the invariants
 //! and a naive reference model, all interleavings of three clients, and reintroduced known bugs.
@@ -105,6 +109,8 @@ mod grant;
 mod holding;
 mod kin;
 mod lease;
+mod levels;
+mod levels_format2;
 mod machine;
 mod merge;
 #[cfg(test)]
@@ -116,6 +122,7 @@ mod outcome;
 mod page;
 mod policy;
 mod queue;
+mod reconsider;
 mod release;
 mod remembered;
 mod saved;
@@ -128,8 +135,8 @@ pub use aged::Aged;
 pub use check::check;
 pub use command::*;
 pub use holding::Holding;
-pub use kin::KEEPERS;
 pub use lease::Lease;
+pub use levels_format2::KEEPERS;
 pub use machine::LockMachine;
 pub use outcome::*;
 pub use page::{PAGE_BYTES, Room, Weight};

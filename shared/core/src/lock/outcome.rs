@@ -37,7 +37,7 @@ pub struct Holder {
     pub token: Token,
     /// How often it has entered the lock.
     pub count: u32,
-    /// Time until its lease expires without a keep-alive.
+    /// Time until its lease expires without a keep-alive; of several levels, the last one.
     pub expires_in_ms: u64,
 }
 

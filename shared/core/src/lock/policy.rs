@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::deadlines::Due;
 use super::machine::{LockMachine, Step};
 use super::state::{Held, Lock, Standing, Ticket, TicketId, TicketWant, Wound};
-use super::{EventKind, Mode, Outcome, Token};
+use super::{EventKind, Mode, Outcome, Token, WITH_LEVELS};
 use crate::name::Name;
 
 impl LockMachine {
@@ -85,15 +85,23 @@ impl LockMachine {
             return false;
         }
         let wound = held.wound.take();
-        let session = self.state.sessions.get(&held.session);
-        let waits = session.and_then(|session| session.tickets.get(&held.owner)).copied();
-        if waits.is_none_or(|ticket| self.find_cycle(ticket, &BTreeSet::new()).is_none()) {
+        if !self.is_on_a_cycle(name, token) {
             return true;
         }
         if let Some(held) = self.held_mut(name, token) {
             held.wound = wound;
         }
         false
+    }
+
+    /// True if the holder of a grant, or a command inside it, waits in a cycle.
+    fn is_on_a_cycle(&self, name: &Name, token: Token) -> bool {
+        let Some(held) = self.held(name, token) else { return false };
+        if self.format >= WITH_LEVELS {
+            return self.tickets_of(name, token, held).any(|id| self.cycle_through(id).is_some());
+        }
+        let own = self.ticket_of(held);
+        own.is_some_and(|ticket| self.find_cycle(ticket, &BTreeSet::new()).is_some())
     }
 
     /// Asks the victims to release their locks within the grace period. The requests of their

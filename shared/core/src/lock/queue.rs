@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use super::deadlines::Due;
 use super::grant::{Grantee, WITH_WOUNDING};
 use super::machine::{LockMachine, Step};
-use super::state::{Standing, Ticket, TicketId, TicketWant};
-use super::{EventKind, Grant, Mode, Outcome, Policy, RequestKey, SessionId, Token, WAITERS_MAX};
+use super::state::{Standing, Ticket, TicketId};
+use super::{
+    EventKind, Grant, Mode, Outcome, Policy, RequestKey, SessionId, Token, WAITERS_MAX, Want,
+};
 use crate::name::Name;
 
 impl LockMachine {
@@ -106,7 +108,7 @@ impl LockMachine {
     }
 
     /// Removes a ticket from all queues and indexes (L6); its locks are served later.
-    fn remove_ticket(&mut self, step: &mut Step, id: TicketId) -> Option<Ticket> {
+    pub(super) fn remove_ticket(&mut self, step: &mut Step, id: TicketId) -> Option<Ticket> {
         let ticket = self.state.tickets.remove(&id)?;
         let mut places = 0;
         for (name, mode, place) in ticket.places(id) {
@@ -205,18 +207,12 @@ impl LockMachine {
 
     /// Returns false if the request was refused, because a command around it has lost a lock that it
     /// needs, or has converted it.
-    fn grant_ticket(&mut self, step: &mut Step, id: TicketId) -> bool {
+    pub(super) fn grant_ticket(&mut self, step: &mut Step, id: TicketId) -> bool {
         let Some(ticket) = self.remove_ticket(step, id) else { return true };
-        let held = |want: &TicketWant| {
-            let token = self.entry(ticket.session, &ticket.owner, &want.want.lock);
-            let held = token.and_then(|token| self.held(&want.want.lock, token));
-            want.standing != Standing::Held
-                || held.is_some_and(|held| held.mode.covers(want.want.mode))
-        };
         let outcome = if ticket.is_upgrade() {
             self.finish_upgrade(step, &ticket)
-        } else if let Some(want) = ticket.wants.iter().find(|want| !held(want)) {
-            Outcome::NotHolder { current: self.holders_shown(&want.want.lock) }
+        } else if let Some(lock) = self.lost_entry(&ticket) {
+            self.not_holder(lock)
         } else {
             let to = Grantee {
                 session: ticket.session,
@@ -234,6 +230,19 @@ impl LockMachine {
         let granted = !matches!(outcome, Outcome::NotHolder { .. });
         self.decided(step, ticket.key, outcome);
         granted
+    }
+
+    /// True if the owner of a ticket, or a command around it, holds a lock as the ticket wants it.
+    pub(super) fn can_enter(&self, ticket: &Ticket, want: &Want) -> bool {
+        let token = self.entry(ticket.session, &ticket.owner, &want.lock);
+        let held = token.and_then(|token| self.held(&want.lock, token));
+        held.is_some_and(|held| held.mode.covers(want.mode))
+    }
+
+    /// A lock that a ticket counts on entering, and cannot any more.
+    pub(super) fn lost_entry<'a>(&self, ticket: &'a Ticket) -> Option<&'a Name> {
+        let entered = ticket.wants.iter().filter(|w| w.standing == Standing::Held);
+        entered.map(|w| &w.want).find(|want| !self.can_enter(ticket, want)).map(|want| &want.lock)
     }
 
     fn finish_upgrade(&mut self, step: &mut Step, ticket: &Ticket) -> Outcome {
@@ -277,6 +286,7 @@ impl LockMachine {
         lock.holders.insert(token, held);
         lock.refresh_run();
         self.renumber(name, old, token);
+        self.levels(name, token).for_each(|level| self.level_changed(step, level, name));
         Some(grant)
     }
 }

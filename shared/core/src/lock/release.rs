@@ -2,7 +2,7 @@
 
 use super::grant::End;
 use super::machine::{LockMachine, Step};
-use super::{DAY_MS, Outcome, RequestKey, SessionId, Token};
+use super::{Outcome, RequestKey, SessionId, Token, WITH_LEVELS};
 use crate::name::Name;
 
 impl LockMachine {
@@ -24,13 +24,19 @@ impl LockMachine {
                 _ => None,
             },
         };
-        let token = token.filter(|token| all || !self.is_kept_by_all(lock, *token));
-        let left = token.and_then(|token| {
-            self.leave(step, lock, token, all, &End::released()).map(|left| (token, left))
-        });
-        match left {
-            Some((token, remaining)) => Outcome::Released { token, remaining },
-            None => Outcome::NotHolder { current: self.holders_shown(lock) },
+        let Some(token) = token else { return self.not_holder(lock) };
+        if !all && self.format >= WITH_LEVELS && self.has_levels(lock, token) {
+            return match session_of(key) {
+                Some(own) => self.end_level(step, lock, token, own),
+                None => self.release_first(step, lock, token),
+            };
+        }
+        if !all && self.format < WITH_LEVELS && self.is_kept_by_all(lock, token) {
+            return self.not_holder(lock);
+        }
+        match self.leave(step, lock, token, all, &End::released()) {
+            Some(remaining) => Outcome::Released { token, remaining },
+            None => self.not_holder(lock),
         }
     }
 
@@ -52,8 +58,7 @@ impl LockMachine {
         own.then_some(token)
     }
 
-    /// Renews the lease of the session that holds the grant, and of those that have entered it: all
-    /// of them use the same token. A command that keeps its session renews that itself, or is dead.
+    /// Renews the lease of a grant.
     pub(super) fn renew(
         &mut self,
         step: &Step,
@@ -62,27 +67,16 @@ impl LockMachine {
         ttl_ms: Option<u64>,
     ) -> Outcome {
         let token = self.own_grant(key, lock, token, None);
-        let Some(session) = token.and_then(|token| Some(self.held(lock, token)?.session)) else {
-            return Outcome::NotHolder { current: self.holders_shown(lock) };
+        let Some((token, held)) = token.and_then(|token| Some((token, self.held(lock, token)?)))
+        else {
+            return self.not_holder(lock);
         };
-        let mut guests: Vec<SessionId> = token.into_iter().flat_map(|t| self.guests(t)).collect();
-        guests.retain(|guest| !self.keeps(*guest));
-        let is_alone = guests.is_empty();
-        let mut left = Vec::with_capacity(guests.len() + 1);
-        for id in std::iter::once(session).chain(guests) {
-            // What is asked for now counts, and not what was asked for before the grant.
-            self.begin_lease(id);
-            if let Some(live) = self.state.sessions.get_mut(&id)
-                && let Some(ttl_ms) = ttl_ms
-            {
-                let ttl_ms = ttl_ms.max(step.settings.min_ttl_ms).min(DAY_MS);
-                live.ttl_ms = if is_alone { ttl_ms } else { ttl_ms.max(live.ttl_ms) };
-            }
-            left.extend(self.keep_alive(id));
+        if self.format < WITH_LEVELS {
+            return self.renew_with_guests(step, (lock, token), held.session, ttl_ms);
         }
-        match left.into_iter().min() {
-            Some(expires_in_ms) => Outcome::Renewed { expires_in_ms, session },
-            None => Outcome::SessionExpired,
+        match session_of(key) {
+            Some(own) => self.renew_level(step, (lock, token), own, ttl_ms),
+            None => self.renew_all(step, (lock, token), ttl_ms),
         }
     }
 
@@ -95,7 +89,7 @@ impl LockMachine {
         reason: &str,
     ) -> Outcome {
         if self.held(lock, token).is_none() {
-            return Outcome::NotHolder { current: self.holders_shown(lock) };
+            return self.not_holder(lock);
         }
         let why = format!("force-released by {actor}: {reason}");
         self.end_grant(step, lock, token, &End { why: why.clone(), delay: Some(why) });

@@ -5,7 +5,7 @@ use super::grant::End;
 use super::machine::{LockMachine, Step};
 use super::saved::Saved;
 use super::state::Session;
-use super::{DAY_MS, EventKind, Outcome, RequestKey, SESSIONS_MAX, SessionId};
+use super::{DAY_MS, EventKind, Outcome, RequestKey, SESSIONS_MAX, SessionId, WITH_LEVELS};
 use crate::name::Name;
 use crate::tree::Tree;
 
@@ -61,8 +61,31 @@ impl LockMachine {
         Some(session.expires_at_ms.saturating_sub(self.state.now_ms))
     }
 
+    /// Renews the lease with a new length. Others may rely on the old one, unless the request surely
+    /// comes from the session's `own` client.
+    pub(super) fn renew_session(
+        &mut self,
+        step: &Step,
+        id: SessionId,
+        ttl_ms: Option<u64>,
+        own: bool,
+    ) -> Option<u64> {
+        // What is asked for now counts, and not what was asked for before the grant.
+        self.begin_lease(id);
+        if let Some(live) = self.state.sessions.get_mut(&id)
+            && let Some(ttl_ms) = ttl_ms
+        {
+            let ttl_ms = ttl_ms.max(step.settings.min_ttl_ms).min(DAY_MS);
+            live.ttl_ms = if own { ttl_ms } else { ttl_ms.max(live.ttl_ms) };
+        }
+        self.keep_alive(id)
+    }
+
     /// Ends an expired session: first its tickets, so that none of them is granted.
     pub(super) fn expire_session(&mut self, step: &mut Step, id: SessionId) {
+        if self.format >= WITH_LEVELS {
+            self.note_expired(id);
+        }
         let Some(session) = self.remove_session(step, id, &Outcome::SessionExpired) else { return };
         step.event(EventKind::SessionExpired { session: id, owner: session.owner });
         for (owner, locks) in session.grants {
@@ -132,7 +155,7 @@ impl LockMachine {
         for ticket in session.tickets.values() {
             self.settle(step, *ticket, outcome.clone());
         }
-        self.leave_entered(step, id);
+        self.leave_entered(step, id, &session);
         Some(session)
     }
 }

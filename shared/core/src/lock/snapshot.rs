@@ -9,13 +9,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::deadlines::{Deadlines, Due};
 use super::kin::{Kin, Kinship};
+use super::levels::{Expired, Keeper};
 use super::machine::LockMachine;
 use super::state::State;
+use super::{SessionId, Token, WITH_LEVELS};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
+use crate::name::Name;
 
 /// The highest version of the snapshot format.
-pub const SNAPSHOT_VERSION: u16 = 3;
+pub const SNAPSHOT_VERSION: u16 = 4;
 /// The first format whose snapshots contain the history of the cluster.
 pub(super) const WITH_HISTORY: Format = Format(2);
 
@@ -40,15 +43,49 @@ impl Serialize for Frozen {
     }
 }
 
-/// The version, the state, and the additions to the state: two since version 2, three since version
-/// 3.
+/// What format 3 adds to sessions and grants, for those that have any of it.
+#[derive(Serialize, Deserialize)]
+struct Levels {
+    keepers: Vec<(SessionId, Keeper)>,
+    expired: Vec<(Name, Token, Expired)>,
+}
+
+impl Levels {
+    fn of(state: &State) -> Self {
+        let keepers = state.kin.iter().map(|(id, kin)| (*id, kin.keeper));
+        let expired = state.locks.iter().flat_map(|(name, lock)| {
+            let grants = lock.holders.iter().filter(|(_, held)| held.expired != Expired::default());
+            grants.map(|(token, held)| (name.clone(), *token, held.expired.clone()))
+        });
+        let keepers = keepers.filter(|(_, keeper)| *keeper != Keeper::default()).collect();
+        Self { keepers, expired: expired.collect() }
+    }
+
+    fn add_to(self, state: &mut State) {
+        for (id, keeper) in self.keepers {
+            if let Some(kin) = state.kin.get_mut(&id) {
+                kin.keeper = keeper;
+            }
+        }
+        for (name, token, expired) in self.expired {
+            let lock = state.locks.get_mut(&name);
+            if let Some(held) = lock.and_then(|lock| lock.holders.get_mut(&token)) {
+                held.expired = expired;
+            }
+        }
+    }
+}
+
+/// The version, the state, and the additions to the state: two since version 2, and one more with each
+/// later version.
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let State { history, kin, .. } = &self.state;
         let mut parts = to.serialize_tuple(match self.version {
             1 => 2,
             2 => 4,
-            _ => 5,
+            3 => 5,
+            _ => 6,
         })?;
         parts.serialize_element(&self.version)?;
         parts.serialize_element(&self.state)?;
@@ -59,13 +96,16 @@ impl Serialize for Snapshot {
         if self.version > 2 {
             parts.serialize_element(&history.brought)?;
         }
+        if self.version > 3 {
+            parts.serialize_element(&Levels::of(&self.state))?;
+        }
         parts.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Snapshot {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_tuple(5, Parts)
+        from.deserialize_tuple(6, Parts)
     }
 }
 
@@ -83,12 +123,18 @@ impl<'de> Visitor<'de> for Parts {
         let version: u16 = parts.next_element()?.ok_or_else(|| missing(0))?;
         let mut state: State = parts.next_element()?.ok_or_else(|| missing(1))?;
         // The rest of a later version cannot be read; it is refused by its number.
-        if matches!(version, 2 | 3) {
+        if matches!(version, 2..=4) {
             state.history = parts.next_element()?.ok_or_else(|| missing(2))?;
             state.kin = parts.next_element()?.ok_or_else(|| missing(3))?;
         }
-        if version == 3 {
+        if matches!(version, 3 | 4) {
             state.history.brought = parts.next_element()?.ok_or_else(|| missing(4))?;
+        }
+        if version == 4 {
+            let levels: Levels = parts.next_element()?.ok_or_else(|| missing(5))?;
+            levels.add_to(&mut state);
+        } else {
+            state.read_keepers();
         }
         Ok(Snapshot { version, state })
     }
@@ -99,6 +145,8 @@ impl Snapshot {
     pub(super) fn of(format: Format, state: State) -> Self {
         let version = if format < WITH_HISTORY {
             1
+        } else if format >= WITH_LEVELS {
+            4
         } else if state.history.brought.is_empty() {
             2
         } else {
@@ -122,7 +170,13 @@ impl LockMachine {
 
     /// The highest version of snapshots in the active format.
     pub(super) fn latest_version(&self) -> u16 {
-        if self.format >= WITH_HISTORY { SNAPSHOT_VERSION } else { 1 }
+        if self.format >= WITH_LEVELS {
+            SNAPSHOT_VERSION
+        } else if self.format >= WITH_HISTORY {
+            3
+        } else {
+            1
+        }
     }
 
     /// Creates a machine from a snapshot.
@@ -180,10 +234,7 @@ impl LockMachine {
             lock.refresh_run();
         }
         self.deadlines = deadlines;
-        self.kinship = Kinship::default();
-        for (id, kin) in &self.state.kin {
-            self.kinship.add(*id, kin);
-        }
+        self.kinship = Kinship::of(&self.state.kin, self.format);
         let tickets = std::mem::take(&mut self.state.tickets);
         for (id, ticket) in &tickets {
             self.index_ticket(*id, ticket);
@@ -243,7 +294,6 @@ mod tests {
         At, Batch, Command, Mode, Outcome, Policy, Request, RequestKey, SessionId, Settings, Token,
         Want,
     };
-    use crate::name::Name;
     use crate::tree::Tree;
 
     /// One session that holds `x`, and another owner of it that waits.
@@ -290,7 +340,7 @@ mod tests {
         snapshot.version = SNAPSHOT_VERSION + 1;
         let fault = LockMachine::restore(snapshot).unwrap_err();
         assert_eq!(fault.code, Code::Incompatible);
-        assert_eq!(fault.message, "the lock snapshot has format 4, this program supports 1 to 3");
+        assert_eq!(fault.message, "the lock snapshot has format 5, this program supports 1 to 4");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::kin::Kin;
+use super::levels::Expired;
 use super::occupancy::Occupancy;
 use super::remembered::Remembered;
 use super::saved::Saved;
@@ -36,7 +37,7 @@ pub(super) struct State {
     /// Since format 2, stored after the rest.
     #[serde(skip)]
     pub(super) history: History,
-    /// Since format 2, stored last.
+    /// Since format 2, stored after that.
     #[serde(skip)]
     pub(super) kin: Tree<SessionId, Kin>,
 }
@@ -128,6 +129,9 @@ pub(super) struct Held {
     pub(super) age: u64,
     pub(super) hold_until_ms: Option<u64>,
     pub(super) wound: Option<Wound>,
+    /// Since format 3, stored after the rest of the state.
+    #[serde(skip)]
+    pub(super) expired: Expired,
 }
 
 /// A grant that an older request wants to take.

@@ -6,7 +6,8 @@ use super::machine::LockMachine;
 use super::page::{PAGE_BYTES, Room, fitting};
 use super::state::{Held, Lock, Place, Standing, TicketId, TicketWant};
 use super::{
-    CycleStep, Delay, Holder, LockView, Mode, Outcome, SessionId, SessionView, Token, Waiter,
+    CycleStep, Delay, Holder, LockView, Mode, Outcome, SessionId, SessionView, Token, WITH_LEVELS,
+    Waiter,
 };
 use crate::name::Name;
 
@@ -94,8 +95,8 @@ impl LockMachine {
 
     /// The holder, if this token holds the lock.
     pub fn validate(&self, lock: &str, token: Token) -> Option<Holder> {
-        let held = self.state.locks.get(lock)?.holders.get(&token)?;
-        Some(self.holder_view(token, held))
+        let (name, lock) = self.state.locks.get_key_value(lock)?;
+        Some(self.holder_view(name, token, lock.holders.get(&token)?))
     }
 
     /// The wait-for graph, and whether there is more. A waiter that is blocked by holders waits for
@@ -177,7 +178,7 @@ impl LockMachine {
 
     /// The view of a lock, with this size limit for holders and for waiters.
     fn lock_view(&self, name: &Name, lock: &Lock, bytes: usize) -> LockView {
-        let holders = lock.holders.iter().map(|(token, held)| self.holder_view(*token, held));
+        let holders = lock.holders.iter().map(|(token, held)| self.holder_view(name, *token, held));
         let holders = fitting(holders.take(VIEW_HOLDERS_MAX), bytes);
         let queue = lock.queue.keys().zip(1_u32..);
         let waiters = queue.filter_map(|(place, at)| self.waiter_view(name, *place, at));
@@ -193,8 +194,11 @@ impl LockMachine {
         }
     }
 
-    fn holder_view(&self, token: Token, held: &Held) -> Holder {
-        let lease = self.lease_left(held.session);
+    fn holder_view(&self, lock: &Name, token: Token, held: &Held) -> Holder {
+        let mut lease = self.lease_left(held.session);
+        if held.count > 1 && self.format >= WITH_LEVELS {
+            lease = self.guests(lock, token).map(|id| self.lease_left(id)).fold(lease, u64::max);
+        }
         let hold = held.hold_until_ms.map(|until| self.left(until));
         Holder {
             owner: held.owner.clone(),
@@ -252,14 +256,12 @@ impl LockMachine {
         self.state.tickets.get(&ahead.ticket).map(|ticket| &ticket.owner)
     }
 
-    /// The first holders of a lock, for outcomes.
-    pub(super) fn holders_shown(&self, lock: &Name) -> Vec<Holder> {
-        let lock = self.state.locks.get(lock);
-        lock.into_iter()
-            .flat_map(|lock| &lock.holders)
-            .take(HOLDERS_SHOWN_MAX)
-            .map(|(token, held)| self.holder_view(*token, held))
-            .collect()
+    /// The outcome of a request for a grant that is not the caller's, with the first holders.
+    pub(super) fn not_holder(&self, name: &Name) -> Outcome {
+        let holders = self.state.locks.get(name).into_iter().flat_map(|lock| &lock.holders);
+        let first = holders.take(HOLDERS_SHOWN_MAX);
+        let current = first.map(|(token, held)| self.holder_view(name, *token, held)).collect();
+        Outcome::NotHolder { current }
     }
 
     /// The current outcome of a waiting request.
@@ -295,11 +297,11 @@ impl LockMachine {
         wants
             .iter()
             .filter(|w| w.standing != Standing::Held)
-            .filter_map(|w| Some((w.want.mode, self.state.locks.get(&w.want.lock)?)))
-            .flat_map(|(mode, lock)| lock.holders.iter().map(move |holder| (mode, holder)))
-            .filter(|(mode, (_, held))| held.mode.conflicts(*mode) && held.who() != who)
+            .filter_map(|w| Some((&w.want, self.state.locks.get(&w.want.lock)?)))
+            .flat_map(|(want, lock)| lock.holders.iter().map(move |holder| (want, holder)))
+            .filter(|(want, (_, held))| held.mode.conflicts(want.mode) && held.who() != who)
             .take(HOLDERS_SHOWN_MAX)
-            .map(|(_, (token, held))| self.holder_view(*token, held))
+            .map(|(want, (token, held))| self.holder_view(&want.lock, *token, held))
             .collect()
     }
 

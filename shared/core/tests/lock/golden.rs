@@ -83,6 +83,24 @@ fn commands() -> Vec<Command> {
             policy: Policy::Detect,
             line: vec![1, 300],
         },
+        Command::TakeAndKeep {
+            wants: vec![want(Mode::Exclusive)],
+            owner: name("o"),
+            meta: "m".into(),
+            ttl_ms: 60_000,
+            waiting_ttl_ms: 5_000,
+            wait_ms: 1_000,
+            policy: Policy::Detect,
+            line: vec![1, 300],
+        },
+        Command::ReleaseLevel { lock: lock(), token: Token(7), session: SESSION },
+        Command::RenewLevel {
+            lock: lock(),
+            token: Token(7),
+            session: SESSION,
+            ttl_ms: Some(2_000),
+        },
+        Command::CloseLater { after_ms: 2_000, meta: "m".into() },
     ]
 }
 
@@ -215,6 +233,7 @@ fn all() -> String {
     add(&mut out, "batch", &Batch { settings, keep_alives, requests: vec![request] });
     add(&mut out, "snapshot", &snapshot(Format::FIRST));
     add(&mut out, "snapshot", &snapshot(Format(2)));
+    add(&mut out, "snapshot", &snapshot(Format(3)));
     out
 }
 
@@ -239,6 +258,10 @@ fn snapshot(format: Format) -> Snapshot {
     );
     if format > Format::FIRST {
         script.replay("d4 take w line=1,300\nd5 take w line=1,300,2 wait=9000\n---\n");
+    }
+    if format > Format(2) {
+        script
+            .replay("d6 take w line=1,300 keeps\nd7 take w line=300 ttl=1000\n+1000\ntick\n---\n");
     }
     script.snapshot()
 }
@@ -270,7 +293,7 @@ fn every_variant_has_its_golden_bytes() {
         assert_eq!(number(postcard::to_stdvec(outcome).unwrap()), place);
         assert_eq!(outcome_number(outcome), place);
     }
-    assert_eq!((commands().len(), outcomes().len(), events().len()), (11, 21, 5));
+    assert_eq!((commands().len(), outcomes().len(), events().len()), (15, 21, 5));
 }
 
 fn command_number(command: &Command) -> usize {
@@ -286,6 +309,10 @@ fn command_number(command: &Command) -> usize {
         Command::Acknowledge { .. } => 8,
         Command::RaiseToken { .. } => 9,
         Command::Take { .. } => 10,
+        Command::TakeAndKeep { .. } => 11,
+        Command::ReleaseLevel { .. } => 12,
+        Command::RenewLevel { .. } => 13,
+        Command::CloseLater { .. } => 14,
     }
 }
 

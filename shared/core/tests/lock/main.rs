@@ -7,6 +7,7 @@
 use dsync_core as api;
 
 mod golden;
+mod levels;
 mod limits;
 mod model;
 mod pages;

@@ -60,8 +60,12 @@ fn histories_make_everything_happen() {
         sum.timeouts += seen.timeouts;
         sum.converted += seen.converted;
         sum.revoked += seen.revoked;
+        sum.entered += seen.entered;
+        sum.closed += seen.closed;
+        sum.restored += seen.restored;
     }
     assert!(sum.granted > 300 && sum.queued > 100, "{sum:?}");
     assert!(sum.deadlocks > 5 && sum.wounded > 5 && sum.revoked > 10, "{sum:?}");
     assert!(sum.expired > 50 && sum.timeouts > 20 && sum.converted > 20, "{sum:?}");
+    assert!(sum.entered > 100 && sum.closed > 2 && sum.restored > 30, "{sum:?}");
 }

@@ -26,7 +26,11 @@ impl ServiceRequest for LockRequest {
                 | lock::Command::Renew { .. }
                 | lock::Command::Convert { .. }
                 | lock::Command::Acknowledge { .. }
-                | lock::Command::Take { .. } => Rules::change(Right::Writer),
+                | lock::Command::Take { .. }
+                | lock::Command::TakeAndKeep { .. }
+                | lock::Command::ReleaseLevel { .. }
+                | lock::Command::RenewLevel { .. }
+                | lock::Command::CloseLater { .. } => Rules::change(Right::Writer),
                 lock::Command::ForceRelease { .. } | lock::Command::RaiseToken { .. } => {
                     Rules::change(Right::Admin)
                 }

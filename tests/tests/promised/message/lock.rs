@@ -106,6 +106,28 @@ fn command() -> [Command; 11] {
             policy: any::<Policy>(),
             line: any::<Vec<u128>>(),
         },
+        Command::TakeAndKeep {
+            wants: any::<Vec<Want>>(),
+            owner: any::<Name>(),
+            meta: any::<String>(),
+            ttl_ms: any::<u64>(),
+            waiting_ttl_ms: any::<u64>(),
+            wait_ms: any::<u64>(),
+            policy: any::<Policy>(),
+            line: any::<Vec<u128>>(),
+        },
+        Command::ReleaseLevel {
+            lock: any::<Name>(),
+            token: any::<Token>(),
+            session: any::<SessionId>(),
+        },
+        Command::RenewLevel {
+            lock: any::<Name>(),
+            token: any::<Token>(),
+            session: any::<SessionId>(),
+            ttl_ms: any::<Option<u64>>(),
+        },
+        Command::CloseLater { after_ms: any::<u64>(), meta: any::<String>() },
     ]
 }
 

@@ -122,6 +122,7 @@ fn read(asked: &Asked, names: Vec<Name>, single: bool) -> Result<Wish> {
         wait,
         policy: given.word("policy", &policies)?.unwrap_or_default(),
         line: Vec::new(),
+        stays: false,
     };
     Ok(Wish { ask, single, poll })
 }

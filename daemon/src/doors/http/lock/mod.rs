@@ -158,7 +158,7 @@ async fn renew(asked: Asked) -> Result<Reply> {
         (Outcome::Renewed { expires_in_ms, session }, by) => {
             Ok(Reply::of(document::renewed(lock.as_str(), token, session, expires_in_ms), by))
         }
-        (other, _) => Err(refusal::of(&other, lock.as_str())),
+        (other, _) => Err(refusal::of_token(&other, lock.as_str(), token)),
     }
 }
 
@@ -170,7 +170,7 @@ async fn release(asked: Asked) -> Result<Reply> {
         (Outcome::Released { token: given, remaining }, by) if given == token => {
             Ok(Reply::of(document::released(lock.as_str(), token, remaining), by))
         }
-        (other, _) => Err(refusal::of(&other, lock.as_str())),
+        (other, _) => Err(refusal::of_token(&other, lock.as_str(), token)),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use dsync::documents::lock::waits;
 use dsync_core::Code;
-use dsync_core::lock::{CycleStep, Delay, Holder, Outcome};
+use dsync_core::lock::{CycleStep, Delay, Holder, Outcome, Token};
 use http::StatusCode;
 use serde_json::json;
 
@@ -56,6 +56,19 @@ pub(super) fn of(outcome: &Outcome, what: &str) -> Problem {
         | Outcome::Taken { .. }
         | Outcome::Waits { .. } => reused(what),
     }
+}
+
+/// The same for a release or renewal by token, which commands of `dsctl` may share.
+pub(super) fn of_token(outcome: &Outcome, what: &str, token: Token) -> Problem {
+    if let Outcome::NotHolder { current } = outcome
+        && current.iter().any(|holder| holder.token == token)
+    {
+        let text = format!("{what} stays held by other commands with this token");
+        return Problem::new(Code::Conflict, text)
+            .hint("the lease of this level has ended, or all levels are those of running commands")
+            .held_by(current);
+    }
+    of(outcome, what)
 }
 
 /// How a wait ended, for a token that may not know other names.

@@ -79,13 +79,15 @@ impl Script {
             Line::Time(pause) => self.t_ms += pause,
             Line::Clock(t_ms) => self.t_ms = t_ms,
             Line::Term(term) => self.term = term,
+            Line::Format(format) => self.set_format(Format(format)),
             Line::Settings(settings) => self.settings = settings,
             Line::Entry(batch) => self.apply(&batch, out),
             Line::Read(read) => self.read(&read, out),
             Line::Restart => {
                 let bytes = postcard::to_stdvec(&self.machine.frozen()).unwrap();
                 let snapshot: Snapshot = postcard::from_bytes(&bytes).unwrap();
-                let machine = LockMachine::restore(snapshot).unwrap();
+                let mut machine = LockMachine::restore(snapshot).unwrap();
+                machine.set_format(self.machine.format());
                 assert_eq!(machine, self.machine, "a restored machine is the machine");
                 self.machine = machine;
             }

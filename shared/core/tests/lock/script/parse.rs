@@ -1,13 +1,15 @@
 //! The lines of a transcript:
 //!
-//! `+500` time passes · `clock 900` the leader's clock says · `term 2` · `settings lock_delay=0 …` ·
+//! `+500` time passes · `clock 900` the leader's clock says · `term 2` · `format 2` ·
+//! `settings lock_delay=0 …` ·
 //! `tick` · `alive 1 2` · `restart` (from a snapshot) · `backup` (restored) · reads: `get L`,
 //! `list [prefix=] [after=] [limit=] [waiting]`, `validate L T`, `lookup KEY`, `graph`, `sessions`,
 //! `counts`, `next` · and requests, several in one entry when parted by ` | `:
 //! `KEY open OWNER [ttl=] [ephemeral]`, `KEY close`,
 //! `KEY acquire a,b:shared,c:2/3 [owner=] [wait=] [policy=] [age=] [hold=]`, `KEY cancel KEY`,
-//! `KEY take a,b:shared [owner=] [wait=] [ttl=] [policy=] [line=1,2] [keeps]`,
-//! `KEY release L [token=] [owner=] [all]`, `KEY renew L token= [ttl=]`,
+//! `KEY take a,b:shared [owner=] [wait=] [ttl=] [policy=] [line=1,2] [keeps] [label]`,
+//! `KEY close-later MS`, `KEY release L [token=] [session=] [owner=] [all]`,
+//! `KEY renew L token= [session=] [ttl=]`,
 //! `KEY convert L token= to= [wait=]`, `KEY force L token= reason=`.
 //! A key is `dN` (detached) or `session.seq[/first_outstanding]`.
 
@@ -22,6 +24,7 @@ pub(crate) enum Line {
     Time(u64),
     Clock(u64),
     Term(u64),
+    Format(u16),
     Settings(Settings),
     Entry(Batch),
     Read(Read),
@@ -73,6 +76,7 @@ pub(crate) fn line(text: &str, settings: Settings) -> Line {
     match words.at(0) {
         "clock" => Line::Clock(words.at(1).parse().unwrap()),
         "term" => Line::Term(words.at(1).parse().unwrap()),
+        "format" => Line::Format(words.at(1).parse().unwrap()),
         "settings" => Line::Settings(Settings {
             new_term_grace_ms: words.number("new_term_grace", settings.new_term_grace_ms),
             lock_delay_ms: words.number("lock_delay", settings.lock_delay_ms),
@@ -162,6 +166,22 @@ fn policy(words: &Words<'_>) -> Policy {
     }
 }
 
+/// With `keeps` as `lock run` asks, and with `label` as an earlier version of it does.
+fn take(words: &Words<'_>) -> Command {
+    let labelled = words.has("keeps") || words.has("label");
+    let take = Command::Take {
+        wants: words.at(2).split(',').map(want).collect(),
+        owner: name(words.value("owner").unwrap_or("me")),
+        meta: if labelled { KEEPERS[0].to_owned() } else { String::new() },
+        ttl_ms: words.number("ttl", 15_000),
+        waiting_ttl_ms: words.number("ttl", 15_000).min(5_000),
+        wait_ms: words.number("wait", 0),
+        policy: policy(words),
+        line: words.value("line").into_iter().flat_map(ids).collect(),
+    };
+    if words.has("keeps") { take.with_keeper_named() } else { take }
+}
+
 fn command(words: &Words<'_>) -> Command {
     match words.at(1) {
         "open" => Command::OpenSession {
@@ -179,15 +199,20 @@ fn command(words: &Words<'_>) -> Command {
             age: words.number("age", 0),
             max_hold_ms: words.number("hold", 0),
         },
-        "take" => Command::Take {
-            wants: words.at(2).split(',').map(want).collect(),
-            owner: name(words.value("owner").unwrap_or("me")),
-            meta: if words.has("keeps") { KEEPERS[0].to_owned() } else { String::new() },
-            ttl_ms: words.number("ttl", 15_000),
-            waiting_ttl_ms: words.number("ttl", 15_000).min(5_000),
-            wait_ms: words.number("wait", 0),
-            policy: policy(words),
-            line: words.value("line").into_iter().flat_map(ids).collect(),
+        "take" => take(words),
+        "close-later" => {
+            Command::CloseLater { after_ms: words.at(2).parse().unwrap(), meta: String::new() }
+        }
+        "release" if words.value("session").is_some() => Command::ReleaseLevel {
+            lock: name(words.at(2)),
+            token: words.token(),
+            session: SessionId(words.number("session", 0)),
+        },
+        "renew" if words.value("session").is_some() => Command::RenewLevel {
+            lock: name(words.at(2)),
+            token: words.token(),
+            session: SessionId(words.number("session", 0)),
+            ttl_ms: words.value("ttl").map(|t| t.parse().unwrap()),
         },
         "cancel" => Command::Cancel { target: key(words.at(2)).0 },
         "release" => Command::Release {

@@ -4,7 +4,8 @@
 use proptest::prelude::*;
 
 use super::api::lock::{
-    Applied, Batch, Command, Mode, Outcome, Policy, Request, RequestKey, SessionId, Token, Want,
+    Applied, Batch, Command, LockMachine, Mode, Outcome, Policy, Request, RequestKey, SessionId,
+    Token, Want,
 };
 use super::api::name::Name;
 
@@ -36,6 +37,14 @@ pub(crate) enum Op {
         wait: u8,
         policy: u8,
         ttl: u8,
+        /// Its ids, if it is one of several commands of an owner.
+        line: Option<u8>,
+        keeps: bool,
+    },
+    /// What one of those commands does later.
+    Level {
+        level: u8,
+        act: Act,
     },
     Cancel {
         request: u8,
@@ -82,7 +91,25 @@ pub(crate) enum Op {
     Backup {
         take: bool,
     },
+    /// The cluster is lost just after a backup. The next one begins with the same numbers.
+    NewCluster,
 }
+
+/// What a command does with its level of a grant.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Act {
+    KeepAlive,
+    Close,
+    Release,
+    Renew(u8),
+    /// It leaves its locks to the cluster for a time.
+    Hold(u8),
+}
+
+/// Description of the sessions that have ids, and the first letter of their owners.
+pub(crate) const NESTED: &str = "n";
+/// Two owners, with commands inside them and beside each other.
+const LINES: [&[u128]; 8] = [&[1], &[1], &[1, 3], &[1, 4], &[1, 3, 5], &[2], &[2], &[2, 6]];
 
 /// What happens when: after `pause`, in the same entry as the one before if `joined`.
 #[derive(Debug, Clone)]
@@ -100,9 +127,26 @@ fn op() -> impl Strategy<Value = Op> {
         Op::Acquire { session, label, wants, wait, policy, age, hold }
     });
     let take = (prop::collection::vec((0..5_u8, n()), 1..=2), n(), 0..8_u8, n());
-    let take = take.prop_map(|(wants, wait, policy, ttl)| Op::Take { wants, wait, policy, ttl });
+    let take = (take, prop::option::weighted(0.75, n()), prop::bool::weighted(0.3));
+    let take = take.prop_map(|((wants, wait, policy, ttl), line, keeps)| Op::Take {
+        wants,
+        wait,
+        policy,
+        ttl,
+        line,
+        keeps,
+    });
+    let act = prop_oneof![
+        Just(Act::KeepAlive),
+        Just(Act::Close),
+        Just(Act::Release),
+        n().prop_map(Act::Renew),
+        n().prop_map(Act::Hold),
+    ];
     prop_oneof![
-        8 => take,
+        26 => take,
+        8 => (n(), act).prop_map(|(level, act)| Op::Level { level, act }),
+        1 => Just(Op::NewCluster),
         3 => (n(), prop::bool::weighted(0.2)).prop_map(|(ttl, ephemeral)| Op::Open { ttl, ephemeral }),
         4 => n().prop_map(|session| Op::KeepAlive { session }),
         1 => n().prop_map(|session| Op::Close { session }),
@@ -112,7 +156,7 @@ fn op() -> impl Strategy<Value = Op> {
             .prop_map(|(session, label, lock, all)| Op::Release { session, label, lock, all }),
         6 => (n(), prop::option::of(n()))
             .prop_map(|(grant, as_session)| Op::ReleaseToken { grant, as_session }),
-        1 => (n(), n()).prop_map(|(grant, ttl)| Op::Renew { grant, ttl }),
+        2 => (n(), n()).prop_map(|(grant, ttl)| Op::Renew { grant, ttl }),
         5 => (n(), any::<bool>(), n(), prop::bool::weighted(0.2))
             .prop_map(|(grant, to, wait, detached)| Op::Convert { grant, to, wait, detached }),
         1 => n().prop_map(|grant| Op::Force { grant }),
@@ -122,7 +166,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => Just(Op::Restore),
         2 => n().prop_map(|session| Op::Acknowledge { session }),
         1 => n().prop_map(|by| Op::RaiseToken { by }),
-        2 => any::<bool>().prop_map(|take| Op::Backup { take }),
+        4 => prop::bool::weighted(0.25).prop_map(|take| Op::Backup { take }),
     ]
 }
 
@@ -142,6 +186,8 @@ pub(crate) struct Clients {
     pub(crate) sessions: Vec<SessionId>,
     pub(crate) grants: Vec<(Name, Token, SessionId)>,
     pub(crate) requests: Vec<Request>,
+    /// What commands with ids were granted.
+    levels: Vec<(Name, Token, SessionId)>,
     next: u64,
 }
 
@@ -158,6 +204,9 @@ impl Clients {
     pub(crate) fn put(&mut self, op: &Op, batch: &mut Batch) {
         if let Op::KeepAlive { session } = op {
             batch.keep_alives.extend(pick(&self.sessions, *session));
+        }
+        if let Op::Level { level, act: Act::KeepAlive } = op {
+            batch.keep_alives.extend(pick(&self.levels, *level).map(|(.., session)| session));
         }
         if let Some(request) = self.request(op) {
             self.requests.push(request.clone());
@@ -182,6 +231,10 @@ impl Clients {
                 (of(session), acquire(session, op)?)
             }
             Op::Take { .. } => (detached, take(next, op)?),
+            Op::Level { level, act } => {
+                let (command, session) = of_level(pick(&self.levels, *level)?.clone(), *act)?;
+                (session.map_or(detached, of), command)
+            }
             Op::Cancel { request } => match pick(&self.requests, *request)?.key {
                 target @ RequestKey::Session { session, .. } => {
                     (of(session), Command::Cancel { target })
@@ -204,8 +257,7 @@ impl Clients {
             }
             Op::Renew { grant, ttl } => {
                 let (lock, token, _) = pick(&self.grants, *grant)?.clone();
-                let ttl_ms = (ttl % 2 == 0).then_some(1_000 + u64::from(*ttl) * 10);
-                (detached, Command::Renew { lock, token, ttl_ms })
+                (detached, Command::Renew { lock, token, ttl_ms: ttl_of(*ttl) })
             }
             Op::Convert { grant, to, wait, detached: without } => {
                 let (lock, token, session) = pick(&self.grants, *grant)?.clone();
@@ -229,6 +281,7 @@ impl Clients {
             | Op::Tick
             | Op::NewTerm { .. }
             | Op::Restore
+            | Op::NewCluster
             | Op::Backup { .. } => return None,
         };
         // Now and then the client says that it awaits nothing older than its last ten requests.
@@ -269,6 +322,12 @@ impl Clients {
         let settled = applied.settled.iter().map(|(key, outcome)| (*key, outcome));
         for (key, outcome) in asked.chain(settled) {
             match (key, outcome) {
+                (_, Outcome::Waits { .. }) if self.has_line(key) => {}
+                (_, Outcome::Taken { session, grants, .. }) if self.has_line(key) => {
+                    let levels = grants.iter().map(|g| (g.lock.clone(), g.token, *session));
+                    self.grants.extend(levels.clone());
+                    self.levels.extend(levels);
+                }
                 (_, Outcome::SessionOpened { session, .. } | Outcome::Waits { session, .. }) => {
                     self.meet(*session);
                 }
@@ -285,23 +344,74 @@ impl Clients {
                 _ => {}
             }
         }
-        let surplus = self.grants.len().saturating_sub(8);
-        self.grants.drain(..surplus);
+        for known in [&mut self.grants, &mut self.levels] {
+            known.drain(..known.len().saturating_sub(8));
+        }
+    }
+
+    fn has_line(&self, key: RequestKey) -> bool {
+        self.requests.iter().any(|request| match &request.command {
+            Command::Take { line, .. } | Command::TakeAndKeep { line, .. } => {
+                request.key == key && !line.is_empty()
+            }
+            _ => false,
+        })
+    }
+
+    /// Forgets all requests, and knows what this machine has: the ids of its sessions may have been
+    /// those of others.
+    pub(crate) fn begin_with(&mut self, machine: &LockMachine) {
+        // A cluster is named after its first request, and two names must differ.
+        *self = Self { next: self.next + 10, ..Self::default() };
+        let sessions = machine.sessions(SessionId(0), 1_000).0;
+        sessions.iter().filter(|view| view.meta != NESTED).for_each(|view| self.meet(view.session));
+        for lock in machine.list("", false, None, 1_000).0 {
+            for holder in &lock.holders {
+                self.grants.push((lock.name.clone(), holder.token, holder.session));
+                if holder.owner.as_str().starts_with(NESTED) {
+                    self.levels.extend(self.grants.last().cloned());
+                }
+            }
+        }
     }
 }
 
 fn take(next: u64, op: &Op) -> Option<Command> {
-    let Op::Take { wants, wait, policy, ttl } = op else { return None };
-    Some(Command::Take {
-        wants: distinct(wants),
-        owner: name(&format!("t{next}")),
-        meta: "alone".to_owned(),
-        ttl_ms: 1_000 + u64::from(*ttl) * 30,
-        waiting_ttl_ms: 1_000 + u64::from(*wait.min(ttl)) * 10,
-        wait_ms: wait_ms(*wait),
-        policy: policy_of(*policy),
-        line: Vec::new(),
+    let Op::Take { wants, wait, policy, ttl, line, keeps } = op else { return None };
+    let line = line.and_then(|line| pick(&LINES, line)).map_or(Vec::new(), |line| line.to_vec());
+    let meta = if line.is_empty() { "t" } else { NESTED }.to_owned();
+    let (wants, owner) = (distinct(wants), name(&format!("{meta}{next}")));
+    let ttl_ms = 1_000 + u64::from(*ttl) * 30;
+    let waiting_ttl_ms = 1_000 + u64::from(*wait.min(ttl)) * 10;
+    let (wait_ms, policy) = (wait_ms(*wait), policy_of(*policy));
+    Some(if *keeps {
+        Command::TakeAndKeep { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
+    } else {
+        Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
     })
+}
+
+/// The command, and the session whose key it needs.
+fn of_level(
+    (lock, token, session): (Name, Token, SessionId),
+    act: Act,
+) -> Option<(Command, Option<SessionId>)> {
+    Some(match act {
+        Act::KeepAlive => return None,
+        Act::Close => (Command::CloseSession, Some(session)),
+        Act::Release => (Command::ReleaseLevel { lock, token, session }, None),
+        Act::Renew(ttl) => {
+            (Command::RenewLevel { lock, token, session, ttl_ms: ttl_of(ttl) }, None)
+        }
+        Act::Hold(time) => {
+            let (after_ms, meta) = (u64::from(time) * 10, NESTED.to_owned());
+            (Command::CloseLater { after_ms, meta }, Some(session))
+        }
+    })
+}
+
+fn ttl_of(number: u8) -> Option<u64> {
+    number.is_multiple_of(2).then_some(1_000 + u64::from(number) * 10)
 }
 
 fn acquire(session: SessionId, op: &Op) -> Option<Command> {

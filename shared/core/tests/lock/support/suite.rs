@@ -1,7 +1,7 @@
 //! Runs one history over the real machine: the invariants first, then the reference model.
 
 use super::api::lock::{
-    Applied, At, Batch, EventKind, LockMachine, Outcome, SessionId, Settings, Snapshot,
+    Applied, At, Batch, EventKind, LockMachine, Outcome, RequestKey, SessionId, Settings, Snapshot,
 };
 use super::history::{Clients, Event, Op};
 use super::invariants::Checkers;
@@ -40,7 +40,7 @@ pub(crate) fn run(history: &[Event], judge: Judge) -> Result<Run, Violation> {
     for event in history {
         let alone =
             matches!(event.op, Op::Retry { .. } | Op::NewTerm { .. } | Op::Restore | Op::Tick)
-                || matches!(event.op, Op::Backup { .. });
+                || matches!(event.op, Op::Backup { .. } | Op::NewCluster);
         if alone || !event.joined {
             run.flush(&mut batch)?;
             run.t_ms += u64::from(event.pause) * 10;
@@ -53,12 +53,12 @@ pub(crate) fn run(history: &[Event], judge: Judge) -> Result<Run, Violation> {
             Op::Tick => run.flush_now(&mut batch, 0)?,
             Op::Restore if judge == Judge::All => run.restore()?,
             Op::Restore => {}
-            // The reference model knows nothing of backups.
-            Op::Backup { .. } if judge == Judge::All => {}
             Op::Backup { take } => {
                 run.flush_now(&mut batch, 0)?;
                 run.backup(*take)?;
+                run.flush_now(&mut batch, 0)?;
             }
+            Op::NewCluster => run.begin_anew()?,
             Op::Retry { .. } => {
                 // Time stands still: whatever happens is the repetition's doing.
                 run.flush_now(&mut batch, 0)?;
@@ -84,6 +84,9 @@ pub(crate) struct Run {
     clients: Clients,
     checkers: Checkers,
     backup: Option<Snapshot>,
+    /// The reference model of the lost cluster, until its backup is restored.
+    foreign: Option<Reference>,
+    restores: u64,
     index: u64,
     term: u64,
     t_ms: u64,
@@ -102,6 +105,12 @@ pub(crate) struct Seen {
     pub(crate) timeouts: u32,
     pub(crate) converted: u32,
     pub(crate) revoked: u32,
+    /// Levels of a grant that another session holds.
+    pub(crate) entered: u32,
+    /// Cycles that a grant has closed.
+    pub(crate) closed: u32,
+    /// Grants that a backup has brought.
+    pub(crate) restored: u32,
 }
 
 impl Run {
@@ -129,7 +138,7 @@ impl Run {
     }
 
     fn compare(&mut self, at: At, batch: &Batch, applied: &Applied) -> Result<(), Violation> {
-        let mut expected = self.reference.apply(at, batch);
+        let mut expected = self.reference.apply(at, batch, victims(applied).collect());
         let mut got = applied.clone();
         blur(&mut expected);
         blur(&mut got);
@@ -160,17 +169,35 @@ impl Run {
     /// Takes a backup, or restores the last one: beside those who live, who notice nothing.
     fn backup(&mut self, take: bool) -> Result<(), Violation> {
         if take {
-            self.backup = Some(self.machine.snapshot());
+            (self.backup, self.foreign) = (Some(self.machine.snapshot()), None);
             return Ok(());
         }
         let Some(backup) = self.backup.clone() else { return Ok(()) };
         let violation = |what: String| Violation { checker: "backup", what };
+        // Time has passed, and with it more numbers than were used.
+        self.restores += 1;
+        let floor = self.restores << 40;
         let restored = backup
-            .restored_from_backup(&self.machine, 0)
+            .restored_from_backup(&self.machine, floor)
             .and_then(LockMachine::restore)
             .map_err(|fault| violation(fault.to_string()))?;
         self.checkers.restored(&restored)?;
+        let brought = restored.counts().grants - self.machine.counts().grants;
+        self.seen.restored += u32::try_from(brought).unwrap();
         self.machine = restored;
+        self.reference.restore(self.foreign.as_ref(), floor);
+        if self.foreign.take().is_some() {
+            self.clients.begin_with(&self.machine);
+        }
+        Ok(())
+    }
+
+    /// Only a backup is left of the cluster.
+    fn begin_anew(&mut self) -> Result<(), Violation> {
+        self.backup(true)?;
+        self.foreign = Some(std::mem::take(&mut self.reference));
+        (self.machine, self.checkers, self.index) = (LockMachine::new(), Checkers::default(), 0);
+        self.clients.begin_with(&self.machine);
         Ok(())
     }
 
@@ -192,7 +219,11 @@ impl Run {
 
 impl Seen {
     fn count(&mut self, applied: &Applied) {
+        self.closed += u32::try_from(victims(applied).count()).unwrap();
         for outcome in applied.outcomes.iter().chain(applied.settled.iter().map(|(_, o)| o)) {
+            if let Outcome::Taken { grants, .. } = outcome {
+                self.entered += u32::from(grants.iter().any(|grant| grant.count > 1));
+            }
             let count = match outcome {
                 Outcome::Granted(_) | Outcome::Taken { .. } => &mut self.granted,
                 Outcome::Queued { .. } | Outcome::Waits { .. } => &mut self.queued,
@@ -212,6 +243,12 @@ impl Seen {
             }
         }
     }
+}
+
+/// The requests that were refused as deadlocks after they had begun to wait.
+fn victims(applied: &Applied) -> impl Iterator<Item = RequestKey> {
+    let refused = applied.settled.iter().filter(|(_, o)| matches!(o, Outcome::Deadlock(_)));
+    refused.map(|(key, _)| *key)
 }
 
 /// Texts for people, and which of several cycles is shown, are not the reference's business.

@@ -4,7 +4,7 @@ use super::super::api::lock::{
     Applied, At, Batch, Command, Event, EventKind, LockMachine, Outcome, SessionId,
 };
 use super::super::suite::Violation;
-use super::{Checkers, violation};
+use super::{Checkers, is_nested, violation};
 
 impl Checkers {
     /// Cluster time as the rules T1-T3 say it, counted here once more.
@@ -36,15 +36,15 @@ impl Checkers {
                 };
                 since + ttl
             }
-            EventKind::Released { why, token, .. } if why.starts_with("wounded by") => {
-                let Some(until) = self.revoked.remove(token) else {
+            EventKind::Released { why, lock, token, .. } if why.starts_with("wounded by") => {
+                let Some(until) = self.revoked.remove(&(lock.clone(), *token)) else {
                     return Err(violation("L7", format!("{event:?} without a revoke")));
                 };
                 until
             }
             EventKind::Released { why, .. } if why == "max hold reached" => 0,
-            EventKind::Revoke { token, grace_ms, .. } => {
-                self.revoked.insert(*token, event.at_ms + grace_ms);
+            EventKind::Revoke { lock, token, grace_ms, .. } => {
+                self.revoked.insert((lock.clone(), *token), event.at_ms + grace_ms);
                 return Ok(());
             }
             _ => return Ok(()),
@@ -75,6 +75,21 @@ impl Checkers {
                     self.leases.insert(*session, (self.now_ms, *expires_in_ms));
                 }
                 _ => {}
+            }
+        }
+    }
+
+    /// A renewal by token is for all levels of a grant, and its answer names only one.
+    pub(super) fn learn_shared_leases(&mut self, batch: &Batch, machine: &LockMachine) {
+        if !batch.requests.iter().any(|request| matches!(request.command, Command::Renew { .. })) {
+            return;
+        }
+        for view in machine.sessions(SessionId(0), 10_000).0 {
+            if let Some(lease) = self.leases.get_mut(&view.session)
+                && is_nested(&view.owner)
+                && self.now_ms + view.expires_in_ms > lease.0 + lease.1
+            {
+                *lease = (self.now_ms, view.expires_in_ms);
             }
         }
     }

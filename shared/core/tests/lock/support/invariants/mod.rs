@@ -11,13 +11,15 @@ mod waiting;
 use std::collections::BTreeMap;
 
 use super::api::lock::{
-    Applied, At, Batch, Command, Event, EventKind, Holder, LockMachine, LockView, Mode, Outcome,
-    RequestKey, SessionId, Token,
+    Applied, At, Batch, Command, Event, EventKind, Grant, Holder, LockMachine, LockView, Mode,
+    Outcome, RequestKey, SessionId, Token,
 };
 use super::api::name::Name;
+use super::history::{NESTED, name};
 use super::suite::Violation;
 
-/// A grant as the events tell of it.
+/// A grant as the events tell of it. No event tells that it has passed on to another of the commands
+/// that share it, so it does not say which of them holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Shadow {
     lock: Name,
@@ -46,8 +48,7 @@ pub(crate) struct Checkers {
     last_token: Token,
     leases: BTreeMap<SessionId, (u64, u64)>,
     held: Vec<Shadow>,
-    granted: BTreeMap<Token, (SessionId, Name)>,
-    revoked: BTreeMap<Token, u64>,
+    revoked: BTreeMap<(Name, Token), u64>,
     pending: BTreeMap<RequestKey, Waiting>,
     decided: BTreeMap<RequestKey, Outcome>,
     locks: Vec<LockView>,
@@ -76,11 +77,12 @@ impl Checkers {
         for event in &applied.events {
             self.grant_order(event)?;
             self.leases_run_out(event)?;
-            self.exclusion(event, batch)?;
+            self.exclusion(event, batch, applied)?;
         }
         self.learn_leases(batch, applied);
-        self.one_effect(batch, applied)?;
+        self.learn_shared_leases(batch, machine);
         let before = std::mem::replace(&mut self.locks, machine.list("", false, None, 10_000).0);
+        self.one_effect(batch, applied)?;
         self.views_agree()?;
         self.no_lease_outlives(machine)?;
         self.no_ghosts(machine)?;
@@ -104,8 +106,6 @@ impl Checkers {
                 return Err(violation("L2", format!("a backup brought {lock:?}")));
             }
         }
-        let came = now.iter().filter(|held| !self.held.contains(held));
-        self.granted.extend(came.map(|held| (held.token, (held.session, held.owner.clone()))));
         (self.held, self.locks) = (now, locks);
         for view in machine.sessions(SessionId(0), 10_000).0 {
             self.leases.entry(view.session).or_insert((self.now_ms, view.expires_in_ms));
@@ -120,7 +120,7 @@ impl Checkers {
         for outcome in &applied.outcomes {
             if let Outcome::Converted(grant) = outcome
                 && grant.mode == Mode::Shared
-                && let Some(held) = self.held.iter_mut().find(|s| s.token == grant.token)
+                && let Some(held) = self.held.iter_mut().find(|s| s.is(&grant.lock, grant.token))
             {
                 held.mode = Mode::Shared;
             }
@@ -140,26 +140,23 @@ impl Checkers {
 
     /// L2: two grants that exclude each other never overlap, and a grant ends only by its owner's
     /// will or by a named cause.
-    fn exclusion(&mut self, event: &Event, batch: &Batch) -> Result<(), Violation> {
+    fn exclusion(
+        &mut self,
+        event: &Event,
+        batch: &Batch,
+        applied: &Applied,
+    ) -> Result<(), Violation> {
         match &event.kind {
             EventKind::Granted { grant, owner, session } => {
-                let new = Shadow {
-                    lock: grant.lock.clone(),
-                    token: grant.token,
-                    session: *session,
-                    owner: owner.clone(),
-                    mode: grant.mode,
-                };
-                let same =
-                    |s: &Shadow| s.lock == new.lock && s.session == *session && s.owner == *owner;
-                if let Some(old) = self.held.iter().position(same) {
+                let new = Shadow::new(&grant.lock, grant.token, grant.mode, (*session, owner));
+                let converted = self.held.iter().position(|s| s.lock == new.lock);
+                if let Some(old) = converted.filter(|_| is_upgrade(grant, applied)) {
                     let old = self.held.remove(old);
-                    if let Some(until) = self.revoked.remove(&old.token) {
-                        self.revoked.insert(new.token, until);
+                    if let Some(until) = self.revoked.remove(&(old.lock.clone(), old.token)) {
+                        self.revoked.insert((old.lock, new.token), until);
                     }
                 }
                 self.held.push(new.clone());
-                self.granted.insert(new.token, (*session, owner.clone()));
                 let at: Vec<Mode> =
                     self.held.iter().filter(|s| s.lock == new.lock).map(|s| s.mode).collect();
                 if !fit(&at) {
@@ -167,11 +164,11 @@ impl Checkers {
                 }
             }
             EventKind::Released { token, lock, why, .. } => {
-                let Some(place) = self.held.iter().position(|s| s.token == *token) else {
+                let Some(place) = self.held.iter().position(|s| s.is(lock, *token)) else {
                     return Err(violation("L2", format!("{event:?} ends what nobody holds")));
                 };
                 let ended = self.held.remove(place);
-                if ended.lock != *lock || (why == "released" && !was_asked(&ended, batch)) {
+                if why == "released" && !is_nested(&ended.owner) && !was_asked(&ended, batch) {
                     let what = format!("{ended:?} was released though its owner did not ask");
                     return Err(violation("L2", what));
                 }
@@ -190,8 +187,8 @@ impl Checkers {
             seen.extend(lock.holders.iter().map(|holder| shadow(lock, holder)));
         }
         let mut told = self.held.clone();
-        told.sort_by_key(|s| s.token);
-        seen.sort_by_key(|s| s.token);
+        told.sort_by_key(|s| (s.lock.clone(), s.token));
+        seen.sort_by_key(|s| (s.lock.clone(), s.token));
         if told == seen {
             return Ok(());
         }
@@ -199,14 +196,31 @@ impl Checkers {
     }
 }
 
-fn shadow(lock: &LockView, holder: &Holder) -> Shadow {
-    Shadow {
-        lock: lock.name.clone(),
-        token: holder.token,
-        session: holder.session,
-        owner: holder.owner.clone(),
-        mode: holder.mode,
+impl Shadow {
+    fn new(lock: &Name, token: Token, mode: Mode, (session, owner): (SessionId, &Name)) -> Self {
+        let (session, owner) =
+            if is_nested(owner) { (SessionId(0), name(NESTED)) } else { (session, owner.clone()) };
+        Self { lock: lock.clone(), token, session, owner, mode }
     }
+
+    fn is(&self, lock: &Name, token: Token) -> bool {
+        self.lock == *lock && self.token == token
+    }
+}
+
+fn shadow(lock: &LockView, holder: &Holder) -> Shadow {
+    Shadow::new(&lock.name, holder.token, holder.mode, (holder.session, &holder.owner))
+}
+
+/// True for a command with ids. When its grants may end is judged by the reference model and `levels.rs`.
+fn is_nested(owner: &Name) -> bool {
+    owner.as_str().starts_with(NESTED)
+}
+
+/// True when a new token is the answer to a conversion.
+fn is_upgrade(grant: &Grant, applied: &Applied) -> bool {
+    let mut outcomes = applied.outcomes.iter().chain(applied.settled.iter().map(|(_, o)| o));
+    outcomes.any(|outcome| matches!(outcome, Outcome::Converted(to) if to == grant))
 }
 
 /// True when all these may hold together.

@@ -1,7 +1,7 @@
 //! L6 and L8: one request, one effect, and none after its end.
 
 use super::super::api::lock::{
-    Applied, Batch, Command, LockMachine, Lookup, Outcome, Request, RequestKey,
+    Applied, Batch, Command, LockMachine, Lookup, Outcome, Request, RequestKey, SessionId,
 };
 use super::super::suite::Violation;
 use super::{Checkers, Waiting, violation};
@@ -38,7 +38,7 @@ impl Checkers {
             return Err(violation("L8", format!("{request:?} waits again, was {first:?}")));
         }
         let waiting = match &request.command {
-            Command::Take { owner, .. } => {
+            Command::Take { owner, .. } | Command::TakeAndKeep { owner, .. } => {
                 let Outcome::Waits { session, .. } = outcome else {
                     return Err(violation("L8", format!("{request:?} got {outcome:?}")));
                 };
@@ -50,11 +50,13 @@ impl Checkers {
                 };
                 Waiting { session, owner: owner.clone() }
             }
-            Command::Convert { token, .. } => {
-                let Some((session, owner)) = self.granted.get(token) else {
-                    return Err(violation("L8", format!("{request:?} converts no grant")));
-                };
-                Waiting { session: *session, owner: owner.clone() }
+            Command::Convert { lock, .. } => {
+                let mut waiters =
+                    self.locks.iter().filter(|l| l.name == *lock).flat_map(|l| &l.waiters);
+                let waiter = waiters.find(|w| w.upgrade).map(|w| (w.session, &w.owner));
+                // If none is shown, it must be settled in this entry, or it has lost its place.
+                let (session, owner) = waiter.unwrap_or((SessionId(0), lock));
+                Waiting { session, owner: owner.clone() }
             }
             _ => return Err(violation("L8", format!("{request:?} cannot wait"))),
         };

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::super::api::lock::{
-    Applied, Batch, Command, CycleStep, EventKind, LockView, Mode, Outcome, RequestKey, SessionId,
-    Waiter,
+    Applied, Batch, Command, CycleStep, EventKind, Holder, LockView, Mode, Outcome, RequestKey,
+    SessionId, Waiter,
 };
 use super::super::api::name::Name;
 use super::super::suite::Violation;
-use super::{Checkers, Waiting, conflict, fit, violation};
+use super::{Checkers, Waiting, conflict, fit, is_nested, is_upgrade, violation};
 
 fn same(a: &Waiter, b: &Waiter) -> bool {
     a.session == b.session && a.owner == b.owner
@@ -33,7 +33,7 @@ impl Checkers {
                 continue;
             };
             let of_grantee = |s: SessionId, o: &Name| s == *session && o == owner;
-            if was.holders.iter().any(|h| of_grantee(h.session, &h.owner)) {
+            if is_upgrade(grant, applied) {
                 continue; // an upgrade goes before all
             }
             let place = was.waiters.iter().find(|w| of_grantee(w.session, &w.owner));
@@ -94,10 +94,16 @@ impl Checkers {
         let mut own = waiters.filter(|(_, w)| w.session == who.0 && w.owner == who.1);
         own.any(|(lock, w)| {
             let names = w.group.iter().chain(w.upgrade.then_some(&lock.name));
-            let held = names.filter_map(|name| view(&self.locks, name)).flat_map(|l| &l.holders);
-            held.filter(|h| h.session == who.0 && h.owner == who.1)
-                .any(|h| self.revoked.contains_key(&h.token))
+            names.filter_map(|name| view(&self.locks, name)).any(|lock| {
+                let enters = is_nested(&who.1) && !lock.waiters.iter().any(|o| same(o, w));
+                let own = |h: &&Holder| enters || h.session == who.0 && h.owner == who.1;
+                lock.holders.iter().filter(own).any(|h| self.is_revoked(lock, h))
+            })
         })
+    }
+
+    fn is_revoked(&self, lock: &LockView, holder: &Holder) -> bool {
+        self.revoked.contains_key(&(lock.name.clone(), holder.token))
     }
 
     /// True when some lock is closed to that waiter, counting all others or only `stuck` ones.
@@ -118,7 +124,7 @@ impl Checkers {
             let holders = lock
                 .holders
                 .iter()
-                .filter(|h| stuck.is_none() || !self.revoked.contains_key(&h.token))
+                .filter(|h| stuck.is_none() || !self.is_revoked(lock, h))
                 .filter(|h| !(waiter.upgrade && h.session == who.0 && h.owner == who.1))
                 .filter(|h| counts(h.session, &h.owner));
             let ahead = lock.waiters[..place].iter().filter(|w| counts(w.session, &w.owner));
@@ -165,7 +171,10 @@ pub(super) fn cycles_are_real(
 fn is_true(step: &CycleStep, first: bool, locks: &[LockView]) -> bool {
     let Some(lock) = view(locks, &step.lock) else { return false };
     let waits = first || lock.waiters.iter().any(|w| w.owner == step.waiter);
-    let in_way = lock.holders.iter().any(|h| h.owner == step.holder)
+    // A command inside the holder stands for it.
+    let is_for =
+        |owner: &Name| *owner == step.holder || is_nested(owner) && is_nested(&step.holder);
+    let in_way = lock.holders.iter().any(|h| is_for(&h.owner))
         || lock.waiters.iter().any(|w| w.owner == step.holder);
     waits && in_way
 }

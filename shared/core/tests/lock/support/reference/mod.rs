@@ -1,6 +1,8 @@
 //! The lock machine once more, written for the eye: linear scans over plain lists, no index, no
 //! shortcut. It shares nothing with the real one but the types of the contract.
 
+mod backup;
+mod levels;
 mod requests;
 mod view;
 mod waiting;
@@ -25,6 +27,17 @@ struct Session {
     /// Below the floor, awaited, and not seen yet.
     open: Vec<u64>,
     saved: Vec<(u64, Outcome)>,
+    /// Ids of the commands around it, and its own.
+    line: Vec<u128>,
+    keeper: Keeper,
+}
+
+/// Who renews a session and ends it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Keeper {
+    Token,
+    Client,
+    Cluster,
 }
 
 #[derive(Debug, Clone)]
@@ -38,6 +51,11 @@ struct Held {
     age: u64,
     hold_until: Option<u64>,
     wound: Option<(Name, u64)>,
+    /// Sessions that have entered it, the oldest first.
+    guests: Vec<SessionId>,
+    /// Levels that have expired, and whether a renewal by token was confirmed beside one.
+    expired: Vec<SessionId>,
+    renewed: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -89,6 +107,8 @@ pub(crate) struct Reference {
     remembered: Vec<(RequestKey, Outcome)>,
     applied: Applied,
     lost_something: Vec<SessionId>,
+    /// The requests that the machine has refused to break cycles: which of a cycle is its choice.
+    victims: Vec<RequestKey>,
 }
 
 /// What may be held at the same time.
@@ -112,7 +132,8 @@ fn conflict(a: Mode, b: Mode) -> bool {
 }
 
 impl Reference {
-    pub(crate) fn apply(&mut self, at: At, batch: &Batch) -> Applied {
+    pub(crate) fn apply(&mut self, at: At, batch: &Batch, victims: Vec<RequestKey>) -> Applied {
+        self.victims = victims;
         self.settings = batch.settings;
         self.index = at.index;
         self.now = self.now.max(at.t_ms);
@@ -216,11 +237,14 @@ impl Reference {
 
     fn finish(&mut self) {
         self.serve();
+        while self.stand_again() || self.break_cycle() {
+            self.serve();
+        }
         let mut ids = std::mem::take(&mut self.lost_something);
         ids.sort();
         ids.dedup();
         for id in ids {
-            let idle = !self.grants.iter().any(|g| g.session == id)
+            let idle = !self.grants.iter().any(|g| g.levels().contains(&id))
                 && !self.tickets.iter().any(|t| t.session == id);
             if idle && self.session(id).is_some_and(|s| s.ephemeral) {
                 let place = self.sessions.iter().position(|s| s.id == id).unwrap();
@@ -240,6 +264,13 @@ impl Reference {
     fn expire(&mut self, id: SessionId) {
         let Some(place) = self.sessions.iter().position(|s| s.id == id) else { return };
         let session = self.sessions.remove(place);
+        if session.keeper == Keeper::Cluster {
+            return self.end_session(id, &Outcome::Cancelled, |_| {});
+        }
+        if session.is_kept_by_token() {
+            let shared = self.grants.iter_mut().filter(|g| g.levels().contains(&id));
+            shared.for_each(|g| g.expired.push(id));
+        }
         self.end_session(id, &Outcome::SessionExpired, |reference| {
             reference.event(EventKind::SessionExpired { session: id, owner: session.owner });
         });
@@ -253,12 +284,18 @@ impl Reference {
         for ticket in tickets {
             self.settle(ticket, outcome.clone());
         }
+        for g in self.grants.iter_mut().filter(|g| g.guests.contains(&id)) {
+            g.guests.retain(|guest| *guest != id);
+            g.count -= 1;
+        }
         between(self);
         let mut grants: Vec<Held> =
             self.grants.iter().filter(|g| g.session == id).cloned().collect();
         grants.sort_by_key(|g| (g.owner.clone(), g.lock.clone()));
         for g in grants {
-            if *outcome == Outcome::SessionExpired {
+            if !g.guests.is_empty() {
+                self.pass_on(&g.lock, g.token);
+            } else if *outcome == Outcome::SessionExpired {
                 let reason = format!("lease of {} expired", g.owner);
                 self.end_grant(&g.lock, g.token, "lease expired", Some(reason));
             } else {
@@ -285,7 +322,13 @@ impl Reference {
             owner: held.owner.clone(),
             why: why.to_owned(),
         });
-        self.lost_something.push(held.session);
+        self.lost_something.extend(held.levels());
+        self.end_leaning(&held);
+    }
+
+    /// A holder has lost its grant: its request that counts on it ends.
+    fn end_leaning(&mut self, held: &Held) {
+        let lock = &held.lock;
         let leaning = self.tickets.iter().find(|t| {
             t.session == held.session
                 && t.owner == held.owner

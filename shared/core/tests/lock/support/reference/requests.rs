@@ -4,9 +4,9 @@ use super::super::api::lock::{
     Command, Grant, Mode, Outcome, Policy, Request, RequestKey, SessionId, Token, Want,
 };
 use super::super::api::name::Name;
-use super::{Reference, Session, Standing, Ticket};
+use super::{Keeper, Reference, Session, Standing, Ticket};
 
-fn covers(held: Mode, wanted: Mode) -> bool {
+pub(super) fn covers(held: Mode, wanted: Mode) -> bool {
     match (held, wanted) {
         (Mode::Exclusive, _) => true,
         (Mode::Permits { take, of }, Mode::Permits { take: less, of: same }) => {
@@ -91,19 +91,7 @@ impl Reference {
                 self.end_session(session, &Outcome::Cancelled, |_| {});
                 Outcome::SessionClosed
             }
-            Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms } => {
-                let RequestKey::Session { session, .. } = key else { return invalid() };
-                if self.tickets.iter().any(|t| t.session == session && t.owner == *owner) {
-                    return invalid();
-                }
-                let age = if *age == 0 { session.0 } else { *age };
-                let ticket = Ticket {
-                    age,
-                    max_hold: *max_hold_ms,
-                    ..self.ticket(key, session, owner, *wait_ms)
-                };
-                self.ask(ticket, wants, *policy)
-            }
+            Command::Acquire { .. } => self.acquire(key, command),
             Command::Cancel { target } => self.cancel(key, *target),
             Command::Release { lock, token, owner, all } => {
                 self.release(key, lock, (*token, owner.as_ref()), *all)
@@ -114,7 +102,7 @@ impl Reference {
             }
             Command::ForceRelease { lock, token, actor, reason } => {
                 if self.held(lock, *token).is_none() {
-                    return Outcome::NotHolder { current: self.holders(lock) };
+                    return self.not_holder(lock);
                 }
                 let why = format!("force-released by {actor}: {reason}");
                 self.end_grant(lock, *token, &why, Some(why.clone()));
@@ -126,8 +114,32 @@ impl Reference {
                 self.last_session = self.last_session.max(to.0);
                 Outcome::TokenRaised { last: Token(self.last_token) }
             }
-            Command::Take { .. } => self.take(key, command),
+            Command::Take { .. } | Command::TakeAndKeep { .. } => self.take(key, command),
+            Command::ReleaseLevel { lock, token, session } => {
+                self.release_level(lock, *token, *session)
+            }
+            Command::RenewLevel { lock, token, session, ttl_ms } => {
+                self.renew_level((lock, *token), *session, *ttl_ms)
+            }
+            Command::CloseLater { after_ms, meta } => {
+                let RequestKey::Session { session, .. } = key else { return invalid() };
+                self.close_later(session, *after_ms, meta)
+            }
         }
+    }
+
+    fn acquire(&mut self, key: RequestKey, command: &Command) -> Outcome {
+        let Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms } = command else {
+            unreachable!("{command:?}")
+        };
+        let RequestKey::Session { session, .. } = key else { return invalid() };
+        let waits = self.tickets.iter().any(|t| t.session == session && t.owner == *owner);
+        if waits || !self.session(session).unwrap().line.is_empty() {
+            return invalid();
+        }
+        let age = if *age == 0 { session.0 } else { *age };
+        let ticket = self.ticket(key, session, owner, *wait_ms);
+        self.ask(Ticket { age, max_hold: *max_hold_ms, ..ticket }, wants, *policy)
     }
 
     fn ticket(&self, key: RequestKey, session: SessionId, owner: &Name, wait_ms: u64) -> Ticket {
@@ -156,18 +168,33 @@ impl Reference {
         }
     }
 
-    /// A session with one request. Commands inside others are for the transcripts.
+    /// A session with one request.
     fn take(&mut self, key: RequestKey, command: &Command) -> Outcome {
-        let Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, .. } =
-            command
+        let (Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
+        | Command::TakeAndKeep {
+            wants,
+            owner,
+            meta,
+            ttl_ms,
+            waiting_ttl_ms,
+            wait_ms,
+            policy,
+            line,
+        }) = command
         else {
             unreachable!("{command:?}")
         };
         self.open_session(*waiting_ttl_ms, owner, meta, true);
         let session = SessionId(self.last_session);
         let then = (*ttl_ms).max(self.settings.min_ttl_ms);
-        self.session_mut(session).unwrap().then = then;
-        match self.ask(self.ticket(key, session, owner, *wait_ms), wants, *policy) {
+        let opened = self.session_mut(session).unwrap();
+        (opened.then, opened.line) = (then, line.clone());
+        if let Command::TakeAndKeep { .. } = command {
+            opened.keeper = Keeper::Client;
+        }
+        let age = self.around(session).into_iter().fold(session, SessionId::min).0;
+        match self.ask(Ticket { age, ..self.ticket(key, session, owner, *wait_ms) }, wants, *policy)
+        {
             Outcome::Granted(grants) => {
                 self.keep_alive(session);
                 self.taken(session, grants)
@@ -199,6 +226,8 @@ impl Reference {
             floor: 0,
             open: Vec::new(),
             saved: Vec::new(),
+            line: Vec::new(),
+            keeper: Keeper::Token,
         });
         Outcome::SessionOpened { session: id, ttl_ms: ttl }
     }
@@ -220,7 +249,7 @@ impl Reference {
 
     fn stand(&self, mut ticket: Ticket, wants: &[Want]) -> Option<Ticket> {
         for want in wants {
-            let standing = match self.held_by(ticket.session, &ticket.owner, &want.lock) {
+            let standing = match self.entry(&ticket, &want.lock) {
                 Some(held) if covers(held.mode, want.mode) => Standing::Held,
                 Some(_) => return None,
                 None => Standing::Queued,
@@ -288,7 +317,7 @@ impl Reference {
         Outcome::Cancelled
     }
 
-    fn leave(&mut self, lock: &Name, token: Token, all: bool) -> Option<u32> {
+    pub(super) fn leave(&mut self, lock: &Name, token: Token, all: bool) -> Option<u32> {
         let held = self.held_mut(lock, token)?;
         if held.count > 1 && !all {
             held.count -= 1;
@@ -324,24 +353,27 @@ impl Reference {
             }
             _ => return invalid(),
         };
+        let held = token.and_then(|token| self.held(lock, token)).cloned();
+        if let Some(held) = held.filter(|g| !all && g.guests.len() + g.expired.len() > 0) {
+            return match key {
+                RequestKey::Session { session, .. } => self.end_level(&held, session),
+                RequestKey::Detached(_) => self.release_first(&held),
+            };
+        }
         match token.and_then(|token| Some((token, self.leave(lock, token, all)?))) {
             Some((token, remaining)) => Outcome::Released { token, remaining },
-            None => Outcome::NotHolder { current: self.holders(lock) },
+            None => self.not_holder(lock),
         }
     }
 
     fn renew(&mut self, key: RequestKey, lock: &Name, token: Token, ttl: Option<u64>) -> Outcome {
-        let Some(token) = self.own(key, lock, token) else {
-            return Outcome::NotHolder { current: self.holders(lock) };
-        };
-        let id = self.held(lock, token).unwrap().session;
-        let min = self.settings.min_ttl_ms;
-        let now = self.now;
-        self.begin_lease(id);
-        let session = self.session_mut(id).unwrap();
-        session.ttl = ttl.map_or(session.ttl, |ttl| ttl.max(min));
-        session.expires = session.expires.max(now + session.ttl);
-        Outcome::Renewed { expires_in_ms: session.expires - now, session: id }
+        match (self.own(key, lock, token), key) {
+            (None, _) => self.not_holder(lock),
+            (_, RequestKey::Session { session, .. }) => {
+                self.renew_level((lock, token), session, ttl)
+            }
+            (_, RequestKey::Detached(_)) => self.renew_all(lock, token, ttl),
+        }
     }
 
     fn convert(
@@ -353,7 +385,7 @@ impl Reference {
         wait_ms: u64,
     ) -> Outcome {
         let Some(token) = self.own(key, lock, token) else {
-            return Outcome::NotHolder { current: self.holders(lock) };
+            return self.not_holder(lock);
         };
         let held = self.held(lock, token).unwrap().clone();
         if held.mode == to {

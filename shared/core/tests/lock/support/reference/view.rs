@@ -10,7 +10,8 @@ impl Reference {
     }
 
     fn holder(&self, held: &Held) -> Holder {
-        let lease = self.session(held.session).map_or(0, |s| self.left(s.expires));
+        let levels = held.levels().into_iter().filter_map(|id| self.session(id));
+        let lease = levels.map(|s| self.left(s.expires)).max().unwrap_or(0);
         Holder {
             owner: held.owner.clone(),
             session: held.session,
@@ -29,6 +30,10 @@ impl Reference {
 
     pub(super) fn holders(&self, lock: &Name) -> Vec<Holder> {
         self.at(lock).into_iter().take(16).map(|g| self.holder(g)).collect()
+    }
+
+    pub(super) fn not_holder(&self, lock: &Name) -> Outcome {
+        Outcome::NotHolder { current: self.holders(lock) }
     }
 
     fn blockers(&self, ticket: &Ticket) -> Vec<Holder> {

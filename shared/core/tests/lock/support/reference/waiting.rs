@@ -44,15 +44,23 @@ impl Reference {
         })
     }
 
+    /// In rounds: a request that is refused leaves its places to those of the next one.
     pub(super) fn serve(&mut self) {
-        while let Some(ticket) = self.tickets.iter().find(|t| self.is_clear(t)).cloned() {
-            self.tickets.retain(|t| t.id != ticket.id);
-            let outcome = match self.grant_all(&ticket) {
-                Outcome::Granted(grants) if ticket.is_take() => self.taken(ticket.session, grants),
-                outcome => outcome,
-            };
-            self.lost_something.push(ticket.session);
-            self.decide(&ticket, outcome);
+        loop {
+            let clear: Vec<_> = self.tickets.iter().filter(|t| self.is_clear(t)).cloned().collect();
+            if clear.is_empty() {
+                return;
+            }
+            for ticket in clear {
+                self.tickets.retain(|t| t.id != ticket.id);
+                let outcome = self.lost_entry(&ticket).unwrap_or_else(|| self.grant_all(&ticket));
+                let outcome = match outcome {
+                    Outcome::Granted(all) if ticket.is_take() => self.taken(ticket.session, all),
+                    outcome => outcome,
+                };
+                self.lost_something.push(ticket.session);
+                self.decide(&ticket, outcome);
+            }
         }
     }
 
@@ -61,14 +69,7 @@ impl Reference {
         for (want, standing) in &ticket.wants {
             match standing {
                 Standing::Queued => grants.push(self.grant(ticket, want)),
-                Standing::Held => {
-                    let (session, owner) = (ticket.session, &ticket.owner);
-                    let token = self.held_by(session, owner, &want.lock).unwrap().token;
-                    let held = self.held_mut(&want.lock, token).unwrap();
-                    held.count += 1;
-                    let (mode, count) = (held.mode, held.count);
-                    grants.push(Grant { lock: want.lock.clone(), mode, token, count });
-                }
+                Standing::Held => grants.push(self.enter(ticket, &want.lock)),
                 Standing::Upgrade => {
                     let (session, owner) = (ticket.session, &ticket.owner);
                     let token = self.held_by(session, owner, &want.lock).unwrap().token;
@@ -92,6 +93,9 @@ impl Reference {
             age: ticket.age,
             hold_until: (ticket.max_hold > 0).then_some(self.now + ticket.max_hold),
             wound: None,
+            guests: Vec::new(),
+            expired: Vec::new(),
+            renewed: false,
         });
         let grant = Grant { lock: want.lock.clone(), mode: want.mode, token, count: 1 };
         let (owner, session) = (ticket.owner.clone(), ticket.session);
@@ -147,7 +151,7 @@ impl Reference {
         ticket.id = self.last_ticket;
         ticket.wounds = policy == Policy::WoundWait;
         self.tickets.push(ticket.clone());
-        if self.is_stuck(&ticket, &victims) {
+        if self.stuck(&victims).iter().any(|t| t.id == ticket.id) {
             self.tickets.pop();
             self.lost_something.push(ticket.session);
             self.event(EventKind::Deadlock(Vec::new()));
@@ -226,9 +230,7 @@ impl Reference {
             return false;
         }
         let wound = self.held_mut(lock, token).unwrap().wound.take();
-        let own = |t: &&Ticket| t.session == held.session && t.owner == held.owner;
-        let waits = self.tickets.iter().find(own).cloned();
-        if waits.is_some_and(|ticket| self.is_stuck(&ticket, &[])) {
+        if self.stuck(&[]).iter().any(|ticket| self.is_held_up_by(&held, ticket)) {
             self.held_mut(lock, token).unwrap().wound = wound;
             return false;
         }
@@ -255,14 +257,14 @@ impl Reference {
     }
 
     /// Strikes out, again and again, whoever could go on if all who are not stuck gave back what
-    /// they have; true when `ticket` is among the rest.
-    fn is_stuck(&self, ticket: &Ticket, victims: &[(Name, Token)]) -> bool {
+    /// they have; gives the rest.
+    pub(super) fn stuck(&self, victims: &[(Name, Token)]) -> Vec<&Ticket> {
         let ends = |g: &Held| g.wound.is_some() || victims.contains(&(g.lock.clone(), g.token));
         let leans_on_ending = |t: &Ticket| {
             t.wants
                 .iter()
                 .filter(|(_, s)| *s != Standing::Queued)
-                .any(|(w, _)| self.held_by(t.session, &t.owner, &w.lock).is_some_and(ends))
+                .any(|(w, _)| self.entry(t, &w.lock).is_some_and(ends))
         };
         let mut stuck: Vec<&Ticket> = self.tickets.iter().filter(|t| !leans_on_ending(t)).collect();
         loop {
@@ -274,9 +276,7 @@ impl Reference {
                         .iter()
                         .filter(|g| g.lock == want.lock && !ends(g))
                         .filter(|g| !(own(g) && *standing == Standing::Upgrade))
-                        .filter(|g| {
-                            stuck.iter().any(|s| s.session == g.session && s.owner == g.owner)
-                        })
+                        .filter(|g| stuck.iter().any(|s| self.is_held_up_by(g, s)))
                         .map(|g| g.mode)
                         .collect();
                     modes.extend(
@@ -291,7 +291,7 @@ impl Reference {
             });
             match goes_on {
                 Some(place) => stuck.remove(place),
-                None => return stuck.iter().any(|t| t.id == ticket.id),
+                None => return stuck,
             };
         }
     }

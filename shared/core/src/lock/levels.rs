@@ -1,0 +1,245 @@
+//! The levels of a grant that several commands have entered (`kin.rs`).
+//!
+//! Each level is a session, with its own lease and its own release. The grant lasts while any level
+//! does: if the session that holds it ends, it passes on to one that has entered it.
+//!
+//! All levels have the same token, so a request with nothing but the token does not say whose level
+//! it means. Such a release takes the level that ends first, and an expired one before all others:
+//! then what is left lasts at least as long as anybody was promised. Such a renewal counts for all.
+//! Neither touches a level that its client keeps itself.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::deadlines::Due;
+use super::grant::End;
+use super::kin::Kin;
+use super::machine::{LockMachine, Step};
+use super::{EXPIRED_MAX, Outcome, RequestKey, SessionId, Token};
+use crate::name::Name;
+
+/// Who renews a session and ends it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) enum Keeper {
+    /// Whoever has the token of its grant.
+    #[default]
+    Token,
+    /// Its client, which stays until it closes the session.
+    Client,
+    /// Nobody: its client has left, and the cluster closes it when its time is over.
+    Cluster,
+}
+
+/// The levels of a grant whose leases ended before they were released.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Expired {
+    /// Their sessions, the oldest first: each may still send its release.
+    sessions: Vec<SessionId>,
+    /// A renewal by token was confirmed while there was one. It may have come from that level's
+    /// client, which now relies on the lease of another level.
+    renewed: bool,
+}
+
+impl Expired {
+    /// True if no level has expired, or all of them were released since.
+    pub(super) fn is_empty(&self) -> bool {
+        self.sessions.is_empty()
+    }
+}
+
+impl LockMachine {
+    /// The sessions that have a level of a grant, its holder first.
+    pub(super) fn levels(&self, lock: &Name, token: Token) -> impl Iterator<Item = SessionId> {
+        let holder = self.held(lock, token).map(|held| held.session);
+        holder.into_iter().chain(self.guests(lock, token))
+    }
+
+    /// The grants of which a session has a level, if it can share them with others.
+    fn levels_of(&self, id: SessionId) -> Vec<(Name, Token)> {
+        let kin = self.state.kin.get(&id).filter(|kin| kin.has_line());
+        let both = kin.zip(self.state.sessions.get(&id));
+        let levels = both.into_iter().flat_map(|(kin, session)| kin.levels(session));
+        levels.map(|(lock, token)| (lock.clone(), *token)).collect()
+    }
+
+    /// True if a request with the token of this grant may come from one of several commands.
+    pub(super) fn has_levels(&self, lock: &Name, token: Token) -> bool {
+        self.guests(lock, token).next().is_some()
+            || self.held(lock, token).is_some_and(|held| !held.expired.is_empty())
+    }
+
+    /// True if a session is renewed and released by token. One whose lease has not begun is not: its
+    /// client has yet to hear of the grant.
+    fn is_kept_by_token(&self, session: SessionId) -> bool {
+        self.state
+            .kin
+            .get(&session)
+            .is_none_or(|kin| kin.keeper == Keeper::Token && kin.has_begun())
+    }
+
+    fn kept_by_token(&self, lock: &Name, token: Token) -> Vec<SessionId> {
+        self.levels(lock, token).filter(|level| self.is_kept_by_token(*level)).collect()
+    }
+
+    /// Releases the level that ends first.
+    pub(super) fn release_first(&mut self, step: &mut Step, lock: &Name, token: Token) -> Outcome {
+        if let Some(held) = self.held_mut(lock, token).filter(|held| !held.expired.is_empty()) {
+            held.expired.sessions.remove(0);
+            return self.not_holder(lock);
+        }
+        let end = |id: &SessionId| self.state.sessions.get(id).map(|s| s.expires_at_ms);
+        let levels = self.kept_by_token(lock, token).into_iter();
+        match levels.min_by_key(|id| (end(id), Reverse(*id))) {
+            Some(first) => self.end_level(step, lock, token, first),
+            None => self.not_holder(lock),
+        }
+    }
+
+    /// Releases the level of one session.
+    pub(super) fn release_level(
+        &mut self,
+        step: &mut Step,
+        (lock, token): (&Name, Token),
+        session: SessionId,
+    ) -> Outcome {
+        let is_live = self.levels(lock, token).any(|level| level == session);
+        let is_by_token = self.is_kept_by_token(session);
+        let Some(held) = self.held_mut(lock, token) else { return self.not_holder(lock) };
+        if !is_live {
+            held.expired.sessions.retain(|expired| *expired != session);
+            return self.not_holder(lock);
+        }
+        if held.expired.renewed && is_by_token {
+            // The longest lease must stay, whoever has it.
+            return self.release_first(step, lock, token);
+        }
+        self.end_level(step, lock, token, session)
+    }
+
+    /// Ends the level of a live session, and with the last one the grant.
+    pub(super) fn end_level(
+        &mut self,
+        step: &mut Step,
+        lock: &Name,
+        token: Token,
+        session: SessionId,
+    ) -> Outcome {
+        if self.held(lock, token).is_some_and(|held| held.session != session) {
+            self.let_go(step, lock, token, session);
+            self.count_down(lock, token);
+        } else if !self.hand_on(step, lock, token) {
+            self.leave(step, lock, token, false, &End::released());
+        }
+        Outcome::Released { token, remaining: self.held(lock, token).map_or(0, |held| held.count) }
+    }
+
+    /// A session that had entered a grant has left it.
+    pub(super) fn count_down(&mut self, lock: &Name, token: Token) {
+        if let Some(held) = self.held_mut(lock, token) {
+            held.count = held.count.saturating_sub(1).max(1);
+        }
+    }
+
+    /// Renews all levels that are kept by token.
+    pub(super) fn renew_all(
+        &mut self,
+        step: &Step,
+        (lock, token): (&Name, Token),
+        ttl_ms: Option<u64>,
+    ) -> Outcome {
+        let mut levels = self.kept_by_token(lock, token);
+        let Some(held) = self.held_mut(lock, token) else { return self.not_holder(lock) };
+        let has_expired = !held.expired.is_empty();
+        if levels.is_empty() {
+            // The others end when their clients like, so nothing can be promised to that level.
+            if has_expired {
+                return self.not_holder(lock);
+            }
+            levels.push(held.session);
+        }
+        held.expired.renewed |= has_expired;
+        let is_alone = levels.len() == 1 && !has_expired;
+        let renewed = levels.into_iter().filter_map(|session| {
+            Some((self.renew_session(step, session, ttl_ms, is_alone)?, session))
+        });
+        match renewed.min() {
+            Some((expires_in_ms, session)) => Outcome::Renewed { expires_in_ms, session },
+            None => Outcome::SessionExpired,
+        }
+    }
+
+    /// Renews the level of one session.
+    pub(super) fn renew_level(
+        &mut self,
+        step: &Step,
+        (lock, token): (&Name, Token),
+        session: SessionId,
+        ttl_ms: Option<u64>,
+    ) -> Outcome {
+        if !self.levels(lock, token).any(|level| level == session) {
+            return self.not_holder(lock);
+        }
+        match self.renew_session(step, session, ttl_ms, true) {
+            Some(expires_in_ms) => Outcome::Renewed { expires_in_ms, session },
+            None => Outcome::SessionExpired,
+        }
+    }
+
+    /// The lease of a session ends: the grants that outlast it remember its levels, because its client
+    /// may not know, and release them later.
+    pub(super) fn note_expired(&mut self, id: SessionId) {
+        if !self.is_kept_by_token(id) {
+            return;
+        }
+        for (lock, token) in self.levels_of(id) {
+            let Some(held) = self.held_mut(&lock, token) else { continue };
+            if held.expired.sessions.len() >= EXPIRED_MAX {
+                held.expired.sessions.remove(0);
+            }
+            held.expired.sessions.push(id);
+        }
+    }
+
+    /// Leaves the session of the key to the cluster, which closes it after a time. Only its client
+    /// can do that, so the time may be shorter than the lease.
+    pub(super) fn close_later(
+        &mut self,
+        step: &Step,
+        key: RequestKey,
+        after_ms: u64,
+        meta: &str,
+    ) -> Outcome {
+        let RequestKey::Session { session: id, .. } = key else { return Outcome::SessionExpired };
+        let Some(session) = self.state.sessions.get_mut(&id) else {
+            return Outcome::SessionExpired;
+        };
+        self.deadlines.remove(session.expires_at_ms, Due::Session(id));
+        // A time of 0 would be a deadline that has passed.
+        session.ttl_ms = after_ms.max(1);
+        session.expires_at_ms = step.now_ms.saturating_add(session.ttl_ms);
+        meta.clone_into(&mut session.meta);
+        self.deadlines.add(session.expires_at_ms, Due::Session(id));
+        let expires_in_ms = session.ttl_ms;
+        self.state.kin.change(id, Kin::leave_to_cluster);
+        Outcome::Renewed { expires_in_ms, session: id }
+    }
+
+    /// True if the time of a session is that of a release, not of a lease.
+    pub(super) fn closes_later(&self, id: SessionId) -> bool {
+        self.state.kin.get(&id).is_some_and(|kin| kin.keeper == Keeper::Cluster)
+    }
+
+    /// Counts the levels anew after a restore, which may have brought only some of them.
+    pub(super) fn recount_levels(&mut self) {
+        let grants: BTreeSet<_> =
+            self.state.kin.keys().flat_map(|id| self.levels_of(*id)).collect();
+        for (lock, token) in grants {
+            let count = u32::try_from(self.levels(&lock, token).count()).unwrap_or(u32::MAX);
+            if let Some(held) = self.held_mut(&lock, token) {
+                held.count = count;
+            }
+        }
+    }
+}

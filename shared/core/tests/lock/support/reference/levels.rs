@@ -1,0 +1,199 @@
+//! Commands inside others, and their levels of a grant.
+
+use std::cmp::Reverse;
+
+use super::super::api::lock::{EventKind, Grant, Outcome, SessionId, Token, Want};
+use super::super::api::name::Name;
+use super::requests::covers;
+use super::{Held, Keeper, Reference, Session, Standing, Ticket};
+
+impl Session {
+    pub(super) fn is_kept_by_token(&self) -> bool {
+        self.keeper == Keeper::Token && self.then == 0
+    }
+}
+
+impl Held {
+    pub(super) fn levels(&self) -> Vec<SessionId> {
+        [self.session].into_iter().chain(self.guests.iter().copied()).collect()
+    }
+}
+
+impl Reference {
+    /// The other sessions whose own ids a session names, the outermost first.
+    pub(super) fn around(&self, id: SessionId) -> Vec<SessionId> {
+        let mut found = Vec::new();
+        for named in self.session(id).into_iter().flat_map(|s| &s.line) {
+            let others = self.sessions.iter().filter(|s| s.id != id);
+            let mut own: Vec<_> =
+                others.filter(|s| s.line.last() == Some(named)).map(|s| s.id).collect();
+            own.sort();
+            found.extend(own);
+        }
+        found
+    }
+
+    /// The grant that a request for a lock would enter.
+    pub(super) fn entry(&self, ticket: &Ticket, lock: &Name) -> Option<&Held> {
+        let of = |id| self.grants.iter().find(|g| g.lock == *lock && g.levels().contains(&id));
+        let own = self.held_by(ticket.session, &ticket.owner, lock);
+        own.or_else(|| self.around(ticket.session).into_iter().find_map(of))
+    }
+
+    pub(super) fn can_enter(&self, ticket: &Ticket, want: &Want) -> bool {
+        self.entry(ticket, &want.lock).is_some_and(|held| covers(held.mode, want.mode))
+    }
+
+    /// A lock that a request counts on entering, and cannot.
+    pub(super) fn lost_entry(&self, ticket: &Ticket) -> Option<Outcome> {
+        let entered = ticket.wants.iter().filter(|(_, standing)| *standing == Standing::Held);
+        let lost = entered.map(|(want, _)| want).find(|want| !self.can_enter(ticket, want));
+        lost.map(|want| self.not_holder(&want.lock))
+    }
+
+    pub(super) fn enter(&mut self, ticket: &Ticket, lock: &Name) -> Grant {
+        let token = self.entry(ticket, lock).unwrap().token;
+        let held = self.held_mut(lock, token).unwrap();
+        held.count += 1;
+        if held.session != ticket.session {
+            held.guests.push(ticket.session);
+            held.guests.sort();
+        }
+        Grant { lock: lock.clone(), mode: held.mode, token, count: held.count }
+    }
+
+    /// True if a grant cannot be released while this request waits.
+    pub(super) fn is_held_up_by(&self, grant: &Held, ticket: &Ticket) -> bool {
+        let around = self.around(ticket.session);
+        (grant.session, &grant.owner) == (ticket.session, &ticket.owner)
+            || grant.guests.contains(&ticket.session)
+            || grant.levels().iter().any(|level| around.contains(level))
+    }
+
+    /// Puts the oldest request right that has lost an entry, or gained one.
+    pub(super) fn stand_again(&mut self) -> bool {
+        for (place, ticket) in self.tickets.clone().into_iter().enumerate() {
+            if let Some(refusal) = self.lost_entry(&ticket) {
+                self.settle(ticket.id, refusal);
+                return true;
+            }
+            let mut entering = ticket.clone();
+            for (want, standing) in &mut entering.wants {
+                if *standing == Standing::Queued && self.can_enter(&ticket, want) {
+                    *standing = Standing::Held;
+                }
+            }
+            if entering.wants != ticket.wants {
+                self.tickets[place] = entering;
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Refuses a request that waits for ever, if there is any.
+    pub(super) fn break_cycle(&mut self) -> bool {
+        let stuck = self.stuck(&[]);
+        let chosen = self.victims.iter().find_map(|key| stuck.iter().find(|t| t.key == *key));
+        let Some(id) = chosen.or(stuck.last()).map(|t| t.id) else { return false };
+        self.event(EventKind::Deadlock(Vec::new()));
+        self.settle(id, Outcome::Deadlock(Vec::new()));
+        true
+    }
+
+    pub(super) fn pass_on(&mut self, lock: &Name, token: Token) {
+        let heir = self.held(lock, token).unwrap().guests[0];
+        let owner = self.session(heir).unwrap().owner.clone();
+        let held = self.held_mut(lock, token).unwrap();
+        (held.session, held.owner) = (held.guests.remove(0), owner);
+        held.count -= 1;
+    }
+
+    fn kept_by_token(&self, held: &Held) -> Vec<&Session> {
+        let levels = held.levels().into_iter().map(|id| self.session(id).unwrap());
+        levels.filter(|session| session.is_kept_by_token()).collect()
+    }
+
+    pub(super) fn release_first(&mut self, held: &Held) -> Outcome {
+        if !held.expired.is_empty() {
+            self.held_mut(&held.lock, held.token).unwrap().expired.remove(0);
+            return self.not_holder(&held.lock);
+        }
+        let first = self.kept_by_token(held).into_iter().min_by_key(|s| (s.expires, Reverse(s.id)));
+        match first.map(|session| session.id) {
+            Some(first) => self.end_level(held, first),
+            None => self.not_holder(&held.lock),
+        }
+    }
+
+    pub(super) fn release_level(&mut self, lock: &Name, token: Token, id: SessionId) -> Outcome {
+        let Some(held) = self.held(lock, token).cloned() else { return self.not_holder(lock) };
+        if !held.levels().contains(&id) {
+            self.held_mut(lock, token).unwrap().expired.retain(|expired| *expired != id);
+            self.not_holder(lock)
+        } else if held.renewed && self.session(id).unwrap().is_kept_by_token() {
+            self.release_first(&held)
+        } else {
+            self.end_level(&held, id)
+        }
+    }
+
+    pub(super) fn end_level(&mut self, held: &Held, id: SessionId) -> Outcome {
+        let (lock, token) = (&held.lock, held.token);
+        if held.guests.is_empty() {
+            return Outcome::Released { token, remaining: self.leave(lock, token, false).unwrap() };
+        }
+        self.lost_something.push(id);
+        if id == held.session {
+            self.pass_on(lock, token);
+            self.end_leaning(held);
+        } else {
+            let now = self.held_mut(lock, token).unwrap();
+            now.guests.retain(|guest| *guest != id);
+            now.count -= 1;
+        }
+        Outcome::Released { token, remaining: held.count - 1 }
+    }
+
+    pub(super) fn renew_all(&mut self, lock: &Name, token: Token, ttl: Option<u64>) -> Outcome {
+        let Some(held) = self.held(lock, token).cloned() else { return self.not_holder(lock) };
+        let mut levels: Vec<_> = self.kept_by_token(&held).iter().map(|s| s.id).collect();
+        if levels.is_empty() && held.expired.is_empty() {
+            levels.push(held.session);
+        }
+        let is_alone = levels.len() == 1 && held.expired.is_empty();
+        let left = levels.into_iter().map(|id| (self.renew_session(id, ttl, is_alone), id));
+        let Some((expires_in_ms, session)) = left.min() else { return self.not_holder(lock) };
+        self.held_mut(lock, token).unwrap().renewed |= !held.expired.is_empty();
+        Outcome::Renewed { expires_in_ms, session }
+    }
+
+    pub(super) fn renew_level(
+        &mut self,
+        (lock, token): (&Name, Token),
+        session: SessionId,
+        ttl: Option<u64>,
+    ) -> Outcome {
+        if !self.held(lock, token).is_some_and(|held| held.levels().contains(&session)) {
+            return self.not_holder(lock);
+        }
+        Outcome::Renewed { expires_in_ms: self.renew_session(session, ttl, true), session }
+    }
+
+    fn renew_session(&mut self, id: SessionId, ttl: Option<u64>, may_shorten: bool) -> u64 {
+        self.begin_lease(id);
+        let min = self.settings.min_ttl_ms;
+        let session = self.session_mut(id).unwrap();
+        let least = if may_shorten { min } else { min.max(session.ttl) };
+        session.ttl = ttl.map_or(session.ttl, |ttl| ttl.max(least));
+        self.keep_alive(id).unwrap()
+    }
+
+    pub(super) fn close_later(&mut self, id: SessionId, after: u64, meta: &str) -> Outcome {
+        let (now, after) = (self.now, after.max(1));
+        let session = self.session_mut(id).unwrap();
+        (session.ttl, session.expires, session.then) = (after, now + after, 0);
+        (session.keeper, session.meta) = (Keeper::Cluster, meta.to_owned());
+        Outcome::Renewed { expires_in_ms: after, session: id }
+    }
+}
