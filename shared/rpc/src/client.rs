@@ -8,7 +8,8 @@
 //! - A call is retried within its timeout if it was not executed, or if a repetition is harmless:
 //!   it has the same request id, so that the node recognises it.
 //! - The client belongs to the cluster of the first node that it meets (per role). It refuses nodes
-//!   of other clusters, so that locks never come from two clusters.
+//!   of other clusters, so that locks never come from two clusters, and nodes that have no cluster
+//!   yet, because they may form another one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use dsync_core::node::Role;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -58,6 +59,12 @@ impl Lane {
     fn new(load: &Arc<Load>) -> Self {
         load.in_flight.fetch_add(1, Ordering::Relaxed);
         Self { connection: load.connection.clone(), load: Arc::clone(load) }
+    }
+
+    /// Whether it leads to a node of that role which had no cluster when it greeted.
+    pub(super) fn lacks_cluster(&self, role: Role) -> bool {
+        let greeting = self.connection.greeting();
+        greeting.role == role && greeting.cluster.is_none()
     }
 }
 
@@ -133,6 +140,53 @@ impl Link {
         let lane = Lane::new(&load);
         lanes.open.lock().push(load);
         Ok(lane)
+    }
+
+    /// The same for a request to the service of a role. A greeting without a cluster says nothing
+    /// about the one that will answer: a client that knows its cluster asks again, and refuses a node
+    /// that still has none.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(super) async fn lane_to(
+        &self,
+        routes: &Routes,
+        (role, wait): (Role, bool),
+        limit: Duration,
+    ) -> Result<Lane, ConnectError> {
+        let begun = Instant::now();
+        let lane = self.lane(routes, wait, limit).await?;
+        let Some(ours) = routes.cluster(role).filter(|_| lane.lacks_cluster(role)) else {
+            return Ok(lane);
+        };
+        let lane = self.greet_again(routes, wait, limit.saturating_sub(begun.elapsed())).await?;
+        if !lane.lacks_cluster(role) {
+            return Ok(lane);
+        }
+        let node = lane.connection.greeting().id.clone();
+        Err(ConnectError {
+            address: self.address.clone(),
+            class: Class::Busy,
+            detail: format!("dsd {node} belongs to no cluster yet, this client to {ours}"),
+            node: Some(node),
+            elapsed: begun.elapsed(),
+        })
+    }
+
+    /// A connection in place of those whose greeting had no cluster.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(super) async fn greet_again(
+        &self,
+        routes: &Routes,
+        wait: bool,
+        limit: Duration,
+    ) -> Result<Lane, ConnectError> {
+        for lanes in [&self.calls, &self.waits] {
+            lanes.open.lock().retain(|load| load.connection.greeting().cluster.is_some());
+        }
+        self.lane(routes, wait, limit).await
     }
 
     fn no_time(&self, limit: Duration) -> ConnectError {

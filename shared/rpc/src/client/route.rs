@@ -23,7 +23,9 @@ use crate::preamble::{Hail, Plane};
 const AVOID: Duration = Duration::from_secs(30);
 /// How long an endpoint has for its greeting before the client also connects to the next one.
 const HEAD_START: Duration = Duration::from_millis(150);
-/// Maximum number of such addresses.
+/// How long an answer is held back to check the cluster of the node that gave it.
+const CONFIRMED_WITHIN: Duration = Duration::from_millis(300);
+/// Maximum number of unreachable addresses that are remembered.
 const AVOID_MAX: usize = 256;
 
 /// All links of a client.
@@ -201,7 +203,7 @@ impl Routes {
             this.direct.write().insert(affinity, link);
             return;
         }
-        if this.avoid.lock().get(address).is_some_and(|until| *until > Instant::now()) {
+        if this.avoids(address) {
             return;
         }
         let Ok(following) = Arc::clone(&this.following).try_lock_owned() else { return };
@@ -219,6 +221,8 @@ impl Routes {
                     );
                     this.direct.write().insert(affinity, link);
                 }
+                // It is reachable, and `confirm` must go on asking it.
+                Err(error) if is_of_another_cluster(&error, &node) => {}
                 Ok(_) => this.shun(link.address()),
                 Err(error) => {
                     tracing::debug!(%node, %error, "cannot connect directly; using the endpoints");
@@ -227,6 +231,30 @@ impl Routes {
             }
             drop(following);
         });
+    }
+
+    /// Checks the cluster of a node whose answer came through a node of another role, which forwards
+    /// to any cluster. This is only possible if its address is reachable from here.
+    ///
+    /// # Errors
+    /// It belongs to another cluster.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(super) async fn confirm(&self, node: &str, address: &str) -> Result<(), ConnectError> {
+        if self.avoids(address) {
+            return Ok(());
+        }
+        let known = self.endpoints.iter().find(|link| link.address() == address);
+        let link = known.cloned().unwrap_or_else(|| Link::new(address));
+        match link.lane(self, false, CONFIRMED_WITHIN).await {
+            Err(error) if is_of_another_cluster(&error, node) => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    fn avoids(&self, address: &str) -> bool {
+        self.avoid.lock().get(address).is_some_and(|until| *until > Instant::now())
     }
 
     fn shun(&self, address: &str) {
@@ -283,4 +311,9 @@ impl Routes {
             elapsed: Duration::ZERO,
         })
     }
+}
+
+/// Whether that very node answered, and belongs to another cluster.
+fn is_of_another_cluster(error: &ConnectError, node: &str) -> bool {
+    error.class == Class::WrongCluster && error.node.as_deref() == Some(node)
 }

@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync_core::node::Role;
 use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
 
-use super::link::Link;
+use super::link::{Lane, Link};
 use super::route::Routes;
 use super::{Client, DEFAULT_TIMEOUT};
 use crate::api::{Affinity, Answer, Head, Rules, ServiceRequest};
@@ -108,7 +109,11 @@ impl<'a> CallInProgress<'a> {
     ) -> Result<Answer<R::Reply>, Failed> {
         let routes = &self.client.routes;
         let limit = routes.config.connect_timeout.min(self.left());
-        let lane = link.lane(routes, self.rules.is_wait(), limit).await.map_err(Failed::Connect)?;
+        let lane = match self.role() {
+            Some(role) => link.lane_to(routes, (role, self.rules.is_wait()), limit).await,
+            None => link.lane(routes, self.rules.is_wait(), limit).await,
+        };
+        let lane = lane.map_err(Failed::Connect)?;
         let left = self.left();
         // If there are other nodes, one that does not answer gets only a part of the time.
         let hurries = !self.rules.is_slow && routes.has_choice(self.affinity);
@@ -116,6 +121,13 @@ impl<'a> CallInProgress<'a> {
         let result = lane.connection.send(self.head.clone(), request.clone(), limit).await;
         match result {
             Ok(answer) => {
+                if answer.result.is_ok()
+                    && let Err(error) =
+                        self.check_cluster(link, &lane, &answer.served_by, &answer.address).await
+                {
+                    let fault = Fault::new(Code::WrongCluster, error.to_string());
+                    return Ok(Answer { result: Err(fault.hint("check the endpoints")), ..answer });
+                }
                 let asked = lane.connection.greeting().id.as_str();
                 if let Some(affinity) = self.affinity
                     && self.head.target.is_none()
@@ -134,6 +146,39 @@ impl<'a> CallInProgress<'a> {
                 Err(Failed::Call(error))
             }
         }
+    }
+
+    /// The role whose service is asked; none for requests about nodes.
+    fn role(&self) -> Option<Role> {
+        self.affinity.map(|affinity| match affinity {
+            Affinity::Locks => Role::Lock,
+            Affinity::Queues(_) => Role::Queue,
+            Affinity::Cache => Role::Cache,
+        })
+    }
+
+    /// Finds out which cluster has answered, by that node at that address, if the greeting did not
+    /// say.
+    async fn check_cluster(
+        &self,
+        link: &Link,
+        lane: &Lane,
+        node: &str,
+        address: &str,
+    ) -> Result<(), ConnectError> {
+        let routes = &self.client.routes;
+        let Some(role) = self.role() else { return Ok(()) };
+        if lane.lacks_cluster(role) {
+            // It has one by now, and this client belongs to it from now on.
+            let limit = routes.config.connect_timeout.min(self.left());
+            match link.greet_again(routes, false, limit).await {
+                Err(error) if error.class == Class::WrongCluster => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        } else if lane.connection.greeting().role != role && routes.cluster(role).is_some() {
+            routes.confirm(node, address).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn judge<T>(&mut self, answer: Answer<T>) -> Verdict<T> {
