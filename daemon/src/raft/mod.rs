@@ -47,7 +47,7 @@ pub use election::Elections;
 pub use engine::{Core, Engine, Metrics, NotDone, Reached};
 pub use figures::{Figures, RedisFigures};
 pub use group::{Group, RaftGroup};
-pub use machine::{AppliedState, Encode, Machine, Read, encode_later};
+pub use machine::{AppliedState, Count, Encode, Machine, Read, encode_later};
 pub use membership::Members;
 pub use monitor::{Leadership, follow};
 pub use none::{NoGroup, Problems};

@@ -165,6 +165,7 @@ impl Hosts {
             cluster: Vec::new(),
             data_dir: self.folder.path().join(node_name(at)).display().to_string(),
             store: Store::Raft,
+            count_from: dsync_core::numbers::CountFrom::One,
             timers: Timers::default(),
             redis: None,
             lock_delay_ms: 1_000,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use dsync_core::config::Timers;
 use dsync_core::node::RaftId;
+use dsync_core::numbers::CountFrom;
 use dsync_core::raft::LeaderClock;
 use futures::FutureExt as _;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -75,6 +76,7 @@ pub(super) struct Inner {
     pub(super) started: Instant,
     timers: Timers,
     command_max: usize,
+    count_from: CountFrom,
     state_hash: Mutex<Hashed>,
     pub(super) standings: PeerReports,
 }
@@ -115,6 +117,7 @@ impl Core {
             started: Instant::now(),
             timers,
             command_max: options.command_max,
+            count_from: options.count_from,
             state_hash: Mutex::default(),
             standings: PeerReports::default(),
         };
@@ -214,14 +217,15 @@ impl Core {
         (age > Duration::from_millis(2 * self.inner.timers.election_max_ms)).then_some(age)
     }
 
-    /// Sends a piece of a backup through the log; the last one replaces the state of all nodes.
+    /// Sends a piece of a backup through the log; the last one replaces the state of all nodes,
+    /// and returns how many locks, jobs or keys came back.
     ///
     /// # Errors
     /// [`NotDone::Refused`] if the backup is damaged, or another restore has started.
     ///
     /// # Cancel safety
     /// See [`Engine::propose`](super::Engine::propose).
-    pub(in crate::raft) async fn restore(&self, piece: Piece) -> Result<(), NotDone> {
+    pub(in crate::raft) async fn restore(&self, piece: Piece) -> Result<u64, NotDone> {
         match self.write(encode(Kind::Restore, &piece)?).await? {
             Response::Restore(done) => done.map_err(NotDone::Refused),
             Response::Command(_) | Response::Format => Err(other_answer()),
@@ -238,6 +242,7 @@ impl Core {
             )));
         }
         let (leader, t_ms) = self.inner.lead()?;
+        let data = self.inner.shared.with_origin(data, self.inner.count_from)?;
         let nonce = self.inner.nonce.fetch_add(1, Ordering::Relaxed);
         let applied = self.inner.shared.pending.insert(nonce, leader);
         let forget = Forget { shared: &self.inner.shared, nonce };
@@ -288,10 +293,11 @@ impl Core {
         )
     }
 
-    /// Index and cluster time of the last applied entry, and the state after it.
-    pub(in crate::raft) fn frozen(&self) -> (u64, u64, Encode) {
+    /// Index and cluster time of the last applied entry, and a backup of the state as it is now.
+    pub(in crate::raft) fn backup(&self) -> (u64, u64, Encode) {
+        let now_ms = self.leader_time().map_or(0, |(_, t)| t);
         let replica = self.inner.shared.machine.lock();
-        (self.reached().applied, replica.machine.now_ms(), replica.machine.frozen())
+        (self.reached().applied, replica.machine.now_ms(), replica.machine.backup(now_ms))
     }
 
     /// The last applied index and a hash of the state after it, which is equal on all nodes for the

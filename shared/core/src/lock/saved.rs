@@ -1,11 +1,11 @@
 //! Saved outcomes of a session, so that repeated requests have no second effect (L8).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Outcome, Token};
+use super::{Grant, Outcome};
 use crate::bound::Bound;
 use crate::format::Format;
 
@@ -118,9 +118,9 @@ impl Saved {
     }
 
     /// Replaces the outcomes of grants that no longer exist, so that a repetition learns this.
-    pub(super) fn lose(&mut self, gone: &BTreeSet<Token>) {
+    pub(super) fn lose(&mut self, is_gone: &impl Fn(&Grant) -> bool) {
         for (_, outcome) in Arc::make_mut(&mut self.outcomes).values_mut() {
-            lose(outcome, gone);
+            lose(outcome, is_gone);
         }
     }
 
@@ -151,7 +151,7 @@ fn open() -> (u64, Outcome) {
 }
 
 /// Replaces the outcome of a grant that no longer exists.
-pub(super) fn lose(outcome: &mut Outcome, gone: &BTreeSet<Token>) {
+pub(super) fn lose(outcome: &mut Outcome, is_gone: &impl Fn(&Grant) -> bool) {
     let grants = if let Outcome::Granted(grants) | Outcome::Taken { grants, .. } = outcome {
         grants.as_slice()
     } else if let Outcome::Converted(grant) = outcome {
@@ -159,7 +159,7 @@ pub(super) fn lose(outcome: &mut Outcome, gone: &BTreeSet<Token>) {
     } else {
         &[]
     };
-    if grants.iter().any(|grant| gone.contains(&grant.token)) {
+    if grants.iter().any(is_gone) {
         *outcome = Outcome::SessionExpired;
     }
 }
