@@ -311,7 +311,7 @@ impl RaftBase {
     ) -> Result<(Common, Started), CannotStart> {
         let Self { config, nodes, hailer, forwarder, identity, transport, log, snapshots } = self;
         let Replicated { machine, command_max, noop } = replicated;
-        let options = EngineOptions { command_max, ..host.engine };
+        let options = EngineOptions { command_max, count_from: config.count_from, ..host.engine };
         let raft_id = transport.raft_id();
         let engine = Engine::open(machine, log, snapshots, transport, (config.timers, options))
             .await

@@ -10,6 +10,7 @@ use dsync_core::config::{
 use dsync_core::lock::DEFAULT_LOCK_DELAY_MS;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
+use dsync_core::numbers::CountFrom;
 
 use crate::args::DevArgs;
 use crate::assembly::{CannotStart, RunningNode};
@@ -73,6 +74,8 @@ pub fn node(role: Role, number: usize, ports: &Ports, data_dir: &Path) -> NodeCo
         peers: own.iter().filter(|p| **p != port).map(address).collect(),
         cluster: elsewhere.flat_map(|other| ports.of(other)).map(address).collect(),
         store: Store::Raft,
+        // Short numbers are easier to read and to type.
+        count_from: CountFrom::One,
         redis: None,
         timers: Timers::default(),
         lock_delay_ms: DEFAULT_LOCK_DELAY_MS,

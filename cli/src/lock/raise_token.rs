@@ -1,10 +1,11 @@
 //! `dsctl lock raise-token`.
 
 use dsync_core::lock::{Command, Outcome, Token};
+use dsync_core::numbers;
 
 use crate::error::Result;
 use crate::exit::Exit;
-use crate::output::human::since_1970;
+use crate::output::human::{millis, since_1970};
 
 use super::args::RaiseToken;
 use super::view::token_raised;
@@ -25,5 +26,5 @@ pub(super) async fn run(args: RaiseToken, ctx: &Ctx) -> Result<Exit> {
 
 /// A million tokens for each second since 1970: no cluster can have issued more.
 fn above_all_so_far() -> Token {
-    Token(since_1970().as_secs() << 20)
+    Token(numbers::of_clock(millis(since_1970())))
 }

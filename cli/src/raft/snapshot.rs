@@ -8,13 +8,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest};
-use dsync::backup;
+use dsync::backup::{self, Restored};
+use dsync::documents;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::output::{self, human, progress};
+use crate::output::{self, Cell, Table, View, human, progress};
 use crate::signals::{Signals, interrupted};
 use crate::survey::route::NodeRoute;
 
@@ -187,17 +188,27 @@ pub(super) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
         let request = AdminRequest::SnapshotWrite { id, offset, data, done };
         let answer = way.ask_and_stay(request, ctx).await;
         let (reply, served_by) = answer.map_err(|failure| of_a_piece(failure, offset, done))?;
-        if !matches!(reply, AdminReply::Done(_)) {
-            return Err(unexpected(&served_by));
-        }
+        let AdminReply::Done(report) = reply else { return Err(unexpected(&served_by)) };
         offset += length;
         bar.set_position(offset);
         if done {
             bar.finish_and_clear();
-            ctx.out.show(&view::snapshot("RaftRestore", file, offset, its, &served_by))?;
+            ctx.out.show(&restored(file, offset, its, &report, &served_by))?;
             return Ok(Exit::Done);
         }
     }
+}
+
+/// The result of a restore, with what the node reports of it.
+fn restored(file: &Path, bytes: u64, role: Role, report: &str, by: &str) -> View {
+    let back = Restored::in_report(role, report);
+    let count = back.map(|back| back.count);
+    let document = documents::raft::restored(&file.display().to_string(), bytes, role, count, by);
+    let table =
+        Table::of(document.records(), "FILE:file,SIZE,RESTORED,SERVED BY:served_by,ROLE:role")
+            .fill("SIZE", [Cell::text(human::bytes(bytes))])
+            .fill("RESTORED", [Cell::or_none(back, |back| Cell::text(back.to_string()))]);
+    View::from(document).table(table).named("file")
 }
 
 /// The role that the state in a file belongs to. The position in the file does not change.

@@ -106,7 +106,7 @@ pub(super) async fn on_redis(
     let cluster = link.cluster();
     on_redis::introduce(&link, config, me.incarnation).await;
     let backing = RedisBacking::new(link.clone()).map_err(CannotStart::config)?;
-    let backing = BackingStore::Redis(backing);
+    let backing = BackingStore::Redis(backing.counting_from(config.count_from));
     let run = (me.node.clone(), me.incarnation);
     let hailer = OwnGreeting::new(&config.node_id);
     let peers = Peers::new(Arc::clone(&host.net), hailer, run, cluster.clone());

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dsync::api::AdminReply;
-use dsync::backup::{FORMAT, HEADER_MAX, Header};
+use dsync::backup::{FORMAT, HEADER_MAX, Header, Restored};
 use dsync_core::bound::Bound;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
@@ -22,7 +22,7 @@ use self::places::{Place, Places};
 use super::engine::{Core, NotDone};
 use super::machine::Encode;
 use super::pieces::Pieces;
-use super::replica::Piece;
+use super::replica::{Piece, restore_id};
 use crate::telemetry::wall_ms;
 
 mod places;
@@ -159,8 +159,8 @@ impl Transfers {
         let Some((_place, whole)) = whole else { return Ok("taken".to_owned()) };
         let opened = engine.aside(move || open(whole, role)).await;
         let (header, state) = opened.map_err(|error| failed(&error))??;
-        replicate(engine, state, until).await?;
-        let text = format!("restored the state of log index {}", header.index);
+        let count = replicate(engine, state, until).await?;
+        let text = Restored { role, count }.report(header.index);
         tracing::warn!(event = %NodeEvent::SnapshotRestored, "{text}");
         Ok(text)
     }
@@ -181,9 +181,14 @@ impl Transfers {
     }
 }
 
-/// Sends a state through the log; the last piece replaces that of all nodes.
-async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<(), Fault> {
-    let id = (wall_ms() / 1_000) << 32 | u64::from(rand::random::<u32>());
+/// Sends a state through the log; the last piece replaces that of all nodes. Returns how many
+/// locks, jobs or keys came back.
+async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<u64, Fault> {
+    if !engine.tells_format() {
+        // The origin comes with it. Without that, a new cluster may take the backup for its own.
+        before_the_end(until, engine.set_format(engine.format())).await?;
+    }
+    let id = restore_id(wall_ms(), rand::random());
     let mut offset = 0;
     loop {
         // The pieces fill up the disks.
@@ -192,17 +197,26 @@ async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<()
         let next = offset + u64::try_from(data.len()).unwrap_or(0);
         let done = (state.pieces.len() == 0).then_some(state.checksum);
         let piece = Piece { id, offset, data, done };
-        let written = tokio::time::timeout_at(until, engine.restore(piece)).await;
         if done.is_some() {
-            return written
+            return tokio::time::timeout_at(until, engine.restore(piece))
+                .await
                 .map_err(|_| Fault::unknown("the restore did not finish in time"))?
                 .map_err(|error| in_doubt(&error));
         }
-        written
-            .map_err(|_| interrupted("the quorum did not answer in time"))?
-            .map_err(|error| interrupted_by(&error))?;
+        before_the_end(until, engine.restore(piece)).await?;
         offset = next;
     }
+}
+
+/// Waits for an entry that restores nothing yet.
+async fn before_the_end<T>(
+    until: Instant,
+    written: impl Future<Output = Result<T, NotDone>>,
+) -> Result<T, Fault> {
+    tokio::time::timeout_at(until, written)
+        .await
+        .map_err(|_| interrupted("the quorum did not answer in time"))?
+        .map_err(|error| interrupted_by(&error))
 }
 
 /// The first piece of a new backup. If the backup fits in it, the transfer is complete.
@@ -231,7 +245,7 @@ async fn take(
     within: Duration,
 ) -> Result<(Place<Vec<u8>>, Vec<u8>), Fault> {
     engine.catch_up(within.min(CONFIRMED_WITHIN)).await.map_err(|e| not_done(&e))?;
-    let (index, t_ms, state) = engine.frozen();
+    let (index, t_ms, state) = engine.backup();
     let header = Header { format: FORMAT, role, index, t_ms };
     // Encoding a large state takes long, so it must block neither the state nor the runtime. The
     // place is taken until that ends, even if the client has gone.

@@ -4,9 +4,9 @@
 //! it. The log and the snapshots are durable; after a start, the machine is restored from the
 //! latest snapshot and the log.
 
-use std::any::Any;
 use std::collections::HashMap;
 use std::io;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use dsync_core::format::Format;
@@ -18,8 +18,6 @@ use openraft::OptionalSend;
 use openraft::entry::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::{Mutex, MutexGuard};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::{oneshot, watch};
 
 use super::problems::ProblemKind;
@@ -28,59 +26,11 @@ use super::snapshot::{Snapshot, SnapshotStore};
 use super::snapshot_keeper::SnapshotKeeper;
 use super::types::{Entry, LogId, Proposal, SnapshotMeta, StoredMembership, TypeConfig};
 
-/// Appends the encoded state to a buffer. It is the state at the time this was created, even if the
-/// machine has changed since.
-pub type Encode = Box<dyn FnOnce(Vec<u8>) -> io::Result<Vec<u8>> + Send>;
+mod contract;
+mod origin;
 
-/// Creates a function that encodes that state later.
-pub fn encode_later(state: impl Serialize + Send + 'static) -> Encode {
-    Box::new(move |bytes| postcard::to_extend(&state, bytes).map_err(io::Error::other))
-}
-
-/// Reads the state in a snapshot or a backup, without the machine that it is for. This takes seconds
-/// if the state is large.
-pub type Read<S> = Box<dyn FnOnce(&[u8]) -> io::Result<S> + Send>;
-
-/// A deterministic state machine that Raft replicates.
-///
-/// Machines that have applied the same entries are equal, and so are their snapshots, byte by byte.
-pub trait Machine: Send + 'static {
-    /// The command in a log entry.
-    type Command: Serialize + DeserializeOwned + Send + Sync + 'static;
-    /// The result of applying it, on the node that proposed it.
-    type Response: Send + 'static;
-    /// The replicated state, as it is read from a snapshot or a backup.
-    type State: Send + 'static;
-
-    /// Applies an entry. Must not read a clock: the time is `at.t_ms`.
-    fn apply(&mut self, at: At, command: Self::Command) -> Self::Response;
-    /// Freezes the whole state, to be encoded while the machine continues. No entries are applied
-    /// until this returns, so it must be fast even for a large state.
-    fn frozen(&self) -> Encode;
-    /// Approximate size of the encoded state in bytes.
-    fn weight(&self) -> u64;
-    /// Reads a snapshot.
-    ///
-    /// # Errors
-    /// The data is not a snapshot of this machine, or has an unsupported version.
-    fn read(bytes: &[u8]) -> io::Result<Self::State>;
-    /// Returns a function that reads a backup. This state may be newer than the backup: what must be
-    /// kept of it is copied now, which must be fast, because the machine is in use meanwhile. No
-    /// entries are applied until the state is replaced.
-    ///
-    /// Clients may have seen a later state than that of the backup. So numbers that must never be
-    /// reused continue well above it, and not below `floor`, which is higher for every later restore
-    /// in any cluster. `at` is the log entry of the restore.
-    fn read_backup(&self, at: At, floor: u64) -> Read<Self::State>;
-    /// Replaces the state by the one after log entry `index`, and returns the former one: it may take
-    /// long to drop.
-    fn replace(&mut self, index: u64, state: Self::State) -> Self::State;
-    /// Cluster time of the last applied entry.
-    fn now_ms(&self) -> u64;
-    /// Activates the rules of that format, and allows [`frozen`](Self::frozen) to write its
-    /// records. Called before the first entry, after each restore, and when the format is raised.
-    fn set_format(&mut self, format: Format);
-}
+pub(super) use self::contract::{AnyMachine, AnyState};
+pub use self::contract::{Count, Encode, Machine, Read, encode_later};
 
 /// Information about the applied entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,71 +41,6 @@ pub struct AppliedState {
     pub membership: StoredMembership,
     /// The active format.
     pub format: Format,
-}
-
-/// A [`Machine::State`] of any machine.
-pub(super) type AnyState = Box<dyn Any + Send>;
-
-fn any<S: Send + 'static>(
-    read: impl FnOnce(&[u8]) -> io::Result<S> + Send + 'static,
-) -> Read<AnyState> {
-    Box::new(|bytes| Ok(Box::new(read(bytes)?)))
-}
-
-/// A [`Machine`] of any type, so that the engine is compiled once for all of them. What it answers is
-/// a [`Machine::Response`].
-pub(super) trait AnyMachine: Send + 'static {
-    /// Decodes a command and applies it.
-    fn apply_bytes(&mut self, at: At, command: &[u8]) -> postcard::Result<Box<dyn Any + Send>>;
-    fn frozen(&self) -> Encode;
-    fn weight(&self) -> u64;
-    /// [`Machine::read`]
-    fn reader(&self) -> Read<AnyState>;
-    fn backup_reader(&self, at: At, floor: u64) -> Read<AnyState>;
-    /// [`Machine::replace`]; the state must come from one of the two.
-    fn replace_by(&mut self, index: u64, state: AnyState) -> io::Result<AnyState>;
-    fn now_ms(&self) -> u64;
-    fn set_format(&mut self, format: Format);
-}
-
-impl<M: Machine> AnyMachine for M {
-    fn apply_bytes(&mut self, at: At, command: &[u8]) -> postcard::Result<Box<dyn Any + Send>> {
-        Ok(Box::new(self.apply(at, postcard::from_bytes(command)?)))
-    }
-
-    fn frozen(&self) -> Encode {
-        let (bytes, encode) = (Machine::weight(self), Machine::frozen(self));
-        Box::new(move |mut to| {
-            // A vector that grows step by step needs up to three times the memory.
-            to.reserve(usize::try_from(bytes).unwrap_or_default());
-            encode(to)
-        })
-    }
-
-    fn weight(&self) -> u64 {
-        Machine::weight(self)
-    }
-
-    fn reader(&self) -> Read<AnyState> {
-        any(M::read)
-    }
-
-    fn backup_reader(&self, at: At, floor: u64) -> Read<AnyState> {
-        any(self.read_backup(at, floor))
-    }
-
-    fn replace_by(&mut self, index: u64, state: AnyState) -> io::Result<AnyState> {
-        let state = state.downcast().map_err(|_| io::Error::other("a state of another machine"))?;
-        Ok(Box::new(self.replace(index, *state)))
-    }
-
-    fn now_ms(&self) -> u64 {
-        Machine::now_ms(self)
-    }
-
-    fn set_format(&mut self, format: Format) {
-        Machine::set_format(self, format);
-    }
 }
 
 type Term = u64;
@@ -205,6 +90,8 @@ pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     pub(super) failed: OnceLock<String>,
     /// Run blocking work in place, as needed by simulations.
     in_place: bool,
+    /// The machine is known to have its origin, so proposals need not lock it to find out.
+    has_origin: AtomicBool,
     /// The last field, so that the type of the machine can be forgotten.
     pub(super) machine: Mutex<Replica<M>>,
 }
@@ -226,6 +113,7 @@ impl<M: Machine> Shared<M> {
             snapshots: SnapshotKeeper::new(snapshots),
             failed: OnceLock::new(),
             in_place,
+            has_origin: AtomicBool::new(false),
             machine: Mutex::new(Replica::new(machine)),
         }
     }

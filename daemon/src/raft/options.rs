@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dsync_core::bound::Bound;
 use dsync_core::config::Timers;
+use dsync_core::numbers::CountFrom;
 use openraft::{Config, SnapshotPolicy};
 
 /// Maximum size of a command, unless a role needs more.
@@ -40,6 +41,8 @@ pub struct EngineOptions {
     pub log_bytes: usize,
     /// Interval of disk checks.
     pub scrub_every: Duration,
+    /// Where a new cluster begins to count, if this node is its first leader.
+    pub count_from: CountFrom,
 }
 
 impl Default for EngineOptions {
@@ -52,6 +55,8 @@ impl Default for EngineOptions {
             command_max: COMMAND_MAX,
             log_bytes: LOG_BYTES,
             scrub_every,
+            // So that runs can be repeated. A node has it from its configuration.
+            count_from: CountFrom::One,
         }
     }
 }

@@ -2,7 +2,8 @@
 //! restored.
 //!
 //! Snapshots of the first format contain the pieces of the backup and the state of the machine.
-//! Since the second one, a [`preface`] with the format comes first.
+//! Since the second one, a [`preface`] with the format comes first. Since the third, they
+//! have the [`Origin`] before the state.
 
 use std::any::Any;
 use std::io;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dsync_core::format::Format;
 use dsync_core::lock::At;
+use dsync_core::numbers::{self, Origin, SECOND_BITS, WITH_ORIGIN};
 use serde::{Deserialize, Serialize};
 
 use super::engine::NotDone;
@@ -27,6 +29,8 @@ pub(super) enum Kind {
     Restore,
     /// The [`Format`] that it activates. Nodes of the first format stop at this entry.
     Format,
+    /// An [`Origin`], and after it the data of another entry. Since [`WITH_ORIGIN`].
+    Origin,
 }
 
 /// The data of a log entry.
@@ -38,10 +42,30 @@ pub(super) fn encode(kind: Kind, content: &impl Serialize) -> Result<Vec<u8>, No
         .map_err(|error| NotDone::Refused(format!("cannot encode the command: {error}")))
 }
 
+/// Puts an origin before the data of a log entry. Not before a piece of a backup: nothing may change
+/// while that is read.
+///
+/// # Errors
+/// [`NotDone::Refused`].
+pub(super) fn with_origin(origin: Origin, entry: Vec<u8>) -> Result<Vec<u8>, NotDone> {
+    if is_piece(&entry) {
+        return Ok(entry);
+    }
+    Ok([encode(Kind::Origin, &origin)?, entry].concat())
+}
+
+/// The id of a restore has so many random bits below the number of the clock.
+const RANDOM_BITS: u32 = 32 - SECOND_BITS;
+
+/// The id of a restore that begins `wall_ms` after 1970.
+pub(super) fn restore_id(wall_ms: u64, random: u64) -> u64 {
+    numbers::of_clock(wall_ms) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS)
+}
+
 /// A piece of a backup in the log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Piece {
-    /// Id of the restore: seconds since 1970, and 32 random bits.
+    /// See `restore_id`. Before [`WITH_ORIGIN`], only its whole seconds are taken for the time.
     pub id: u64,
     /// Position of the piece; 0 starts a new restore.
     pub offset: u64,
@@ -62,8 +86,11 @@ struct PieceRef<'a> {
 
 /// True if the entry has a piece of a backup.
 pub(super) fn is_restore(entry: &Entry) -> bool {
-    let EntryPayload::Normal(proposal) = &entry.payload else { return false };
-    matches!(postcard::take_from_bytes(&proposal.data), Ok((Kind::Restore, _)))
+    matches!(&entry.payload, EntryPayload::Normal(proposal) if is_piece(&proposal.data))
+}
+
+fn is_piece(data: &[u8]) -> bool {
+    matches!(postcard::take_from_bytes(data), Ok((Kind::Restore, _)))
 }
 
 /// The pieces received so far: replicated state, like the machine itself. They share the memory of
@@ -100,12 +127,12 @@ pub(super) struct Backup {
     before: Arc<Restoring>,
     last: Bytes,
     checksum: u64,
-    read: Read<AnyState>,
+    read: Read<(AnyState, u64)>,
 }
 
 impl Backup {
-    /// Reads its state.
-    pub(super) fn read(self) -> Result<AnyState, String> {
+    /// Reads its state, and counts what comes back.
+    pub(super) fn read(self) -> Result<(AnyState, u64), String> {
         let mut pieces = self.before.pieces.clone();
         pieces.push(self.last);
         let data = pieces.joined();
@@ -132,7 +159,8 @@ const PIECE_REST_MS: u64 = 60_000;
 pub(super) enum Response {
     /// What the machine answers.
     Command(Box<dyn Any + Send>),
-    Restore(Result<(), String>),
+    /// After the last piece, how many locks, jobs or keys came back; else 0.
+    Restore(Result<u64, String>),
     Format,
 }
 
@@ -145,6 +173,7 @@ pub(super) struct Replica<M: ?Sized = dyn AnyMachine> {
     /// True if an entry or a snapshot contains the format, so that nodes of an earlier one stop
     /// there.
     is_told: bool,
+    origin: Option<Origin>,
     pub(super) machine: M,
 }
 
@@ -153,7 +182,14 @@ impl<M: Machine> Replica<M> {
     pub(super) fn new(mut machine: M) -> Self {
         Machine::set_format(&mut machine, Format::FIRST);
         let restoring = Arc::default();
-        Self { restoring, piece_ms: 0, format: Format::FIRST, is_told: false, machine }
+        Self {
+            restoring,
+            piece_ms: 0,
+            format: Format::FIRST,
+            is_told: false,
+            origin: None,
+            machine,
+        }
     }
 }
 
@@ -163,9 +199,16 @@ impl Replica {
         self.format
     }
 
-    /// True if the log itself contains the active format, or it is the first one.
+    /// True if the log itself contains the active format, or it is the first one; and the origin, if
+    /// that format has one.
     pub(super) fn is_told(&self) -> bool {
-        self.is_told || self.format == Format::FIRST
+        (self.is_told || self.format == Format::FIRST)
+            && (self.has_origin() || self.format < WITH_ORIGIN)
+    }
+
+    /// True once an origin was applied.
+    pub(super) fn has_origin(&self) -> bool {
+        self.origin.is_some()
     }
 
     /// Activates a format, unless a higher one is active.
@@ -202,8 +245,17 @@ impl Replica {
         let is_over =
             self.format > Format::FIRST && at.t_ms > self.piece_ms.saturating_add(PIECE_REST_MS);
         let over = is_over.then(|| std::mem::take(&mut self.restoring));
-        let (kind, rest) = postcard::take_from_bytes(entry).map_err(unreadable)?;
+        let (mut kind, mut rest) = postcard::take_from_bytes(entry).map_err(unreadable)?;
+        if let Kind::Origin = kind {
+            let origin;
+            ((origin, kind), rest) = postcard::take_from_bytes(rest).map_err(unreadable)?;
+            if !self.has_origin() {
+                self.origin = Some(origin);
+                self.machine.begin(origin);
+            }
+        }
         Ok(Step::Done(match kind {
+            Kind::Origin => return Err(unreadable(postcard::Error::DeserializeBadEnum)),
             Kind::Command => {
                 Response::Command(self.machine.apply_bytes(at, rest).map_err(unreadable)?)
             }
@@ -216,7 +268,7 @@ impl Replica {
                         self.restoring = over.unwrap_or_else(|| Arc::clone(&self.restoring));
                         return Ok(Step::Restore(backup));
                     }
-                    Ok(None) => self.answer(at, Ok(())),
+                    Ok(None) => self.answer(at, Ok(0)),
                     Err(why) => self.answer(at, Err(why)),
                 }
             }
@@ -234,7 +286,7 @@ impl Replica {
     }
 
     /// The answer to a piece of a backup.
-    fn answer(&mut self, at: At, done: Result<(), String>) -> Response {
+    fn answer(&mut self, at: At, done: Result<u64, String>) -> Response {
         if self.format > Format::FIRST {
             self.piece_ms = self.piece_ms.max(at.t_ms);
         }
@@ -256,8 +308,8 @@ impl Replica {
             ));
         }
         if let Some(checksum) = piece.done {
-            // A million numbers per second: more than can be used, and 2^53 is far away.
-            let floor = (piece.id >> 32) << 20;
+            let seconds = (piece.id >> 32) << SECOND_BITS;
+            let floor = if self.format >= WITH_ORIGIN { piece.id >> RANDOM_BITS } else { seconds };
             let read = self.machine.backup_reader(at, floor);
             return Ok(Some(Backup { before: begun, last: piece.data, checksum, read }));
         }
@@ -271,15 +323,16 @@ impl Replica {
     pub(super) fn restored(
         &mut self,
         at: At,
-        read: Result<AnyState, String>,
+        read: Result<(AnyState, u64), String>,
     ) -> (Response, Option<AnyState>) {
         self.restoring = Arc::default();
-        let replaced = read.and_then(|state| {
-            self.machine.replace_by(at.index, state).map_err(|error| error.to_string())
+        let replaced = read.and_then(|(state, count)| {
+            let former = self.machine.replace_by(at.index, state);
+            Ok((former.map_err(|error| error.to_string())?, count))
         });
         self.machine.set_format(self.format);
         let (done, former) = match replaced {
-            Ok(former) => (Ok(()), Some(former)),
+            Ok((former, count)) => (Ok(count), Some(former)),
             Err(why) => (Err(why), None),
         };
         (self.answer(at, done), former)
@@ -287,13 +340,16 @@ impl Replica {
 
     /// Freezes the whole state, to be encoded while the machine continues.
     pub(super) fn frozen(&self) -> Encode {
-        let (format, piece_ms) = (self.format, self.piece_ms);
+        let (format, piece_ms, origin) = (self.format, self.piece_ms, self.origin);
         let (restoring, machine) = (Arc::clone(&self.restoring), self.machine.frozen());
         Box::new(move |mut bytes| {
             bytes.extend(preface(format)?);
             bytes = restoring.write(bytes)?;
             if format > Format::FIRST {
                 bytes = postcard::to_extend(&piece_ms, bytes).map_err(io::Error::other)?;
+            }
+            if format >= WITH_ORIGIN {
+                bytes = postcard::to_extend(&origin, bytes).map_err(io::Error::other)?;
             }
             machine(bytes)
         })
@@ -320,6 +376,10 @@ impl Replica {
         let former = self.machine.replace_by(last.map_or(0, LogId::index), by.state)?;
         self.machine.set_format(self.format);
         (self.restoring, self.piece_ms) = (Arc::new(by.restoring), by.piece_ms);
+        self.origin = by.origin;
+        if let Some(origin) = by.origin {
+            self.machine.begin(origin);
+        }
         Ok(former)
     }
 }
@@ -329,6 +389,7 @@ pub(super) struct Snapshot {
     format: Format,
     restoring: Restoring,
     piece_ms: u64,
+    origin: Option<Origin>,
     state: AnyState,
 }
 
@@ -345,7 +406,12 @@ pub(super) fn read(bytes: &[u8], state: Read<AnyState>) -> io::Result<Snapshot> 
     } else {
         (0, rest)
     };
-    Ok(Snapshot { format, restoring, piece_ms, state: state(rest)? })
+    let (origin, rest) = if format >= WITH_ORIGIN {
+        postcard::take_from_bytes(rest).map_err(invalid)?
+    } else {
+        (None, rest)
+    };
+    Ok(Snapshot { format, restoring, piece_ms, origin, state: state(rest)? })
 }
 
 fn unreadable(index: u64, error: &postcard::Error) -> String {

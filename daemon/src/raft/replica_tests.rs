@@ -161,3 +161,32 @@ fn entries_begin_with_the_number_of_their_kind() {
     assert_eq!(encode(Kind::Restore, &piece).unwrap(), [1, 1, 2, 1, b'x', 1, 3]);
     assert_eq!(encode(Kind::Format, &Format(2)).unwrap(), [2, 2]);
 }
+
+/// Several entries may be on their way with an origin, also of several leaders.
+#[test]
+fn the_first_origin_counts_and_comes_back_with_a_snapshot() {
+    let cluster = dsync_core::node::ClusterId::formed_at(WITH_ORIGIN, 0x700);
+    let mut replica = replica(WITH_ORIGIN);
+    apply(&mut replica, 0, Kind::Format, &WITH_ORIGIN).unwrap();
+    assert!(!replica.is_told());
+    for base in [5_000, 9_000] {
+        let tick = encode(Kind::Command, &lock::Batch::default()).unwrap();
+        let entry = with_origin(Origin { cluster, base }, tick).unwrap();
+        replica.apply(At { index: 1, term: 1, t_ms: 0 }, &entry.into()).unwrap();
+    }
+    let bytes = bytes_of(replica.frozen());
+    let mut fresh = Replica::new(LockState::new(Metrics::new()));
+    let any: &mut Replica = &mut fresh;
+    any.restore(None, &bytes).unwrap();
+    assert!(any.is_told());
+    assert_eq!(bytes_of(any.frozen()), bytes);
+    assert_eq!(fresh.machine.last_token().0, 5_000);
+}
+
+/// Nodes of earlier formats take its upper half for the seconds.
+#[test]
+fn the_id_of_a_restore_has_the_clock() {
+    let (wall_ms, id) = (1_800_000_000_999, restore_id(1_800_000_000_999, u64::MAX));
+    assert_eq!((id >> 32, id >> RANDOM_BITS), (wall_ms / 1_000, numbers::of_clock(wall_ms)));
+    assert_ne!(restore_id(u64::MAX, u64::MAX), NO_RESTORE);
+}

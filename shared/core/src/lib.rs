@@ -29,6 +29,8 @@ pub mod logs;
 pub mod name;
 #[cfg_attr(promised, doc(hidden))]
 pub mod node;
+#[cfg_attr(promised, doc(hidden))]
+pub mod numbers;
 pub mod promised;
 #[cfg_attr(promised, doc(hidden))]
 pub mod queue;

@@ -189,7 +189,7 @@ impl Desk {
             .open(self.folder.path().join("nodes.log"))
             .unwrap();
         let child = self
-            .shell(&format!("exec {command}"))
+            .shell(&format!("exec env {command}"))
             .env("NODE_PORT", own.to_string())
             .env("PEER_ADDRESSES", peers)
             .env("CLUSTER_ADDRESSES", others)
@@ -260,7 +260,7 @@ fn the_deployment_and_the_tour_go_as_printed() {
         if shown.start_again {
             desk.start_ended();
         }
-        if shown.command.starts_with("dsd --env-file") {
+        if shown.command.contains("dsd --env-file") {
             if shown.command.contains("queue_node") && desk.redis.is_none() {
                 desk.start_redis();
             }

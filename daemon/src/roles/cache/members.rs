@@ -13,6 +13,7 @@ use dsync_core::cache::told::WritePolicy;
 use dsync_core::cache::view::{Member, View, partition_of};
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
+use dsync_core::numbers::WITH_ORIGIN;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -316,7 +317,7 @@ impl Members {
 
     /// Number of versions that the current view skips: none if there was no earlier view. A Redis may
     /// have lost versions, and a backup that is restored twice loses the same ones twice; so there
-    /// they increase with time.
+    /// they increase with time, from the beginning.
     async fn skip(&self) -> Option<u64> {
         let view = self.standing.lock().view().clone();
         let until = Instant::now() + self.third();
@@ -326,10 +327,15 @@ impl Members {
         if view.is_anew()
             && let BackingStore::Redis(redis) = &self.cache.shared.backing
         {
-            let new = first && redis.is_new().await.ok()?;
-            return Some(if new { 0 } else { skip_to(wall_ms(), found) });
+            let from_one = first && redis.counts_from_one().await.ok()?;
+            return Some(if from_one { 0 } else { skip_to(wall_ms(), found) });
         }
-        Some(if first { 0 } else { view.skip() })
+        if first {
+            return Some(0);
+        }
+        // In Raft, the origin and restores have set them by the clock, and they must not outrun it.
+        let is_set = self.cache.shared.backing.format() >= WITH_ORIGIN;
+        Some(if is_set { view.skip_unwritten() } else { view.skip() })
     }
 
     fn replace(&self, epoch: u64, view: View) {

@@ -11,10 +11,11 @@ use dsync_core::lock::{
     Room, Snapshot, Token,
 };
 use dsync_core::name::Name;
+use dsync_core::numbers::Origin;
 use tokio::sync::{oneshot, watch};
 
 use super::watchers::Watchers;
-use crate::raft::{Encode, Machine, Read, encode_later};
+use crate::raft::{Count, Encode, Machine, Read, encode_later};
 use crate::telemetry::Metrics;
 
 /// Maximum number of events that are kept for watchers. A watcher that is further behind must start
@@ -29,9 +30,12 @@ pub struct LockState {
     waiting: HashMap<RequestKey, Vec<oneshot::Sender<Outcome>>>,
     watching: Watchers,
     events: VecDeque<Event>,
-    /// First log index whose events are complete.
+    /// The index of an event is that of its log entry plus this, the base of the cluster's origin. So
+    /// a watcher of an earlier cluster asks for events that are not kept.
+    base: u64,
+    /// First index whose events are complete.
     events_from: u64,
-    /// Last applied log index, which notifies watchers.
+    /// That index of the last applied entry, which notifies watchers.
     applied: watch::Sender<u64>,
     /// Cluster time at which an empty entry would have an effect.
     pub(super) deadline: watch::Sender<Option<u64>>,
@@ -52,6 +56,7 @@ impl LockState {
             waiting: HashMap::new(),
             watching: Watchers::default(),
             events: VecDeque::new(),
+            base: 0,
             events_from: 1,
             applied: watch::Sender::new(0),
             deadline: watch::Sender::new(None),
@@ -124,6 +129,8 @@ impl LockState {
     /// rest is left out and reported as a gap, because an index cannot point into an entry.
     pub(super) fn events(&self, index: u64, most: usize) -> (Vec<Event>, u64, bool) {
         let next = *self.applied.borrow() + 1;
+        // The beginning of the log, which is also what watchers are told before the origin is known.
+        let index = if index == 1 { self.base + 1 } else { index };
         if index > next {
             // Of a log that was there before this one.
             return (Vec::new(), next, true);
@@ -148,6 +155,7 @@ impl LockState {
     }
 
     fn publish(&mut self, index: u64, applied: &Applied) {
+        let index = self.base.saturating_add(index);
         for (key, outcome) in &applied.settled {
             for waiter in self.waiting.remove(key).unwrap_or_default() {
                 // If the client is gone, it can repeat the request with the same key.
@@ -161,7 +169,7 @@ impl LockState {
             {
                 self.events_from = dropped.index + 1;
             }
-            self.events.push_back(event.clone());
+            self.events.push_back(Event { index, ..event.clone() });
         }
         self.show();
         self.applied.send_replace(index);
@@ -187,7 +195,7 @@ impl LockState {
     fn begin_anew(&mut self, index: u64) {
         // The events up to this index are unknown, so watchers start again. The index in the
         // machine counts only commands, and is 0 in a backup.
-        let index = index.max(*self.applied.borrow());
+        let index = self.base.saturating_add(index).max(*self.applied.borrow());
         self.applied.send_replace(index);
         self.events.clear();
         self.watching = Watchers::default();
@@ -248,17 +256,13 @@ impl Machine for LockState {
     fn read_backup(&self, at: At, floor: u64) -> Read<LockMachine> {
         let running = self.machine.outline();
         Box::new(move |bytes| {
-            let restored = read_snapshot(bytes)?.restored_from_backup(&running, floor);
-            let restored = restored.and_then(LockMachine::restore);
-            let mut machine = restored.map_err(io::Error::other)?;
-            if running.format() > Format::FIRST {
-                // The first entry after a backup moves all times, which takes long for a large
-                // state: this is the first one.
-                machine.set_format(running.format());
-                machine.apply(at, &Batch::default());
-            }
-            Ok(machine)
+            running.with_backup(read_snapshot(bytes)?, at, floor).map_err(io::Error::other)
         })
+    }
+
+    fn count_restored(&self) -> Count<LockMachine> {
+        let before = self.machine.outline();
+        Box::new(move |now| u64::try_from(now.locks_granted_since(&before)).unwrap_or(u64::MAX))
     }
 
     fn replace(&mut self, index: u64, machine: LockMachine) -> LockMachine {
@@ -273,5 +277,13 @@ impl Machine for LockState {
 
     fn set_format(&mut self, format: Format) {
         self.machine.set_format(format);
+    }
+
+    fn begin(&mut self, origin: Origin) {
+        self.machine.begin(origin);
+        // If it changes, no events are kept: it comes before all commands, or after a snapshot.
+        let shift = origin.base.saturating_sub(std::mem::replace(&mut self.base, origin.base));
+        self.events_from = self.events_from.saturating_add(shift);
+        self.applied.send_modify(|index| *index = index.saturating_add(shift));
     }
 }

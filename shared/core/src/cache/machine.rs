@@ -17,6 +17,7 @@ use crate::bound::Bound;
 use crate::format::Format;
 use crate::lock::At;
 use crate::name::Name;
+use crate::numbers::Origin;
 
 /// Maximum number of expired keys, and of deleted keys, that one log entry removes.
 pub static SWEEP_MAX: Bound = Bound::new("cache: sweep", 1, 256);
@@ -60,6 +61,16 @@ impl BackingMachine {
     /// Activates a format.
     pub fn set_format(&mut self, format: Format) {
         self.format = format;
+    }
+
+    /// Continues the versions above the base of the origin. Repeating this changes nothing.
+    pub fn begin(&mut self, origin: Origin) {
+        self.gate.took(origin.base);
+    }
+
+    /// Number of keys at the time of the last entry.
+    pub fn keys(&self) -> u64 {
+        self.records.count(self.now_ms)
     }
 
     /// Size of all keys, as counted for the limit.

@@ -10,14 +10,15 @@ use super::view::{Member, View};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::Name;
+use crate::numbers::needs_gap;
 use crate::raft::moved;
 use crate::tree::Tree;
 use crate::vec_map::VecSet;
 
 /// Version of the snapshot format.
 pub const SNAPSHOT_VERSION: u32 = 1;
-/// Added to the versions when a backup is restored, so that versions assigned after the backup are
-/// never used again.
+/// Added to the versions when a backup is restored and the clock does not help, so that versions
+/// assigned after the backup are never used again.
 pub const RESTORE_GAP: u64 = 1_000_000_000;
 /// Since this format, restored keys keep their remaining time to live.
 const WITH_TIME_LEFT: Format = Format(2);
@@ -55,6 +56,12 @@ impl BackingMachine {
             records: self.records.by_key.clone(),
             gone: self.records.gone.clone(),
         }
+    }
+
+    /// The same for a backup at cluster time `now_ms`: what has passed since the last entry stays
+    /// passed.
+    pub fn backup(&self, now_ms: u64) -> Snapshot {
+        Snapshot { now_ms: self.now_ms.max(now_ms), ..self.frozen() }
     }
 
     /// Creates a machine from a snapshot.
@@ -112,7 +119,9 @@ impl BackingMachine {
         machine.view = view;
         let versions = machine.gate.versions().max(self.gate.versions());
         let floor = if self.format >= WITH_FLOOR { floor } else { 0 };
-        machine.gate.shut(versions.saturating_add(RESTORE_GAP).max(floor));
+        let needs_gap = needs_gap(self.format, machine.gate.versions(), floor);
+        let gap = if needs_gap { RESTORE_GAP } else { 0 };
+        machine.gate.shut(versions.saturating_add(gap).max(floor));
         machine.index = self.index;
         if self.format >= WITH_TIME_LEFT {
             // Remaining times stay the same, even if this cluster has been running for a different

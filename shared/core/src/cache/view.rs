@@ -87,6 +87,12 @@ impl View {
         }
     }
 
+    /// The same for a backing store that loses no versions, or skips them by itself when it is
+    /// restored: only those of nodes with write-back may be lost.
+    pub fn skip_unwritten(&self) -> u64 {
+        if self.back { SKIP } else { 0 }
+    }
+
     /// Versions to skip when a session of this node is fenced off.
     pub fn skip_of(&self, node: &Name) -> u64 {
         if self.member(node).is_some_and(|member| member.writes_back) { SKIP } else { 0 }

@@ -8,7 +8,7 @@ use super::limits::limits;
 use super::problem::{Refused, Warning};
 use super::redis::redis;
 use super::security::security;
-use super::tuning::{lock_timers, log_format, log_level, metrics_addr, store, timers};
+use super::tuning::{count_from, lock_timers, log_format, log_level, metrics_addr, store, timers};
 use super::values::{Inputs, Setting, Values};
 use super::{Address, Key, NodeConfig};
 use crate::node::Role;
@@ -81,6 +81,7 @@ pub fn resolve(inputs: Inputs) -> Result<Resolved, Refused> {
     }
     let redis = redis(values);
     let store = store(values, role, redis.as_ref());
+    let count_from = count_from(values);
     let timers = timers(values);
     let cache = cache(values);
     let security = security(values, &host);
@@ -107,6 +108,7 @@ pub fn resolve(inputs: Inputs) -> Result<Resolved, Refused> {
         cluster: cluster.iter().map(Address::to_string).collect(),
         data_dir,
         store,
+        count_from,
         redis,
         timers,
         lock_delay_ms,

@@ -60,7 +60,7 @@ pub(super) fn cache(values: &mut Values) -> CacheConfig {
 }
 
 /// Reads one of two names; the first one is the default.
-fn choice<T: Copy>(values: &mut Values, key: Key, names: [(&'static str, T); 2]) -> T {
+pub(super) fn choice<T: Copy>(values: &mut Values, key: Key, names: [(&'static str, T); 2]) -> T {
     let [first, second] = names;
     let fix = format!("{}={} or {}={}", key.name(), first.0, key.name(), second.0);
     let (name, value) = values.read(key, first, &fix, |text| {

@@ -22,6 +22,8 @@ pub enum Key {
     DataDir,
     /// Where the role stores its state.
     Store,
+    /// Where a new cluster begins to count.
+    CountFrom,
     /// Redis: host.
     RedisHost,
     /// Redis: port.
@@ -120,7 +122,7 @@ pub enum Key {
 
 impl Key {
     /// All keys.
-    pub const ALL: [Self; 56] = [
+    pub const ALL: [Self; 57] = [
         Self::NodeId,
         Self::NodeType,
         Self::NodeHost,
@@ -130,6 +132,7 @@ impl Key {
         Self::ClusterAddresses,
         Self::DataDir,
         Self::Store,
+        Self::CountFrom,
         Self::RedisHost,
         Self::RedisPort,
         Self::RedisUsername,
@@ -191,6 +194,7 @@ impl Key {
             Self::ClusterAddresses => "CLUSTER_ADDRESSES",
             Self::DataDir => "DATA_DIR",
             Self::Store => "STORE",
+            Self::CountFrom => "COUNT_FROM",
             Self::RedisHost => "REDIS_HOST",
             Self::RedisPort => "REDIS_PORT",
             Self::RedisUsername => "REDIS_USERNAME",

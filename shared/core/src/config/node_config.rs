@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::{CacheConfig, LimitsConfig, Security};
 use crate::node::Role;
+use crate::numbers::CountFrom;
 
 /// Where a role stores its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,6 +146,8 @@ pub struct NodeConfig {
     pub data_dir: String,
     /// Where the role stores its state.
     pub store: Store,
+    /// `COUNT_FROM`: where tokens and versions begin, if this node begins a cluster.
+    pub count_from: CountFrom,
     /// Redis, if `REDIS_HOST`, `REDIS_SENTINELS` or `REDIS_CLUSTER` is set. Lock nodes do not use
     /// it.
     pub redis: Option<Redis>,

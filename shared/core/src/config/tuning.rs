@@ -1,6 +1,7 @@
 //! Store, timers, logs and metrics.
 
 use super::address::is_unspecified;
+use super::cache::choice;
 use super::node_config::host_port;
 use super::problem::shown;
 use super::security::open_to_all;
@@ -8,6 +9,7 @@ use super::values::Values;
 use super::{Address, Key, LogFormat, Redis, Store, Timers};
 use crate::lock::{DEFAULT_LOCK_DELAY_MS, Settings};
 use crate::node::Role;
+use crate::numbers::CountFrom;
 
 /// Maximum `RAFT_ELECTION_MAX_MS` and `RAFT_HEARTBEAT_MS`.
 const TIMER_MAX_MS: u64 = 60_000;
@@ -47,6 +49,10 @@ pub(super) fn store(values: &mut Values, role: Option<Role>, redis: Option<&Redi
     }
     values.settle(Key::Store, store.as_str());
     store
+}
+
+pub(super) fn count_from(values: &mut Values) -> CountFrom {
+    choice(values, Key::CountFrom, [("clock", CountFrom::Clock), ("1", CountFrom::One)])
 }
 
 /// Parses a whole number from `least` to `most`.

@@ -1,20 +1,22 @@
-//! Restoring a backup into a running cluster.
+//! The beginning of a cluster, and restoring a backup into a running one.
 
 use std::collections::BTreeMap;
 
 use super::machine::LockMachine;
+use super::merge::NAMELESS;
 use super::snapshot::Snapshot;
-use super::state::{Lost, State};
-use super::{DEFAULT_LOCK_DELAY_MS, Mode, SessionId, Token};
+use super::state::{Lock, Lost, State};
+use super::{At, Batch, DEFAULT_LOCK_DELAY_MS, Mode, SessionId, Token};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::Name;
+use crate::numbers::{Origin, WITH_ORIGIN, needs_gap};
 use crate::raft::moved;
 
 /// Since this format, a restore takes no locks from live clients.
 pub(super) const WITH_MERGE: Format = Format(2);
-/// Number of tokens and session ids to skip after a restore: more than can have been issued since
-/// the backup.
+/// Number of tokens and session ids to skip after a restore if the clock does not help: more than
+/// can have been issued since the backup.
 const RESTORE_GAP: u64 = 1 << 32;
 
 impl Snapshot {
@@ -22,9 +24,10 @@ impl Snapshot {
     /// `merge.rs`), or replacing it by the rules of format 1.
     ///
     /// - The backup does not know the tokens and sessions issued after it was taken. So both
-    ///   counters skip 2^32, and are never below those of `running`, which may have been restored
-    ///   from the same backup before (L1). They are also not below `floor`, which increases with
-    ///   time: another cluster may have continued from that backup, and be lost.
+    ///   counters continue above `floor`, the [clock](crate::numbers): another cluster may have
+    ///   continued from that backup, and be lost. They skip 2^32 where that is
+    ///   [not enough](needs_gap), and are never below those of `running`, which may have been
+    ///   restored from the same backup before (L1).
     /// - Cluster time continues from `running`, and all times of the backup are shifted
     ///   accordingly. Every session of the backup gets a full lease, because its client may be
     ///   alive (L7).
@@ -50,7 +53,8 @@ impl Snapshot {
             .hint("see `dsctl cluster upgrade`"));
         }
         let skip = |counter: u64, what: &str| {
-            counter.checked_add(RESTORE_GAP).ok_or_else(|| {
+            let gap = if needs_gap(running.format, counter, floor) { RESTORE_GAP } else { 0 };
+            counter.checked_add(gap).ok_or_else(|| {
                 Fault::new(Code::LimitReached, format!("{what} {counter} is too large to restore"))
             })
         };
@@ -77,6 +81,53 @@ impl Snapshot {
 }
 
 impl LockMachine {
+    /// Continues tokens and sessions above the base of the origin, and names the cluster, so that it
+    /// can tell its own backups from those of others. Repeating this changes nothing.
+    pub fn begin(&mut self, origin: Origin) {
+        let state = &mut self.state;
+        state.last_token = state.last_token.max(Token(origin.base));
+        state.last_session = state.last_session.max(SessionId(origin.base));
+        if state.history.name == 0 {
+            state.history.name = origin.cluster.0;
+        }
+        if origin.cluster.format() > Format::FIRST {
+            // All sessions that it has opened were opened under its name.
+            state.history.taken_in.entry(NAMELESS).or_default();
+        }
+    }
+
+    /// The machine after the log entry `at`, which restores a backup into this one; see
+    /// [`restored_from_backup`](Snapshot::restored_from_backup).
+    ///
+    /// # Errors
+    /// Those of that function, and of [`restore`](Self::restore).
+    pub fn with_backup(&self, backup: Snapshot, at: At, floor: u64) -> Result<Self, Fault> {
+        let mut running = self.outline();
+        if self.format >= WITH_ORIGIN {
+            // The time since the last entry has passed for the leases that run here. So there is
+            // nothing left for `begin_at` to move.
+            running.state.now_ms = running.state.now_ms.max(at.t_ms);
+        }
+        let mut machine = Self::restore(backup.restored_from_backup(&running, floor)?)?;
+        machine.set_format(self.format);
+        if self.format >= WITH_MERGE {
+            // The first entry after a backup may move all times, which takes long for a large
+            // state: this is the first one.
+            machine.apply(at, &Batch::default());
+        }
+        Ok(machine)
+    }
+
+    /// Number of locks with a grant that they do not have in `before`.
+    pub fn locks_granted_since(&self, before: &Self) -> usize {
+        let is_new = |(name, lock): &(&Name, &Lock)| {
+            let known = before.state.locks.get(*name);
+            let is_known = |token| known.is_some_and(|known| known.holders.contains_key(token));
+            lock.holders.iter().any(|(token, _)| !is_known(token))
+        };
+        self.state.locks.iter().filter(is_new).count()
+    }
+
     /// A copy without indexes, which is cheap even for a large state: all that
     /// [`restored_from_backup`](Snapshot::restored_from_backup) needs.
     #[must_use]

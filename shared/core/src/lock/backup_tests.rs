@@ -1,5 +1,6 @@
 //! Restoring by the rules of format 1, where a backup replaces the running state: no lease ends
-//! early, and no lock is granted while another client may still use it.
+//! early, and no lock is granted while another client may still use it. At the end, what format 3
+//! adds to a merge.
 
 use super::*;
 use crate::lock::{
@@ -232,4 +233,84 @@ fn the_locks_that_are_waited_for_are_known() {
     cluster.pause(10_000);
     assert_eq!(listed(&cluster), []);
     assert!(cluster.machine.awaited.is_empty());
+}
+
+impl Cluster {
+    fn of(format: Format, t_ms: u64) -> Self {
+        let mut cluster = Self::at(t_ms);
+        cluster.machine.set_format(format);
+        cluster
+    }
+
+    /// Restores a backup as a node does, when the clock has that number.
+    fn merge(&mut self, backup: &Snapshot, clock: u64) {
+        self.index += 1;
+        let at = At { index: self.index, term: 1, t_ms: self.t_ms };
+        self.machine = self.machine.with_backup(backup.clone(), at, clock).unwrap();
+    }
+}
+
+#[test]
+fn a_restore_jumps_ahead_of_the_clock_only_if_the_backup_is_ahead_of_it() {
+    const LAST: u64 = 1 << 50;
+    let mut lost = Cluster::of(WITH_ORIGIN, 0);
+    lost.request(RequestKey::Detached(1), Command::RaiseToken { to: Token(LAST) });
+    for (format, clock, last) in [
+        (WITH_ORIGIN, LAST + 9, LAST + 9),
+        (WITH_ORIGIN, LAST - 9, LAST + RESTORE_GAP),
+        (WITH_MERGE, LAST + 9, LAST + RESTORE_GAP),
+    ] {
+        let mut cluster = Cluster::of(format, 0);
+        cluster.merge(&lost.machine.snapshot(), clock);
+        assert_eq!(cluster.machine.counts().last_token, Token(last), "{format}");
+        assert_eq!(cluster.open(2), SessionId(last + 1), "{format}");
+    }
+}
+
+#[test]
+fn a_restore_moves_no_live_lease_and_gives_those_of_the_backup_a_full_one() {
+    for (format, left) in [(WITH_ORIGIN, TTL - 9_000), (WITH_MERGE, TTL)] {
+        let (mut lost, mut cluster) = (Cluster::of(format, 0), Cluster::of(format, 500));
+        let (old, new) = (lost.open(2), cluster.open(4));
+        lost.take((old, 1), "old", Mode::Exclusive);
+        cluster.take((new, 1), "new", Mode::Exclusive);
+        cluster.t_ms += 9_000;
+        cluster.merge(&lost.machine.snapshot(), 0);
+        let left_of = |lock| cluster.machine.get(lock).unwrap().holders[0].expires_in_ms;
+        assert_eq!((left_of("new"), left_of("old")), (left, TTL), "{format}");
+    }
+}
+
+/// After one merge `x` and `y` have the same token. Only `x` does not come back in the next.
+#[test]
+fn a_grant_that_is_lost_takes_none_of_another_lock_along() {
+    for (format, is_kept) in [(WITH_ORIGIN, true), (WITH_MERGE, false)] {
+        let [mut first, mut second, mut third] = [0; 3].map(|t_ms| Cluster::of(format, t_ms));
+        let sessions = [first.open(2), second.open(4), third.open(6)];
+        first.take((sessions[0], 1), "x", Mode::Exclusive);
+        let granted = second.take((sessions[1], 1), "y", Mode::Exclusive);
+        third.take((sessions[2], 1), "x", Mode::Exclusive);
+        second.merge(&first.machine.snapshot(), 0);
+        let before = third.machine.outline();
+        third.merge(&second.machine.snapshot(), 0);
+        assert_eq!(third.machine.locks_granted_since(&before), 1);
+        let holder = third.machine.get("y").unwrap().holders[0].session;
+        let repeated = third.take((holder, 1), "y", Mode::Exclusive);
+        assert_eq!(repeated, if is_kept { granted } else { Outcome::SessionExpired }, "{format}");
+    }
+}
+
+#[test]
+fn a_backup_without_a_name_is_not_that_of_a_cluster_that_was_formed_with_one() {
+    let mut lost = Cluster::at(0);
+    let session = lost.open(2);
+    lost.take((session, 1), "x", Mode::Exclusive);
+    for (formed_at, comes_back) in [(1, false), (2, true), (3, true)] {
+        let mut cluster = Cluster::of(WITH_ORIGIN, 0);
+        let id = crate::node::ClusterId::formed_at(Format(formed_at), 0x700);
+        cluster.machine.begin(Origin { cluster: id, base: 100 });
+        (0..10).for_each(|_| cluster.pause(1));
+        cluster.merge(&lost.machine.snapshot(), 0);
+        assert_eq!(cluster.machine.get("x").is_some(), comes_back, "formed at {formed_at}");
+    }
 }

@@ -9,10 +9,32 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::occupancy::Occupancy;
 use super::saved::lose;
 use super::state::{Brought, Held, Lock, Session, State};
-use super::{LockMachine, Mode, Outcome, RequestKey, SessionId, Token};
+use super::{Grant, LockMachine, Mode, Outcome, RequestKey, SessionId, Token};
+use crate::format::Format;
+use crate::name::Name;
+use crate::numbers::WITH_ORIGIN;
 
 /// Every session of a backup is known here: missing ones have ended.
 const ALL: SessionId = SessionId(u64::MAX);
+
+/// The name in a backup of format 1. A cluster that has it among the others whose backups it has
+/// taken in cannot be the origin of such a backup.
+pub(super) const NAMELESS: u64 = 0;
+
+/// Grants of a backup that did not come back.
+struct Gone {
+    locks: BTreeMap<Token, BTreeSet<Name>>,
+    format: Format,
+}
+
+impl Gone {
+    /// After a merge, grants of different locks may have the same token. Earlier formats go by the
+    /// token alone.
+    fn has(&self, lock: &Name, token: Token) -> bool {
+        let locks = self.locks.get(&token);
+        locks.is_some_and(|locks| self.format < WITH_ORIGIN || locks.contains(lock))
+    }
+}
 
 /// Restored sessions, with their new ids.
 type RestoredSessions = BTreeMap<SessionId, SessionId>;
@@ -40,7 +62,8 @@ impl State {
     pub(super) fn beside(mut self, running: &LockMachine, last: (Token, SessionId)) -> Self {
         let mut state = running.state.canonical();
         (state.last_token, state.last_session) = last;
-        let known = self.known_in(&running.state);
+        let source = self.source(running.format);
+        let known = self.known_in(&running.state, source);
         let earlier = state.make_way_for(&self);
         self.move_to(state.now_ms);
         let mut brought = RestoredSessions::new();
@@ -60,11 +83,13 @@ impl State {
             brought.insert(id, now);
         }
         let waiting = state.permits_waited_for();
-        let mut gone = BTreeSet::new();
+        let mut gone = Gone { locks: BTreeMap::new(), format: running.format };
         for (name, lock) in self.locks {
             let waited_for = waiting.get(&name).copied();
             let mut known = state.locks.remove(&name).unwrap_or_default();
-            gone.extend(known.take_in(lock, &brought, waited_for));
+            for token in known.take_in(lock, &brought, waited_for) {
+                gone.locks.entry(token).or_default().insert(name.clone());
+            }
             if !(known.holders.is_empty() && known.lost.is_empty()) {
                 state.locks.insert(name, known);
             }
@@ -73,48 +98,60 @@ impl State {
             let Some(now) = brought.get(&id) else { continue };
             kin.keep(|lock, token| {
                 let holds = |lock: &Lock| lock.holders.contains_key(&token);
-                !gone.contains(&token) && state.locks.get(lock).is_some_and(holds)
+                !gone.has(lock, token) && state.locks.get(lock).is_some_and(holds)
             });
             state.kin.insert(*now, kin);
         }
+        let is_gone = |grant: &Grant| gone.has(&grant.lock, grant.token);
         for id in brought.values() {
             if let Some(session) = state.sessions.get_mut(id) {
-                session.saved.lose(&gone);
+                session.saved.lose(&is_gone);
             }
         }
         state.remembered.take_in(self.remembered, |key, outcome| {
             let wanted = known == ALL || is_of_brought(key, outcome, &brought);
-            lose(outcome, &gone);
+            lose(outcome, &is_gone);
             wanted
         });
         state.note_brought(&brought, (self.history.name, self.index));
-        for (other, upto) in
-            self.history.taken_in.into_iter().chain([(self.history.name, self.last_session)])
-        {
-            if other != 0 && other != state.history.name {
-                let known = state.history.taken_in.entry(other).or_default();
+        state.note_taken_in(self.history.taken_in.into_iter().chain([(source, self.last_session)]));
+        state
+    }
+
+    /// Remembers other clusters, with the last of their sessions that is known here.
+    fn note_taken_in(&mut self, clusters: impl Iterator<Item = (u64, SessionId)>) {
+        for (other, upto) in clusters {
+            if other != NAMELESS && other != self.history.name {
+                let known = self.history.taken_in.entry(other).or_default();
                 *known = upto.max(*known);
             }
         }
-        state
+    }
+
+    /// The name of the cluster of this backup. One without a name gets that of its counters, so that
+    /// it is known if it is restored again.
+    fn source(&self, format: Format) -> u64 {
+        if self.history.name != NAMELESS || format < WITH_ORIGIN {
+            return self.history.name;
+        }
+        let counts = [self.index, self.term, self.now_ms, self.last_session.0, self.last_token.0];
+        xxh3_64(counts.map(u64::to_le_bytes).as_flattened()) | 1
     }
 
     /// Sessions of this backup up to this id are known in that state: if they are missing there,
     /// they have ended.
-    fn known_in(&self, running: &Self) -> SessionId {
-        let name = self.history.name;
-        if name == 0 {
-            // Format 1 has no cluster names: assume that it is this cluster if this one is ahead in
-            // all counters.
+    fn known_in(&self, running: &Self, source: u64) -> SessionId {
+        let taken_in = &running.history.taken_in;
+        let is_own = if self.history.name == NAMELESS {
+            // Format 1 has no cluster names: assume that it is this cluster if that is possible, and
+            // this one is ahead in all counters.
             let counts = |state: &Self| [state.index, state.last_session.0, state.last_token.0];
-            let further =
-                counts(running).into_iter().zip(counts(self)).all(|(now, then)| now >= then);
-            return if further { ALL } else { SessionId(0) };
-        }
-        if name == running.history.name {
-            return ALL;
-        }
-        running.history.taken_in.get(&name).copied().unwrap_or_default()
+            !taken_in.contains_key(&NAMELESS)
+                && counts(running).into_iter().zip(counts(self)).all(|(now, then)| now >= then)
+        } else {
+            source == running.history.name
+        };
+        if is_own { ALL } else { taken_in.get(&source).copied().unwrap_or_default() }
     }
 
     /// Finds what earlier backups of the same cluster have brought. If `backup` is later, it knows

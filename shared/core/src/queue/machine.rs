@@ -11,6 +11,7 @@ use super::{Command, Happened, NewJob, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX, W
 use crate::format::Format;
 use crate::lock::At;
 use crate::name::Name;
+use crate::numbers::Origin;
 
 /// A command for a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +112,16 @@ impl QueueMachine {
     /// Activates a format.
     pub fn set_format(&mut self, format: Format) {
         self.format = format;
+    }
+
+    /// Continues the tokens above the base of the origin. Repeating this changes nothing.
+    pub fn begin(&mut self, origin: Origin) {
+        self.token = self.token.max(origin.base);
+    }
+
+    /// Number of jobs in all queues, with the dead letters.
+    pub fn jobs(&self) -> usize {
+        self.queues.values().map(|queue| queue.jobs.len()).sum()
     }
 
     /// Time of the last entry.

@@ -14,12 +14,13 @@ use super::state::{Place, Queue};
 use super::view::Totals;
 use crate::fault::{Code, Fault};
 use crate::name::Name;
+use crate::numbers::needs_gap;
 use crate::raft::moved;
 
 /// The latest version of the format, which is written. Version 2 has recent answers.
 pub const SNAPSHOT_VERSION: u32 = 2;
-/// Restoring a backup adds this to the tokens, so that tokens issued after the backup are never
-/// issued again.
+/// Restoring a backup adds this to the tokens if the clock does not help, so that tokens issued
+/// after the backup are never issued again.
 const RESTORE_GAP: u64 = 1 << 32;
 /// Counters above this are invalid; they could overflow.
 const COUNTED_MAX: u64 = u64::MAX / 2;
@@ -92,6 +93,12 @@ impl QueueMachine {
         }
     }
 
+    /// The same for a backup at cluster time `now_ms`: what has passed since the last entry stays
+    /// passed.
+    pub fn backup(&self, now_ms: u64) -> Snapshot {
+        Snapshot { now_ms: self.now_ms.max(now_ms), ..self.frozen() }
+    }
+
     fn version(&self) -> u32 {
         if self.format >= WITH_ONCE { SNAPSHOT_VERSION } else { 1 }
     }
@@ -126,7 +133,7 @@ impl QueueMachine {
     }
 
     /// Replaces this machine by the one in a backup. Time does not go backwards, and no token is
-    /// issued twice.
+    /// issued twice: they continue above `floor`, the [clock](crate::numbers).
     ///
     /// # Errors
     /// Those of [`restore`](Self::restore). `Internal`: an invalid state; the message says what is
@@ -146,7 +153,8 @@ impl QueueMachine {
         }
         let mut machine = Self::restore(backup)?;
         machine.check_sound()?;
-        machine.token = machine.token.max(self.token).saturating_add(RESTORE_GAP).max(floor);
+        let gap = if needs_gap(self.format, machine.token, floor) { RESTORE_GAP } else { 0 };
+        machine.token = machine.token.max(self.token).saturating_add(gap).max(floor);
         machine.index = self.index;
         machine.now_ms = machine.now_ms.max(self.now_ms);
         Ok(machine)

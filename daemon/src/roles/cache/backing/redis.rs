@@ -11,6 +11,7 @@ use std::sync::Arc;
 use dsync_core::cache::command::{Ask, Command, Done, Told};
 use dsync_core::cache::redis::{COMMANDS, READS, decode, encode, go_on};
 use dsync_core::format::Format;
+use dsync_core::numbers::CountFrom;
 use dsync_core::{Code, Effect, Fault};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -24,6 +25,7 @@ pub struct RedisBacking {
     commands: Script,
     reads: Script,
     known: Arc<Mutex<Known>>,
+    count_from: CountFrom,
 }
 
 /// The result of the last `Live`.
@@ -50,16 +52,23 @@ impl RedisBacking {
                 .hint("set REDIS_HOST, or REDIS_SENTINELS for failover, or STORE=raft"));
         }
         let (commands, reads) = (Script::new(COMMANDS), Script::new(READS));
-        Ok(Self { link, commands, reads, known: Arc::default() })
+        Ok(Self { link, commands, reads, known: Arc::default(), count_from: CountFrom::default() })
     }
 
-    /// Whether it has never had other data, as far as the nodes know. Without an append-only file,
-    /// nobody knows.
+    /// Sets where the versions of a new store begin.
+    #[must_use]
+    pub fn counting_from(self, count_from: CountFrom) -> Self {
+        Self { count_from, ..self }
+    }
+
+    /// Whether the versions of this empty store begin at 1: that is wanted, and it has never had
+    /// other data, as far as the nodes know. Without an append-only file, nobody knows.
     ///
     /// # Errors
     /// `Unavailable`: Redis does not answer.
-    pub async fn is_new(&self) -> Result<bool, Fault> {
-        Ok(self.link.remembers() && !self.link.was_emptied().await?)
+    pub async fn counts_from_one(&self) -> Result<bool, Fault> {
+        let is_wanted = self.count_from == CountFrom::One;
+        Ok(is_wanted && self.link.remembers() && !self.link.was_emptied().await?)
     }
 
     /// The active format of the data.

@@ -7,9 +7,10 @@ use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::snapshot::Snapshot;
 use dsync_core::format::Format;
 use dsync_core::lock::At;
+use dsync_core::numbers::Origin;
 use tokio::sync::watch;
 
-use crate::raft::{Encode, Machine, Read, encode_later};
+use crate::raft::{Count, Encode, Machine, Read, encode_later};
 use crate::roles::proposer::Batched;
 use crate::telemetry::Metrics;
 
@@ -65,6 +66,10 @@ impl Machine for BackingState {
         encode_later(self.machine.frozen())
     }
 
+    fn backup(&self, now_ms: u64) -> Encode {
+        encode_later(self.machine.backup(now_ms))
+    }
+
     fn weight(&self) -> u64 {
         self.machine.used()
     }
@@ -84,6 +89,10 @@ impl Machine for BackingState {
         })
     }
 
+    fn count_restored(&self) -> Count<BackingMachine> {
+        Box::new(BackingMachine::keys)
+    }
+
     fn replace(&mut self, _: u64, machine: BackingMachine) -> BackingMachine {
         let former = std::mem::replace(&mut self.machine, machine);
         self.tell_deadline();
@@ -96,6 +105,10 @@ impl Machine for BackingState {
 
     fn set_format(&mut self, format: Format) {
         self.machine.set_format(format);
+    }
+
+    fn begin(&mut self, origin: Origin) {
+        self.machine.begin(origin);
     }
 }
 

@@ -4,12 +4,13 @@ use std::io;
 
 use dsync_core::format::Format;
 use dsync_core::lock::At;
+use dsync_core::numbers::Origin;
 use dsync_core::queue::{
     Applied, Batch, Dropped, Outcome, QueueMachine, Request, Snapshot, WITH_ONCE,
 };
 use tokio::sync::watch;
 
-use crate::raft::{Encode, Machine, Read, encode_later};
+use crate::raft::{Count, Encode, Machine, Read, encode_later};
 use crate::roles::proposer::Batched;
 use crate::roles::queue::waiting::Waiting;
 use crate::telemetry::Metrics;
@@ -83,6 +84,10 @@ impl Machine for QueueState {
         encode_later(self.machine.frozen())
     }
 
+    fn backup(&self, now_ms: u64) -> Encode {
+        encode_later(self.machine.backup(now_ms))
+    }
+
     fn weight(&self) -> u64 {
         self.machine.weight()
     }
@@ -102,6 +107,10 @@ impl Machine for QueueState {
         })
     }
 
+    fn count_restored(&self) -> Count<QueueMachine> {
+        Box::new(|restored| u64::try_from(restored.jobs()).unwrap_or(u64::MAX))
+    }
+
     fn replace(&mut self, _: u64, machine: QueueMachine) -> QueueMachine {
         let former = std::mem::replace(&mut self.machine, machine);
         self.tell_deadline();
@@ -115,6 +124,10 @@ impl Machine for QueueState {
 
     fn set_format(&mut self, format: Format) {
         self.machine.set_format(format);
+    }
+
+    fn begin(&mut self, origin: Origin) {
+        self.machine.begin(origin);
     }
 }
 

@@ -1,0 +1,158 @@
+//! What a replicated state machine must provide.
+
+use std::any::Any;
+use std::io;
+
+use dsync_core::format::Format;
+use dsync_core::lock::At;
+use dsync_core::numbers::Origin;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// Appends the encoded state to a buffer. It is the state at the time this was created, even if the
+/// machine has changed since.
+pub type Encode = Box<dyn FnOnce(Vec<u8>) -> io::Result<Vec<u8>> + Send>;
+
+/// Creates a function that encodes that state later.
+pub fn encode_later(state: impl Serialize + Send + 'static) -> Encode {
+    Box::new(move |bytes| postcard::to_extend(&state, bytes).map_err(io::Error::other))
+}
+
+/// Reads the state in a snapshot or a backup, without the machine that it is for. This takes seconds
+/// if the state is large.
+pub type Read<S> = Box<dyn FnOnce(&[u8]) -> io::Result<S> + Send>;
+
+/// Counts the locks, jobs or keys that a backup has brought into a state.
+pub type Count<S> = Box<dyn FnOnce(&S) -> u64 + Send>;
+
+/// A deterministic state machine that Raft replicates.
+///
+/// Machines that have applied the same entries are equal, and so are their snapshots, byte by byte.
+pub trait Machine: Send + 'static {
+    /// The command in a log entry.
+    type Command: Serialize + DeserializeOwned + Send + Sync + 'static;
+    /// The result of applying it, on the node that proposed it.
+    type Response: Send + 'static;
+    /// The replicated state, as it is read from a snapshot or a backup.
+    type State: Send + 'static;
+
+    /// Applies an entry. Must not read a clock: the time is `at.t_ms`.
+    fn apply(&mut self, at: At, command: Self::Command) -> Self::Response;
+    /// Freezes the whole state, to be encoded while the machine continues. No entries are applied
+    /// until this returns, so it must be fast even for a large state.
+    fn frozen(&self) -> Encode;
+    /// The same for a backup at cluster time `now_ms`. The last entry may be old, and a restore must
+    /// not give that time back.
+    fn backup(&self, _now_ms: u64) -> Encode {
+        self.frozen()
+    }
+    /// Approximate size of the encoded state in bytes.
+    fn weight(&self) -> u64;
+    /// Reads a snapshot.
+    ///
+    /// # Errors
+    /// The data is not a snapshot of this machine, or has an unsupported version.
+    fn read(bytes: &[u8]) -> io::Result<Self::State>;
+    /// Returns a function that reads a backup. This state may be newer than the backup: what must be
+    /// kept of it is copied now, which must be fast, because the machine is in use meanwhile. No
+    /// entries are applied until the state is replaced.
+    ///
+    /// Clients may have seen a later state than that of the backup. So numbers that must never be
+    /// reused continue above `floor`, which is the clock of [`dsync_core::numbers`]. `at` is the log
+    /// entry of the restore.
+    fn read_backup(&self, at: At, floor: u64) -> Read<Self::State>;
+    /// Returns a function that counts what came back in the result of
+    /// [`read_backup`](Self::read_backup). It must be as fast as that.
+    fn count_restored(&self) -> Count<Self::State> {
+        Box::new(|_| 0)
+    }
+    /// Replaces the state by the one after log entry `index`, and returns the former one: it may take
+    /// long to drop.
+    fn replace(&mut self, index: u64, state: Self::State) -> Self::State;
+    /// Cluster time of the last applied entry.
+    fn now_ms(&self) -> u64;
+    /// Activates the rules of that format, and allows [`frozen`](Self::frozen) to write its
+    /// records. Called before the first entry, after each restore, and when the format is raised.
+    fn set_format(&mut self, format: Format);
+    /// Continues all numbers that must never be reused above the base of the origin. Called before
+    /// the first command of its format, and again after each snapshot, whose state must not change.
+    fn begin(&mut self, _origin: Origin) {}
+}
+
+/// A [`Machine::State`] of any machine.
+pub(in crate::raft) type AnyState = Box<dyn Any + Send>;
+
+/// A [`Machine`] of any type, so that the engine is compiled once for all of them. What it answers is
+/// a [`Machine::Response`].
+pub(in crate::raft) trait AnyMachine: Send + 'static {
+    /// Decodes a command and applies it.
+    fn apply_bytes(&mut self, at: At, command: &[u8]) -> postcard::Result<Box<dyn Any + Send>>;
+    fn frozen(&self) -> Encode;
+    fn backup(&self, now_ms: u64) -> Encode;
+    fn weight(&self) -> u64;
+    /// [`Machine::read`]
+    fn reader(&self) -> Read<AnyState>;
+    /// [`Machine::read_backup`] and [`Machine::count_restored`]
+    fn backup_reader(&self, at: At, floor: u64) -> Read<(AnyState, u64)>;
+    /// [`Machine::replace`]; the state must come from one of the two.
+    fn replace_by(&mut self, index: u64, state: AnyState) -> io::Result<AnyState>;
+    fn now_ms(&self) -> u64;
+    fn set_format(&mut self, format: Format);
+    fn begin(&mut self, origin: Origin);
+}
+
+/// Reserves the memory first: a vector that grows step by step needs up to three times as much.
+fn with_room(bytes: u64, encode: Encode) -> Encode {
+    Box::new(move |mut to| {
+        to.reserve(usize::try_from(bytes).unwrap_or_default());
+        encode(to)
+    })
+}
+
+impl<M: Machine> AnyMachine for M {
+    fn apply_bytes(&mut self, at: At, command: &[u8]) -> postcard::Result<Box<dyn Any + Send>> {
+        Ok(Box::new(self.apply(at, postcard::from_bytes(command)?)))
+    }
+
+    fn frozen(&self) -> Encode {
+        with_room(Machine::weight(self), Machine::frozen(self))
+    }
+
+    fn backup(&self, now_ms: u64) -> Encode {
+        with_room(Machine::weight(self), Machine::backup(self, now_ms))
+    }
+
+    fn weight(&self) -> u64 {
+        Machine::weight(self)
+    }
+
+    fn reader(&self) -> Read<AnyState> {
+        Box::new(|bytes| Ok(Box::new(M::read(bytes)?)))
+    }
+
+    fn backup_reader(&self, at: At, floor: u64) -> Read<(AnyState, u64)> {
+        let (read, count) = (self.read_backup(at, floor), self.count_restored());
+        Box::new(|bytes| {
+            let state = read(bytes)?;
+            let count = count(&state);
+            Ok((Box::new(state), count))
+        })
+    }
+
+    fn replace_by(&mut self, index: u64, state: AnyState) -> io::Result<AnyState> {
+        let state = state.downcast().map_err(|_| io::Error::other("a state of another machine"))?;
+        Ok(Box::new(self.replace(index, *state)))
+    }
+
+    fn now_ms(&self) -> u64 {
+        Machine::now_ms(self)
+    }
+
+    fn set_format(&mut self, format: Format) {
+        Machine::set_format(self, format);
+    }
+
+    fn begin(&mut self, origin: Origin) {
+        Machine::begin(self, origin);
+    }
+}
