@@ -73,8 +73,9 @@ pub(crate) enum Lock {
     /// Make all later fencing tokens larger than a number
     ///
     /// For a cluster that replaces a lost one: resources reject tokens smaller than one they have
-    /// seen, and a new cluster starts at 1. Without --to, later tokens are larger than any that an
-    /// earlier cluster can have issued until now.
+    /// seen. A new cluster starts from the clock, so this is needed only if it was formed before the
+    /// loss, or counts from 1. Without --to, later tokens are larger than any that another
+    /// cluster can have issued until now.
     #[command(before_help = "Example:\n  dsctl lock raise-token")]
     RaiseToken(RaiseToken),
 }

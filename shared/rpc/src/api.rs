@@ -118,7 +118,7 @@ pub enum LockRequest {
     },
     /// Events from `from_index` on. Waits up to `wait_ms` for the first one.
     Events {
-        /// First log index; 0: from now on.
+        /// The first index, as events and `next_index` have it; 0: from now on.
         from_index: u64,
         /// Maximum wait (up to 5 s).
         wait_ms: u64,

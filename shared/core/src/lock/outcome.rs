@@ -187,7 +187,7 @@ pub enum Outcome {
 /// An event for waiters, watchers and logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Log index of the entry; several events can share it.
+    /// Index of its log entry, plus the base of the cluster; several events can share it.
     pub index: u64,
     /// Cluster time.
     pub at_ms: u64,
