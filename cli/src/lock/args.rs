@@ -76,9 +76,10 @@ pub(crate) enum Lock {
     Deadlocks,
     /// Make all later fencing tokens larger than a number
     ///
-    /// Resources reject tokens smaller than one they have seen. A new cluster begins its tokens from the
-    /// clock, so this is for one that was formed by an earlier version, or that follows a system with
-    /// larger tokens. Without --to, they are raised to the clock.
+    /// For a cluster that replaces a lost one: resources reject tokens smaller than one they have
+    /// seen. A new cluster starts from the clock, so this is needed only if it was formed before the
+    /// loss, or counts from 1. Without --to, later tokens are larger than any that another
+    /// cluster can have issued until now.
     #[command(before_help = "Example:\n  dsctl lock raise-token")]
     RaiseToken(RaiseToken),
 }
