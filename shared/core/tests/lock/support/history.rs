@@ -128,13 +128,14 @@ fn op() -> impl Strategy<Value = Op> {
     });
     let take = (prop::collection::vec((0..5_u8, n()), 1..=2), n(), 0..8_u8, n());
     let take = (take, prop::option::weighted(0.75, n()), prop::bool::weighted(0.3));
-    let take = take.prop_map(|((wants, wait, policy, ttl), line, keeps)| Op::Take {
-        wants,
-        wait,
-        policy,
-        ttl,
-        line,
-        keeps,
+    let take = take.prop_map(|((mut wants, wait, policy, ttl), line, keeps)| {
+        // Few locks, or commands would seldom meet in one.
+        if line.is_some_and(|line| line < 192) {
+            for (lock, _) in &mut wants {
+                *lock = 3 + *lock % 2;
+            }
+        }
+        Op::Take { wants, wait, policy, ttl, line, keeps }
     });
     let act = prop_oneof![
         Just(Act::KeepAlive),
