@@ -8,8 +8,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest};
-use dsync::backup::{self, Restored};
-use dsync::documents;
+use dsync::backup;
+use dsync::documents::raft::{self as document, Restored};
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
 
@@ -203,7 +203,7 @@ pub(super) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
 fn restored(file: &Path, bytes: u64, role: Role, report: &str, by: &str) -> View {
     let back = Restored::in_report(role, report);
     let count = back.map(|back| back.count);
-    let document = documents::raft::restored(&file.display().to_string(), bytes, role, count, by);
+    let document = document::restored(&file.display().to_string(), bytes, role, count, by);
     let table =
         Table::of(document.records(), "FILE:file,SIZE,RESTORED,SERVED BY:served_by,ROLE:role")
             .fill("SIZE", [Cell::text(human::bytes(bytes))])

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dsync::api::AdminReply;
-use dsync::backup::{FORMAT, HEADER_MAX, Header, Restored};
+use dsync::backup::{FORMAT, HEADER_MAX, Header};
+use dsync::documents::raft::Restored;
 use dsync_core::bound::Bound;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
