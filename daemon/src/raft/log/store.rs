@@ -115,6 +115,11 @@ impl Shared {
         self.committed.lock().take_if(|place| Some(*place) <= last)
     }
 
+    /// True if [`take_committed`](Self::take_committed) has something to write.
+    pub(super) fn has_committed(&self, last: Option<peer::LogId>) -> bool {
+        self.committed.lock().is_some_and(|place| Some(place) <= last)
+    }
+
     pub(super) fn writer_ended(&self) {
         self.ended.send_replace(true);
     }
@@ -226,6 +231,7 @@ impl LogStore {
             segment_bytes: options.segment_bytes,
             step: options.step_bytes,
             keeper,
+            kept: known,
             kept_at: Instant::now(),
             lock,
             ended: Ended(Arc::clone(&shared)),
@@ -381,8 +387,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.durably(Change::Vote(vote_to_peer(vote)), |_| ()).await
     }
 
-    /// Written together with the next record: a committed entry is already on the disks of a
-    /// quorum, and a separate write for each commit would cost as much as the entry itself.
+    /// Written together with the next record, or in a pause: a committed entry is already on the
+    /// disks of a quorum, and a separate write for each commit would cost as much as the entry.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.shared.check()?;
         self.shared.memory.write().committed = committed;

@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::Thread;
 use std::time::Duration;
 
 use dsync::peer;
@@ -12,7 +14,7 @@ use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::end::EndKeeper;
+use super::end::{EndKeeper, LogEnd};
 use super::error::{LogError, LogFailure};
 use super::mutant::{self, Mutant};
 use super::record::{self, Head, Kind, SMALL};
@@ -26,6 +28,10 @@ use crate::raft::types::TypeConfig;
 const BATCH_MAX: usize = 4 << 20;
 /// Interval at which the end of the log is stored separately while it is written.
 const KEEP_EVERY: Duration = Duration::from_secs(30);
+/// After this time without a command, the writer has time for what nobody waits for.
+const PAUSE: Duration = Duration::from_millis(500);
+/// Minimum interval at which the end of the log is stored in such pauses.
+const KEEP_IN_PAUSES: Duration = Duration::from_secs(3);
 
 /// A change to write.
 #[derive(Debug)]
@@ -85,8 +91,9 @@ pub(super) struct Writer {
     pub(super) state: Head,
     pub(super) segment_bytes: usize,
     pub(super) step: usize,
-    /// Stores the end of the log separately; with the time of the last call.
+    /// Stores the end of the log separately; with what it was last given, and when.
     pub(super) keeper: Option<Arc<dyn EndKeeper>>,
+    pub(super) kept: Option<LogEnd>,
     pub(super) kept_at: Instant,
     /// Dropped before `ended`, because of the field order.
     #[expect(dead_code, reason = "held until the writer has ended")]
@@ -111,21 +118,22 @@ struct Batch {
     vote: Option<peer::Vote>,
     purge: bool,
     sync: bool,
+    /// The end of the log is stored afterwards.
+    keep: bool,
     written: Instant,
 }
 
 impl Writer {
     /// Runs on its own thread until all senders are dropped.
     pub(super) fn run_on_thread(mut self, mut queue: mpsc::Receiver<Command>) {
-        while let Some(first) = queue.blocking_recv() {
-            let mut commands = Vec::with_capacity(queue.len() + 1);
-            let mut size = take(&mut commands, first);
-            while size < BATCH_MAX
-                && let Ok(next) = queue.try_recv()
-            {
-                size += take(&mut commands, next);
-            }
-            if let Some(batch) = self.write(commands) {
+        let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+        loop {
+            let batch = match receive(&mut queue, &waker) {
+                Poll::Ready(Some(first)) => self.write(gather(first, &mut queue)),
+                Poll::Ready(None) => break,
+                Poll::Pending => self.pause(),
+            };
+            if let Some(batch) = batch {
                 self.hang();
                 self.complete(batch);
             }
@@ -149,14 +157,13 @@ impl Writer {
         mut queue: mpsc::Receiver<Command>,
         sync_takes: Duration,
     ) {
-        while let Some(first) = queue.recv().await {
-            let mut commands = Vec::new();
-            let mut size = take(&mut commands, first);
-            while size < BATCH_MAX {
-                let Ok(next) = queue.try_recv() else { break };
-                size += take(&mut commands, next);
-            }
-            if let Some(batch) = self.write(commands) {
+        loop {
+            let batch = match tokio::time::timeout(PAUSE, queue.recv()).await {
+                Ok(Some(first)) => self.write(gather(first, &mut queue)),
+                Ok(None) => break,
+                Err(_) => self.pause(),
+            };
+            if let Some(batch) = batch {
                 let sync_takes = sync_takes + self.fs.hangs();
                 if batch.sync && !sync_takes.is_zero() {
                     self.shared.syncs();
@@ -168,12 +175,25 @@ impl Writer {
         self.finish();
     }
 
+    /// Uses a pause to store what would wait for the next write, which may never come: the committed
+    /// position, and the end of the log. After a crash, they tell that the node had these entries.
+    fn pause(&mut self) -> Option<Batch> {
+        let is_due = self.keeper.is_some() && self.kept_at.elapsed() >= KEEP_IN_PAUSES;
+        let is_new =
+            self.kept != Some(self.active.on_disk()) || self.shared.has_committed(self.state.last);
+        if !(is_due && is_new) {
+            return None;
+        }
+        let batch = self.write(Vec::new())?;
+        Some(Batch { sync: self.active.dirty(), keep: true, ..batch })
+    }
+
     /// Writes commands to the active segment; if the store has failed, answers all with the error.
     fn write(&mut self, commands: Vec<Command>) -> Option<Batch> {
         let (changes, done): (Vec<_>, Vec<_>) =
             commands.into_iter().map(|command| (command.change, command.done)).unzip();
-        let mut batch =
-            Batch { done, vote: None, purge: false, sync: false, written: Instant::now() };
+        let written = Instant::now();
+        let mut batch = Batch { done, vote: None, purge: false, sync: false, keep: false, written };
         let failure = self.shared.failure().or_else(|| {
             let error = self.put(changes, &mut batch).err()?;
             Some(self.fail(&error))
@@ -218,7 +238,9 @@ impl Writer {
             payloads.push((Kind::Committed, record::encode(&Some(place), SMALL)?));
             after.committed = Some(place);
         }
-        self.put_records(&payloads)?;
+        if !payloads.is_empty() {
+            self.put_records(&payloads)?;
+        }
         self.highest = self.highest.max(highest);
         self.state = after;
         Ok(())
@@ -258,9 +280,10 @@ impl Writer {
 
     /// Stores the end of the log separately.
     fn keep(&mut self) {
-        self.kept_at = Instant::now();
+        let end = self.active.on_disk();
+        (self.kept, self.kept_at) = (Some(end), Instant::now());
         if let Some(keeper) = &self.keeper {
-            keeper.keep(self.active.on_disk());
+            keeper.keep(end);
         }
     }
 
@@ -273,7 +296,7 @@ impl Writer {
             Ok(()) => {
                 batch.done.into_iter().for_each(|done| done.tell(Ok(())));
                 // No caller waits for this.
-                if batch.sync && self.kept_at.elapsed() >= KEEP_EVERY {
+                if batch.keep || batch.sync && self.kept_at.elapsed() >= KEEP_EVERY {
                     self.keep();
                 }
             }
@@ -361,9 +384,38 @@ fn needs_sync(change: &Change) -> bool {
     }
 }
 
-/// Adds a command to the batch; returns its size.
-fn take(commands: &mut Vec<Command>, command: Command) -> usize {
-    let size = command.change.size();
-    commands.push(command);
-    size
+/// The commands of one batch: the first, and those that wait behind it.
+fn gather(first: Command, queue: &mut mpsc::Receiver<Command>) -> Vec<Command> {
+    let mut size = first.change.size();
+    let mut commands = Vec::with_capacity(queue.len() + 1);
+    commands.push(first);
+    while size < BATCH_MAX
+        && let Ok(next) = queue.try_recv()
+    {
+        size += next.change.size();
+        commands.push(next);
+    }
+    commands
+}
+
+/// Wakes the writer's thread.
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// `blocking_recv`, but for no longer than [`PAUSE`]: tokio's timers need a runtime.
+fn receive(queue: &mut mpsc::Receiver<Command>, waker: &Waker) -> Poll<Option<Command>> {
+    let until = Instant::now() + PAUSE;
+    loop {
+        let polled = queue.poll_recv(&mut Context::from_waker(waker));
+        let left = until.saturating_duration_since(Instant::now());
+        if polled.is_ready() || left.is_zero() {
+            return polled;
+        }
+        std::thread::park_timeout(left);
+    }
 }

@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use parking_lot::Mutex;
 
 use super::super::end::{EndKeeper, LogEnd};
@@ -10,6 +12,7 @@ use super::super::error::LogError;
 use super::super::segment;
 use super::rig::{DIR, Op, Rig, Run, State};
 use crate::raft::fs::{Crash, Fs, read_all};
+use crate::raft::types::{Entry, EntryPayload, LogId};
 
 /// Keeps it in memory.
 #[derive(Debug, Default)]
@@ -105,6 +108,33 @@ fn what_comes_behind_the_known_end_is_as_without_it() {
     rig.fs.crash(Crash::Power);
     assert!(cut.failed && kept.known() == known, "a log that failed keeps nothing");
     rig.check(&cut).unwrap();
+}
+
+/// No further write and no clean stop follow.
+#[test]
+fn the_end_and_what_is_committed_are_stored_in_a_pause() {
+    let (mut rig, kept) = (Rig::new(), Arc::<Kept>::default());
+    rig.keeper = Some(Arc::<Kept>::clone(&kept));
+    let pause = || rig.block_on(async { tokio::time::sleep(Duration::from_secs(5)).await });
+    let (mut store, log_id) = (rig.open().unwrap(), LogId::new_term_index(1, 0));
+    pause();
+    let (empty, short) = (kept.known(), read_all(&rig.fs, &newest(&rig)).unwrap());
+    rig.block_on(store.blocking_append([Entry { log_id, payload: EntryPayload::Blank }])).unwrap();
+    pause();
+    assert_ne!(kept.known(), empty);
+    // A follower may learn this much later.
+    rig.block_on(store.save_committed(Some(log_id))).unwrap();
+    pause();
+    let end = kept.0.lock().take();
+    pause();
+    assert_eq!(kept.known(), None, "an idle log stores nothing");
+    kept.keep(end.unwrap());
+    rig.fs.cut_power_after(0);
+    rig.close(store);
+    rig.fs.crash(Crash::Power);
+    assert_eq!(rig.read().unwrap().1, Some(log_id));
+    rig.fs.put(&newest(&rig), &short);
+    assert!(matches!(rig.open(), Err(LogError::Shorter { .. })));
 }
 
 #[test]
