@@ -22,6 +22,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{oneshot, watch};
 
+use super::hashes::{Digest, Hashes};
 use super::problems::ProblemKind;
 use super::replica::{self, Replica, Response, Step};
 use super::snapshot::{Snapshot, SnapshotStore};
@@ -57,6 +58,11 @@ pub trait Machine: Send + 'static {
     /// Freezes the whole state, to be encoded while the machine continues. No entries are applied
     /// until this returns, so it must be fast even for a large state.
     fn frozen(&self) -> Encode;
+    /// The same for its hash. With [`hash_later`](super::hash_later), that needs no copy in memory.
+    fn digest(&self) -> Digest {
+        let encode = self.frozen();
+        Box::new(|| Ok(xxhash_rust::xxh3::xxh3_64(&encode(Vec::new())?)))
+    }
     /// Approximate size of the encoded state in bytes.
     fn weight(&self) -> u64;
     /// Reads a snapshot.
@@ -108,6 +114,7 @@ pub(super) trait AnyMachine: Send + 'static {
     /// Decodes a command and applies it.
     fn apply_bytes(&mut self, at: At, command: &[u8]) -> postcard::Result<Box<dyn Any + Send>>;
     fn frozen(&self) -> Encode;
+    fn digest(&self) -> Digest;
     fn weight(&self) -> u64;
     /// [`Machine::read`]
     fn reader(&self) -> Read<AnyState>;
@@ -130,6 +137,10 @@ impl<M: Machine> AnyMachine for M {
             to.reserve(usize::try_from(bytes).unwrap_or_default());
             encode(to)
         })
+    }
+
+    fn digest(&self) -> Digest {
+        Machine::digest(self)
     }
 
     fn weight(&self) -> u64 {
@@ -201,10 +212,11 @@ pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     /// The cluster, whose id contains the format at which it was formed.
     cluster: watch::Receiver<Option<ClusterId>>,
     pub(super) snapshots: SnapshotKeeper,
+    pub(super) hashes: Hashes,
     /// Why this machine has failed, as a message for operators.
     pub(super) failed: OnceLock<String>,
     /// Run blocking work in place, as needed by simulations.
-    in_place: bool,
+    pub(super) in_place: bool,
     /// The last field, so that the type of the machine can be forgotten.
     pub(super) machine: Mutex<Replica<M>>,
 }
@@ -224,6 +236,7 @@ impl<M: Machine> Shared<M> {
             applied: watch::Sender::new(AppliedState { last, membership, format: Format::FIRST }),
             cluster,
             snapshots: SnapshotKeeper::new(snapshots),
+            hashes: Hashes::default(),
             failed: OnceLock::new(),
             in_place,
             machine: Mutex::new(Replica::new(machine)),
@@ -277,6 +290,7 @@ impl Shared {
             EntryPayload::Normal(Proposal { t_ms, nonce, data }) => {
                 let term = id.committed_leader_id().term;
                 let at = At { index: id.index(), term, t_ms };
+                let before_ms = machine.machine.now_ms();
                 let response = match machine.step(at, &data)? {
                     Step::Done(response) => response,
                     Step::Restore(backup) => {
@@ -288,6 +302,7 @@ impl Shared {
                     }
                 };
                 self.time.lock().applied(machine.machine.now_ms());
+                self.hashes.applied(at.index, before_ms, &machine.machine);
                 answer = self.pending.take(nonce, term).map(|waiting| (waiting, response));
             }
         }
@@ -377,7 +392,7 @@ impl Shared {
 const BEHIND: i32 = 5;
 
 /// Lets those who are served come before this thread, which needs seconds of a core for a large state.
-fn stand_back() {
+pub(super) fn stand_back() {
     if let Err(error) = rustix::process::setpriority_process(None, BEHIND) {
         tracing::debug!(%error, "a snapshot is built with the usual priority");
     }

@@ -266,7 +266,8 @@ fn appended(
         RaftReply::Voted { .. }
         | RaftReply::Received(_)
         | RaftReply::Transferring
-        | RaftReply::Known(_) => Err(unexpected(reply)),
+        | RaftReply::Known(_)
+        | RaftReply::Hashes(_) => Err(unexpected(reply)),
     }
 }
 

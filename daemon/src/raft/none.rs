@@ -143,7 +143,15 @@ impl Group for NoGroup {
     fn figures(&self, _: bool) -> Figures {
         let up = self.link.problem().is_none();
         let redis = Some(RedisFigures { up, has_room: !self.link.is_full() });
-        Figures { term: 0, committed: 0, applied: 0, state: RaftState::None, redis }
+        Figures {
+            term: 0,
+            committed: 0,
+            applied: 0,
+            compared: 0,
+            differing: 0,
+            state: RaftState::None,
+            redis,
+        }
     }
 
     async fn probe(&self, _: Duration) -> Result<Probe, Fault> {

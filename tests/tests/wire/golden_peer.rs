@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dsync::peer::*;
+use dsync_core::raft::replicas::StateHash;
 use dsync_tests::variants;
 use dsync_tests::wire::golden::golden;
 
@@ -40,6 +41,7 @@ fn raft_calls() {
         },
         RaftCall::Transfer { from: vote(), to: 9, last: at },
         RaftCall::Standing { has: extent, kept: extent, short: true },
+        RaftCall::Hashes,
     ];
     let replies = [
         RaftReply::Appended,
@@ -50,12 +52,14 @@ fn raft_calls() {
         RaftReply::Received(vote()),
         RaftReply::Transferring,
         RaftReply::Known(extent),
+        RaftReply::Hashes(vec![StateHash { index: 300, hash: 5 }]),
     ];
-    let calls = golden(&calls, variants!(RaftCall: Append Vote Snapshot Transfer Standing));
+    let calls = golden(&calls, variants!(RaftCall: Append Vote Snapshot Transfer Standing Hashes));
     let replies = golden(
         &replies,
         variants!(
             RaftReply: Appended AppendedUpTo Conflict HigherVote Voted Received Transferring Known
+                Hashes
         ),
     );
     insta::assert_snapshot!(format!("{payload_bytes}{calls}{replies}"));

@@ -14,7 +14,7 @@ use dsync_core::name::Name;
 use tokio::sync::{oneshot, watch};
 
 use super::watchers::Watchers;
-use crate::raft::{Encode, Machine, Read, encode_later};
+use crate::raft::{Digest, Encode, Machine, Read, encode_later, hash_later};
 use crate::telemetry::Metrics;
 
 /// Maximum number of events that are kept for watchers. A watcher that is further behind must start
@@ -233,6 +233,10 @@ impl Machine for LockState {
 
     fn frozen(&self) -> Encode {
         encode_later(self.machine.frozen())
+    }
+
+    fn digest(&self) -> Digest {
+        hash_later(self.machine.frozen())
     }
 
     fn weight(&self) -> u64 {

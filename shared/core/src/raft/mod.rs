@@ -3,6 +3,7 @@
 pub mod called;
 mod clock;
 pub mod formation;
+pub mod replicas;
 pub mod room;
 mod ticks;
 

@@ -9,7 +9,7 @@ use dsync_core::format::Format;
 use dsync_core::lock::At;
 use tokio::sync::watch;
 
-use crate::raft::{Encode, Machine, Read, encode_later};
+use crate::raft::{Digest, Encode, Machine, Read, encode_later, hash_later};
 use crate::roles::proposer::Batched;
 use crate::telemetry::Metrics;
 
@@ -63,6 +63,10 @@ impl Machine for BackingState {
 
     fn frozen(&self) -> Encode {
         encode_later(self.machine.frozen())
+    }
+
+    fn digest(&self) -> Digest {
+        hash_later(self.machine.frozen())
     }
 
     fn weight(&self) -> u64 {

@@ -9,7 +9,7 @@ use dsync_core::queue::{
 };
 use tokio::sync::watch;
 
-use crate::raft::{Encode, Machine, Read, encode_later};
+use crate::raft::{Digest, Encode, Machine, Read, encode_later, hash_later};
 use crate::roles::proposer::Batched;
 use crate::roles::queue::waiting::Waiting;
 use crate::telemetry::Metrics;
@@ -81,6 +81,10 @@ impl Machine for QueueState {
 
     fn frozen(&self) -> Encode {
         encode_later(self.machine.frozen())
+    }
+
+    fn digest(&self) -> Digest {
+        hash_later(self.machine.frozen())
     }
 
     fn weight(&self) -> u64 {
