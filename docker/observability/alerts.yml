@@ -31,6 +31,14 @@ groups:
         annotations:
           summary: "the {{ $labels.role }} nodes have no leader with a quorum: writes fail"
           description: "dsctl doctor cluster raft (DS-RAFT-001)."
+      - alert: DsyncReplicasDiffer
+        # Both nodes of a pair count a difference: the odd one counts the most.
+        expr: dsync_raft_differing_members > 0 and dsync_raft_differing_members == on (role) group_left max by (role) (dsync_raft_differing_members)
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "the state of {{ $labels.instance }} differs from that of {{ $value }} other {{ $labels.role }} nodes"
+          description: "dsctl doctor cluster raft names the node to mend (DS-RAFT-015)."
       - alert: DsyncElections
         expr: sum by (role) (rate(dsync_raft_elections_total[10m])) > 0.05
         for: 10m

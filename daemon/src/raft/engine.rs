@@ -19,6 +19,7 @@ use super::types::RaftNode;
 mod core;
 mod disk;
 mod format;
+mod hashes;
 
 pub use self::core::{Core, Metrics, Reached};
 

@@ -17,6 +17,10 @@ pub struct Figures {
     pub committed: u64,
     /// Applied index; 0 if there is none.
     pub applied: u64,
+    /// The last index at which the state was compared with a member's; 0 if there is none.
+    pub compared: u64,
+    /// Number of members that had another state.
+    pub differing: usize,
     /// The state of this node.
     pub state: RaftState,
     /// The state of its Redis, if it uses one.
@@ -73,6 +77,8 @@ impl Core {
             term: raft.current_term,
             committed: index(raft.local_committed.as_ref()),
             applied: index(raft.last_applied.as_ref()),
+            compared: self.compared_index(),
+            differing: self.differences().len(),
             state,
             redis: None,
         }

@@ -9,15 +9,19 @@
 //! - A new leader is elected by a quorum that has all acknowledged entries.
 //! - A node stops if its disk fails; it never repeats a failed sync.
 //! - A node that lost its data gets a new raft id, so it never votes twice in a term.
+//! - A node stops if its leader contradicts what it has committed, and reports members whose state
+//!   differs from its own.
 
 mod appends;
 pub mod backup;
 mod compact;
+mod contradiction;
 mod election;
 mod engine;
 mod figures;
 pub mod fs;
 mod group;
+mod hashes;
 pub mod identity;
 pub mod log;
 mod machine;
@@ -47,6 +51,7 @@ pub use election::Elections;
 pub use engine::{Core, Engine, Metrics, NotDone, Reached};
 pub use figures::{Figures, RedisFigures};
 pub use group::{Group, RaftGroup};
+pub use hashes::{Digest, hash_later};
 pub use machine::{AppliedState, Encode, Machine, Read, encode_later};
 pub use membership::Members;
 pub use monitor::{Leadership, follow};

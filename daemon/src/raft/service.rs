@@ -85,8 +85,8 @@ impl RaftService {
     ///
     /// # Errors
     /// Calls are refused if they are for another cluster, another node or an old instance of this
-    /// one, if the sender uses the name of another member, or if they are invalid or contain
-    /// numbers that would crash this node.
+    /// one, if the sender uses the name of another member, if they are invalid or contain
+    /// numbers that would crash this node, or if they contradict what is committed here.
     pub async fn call(
         &self,
         by: Option<&str>,
@@ -99,9 +99,12 @@ impl RaftService {
         if self.engine.transport().is_unfollowed(to.from) {
             return Err(internal("no node can connect to yours: another one must lead"));
         }
+        if matches!(call, RaftCall::Append { .. } | RaftCall::Snapshot { .. }) {
+            self.engine.may_follow(to.from).await.map_err(internal)?;
+            self.engine.check_leader(to.from, &call).map_err(unusable)?;
+        }
         match call {
             RaftCall::Append { vote, prev, commit, entries, t_ms } => {
-                self.engine.may_follow(to.from).await.map_err(internal)?;
                 let entries: Result<Vec<_>, _> = entries.into_iter().map(entry_from_peer).collect();
                 let request = AppendEntriesRequest {
                     vote: vote_from_peer(&vote).map_err(unusable)?,
@@ -119,15 +122,7 @@ impl RaftService {
                     last.map(log_id_from_peer),
                 );
                 request.leadership_transfer = transfer;
-                let raft = self.engine.raft();
-                let voted =
-                    if pre { raft.pre_vote(request).await } else { raft.vote(request).await }
-                        .map_err(internal)?;
-                Ok(RaftReply::Voted {
-                    vote: vote_to_peer(&voted.vote),
-                    granted: voted.vote_granted,
-                    last: voted.last_log_id.as_ref().map(log_id_to_peer),
-                })
+                self.vote(request, pre).await
             }
             RaftCall::Snapshot {
                 vote,
@@ -139,7 +134,6 @@ impl RaftService {
                 data,
                 done,
             } => {
-                self.engine.may_follow(to.from).await.map_err(internal)?;
                 let piece = Piece { vote, id, last, membership_at, membership, offset, data, done };
                 self.receive(to.from, piece).await
             }
@@ -160,6 +154,7 @@ impl RaftService {
             RaftCall::Standing { has: _, kept, short } => {
                 Ok(RaftReply::Known(self.engine.heard_of(to.from, kept, short)))
             }
+            RaftCall::Hashes => Ok(RaftReply::Hashes(self.engine.hashes())),
         }
     }
 
@@ -198,7 +193,7 @@ impl RaftService {
             | RaftCall::Vote { vote, .. }
             | RaftCall::Snapshot { vote, .. }
             | RaftCall::Transfer { from: vote, .. } => vote.node,
-            RaftCall::Standing { .. } => None,
+            RaftCall::Standing { .. } | RaftCall::Hashes => None,
         };
         let denied = |why: String| Err(Fault::new(Code::Denied, why));
         if let Some(node) = vote.filter(|node| *node != from) {
@@ -223,6 +218,17 @@ impl RaftService {
         }
     }
 
+    async fn vote(&self, request: VoteRequest<TypeConfig>, pre: bool) -> Result<RaftReply, Fault> {
+        let raft = self.engine.raft();
+        let voted = if pre { raft.pre_vote(request).await } else { raft.vote(request).await };
+        let voted = voted.map_err(internal)?;
+        Ok(RaftReply::Voted {
+            vote: vote_to_peer(&voted.vote),
+            granted: voted.vote_granted,
+            last: voted.last_log_id.as_ref().map(log_id_to_peer),
+        })
+    }
+
     async fn append(
         &self,
         from: u64,
@@ -244,21 +250,6 @@ impl RaftService {
             AppendEntriesResponse::Conflict => RaftReply::Conflict,
             AppendEntriesResponse::HigherVote(vote) => RaftReply::HigherVote(vote_to_peer(&vote)),
         })
-    }
-
-    /// Refuses a snapshot that contradicts the committed entries, because openraft would stop the
-    /// node.
-    fn fits(&self, last: Option<dsync::peer::LogId>) -> Result<(), Fault> {
-        let committed = self.engine.metrics().local_committed.as_ref().map(log_id_to_peer);
-        match (last, committed) {
-            (Some(last), Some(committed)) if last > committed && last.index <= committed.index => {
-                Err(unusable(format!(
-                    "a snapshot up to {} of term {}, here {} of term {} is committed",
-                    last.index, last.term, committed.index, committed.term
-                )))
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Adds a piece; the last one installs the snapshot.
@@ -295,7 +286,6 @@ impl RaftService {
             }
             std::mem::take(&mut incoming.pieces)
         };
-        self.fits(piece.last)?;
         let last = piece.last.map(log_id_from_peer);
         self.engine.transport().heard_leader(from, (piece.vote.term, 0), index_of(last.as_ref()));
         let membership = membership_from_peer(&piece.membership).map_err(unusable)?;

@@ -253,9 +253,11 @@ impl Core {
         Ok(())
     }
 
-    /// Reports this node's position to all reachable members. `formats`: their announced formats.
+    /// Reports this node's position to all reachable members, and compares their states with its own.
+    /// `formats`: their announced formats.
     pub(super) async fn stand_before_all(&self, formats: &VecMap<String, Format>) {
         self.learn();
+        self.hash_state();
         let metrics = self.metrics();
         let me = self.transport().raft_id();
         let members = metrics.membership_config.membership().nodes();
@@ -264,14 +266,17 @@ impl Core {
             **id != me && format >= WITH_STANDING
         });
         let all = others.map(|(id, member)| async move {
-            if let Err(why) = self.stand_before(*id, member).await {
-                tracing::debug!(node = %member.node, why, "cannot report the end of the log");
+            let both =
+                async { self.compare_with(*id, &self.stand_before(*id, member).await?).await };
+            if let Err(why) = both.await {
+                tracing::debug!(node = %member.node, why, "cannot compare logs and states");
             }
         });
         join_few(all).await;
     }
 
-    async fn stand_before(&self, id: RaftId, member: &RaftNode) -> Result<(), String> {
+    /// Reports to one member; returns the connection to it.
+    async fn stand_before(&self, id: RaftId, member: &RaftNode) -> Result<PeerConnection, String> {
         let open = self.standings().links.lock().get(&id).cloned();
         let link = match open.filter(|link| !link.is_closed()) {
             Some(link) => link,
@@ -297,9 +302,9 @@ impl Core {
                 return Err("this node's data is an older copy".to_owned());
             }
         }
-        self.standings().links.lock().insert(id, link);
+        self.standings().links.lock().insert(id, link.clone());
         self.standings().vouched.lock().insert(id);
-        Ok(())
+        Ok(link)
     }
 }
 

@@ -132,6 +132,7 @@ pub fn problems(engine: &Core, waiting_for: &str) -> Vec<String> {
         found.push("its disk is nearly full: free space on the disk of DATA_DIR".to_owned());
     }
     found.extend(engine.troubles().list());
+    found.extend(engine.differences());
     let patience = Duration::from_millis(2 * engine.timers().election_max_ms);
     if m.state == ServerState::Leader {
         if let Some(age) = engine.quorum_ack_age()

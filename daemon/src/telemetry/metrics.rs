@@ -99,6 +99,10 @@ pub struct Metrics {
     pub raft_committed: Level,
     /// Raft: the applied index.
     pub raft_applied: Level,
+    /// Raft: the last index at which the state was compared with another member's.
+    pub raft_compared: Level,
+    /// Raft: members whose state differs from this node's.
+    pub raft_differing: Level,
     /// Raft: how often this node became the leader.
     pub raft_leader_changes: Counter,
     /// Live sessions.
@@ -137,6 +141,8 @@ impl Metrics {
             raft_term: Level::default(),
             raft_committed: Level::default(),
             raft_applied: Level::default(),
+            raft_compared: Level::default(),
+            raft_differing: Level::default(),
             raft_leader_changes: Counter::default(),
             sessions: Level::default(),
             locks: Level::default(),
@@ -185,6 +191,9 @@ impl Metrics {
         registry.register("term", "Current term", self.raft_term.clone());
         registry.register("committed_index", "Last index committed", self.raft_committed.clone());
         registry.register("applied_index", "Last index applied", self.raft_applied.clone());
+        let (compared, differing) = (self.raft_compared.clone(), self.raft_differing.clone());
+        registry.register("compared_index", "Last index at which states were compared", compared);
+        registry.register("differing_members", "Members with another state", differing);
         registry.register(
             "leader_changes",
             "Leadership changes to this node",
@@ -370,6 +379,7 @@ mod tests {
             "dsync_raft_term 0",
             "dsync_raft_committed_index 0",
             "dsync_raft_applied_index 0",
+            "dsync_raft_differing_members 0",
             "dsync_raft_leader_changes_total 0",
             "dsync_raft_elections_total{reason=\"leader_silent\"} 0",
             "dsync_raft_fsync_duration_seconds_count 0",

@@ -9,6 +9,7 @@ use dsync_core::Fault;
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
+use dsync_core::raft::replicas::StateHash;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tarpc::client::RpcError;
@@ -205,10 +206,14 @@ pub enum RaftCall {
         /// Its disk is nearly full.
         short: bool,
     },
+    /// Asks for the latest hashes of the receiver's state. Since [`WITH_HASHES`].
+    Hashes,
 }
 
 /// The first format whose nodes know `Standing` and `ends`.
 pub const WITH_STANDING: Format = Format(2);
+/// The first format whose nodes know `Hashes`.
+pub const WITH_HASHES: Format = Format(3);
 
 /// Raft's replies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -236,4 +241,6 @@ pub enum RaftReply {
     Transferring,
     /// Reply to `Standing`: the maximum that the sender was ever known to have on disk.
     Known(Extent),
+    /// Reply to `Hashes`.
+    Hashes(Vec<StateHash>),
 }

@@ -67,7 +67,8 @@ fn every_rule_is_raised_by_a_test() {
     assert!(names.len() > 5, "{names:?}");
     // Its counter is that of `dsctl cache lost`.
     for name in names.into_iter().filter(|name| *name != "DsyncCacheLost") {
-        assert!(include_str!("alerts.rs").contains(&format!("\"{name}\"")), "{name}");
+        let tests = [include_str!("alerts.rs"), include_str!("replicas.rs")];
+        assert!(tests.iter().any(|test| test.contains(&format!("\"{name}\""))), "{name}");
     }
 }
 

@@ -1,1 +1,275 @@
 //! Replicas whose logs or states differ.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dsd::raft::EngineOptions;
+use dsd::raft::fs::RealFs;
+use dsd::raft::log::LogEnd;
+use dsd::raft::snapshot::SnapshotStore;
+use dsync_core::node::Role;
+use dsync_tests::load::holdings;
+use dsync_tests::process::cluster::ELECTION_PATIENCE;
+use dsync_tests::process::local::{Local, wait_until};
+use dsync_tests::process::node::Node;
+use dsync_tests::process::rules::Watch;
+use dsync_tests::process::{Cluster, dsctl};
+use rustix::process::Signal;
+use serde_json::Value;
+
+/// What is written to a state, and what it turns into on one node.
+const WRITTEN: &str = "as-it-was-written";
+const CHANGED: &str = "as-it-was-changed";
+const DIFFERING: &str = "dsync_raft_differing_members";
+const COMPARED: &str = "dsync_raft_compared_index";
+
+async fn take(cluster: &Cluster, owner: &str, locks: usize) {
+    let client = cluster.client(owner);
+    let session = holdings::open(&client, owner, 3_600_000).await;
+    holdings::hold(&client, session, "lock", u64::try_from(locks).unwrap()).await;
+}
+
+/// The newest file of a node's log, and how many of its bytes are used.
+fn log_file(node: &Node) -> (PathBuf, usize) {
+    let files = fs::read_dir(node.data_dir.join("log")).unwrap().map(|file| file.unwrap().path());
+    let file = files.filter(|file| file.extension().is_some_and(|end| end == "seg")).max().unwrap();
+    let used = fs::read(&file).unwrap().iter().rposition(|byte| *byte != 0).unwrap() + 1;
+    (file, used)
+}
+
+/// Waits until a node that gets no more writes has stored where its log ends.
+async fn end_is_stored(node: &Node) {
+    wait_until("the end of the log to be stored", async || {
+        let identity = fs::read_to_string(node.data_dir.join("identity")).unwrap();
+        let end: LogEnd =
+            identity.lines().find_map(|line| line.strip_prefix("log="))?.parse().ok()?;
+        (end.bytes >= log_file(node).1).then_some(())
+    })
+    .await;
+}
+
+/// An image of a node that runs. The end of the log is read before the log, so that it is not behind it.
+fn image(node: &Node) -> Vec<(PathBuf, Vec<u8>)> {
+    let files = [node.data_dir.join("identity"), log_file(node).0];
+    files.into_iter().map(|file| (file.clone(), fs::read(file).unwrap())).collect()
+}
+
+/// What the doctor finds to be the cause.
+async fn root_cause(endpoints: &str) -> Value {
+    let run = dsctl::run(endpoints, &["doctor", "cluster", "raft", "-o", "json"]).await;
+    run.json()["root_cause"].clone()
+}
+
+/// The leader and one follower grant locks. That follower is put back to an image from before, and grants
+/// them again with the third node, which was down. Returns the place of the former leader, which is down.
+async fn two_histories(cluster: &mut Cluster, locks: usize, crash: bool) -> usize {
+    cluster.wait_for_convergence().await;
+    let knows = cluster.wait_for_leader().await.at;
+    let (restored, absent) = ((knows + 1) % 3, (knows + 2) % 3);
+    cluster.node(absent).kill();
+    let image = image(&cluster.nodes[restored]);
+    take(cluster, "alice", locks).await;
+    cluster.node(restored).kill();
+    if crash {
+        end_is_stored(&cluster.nodes[knows]).await;
+        cluster.node(knows).kill();
+    } else {
+        cluster.nodes[knows].signal(Signal::TERM);
+        assert_eq!(cluster.node(knows).exit_code(ELECTION_PATIENCE).await, 0);
+    }
+    for (file, bytes) in image {
+        fs::write(file, bytes).unwrap();
+    }
+    cluster.node(restored).spawn();
+    cluster.node(absent).spawn();
+    cluster.wait_for_leader().await;
+    take(cluster, "bob", 12).await;
+    knows
+}
+
+async fn stops_as_contradicted(node: &mut Node) {
+    let before = node.logged().len();
+    node.spawn();
+    assert_eq!(node.exit_code(ELECTION_PATIENCE).await, 70, "{}", node.tail(20));
+    let said = node.logged().split_off(before);
+    assert!(said.contains("the leader contradicts entries that this node has committed"), "{said}");
+    assert!(said.contains("dsctl raft snapshot save --from"), "{said}");
+}
+
+#[tokio::test]
+async fn a_node_whose_committed_entries_the_leader_contradicts_stops_and_says_why() {
+    let mut cluster = Cluster::start(3).await;
+    let knows = two_histories(&mut cluster, 5, false).await;
+    // A supervisor starts it again.
+    for _ in 0..2 {
+        stops_as_contradicted(cluster.node(knows)).await;
+    }
+    let (name, folder) = (cluster.nodes[knows].name.clone(), cluster.nodes[knows].data_dir.clone());
+    let root = root_cause(&cluster.endpoints()).await;
+    assert_eq!(
+        (&root["id"], &root["node"]),
+        (&"DS-NET-017".into(), &name.as_str().into()),
+        "{root}"
+    );
+    assert!(root["summary"].as_str().unwrap().contains("the leader contradicts"), "{root}");
+    assert!(root["fix"].as_str().unwrap().starts_with(&format!("save what {name} has")), "{root}");
+    // As it says.
+    let saved = cluster.folder().join("saved.snap");
+    let (from, to) = (folder.to_str().unwrap(), saved.to_str().unwrap());
+    cluster.dsctl(&["raft", "snapshot", "save", "--from", from, to]).await.expect(0);
+    assert!(find(&fs::read(&saved).unwrap(), "alice").is_some());
+    cluster.node(knows).wipe();
+    cluster.node(knows).spawn();
+    cluster.wait_for_convergence().await;
+}
+
+/// No later record says that the last entries were committed.
+#[tokio::test]
+async fn a_node_that_crashed_while_idle_knows_what_it_has_committed() {
+    let mut cluster = Cluster::start(3).await;
+    let knows = two_histories(&mut cluster, 0, true).await;
+    stops_as_contradicted(cluster.node(knows)).await;
+}
+
+#[tokio::test]
+async fn a_log_that_comes_back_shorter_is_refused_after_a_crash_while_idle() {
+    let mut cluster = Cluster::start(1).await;
+    take(&cluster, "early", 0).await;
+    let (file, before) = log_file(&cluster.nodes[0]);
+    take(&cluster, "alice", 5).await;
+    end_is_stored(&cluster.nodes[0]).await;
+    let node = cluster.node(0);
+    node.kill();
+    let whole = fs::read(&file).unwrap();
+    fs::write(&file, &whole[..before]).unwrap();
+    node.spawn();
+    assert_eq!(node.exit_code(ELECTION_PATIENCE).await, 70, "{}", node.tail(20));
+    assert!(node.tail(5).contains(file.to_str().unwrap()), "{}", node.tail(20));
+    fs::write(&file, whole).unwrap();
+    node.spawn();
+    cluster.wait_for_leader().await;
+    assert_eq!(holdings::list(&cluster.client("reader")).await.len(), 5);
+}
+
+fn find(bytes: &[u8], text: &str) -> Option<usize> {
+    bytes.windows(text.len()).position(|part| part == text.as_bytes())
+}
+
+fn figures(local: &Local, name: &str) -> [u64; 3] {
+    [0, 1, 2].map(|at| {
+        let page = local.metrics(at);
+        page.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
+    })
+}
+
+fn alerts(local: &Local, role: Role) -> Vec<String> {
+    let mut watch = Watch::default();
+    for _ in 0..3 {
+        let page = |at| ((format!("node-{at}"), role.to_string()), Some(local.metrics(at)));
+        watch.add((0..3).map(page).collect());
+    }
+    watch.alerts().into_iter().collect()
+}
+
+async fn write(local: &Local, role: Role, name: &str) {
+    let words = match role {
+        Role::Lock => ["lock", "acquire", name, "--ttl=1h"],
+        Role::Queue => ["queue", "push", "jobs", name],
+        Role::Cache => ["cache", "set", name, "value"],
+    };
+    dsctl::run(&local.endpoints(), &words).await.expect(0);
+}
+
+/// Changes a snapshot as faulty memory does: before its checksum is computed.
+fn change_snapshot(folder: &Path) {
+    let store = SnapshotStore::open(Arc::new(RealFs), &folder.join("snapshots")).unwrap();
+    let mut snapshot = store.current().unwrap().unwrap();
+    assert!(find(&snapshot.data, WRITTEN).is_some());
+    while let Some(at) = find(&snapshot.data, WRITTEN) {
+        snapshot.data[at..at + WRITTEN.len()].copy_from_slice(CHANGED.as_bytes());
+    }
+    store.save(&snapshot).unwrap();
+}
+
+/// Three nodes of which a follower is down, and has a snapshot with something in it. Returns its place.
+async fn with_a_snapshot(role: Role) -> (Local, usize) {
+    let engine = EngineOptions { snapshot_every: 8, ..EngineOptions::default() };
+    let mut local = Local::start(role, engine).await;
+    write(&local, role, WRITTEN).await;
+    let written = local.converge().await[0].applied;
+    let (odd, mut number) = ((local.leader().await + 1) % 3, 0);
+    wait_until("a snapshot", async || {
+        number += 1;
+        write(&local, role, &format!("later-{number}")).await;
+        local.status(odd).await.filter(|view| view.snapshot >= written)
+    })
+    .await;
+    local.converge().await;
+    local.stop(odd).await;
+    (local, odd)
+}
+
+fn only(odd: usize) -> [u64; 3] {
+    [0, 1, 2].map(|at| if at == odd { 2 } else { 1 })
+}
+
+async fn an_idle_node_with_another_state_is_found(role: Role) {
+    let (mut local, odd) = with_a_snapshot(role).await;
+    // A state that was read from a snapshot is no other one.
+    local.run(odd).await;
+    let applied = local.converge().await[0].applied;
+    let compared = async || figures(&local, COMPARED).iter().all(|at| *at >= applied).then_some(());
+    wait_until("the states to be compared", compared).await;
+    assert_eq!(figures(&local, DIFFERING), [0; 3]);
+    assert!(alerts(&local, role).is_empty());
+
+    local.stop(odd).await;
+    change_snapshot(&local.folder(odd));
+    local.run(odd).await;
+    let found = async || (figures(&local, DIFFERING) == only(odd)).then_some(());
+    wait_until("all to find the difference", found).await;
+    assert_eq!(alerts(&local, role), ["DsyncReplicasDiffer"]);
+    let (root, name) =
+        (root_cause(&local.endpoints()).await, local.status(odd).await.unwrap().node);
+    assert_eq!((&root["id"], &root["node"]), (&"DS-RAFT-015".into(), &name.into()), "{root}");
+
+    // As the doctor says.
+    local.stop(odd).await;
+    local.wipe(odd);
+    local.run(odd).await;
+    let mended = async || {
+        (figures(&local, DIFFERING) == [0; 3] && figures(&local, COMPARED)[odd] > 0).then_some(())
+    };
+    wait_until("the difference to be gone", mended).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_node_with_another_state_is_found() {
+    an_idle_node_with_another_state_is_found(Role::Lock).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_queue_node_with_another_state_is_found() {
+    an_idle_node_with_another_state_is_found(Role::Queue).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cache_node_with_another_state_is_found() {
+    an_idle_node_with_another_state_is_found(Role::Cache).await;
+}
+
+/// The log is never still for long enough that the nodes would hash its last entry.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_state_is_found_while_writes_go_on() {
+    let (mut local, odd) = with_a_snapshot(Role::Lock).await;
+    change_snapshot(&local.folder(odd));
+    let client = local.client();
+    local.run(odd).await;
+    wait_until("all to find the difference", async || {
+        holdings::open(&client, "busy", 3_600_000).await;
+        (figures(&local, DIFFERING) == only(odd)).then_some(())
+    })
+    .await;
+}

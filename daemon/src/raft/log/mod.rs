@@ -21,15 +21,16 @@
 //! 6. At a start, the last segment is first copied to a new file: then all bytes that were read are
 //!    certainly on disk, even after a failed fsync.
 //! 7. The end of the log is stored outside of it ([`EndKeeper`]) with each new segment, every half
-//!    minute of writing, and at a clean stop. If the log ends before that position, it has lost
-//!    data.
+//!    minute of writing, a few seconds after the last write, and at a clean stop. If the log ends
+//!    before that position, it has lost data.
 //!
 //! # Invalid records at a start
 //! An invalid record in an older segment or in a header is damage, and the log refuses to open. In
 //! the last segment, it is damage if a later valid record says, in `synced`, that this position was
 //! already on disk. Otherwise it is the remains of an interrupted write, which are removed with a
 //! log message. One kind of damage cannot be detected: in the bytes of the very last batches, if
-//! nothing was written after them and the end was not stored since. A clean stop closes this gap.
+//! nothing was written after them and the end was not stored since. A few seconds without
+//! writes, or a clean stop, close this gap.
 //!
 //! # Why not a crate
 //! `raft-log` writes to `std::fs` from its own thread. So neither the simulation, which stops a
@@ -42,6 +43,7 @@
 //! policy limits their size. One encoded entry has at most [`RECORD_MAX`] bytes. The queue holds
 //! [`QUEUE_MAX`] calls; further appends wait.
 
+mod committed;
 mod end;
 mod error;
 mod memory;

@@ -2,7 +2,8 @@
 
 use super::raft::{Group, ms};
 use super::seen::{NodeSeen, RaftSeen};
-use super::{Check, list};
+use super::{Check, list, replicas};
+use crate::raft::replicas::CONTRADICTED;
 
 /// Flushes that take longer than this are slow.
 const SLOW_FLUSH_US: u64 = 100_000;
@@ -33,6 +34,8 @@ impl LastWords {
         let (_, why) = words.split_once(": ")?;
         let (cause, fix) = if let Some(found) = taken(name, why) {
             found
+        } else if why.contains(CONTRADICTED) {
+            (why, replicas::renew(name))
         } else if let Some((cause, _)) = why.split_once(ADVICE) {
             let fix = format!(
                 "restore the file from an up-to-date copy; if there is none, and the others have \

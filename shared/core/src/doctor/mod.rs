@@ -23,6 +23,7 @@ mod network;
 mod queues;
 mod raft;
 mod redis;
+mod replicas;
 mod security;
 mod seen;
 mod stores;

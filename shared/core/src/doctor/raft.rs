@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use super::clusters::{self, Members};
 use super::disks::{self, ENDED};
-use super::members;
 use super::seen::{Dial, DialClass, NodeSeen, Observations, RaftSeen};
-use super::{Check, list};
+use super::{Check, list, members, replicas};
 use crate::node::Role;
 use crate::vec_map::VecMap;
 
@@ -54,7 +53,7 @@ impl<'a> Group<'a> {
         Self { role, nodes, voters, here, former, wiped }
     }
 
-    fn majority(&self) -> usize {
+    pub(super) fn majority(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 
@@ -165,6 +164,7 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
             found.extend(apart(&group));
         }
         found.extend(two_leaders(&group));
+        found.extend(replicas::checks(&group));
         found.extend(disks::checks(&group));
     }
     if found.is_empty() && !seen.nodes.is_empty() {

@@ -275,6 +275,16 @@ pub(super) const CHECKS: &[Entry] = &[
          host name.",
     ),
     check(
+        "DS-RAFT-015",
+        Raft,
+        21,
+        "replicas have the same state",
+        "Nodes compare hashes of their states after the same log entry, and these differ: clients \
+         get other answers when another node leads. The cause is a member that was restored from \
+         a disk image, faulty memory, or a bug. Save the data of the node that differs from the \
+         majority, and let it copy the state of the others.",
+    ),
+    check(
         "DS-SEC-001",
         Security,
         3,

@@ -264,3 +264,33 @@ fn the_last_words_of_a_node_are_told() {
     assert!(root.summary.contains("No space left on device"), "{root:?}");
     assert_eq!(root.fix, "lock-2: free space on that disk, then start the node again");
 }
+
+/// Each pair of nodes has found a difference; the first of them tells.
+fn differing(pairs: &[(usize, usize)]) -> Observations {
+    let mut seen = healthy();
+    for (one, other) in pairs {
+        for raft in &mut seen.nodes[one - 1].raft {
+            raft.problems.push(crate::raft::replicas::difference(&name(*other), 90));
+        }
+    }
+    seen
+}
+
+#[test]
+fn the_node_that_differs_from_the_majority_is_named() {
+    let seen = differing(&[(1, 2), (2, 1), (2, 3), (3, 2)]);
+    let report = root_is(&seen, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
+    assert_eq!(findings(&report).len(), 1, "{report:#?}");
+    assert!(fix(&report, "DS-RAFT-015").starts_with("stop lock-2, and save what lock-2 has"));
+    let mut seen = differing(&[(1, 2), (3, 2)]);
+    without(&mut seen, 2, DialClass::Refused);
+    root_is(&seen, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
+}
+
+#[test]
+fn without_a_majority_that_agrees_no_node_is_blamed() {
+    for pairs in [&[(1, 2), (2, 1)][..], &[(1, 2), (2, 3), (3, 1)]] {
+        let report = root_is(&differing(pairs), Verdict::Failed, "DS-RAFT-015", None);
+        assert!(fix(&report, "DS-RAFT-015").contains("choose the state to keep"));
+    }
+}

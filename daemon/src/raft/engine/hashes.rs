@@ -1,0 +1,67 @@
+//! Compares the hashes of this node's state with those of the other members.
+
+use std::time::Duration;
+
+use dsync::PeerConnection;
+use dsync::peer::{RaftCall, RaftReply, WITH_HASHES};
+use dsync_core::node::RaftId;
+use dsync_core::raft::replicas::{StateHash, difference};
+
+use super::Core;
+
+/// Timeout of a request for hashes.
+const WITHIN: Duration = Duration::from_secs(1);
+
+impl Core {
+    /// Hashes the state if that is due, without waiting for it. Called every few seconds.
+    pub(in crate::raft) fn hash_state(&self) {
+        let shared = &self.inner.shared;
+        let metrics = self.metrics();
+        let membership = metrics.membership_config.membership();
+        shared.hashes.compared.lock().keep_members(|id| membership.get_node(&id).is_some());
+        let replica = shared.machine.lock();
+        shared.hashes.look(self.reached().applied, &replica.machine);
+        drop(replica);
+        shared.hashes.hash(shared.in_place);
+    }
+
+    /// The latest hashes of this node.
+    pub(in crate::raft) fn hashes(&self) -> Vec<StateHash> {
+        self.inner.shared.hashes.compared.lock().own().collect()
+    }
+
+    /// Asks a member for its hashes, if its program has any, and compares them.
+    ///
+    /// # Errors
+    /// It does not tell them.
+    pub(in crate::raft) async fn compare_with(
+        &self,
+        id: RaftId,
+        link: &PeerConnection,
+    ) -> Result<(), String> {
+        if link.format() < WITH_HASHES {
+            return Ok(());
+        }
+        let told = link.raft(self.transport().destination(id)?, RaftCall::Hashes, WITHIN).await;
+        let told = told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
+        let RaftReply::Hashes(theirs) = told else { return Err("another answer".to_owned()) };
+        let news = self.inner.shared.hashes.compared.lock().compare(id, &theirs);
+        if let Some(index) = news {
+            let problem = difference(&self.transport().name_of(id), index);
+            tracing::error!("{problem}: `dsctl doctor cluster raft` names the node to mend");
+        }
+        Ok(())
+    }
+
+    /// A problem for each member that had another state when it was last compared.
+    pub(in crate::raft) fn differences(&self) -> Vec<String> {
+        let compared = self.inner.shared.hashes.compared.lock();
+        let name = |id| self.transport().name_of(id);
+        compared.differing().map(|(id, index)| difference(&name(id), index)).collect()
+    }
+
+    /// The last index at which a member was compared; 0 if there is none.
+    pub(in crate::raft) fn compared_index(&self) -> u64 {
+        self.inner.shared.hashes.compared.lock().compared()
+    }
+}

@@ -1,0 +1,57 @@
+//! Replicas whose states differ, as the nodes have found by comparing hashes.
+
+use std::collections::BTreeSet;
+
+use super::raft::Group;
+use super::{Check, list};
+use crate::raft::replicas::differs_from;
+
+const MANUAL: &str = "docs/operations.md, \"Replicas that differ\"";
+
+/// How a node gets the state of the others; its own may be all that is left of some writes.
+pub(super) fn renew(name: &str) -> String {
+    format!(
+        "save what {name} has (dsctl raft snapshot save --from DATA_DIR FILE); then, while the \
+         others have a leader, move its DATA_DIR away and start it: {MANUAL}"
+    )
+}
+
+/// Names the nodes that differ from a majority, or all that differ if no majority agrees.
+pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
+    // One report tells of both nodes: the other one may be down.
+    let (mut pairs, mut evidence) = (BTreeSet::new(), Vec::new());
+    for (node, raft) in &group.nodes {
+        for problem in &raft.problems {
+            let Some(other) = differs_from(problem) else { continue };
+            pairs.extend([(node.node.as_str(), other), (other, node.node.as_str())]);
+            evidence.push(format!("{}: {problem}", node.node));
+        }
+    }
+    if pairs.is_empty() {
+        return Vec::new();
+    }
+    let all: BTreeSet<&str> = pairs.iter().map(|(node, _)| *node).collect();
+    let is_odd = |node: &str| {
+        let others = pairs.iter().filter(|(one, _)| *one == node);
+        others.filter(|(_, other)| group.voters.contains(*other)).count() >= group.majority()
+    };
+    let sound = group.voters.iter().filter(|voter| !is_odd(voter)).count();
+    let role = group.role;
+    if sound >= group.majority() && pairs.iter().all(|(one, other)| is_odd(one) || is_odd(other)) {
+        let finding = |node: &str| {
+            let text = format!("{node} has another state than the majority of the {role} nodes");
+            Check::fail("DS-RAFT-015", text)
+                .at(node)
+                .evidence(evidence.clone())
+                .fix(format!("stop {node}, and {}", renew(node)))
+        };
+        return all.into_iter().filter(|node| is_odd(node)).map(finding).collect();
+    }
+    let names: Vec<String> = all.into_iter().map(str::to_owned).collect();
+    let text = format!("the states of {} differ, and none has a majority", list(&names));
+    let fix = format!(
+        "start the {role} nodes that are down, and ask again; if all run, choose the state to keep: \
+         {MANUAL}"
+    );
+    vec![Check::fail("DS-RAFT-015", text).evidence(evidence).fix(fix)]
+}
