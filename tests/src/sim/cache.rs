@@ -27,7 +27,8 @@ use super::backups::{restore, save_in_peace};
 use super::faults::{
     Fault, cache_schedule, late_schedule, links_schedule, moves_schedule, stops_schedule,
 };
-use super::hosts::{CLIENTS, Hosts, Told, ask_all, node_name, simulation, together};
+use super::hosts::{CLIENTS, Hosts, Told, node_name, simulation, together};
+use super::invariants::ask_and_compare;
 use crate::cache::hand::{Hand, set, text};
 use crate::cache::journal::{Journal, Summary};
 use crate::cache::load::{Mix, Work, look_on, seen, work};
@@ -364,14 +365,9 @@ fn finish(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>, seed: u
                 other => found.push(format!("of what was lost a node says {other:?}")),
             }
         }
-        let said = ask_all(&any, nodes, &trace).await;
-        let states: BTreeMap<u64, u64> = said.iter().map(|n| (n.applied, n.state_hash)).collect();
+        let said = ask_and_compare(&any, nodes, &trace, seed).await;
         if said.len() != nodes {
             found.push(format!("{} of {nodes} nodes tell their Raft status", said.len()));
-        }
-        let differ = said.iter().any(|n| states.get(&n.applied) != Some(&n.state_hash));
-        if differ {
-            found.push(format!("the nodes' states differ: {states:?}"));
         }
         *into.lock() = End { found, lost };
         Ok(())

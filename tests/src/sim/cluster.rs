@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 
 use super::backups::save_and_restore;
 use super::faults::{Fault, links_schedule, schedule};
-use super::hosts::{CLIENTS, Hosts, Told, ask_all, simulation, together};
-use super::invariants::{Invariants, Looks, Watched};
+use super::hosts::{CLIENTS, Hosts, Told, simulation, together};
+use super::invariants::{Invariants, Looks, Watched, ask_and_compare};
 use crate::history::{History, Recorder, SharedHistory, Us};
 use crate::load::{Mix, left, work};
 
@@ -222,11 +222,11 @@ impl World {
         let answers = Arc::new(Mutex::new(Vec::new()));
         let (client, nodes) = (self.hosts.client("asker"), self.setup.nodes);
         let (into, recorder) = (Arc::clone(&answers), Arc::clone(recorder));
-        let trace = self.hosts.trace().clone();
+        let (trace, seed) = (self.hosts.trace().clone(), self.setup.seed);
         let patience = Duration::from_millis(self.setup.mix.ttl_ms) + ALL_OVER;
         sim.client("asker", async move {
             recorder.remains(left(&client, patience).await);
-            let said = ask_all(&client, nodes, &trace).await;
+            let said = ask_and_compare(&client, nodes, &trace, seed).await;
             *into.lock() = said;
             Ok(())
         });

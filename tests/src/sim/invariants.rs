@@ -1,15 +1,62 @@
 //! What all nodes together keep after every step of a run.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use dsd::assembly::RunningNode;
 use dsd::raft::{Engine, Leadership, Reached};
 use dsd::roles::lock::LockState;
+use dsync::Client;
+use dsync::api::RaftStatus;
+use dsync_core::raft::replicas::differs_from;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::hosts::ask_all;
+use super::trace::Trace;
+
 /// Steps between two comparisons of whole states, which have to be encoded for it.
 const HASH_EVERY: u64 = 25;
+/// How often nodes are asked at the end until all are at one index, and the pause between.
+const LAST_LOOKS: (u32, Duration) = (100, Duration::from_millis(70));
+
+/// Asks every node for its Raft status after a run, when all have applied the same entries.
+///
+/// # Panics
+/// If they never have, or their states differ.
+pub(super) async fn ask_and_compare(
+    client: &Client,
+    nodes: usize,
+    trace: &Trace,
+    seed: u64,
+) -> Vec<RaftStatus> {
+    let (mut looks, pause) = LAST_LOOKS;
+    loop {
+        let said = ask_all(client, nodes, trace).await;
+        let states: Vec<_> = said.iter().map(|node| (node.applied, node.state_hash)).collect();
+        let mut problems = said.iter().flat_map(|node| &node.problems);
+        let found = problems.find(|problem| differs_from(problem).is_some());
+        assert!(found.is_none(), "seed {seed}: a node says {found:?}");
+        if are_one_state(&states, seed) {
+            return said;
+        }
+        looks -= 1;
+        assert!(looks > 0, "seed {seed}: the nodes' states cannot be compared: {states:?}");
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// True if all of these indexes are equal, and have a hash.
+///
+/// # Panics
+/// If the hashes are not equal too.
+fn are_one_state(states: &[(u64, u64)], seed: u64) -> bool {
+    let Some(first) = states.first() else { return true };
+    let compared = states.iter().all(|(index, hash)| *index == first.0 && *hash != 0);
+    let equal = states.iter().all(|state| state == first);
+    assert!(!compared || equal, "seed {seed}: the nodes' states differ at the end: {states:?}");
+    compared
+}
 
 /// A node that runs, as seen from outside of the simulation.
 #[derive(Debug)]
@@ -197,6 +244,14 @@ mod tests {
         let leads = |term| Some(Seen { leads: Some(term), ..Seen::default() });
         assert!(!breaks(&[(0, leads(1)), (1, leads(2)), (0, leads(3))]));
         assert!(breaks(&[(0, leads(1)), (0, None), (1, leads(1))]));
+    }
+
+    #[test]
+    #[should_panic(expected = "states differ at the end")]
+    fn a_run_ends_with_one_index_and_one_hash() {
+        assert!(are_one_state(&[(4, 1), (4, 1)], 1));
+        assert!(!are_one_state(&[(4, 1), (5, 2)], 1) && !are_one_state(&[(4, 0), (4, 0)], 1));
+        are_one_state(&[(4, 1), (4, 1), (4, 2)], 1);
     }
 
     #[test]

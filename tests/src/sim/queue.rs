@@ -1,7 +1,7 @@
 //! Runs queue nodes, their jobs in their own log, under a plan of faults, and judges what their clients
 //! saw.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::backups::{restore, save_in_peace};
 use super::faults::{links_schedule, schedule};
-use super::hosts::{CLIENTS, Hosts, Told, ask_all, simulation};
+use super::hosts::{CLIENTS, Hosts, Told, simulation};
+use super::invariants::ask_and_compare;
 use super::trace::Trace;
 use crate::jobs::hand::job;
 use crate::jobs::{Findings, Hand, Load, Mix};
@@ -95,11 +96,8 @@ async fn work(client: Client, seed: u64, trace: &Trace) -> Findings {
     let hand = Hand::new(client.clone(), "work");
     hand.audit().await;
     come_back(&hand.at("saved")).await;
-    let nodes = ask_all(&client, NODES, trace).await;
+    let nodes = ask_and_compare(&client, NODES, trace, seed).await;
     assert_eq!(nodes.len(), NODES, "seed {seed}: a node did not answer");
-    let states: BTreeSet<(u64, u64)> = nodes.iter().map(|n| (n.applied, n.state_hash)).collect();
-    let indexes: BTreeSet<u64> = nodes.iter().map(|n| n.applied).collect();
-    assert_eq!(states.len(), indexes.len(), "seed {seed}: nodes differ: {states:?}");
     found
 }
 
