@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn a_state_has_the_hash_of_its_encoding() {
         for count in [0, 1, 5_000, 100_000] {
-            let state = (Vec::from_iter(0..count), "x".repeat(count), 7_u8);
+            let state = ((0..count).collect::<Vec<_>>(), "x".repeat(count), 7_u8);
             let bytes = postcard::to_stdvec(&state).unwrap();
             assert_eq!(hash_later(state)().unwrap(), xxhash_rust::xxh3::xxh3_64(&bytes));
         }

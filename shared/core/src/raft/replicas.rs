@@ -161,7 +161,10 @@ mod tests {
         all.keep_members(|id| id != 2);
         assert_eq!(all.differing().count(), 0, "one is mended, and the other one replaced");
         (10..30).for_each(|index| all.add(at(index, 0)));
-        assert_eq!(all.own().map(|own| own.index).collect::<Vec<_>>(), Vec::from_iter(22..30));
+        assert_eq!(
+            all.own().map(|own| own.index).collect::<Vec<_>>(),
+            (22..30).collect::<Vec<_>>()
+        );
     }
 
     #[test]
