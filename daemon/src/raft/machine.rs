@@ -20,6 +20,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
+use super::hashes::Hashes;
 use super::problems::ProblemKind;
 use super::replica::{self, Replica, Response, Step};
 use super::snapshot::{Snapshot, SnapshotStore};
@@ -86,10 +87,11 @@ pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     /// The cluster, whose id contains the format at which it was formed.
     cluster: watch::Receiver<Option<ClusterId>>,
     pub(super) snapshots: SnapshotKeeper,
+    pub(super) hashes: Hashes,
     /// Why this machine has failed, as a message for operators.
     pub(super) failed: OnceLock<String>,
     /// Run blocking work in place, as needed by simulations.
-    in_place: bool,
+    pub(super) in_place: bool,
     /// The machine is known to have its origin, so proposals need not lock it to find out.
     has_origin: AtomicBool,
     /// The last field, so that the type of the machine can be forgotten.
@@ -111,6 +113,7 @@ impl<M: Machine> Shared<M> {
             applied: watch::Sender::new(AppliedState { last, membership, format: Format::FIRST }),
             cluster,
             snapshots: SnapshotKeeper::new(snapshots),
+            hashes: Hashes::default(),
             failed: OnceLock::new(),
             in_place,
             has_origin: AtomicBool::new(false),
@@ -165,6 +168,7 @@ impl Shared {
             EntryPayload::Normal(Proposal { t_ms, nonce, data }) => {
                 let term = id.committed_leader_id().term;
                 let at = At { index: id.index(), term, t_ms };
+                let before_ms = machine.machine.now_ms();
                 let response = match machine.step(at, &data)? {
                     Step::Done(response) => response,
                     Step::Restore(backup) => {
@@ -176,6 +180,7 @@ impl Shared {
                     }
                 };
                 self.time.lock().applied(machine.machine.now_ms());
+                self.hashes.applied(at.index, before_ms, &machine.machine);
                 answer = self.pending.take(nonce, term).map(|waiting| (waiting, response));
             }
         }
@@ -265,7 +270,7 @@ impl Shared {
 const BEHIND: i32 = 5;
 
 /// Lets those who are served come before this thread, which needs seconds of a core for a large state.
-fn stand_back() {
+pub(super) fn stand_back() {
     if let Err(error) = rustix::process::setpriority_process(None, BEHIND) {
         tracing::debug!(%error, "a snapshot is built with the usual priority");
     }

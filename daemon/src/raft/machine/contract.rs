@@ -9,6 +9,8 @@ use dsync_core::numbers::Origin;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::raft::hashes::Digest;
+
 /// Appends the encoded state to a buffer. It is the state at the time this was created, even if the
 /// machine has changed since.
 pub type Encode = Box<dyn FnOnce(Vec<u8>) -> io::Result<Vec<u8>> + Send>;
@@ -45,6 +47,12 @@ pub trait Machine: Send + 'static {
     /// not give that time back.
     fn backup(&self, _now_ms: u64) -> Encode {
         self.frozen()
+    }
+    /// The hash of [`frozen`](Self::frozen), to be computed later. With
+    /// [`hash_later`](crate::raft::hash_later), that needs no copy in memory.
+    fn digest(&self) -> Digest {
+        let encode = self.frozen();
+        Box::new(|| Ok(xxhash_rust::xxh3::xxh3_64(&encode(Vec::new())?)))
     }
     /// Approximate size of the encoded state in bytes.
     fn weight(&self) -> u64;
@@ -89,6 +97,7 @@ pub(in crate::raft) trait AnyMachine: Send + 'static {
     fn apply_bytes(&mut self, at: At, command: &[u8]) -> postcard::Result<Box<dyn Any + Send>>;
     fn frozen(&self) -> Encode;
     fn backup(&self, now_ms: u64) -> Encode;
+    fn digest(&self) -> Digest;
     fn weight(&self) -> u64;
     /// [`Machine::read`]
     fn reader(&self) -> Read<AnyState>;
@@ -120,6 +129,10 @@ impl<M: Machine> AnyMachine for M {
 
     fn backup(&self, now_ms: u64) -> Encode {
         with_room(Machine::weight(self), Machine::backup(self, now_ms))
+    }
+
+    fn digest(&self) -> Digest {
+        Machine::digest(self)
     }
 
     fn weight(&self) -> u64 {

@@ -15,7 +15,7 @@ use dsync_core::numbers::Origin;
 use tokio::sync::{oneshot, watch};
 
 use super::watchers::Watchers;
-use crate::raft::{Count, Encode, Machine, Read, encode_later};
+use crate::raft::{Count, Digest, Encode, Machine, Read, encode_later, hash_later};
 use crate::telemetry::Metrics;
 
 /// Maximum number of events that are kept for watchers. A watcher that is further behind must start
@@ -241,6 +241,10 @@ impl Machine for LockState {
 
     fn frozen(&self) -> Encode {
         encode_later(self.machine.frozen())
+    }
+
+    fn digest(&self) -> Digest {
+        hash_later(self.machine.frozen())
     }
 
     fn weight(&self) -> u64 {

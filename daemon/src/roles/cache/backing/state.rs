@@ -10,7 +10,7 @@ use dsync_core::lock::At;
 use dsync_core::numbers::Origin;
 use tokio::sync::watch;
 
-use crate::raft::{Count, Encode, Machine, Read, encode_later};
+use crate::raft::{Count, Digest, Encode, Machine, Read, encode_later, hash_later};
 use crate::roles::proposer::Batched;
 use crate::telemetry::Metrics;
 
@@ -68,6 +68,10 @@ impl Machine for BackingState {
 
     fn backup(&self, now_ms: u64) -> Encode {
         encode_later(self.machine.backup(now_ms))
+    }
+
+    fn digest(&self) -> Digest {
+        hash_later(self.machine.frozen())
     }
 
     fn weight(&self) -> u64 {
