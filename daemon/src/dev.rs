@@ -72,6 +72,7 @@ pub fn node(role: Role, number: usize, ports: &Ports, data_dir: &Path) -> NodeCo
         advertise: address(&port),
         peers: own.iter().filter(|p| **p != port).map(address).collect(),
         cluster: elsewhere.flat_map(|other| ports.of(other)).map(address).collect(),
+        absolute_names: Vec::new(),
         store: Store::Raft,
         redis: None,
         timers: Timers::default(),

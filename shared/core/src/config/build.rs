@@ -2,7 +2,8 @@
 
 use super::cache::cache;
 use super::identity::{
-    NODE_ID_MAX, advertise, data_dir, host, is_id_letter, neighbours, node_id, parse_id, port, role,
+    NODE_ID_MAX, absolute_names, advertise, data_dir, host, is_id_letter, neighbours, node_id,
+    parse_id, port, role,
 };
 use super::limits::limits;
 use super::problem::{Refused, Warning};
@@ -105,6 +106,7 @@ pub fn resolve(inputs: Inputs) -> Result<Resolved, Refused> {
         advertise: advertise.to_string(),
         peers: peers.iter().map(Address::to_string).collect(),
         cluster: cluster.iter().map(Address::to_string).collect(),
+        absolute_names: absolute_names(values),
         data_dir,
         store,
         redis,

@@ -141,6 +141,9 @@ pub struct NodeConfig {
     pub peers: Vec<String>,
     /// CLUSTER_ADDRESSES: some nodes of other roles.
     pub cluster: Vec<String>,
+    /// The hosts above that were written with a final dot. It counts for look-ups, but is not part
+    /// of the addresses, which nodes compare.
+    pub absolute_names: Vec<String>,
     /// DATA_DIR.
     pub data_dir: String,
     /// Where the role stores its state.

@@ -42,6 +42,7 @@ pub use docker::{
     check_docker, copies, expanded, is_ignored, locked,
 };
 pub use host::{HostSeen, Occupied, check_host};
+pub use network::LookUp;
 pub use redis::UNSYNCED;
 pub use seen::{
     Dial, DialClass, HandedSeen, Listed, NodeSeen, Observations, ProbeSeen, QueuesSeen, RaftSeen,
