@@ -143,6 +143,8 @@ struct Told {
     address: String,
     node: Option<String>,
     role: Option<Role>,
+    /// It has answered the last greeting of the node that knows it.
+    is_greeted: bool,
     /// The node that knows it, and the route there.
     by: (String, Route),
 }
@@ -163,7 +165,10 @@ async fn told_of(ctx: &Ctx, met: &[ReachedNode]) -> Vec<Told> {
                 old.role = old.role.or(role);
             } else {
                 let by = (one.info.node.clone(), one.way.clone());
-                all.push(Told { address, node, role, by });
+                let is_greeted = one.info.peers.iter().any(|peer| {
+                    peer.address == address && peer.node.is_some() && peer.last_error.is_none()
+                });
+                all.push(Told { address, node, role, is_greeted, by });
             }
         }
     }
@@ -173,24 +178,36 @@ async fn told_of(ctx: &Ctx, met: &[ReachedNode]) -> Vec<Told> {
 /// Asks the nodes that others know: directly if they can be reached from here, or else through the
 /// node that knows them. There are two rounds, for the nodes that these know.
 async fn meet_those_told_of(ctx: &Ctx, reach: &mut Vec<Reach>, met: &mut Vec<ReachedNode>) {
-    for _ in 0..2 {
-        let mut unmet = Vec::new();
+    for round in 0..2 {
+        let (mut unmet, mut shut_off) = (Vec::new(), Vec::new());
         for told in told_of(ctx, met).await {
             // Not by its name: another node may have the same.
             let is_it = |one: &ReachedNode| one.info.address == told.address;
             if let Some(dialed) = reach.iter_mut().find(|dialed| dialed.address == told.address) {
                 // The name of this address is known now.
-                dialed.node = dialed.node.take().or(told.node);
+                dialed.node = dialed.node.take().or_else(|| told.node.clone());
                 dialed.role = dialed.role.or(told.role);
+                // It is not down if only new connections fail, or only those from here.
+                let class = dialed.dial.class;
+                let is_closed = class.is_nobody() || class == DialClass::Timeout;
+                if round == 0 && is_closed && told.is_greeted && !met.iter().any(is_it) {
+                    shut_off.push(told);
+                }
             } else if !met.iter().any(is_it) {
                 unmet.push(told);
             }
         }
-        if unmet.is_empty() {
+        if unmet.is_empty() && shut_off.is_empty() {
             return;
         }
-        let asked = unmet.into_iter().map(|told| ask_told(ctx, told));
-        for (dialed, found) in join_all(asked).await {
+        let (asked, inside) = tokio::join!(
+            join_all(unmet.into_iter().map(|told| ask_told(ctx, told))),
+            join_all(shut_off.into_iter().map(|told| ask_through(ctx, told))),
+        );
+        for one in inside.into_iter().flatten() {
+            add(met, one);
+        }
+        for (dialed, found) in asked {
             reach.push(dialed);
             let infos: Vec<&NodeInfo> = met.iter().map(|one| &one.info).collect();
             if let Some(one) = found.filter(|one| !seen::is_stranger(&infos, &one.info)) {
@@ -200,8 +217,15 @@ async fn meet_those_told_of(ctx: &Ctx, reach: &mut Vec<Reach>, met: &mut Vec<Rea
     }
 }
 
+/// Asks a node through the one that knows it.
+async fn ask_through(ctx: &Ctx, told: Told) -> Option<ReachedNode> {
+    let way = Route { client: told.by.1.client, target: Some(told.address.clone()) };
+    let info = way.info(ctx).await.ok()?;
+    Some(ReachedNode { way, reached: told.address, info })
+}
+
 async fn ask_told(ctx: &Ctx, told: Told) -> (Reach, Option<ReachedNode>) {
-    let Told { address, node, role, by: (by, way) } = told;
+    let Told { address, node, role, by: (by, way), .. } = told;
     let through = Route { client: way.client, target: Some(address.clone()) };
     // At the same time, because each may take a second.
     let (dial, inside) = tokio::join!(dial_from_here(ctx, &address), through.info(ctx));

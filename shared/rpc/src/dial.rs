@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use dsync_core::doctor::LookUp;
 use dsync_core::format::Format;
 pub use dsync_core::promised::Class;
 use tokio::io::AsyncWriteExt;
@@ -12,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use crate::api::DialReport;
 use crate::foreign::{Protocol, server_protocol};
 use crate::greet::{Line, read_line};
-use crate::net::{NameError, Net, Stream};
+use crate::net::{NameError, Net, Stream, split_address};
 use crate::preamble::{Greeting, Hail, Malformed, PROTO, format_of, parse_reply};
 use crate::secure::{NoHandshake, Trouble, member_of};
 
@@ -54,13 +55,14 @@ pub(crate) fn whole_ms(time: Duration) -> String {
     format!("{} ms", (time + Duration::from_micros(500)).as_millis())
 }
 
-/// Connects to `address`, greets, disconnects, and reports the result. Never fails.
+/// Connects to `address`, greets, disconnects, and reports the result, and how the look-up of its
+/// host went. Never fails.
 ///
 /// # Cancel safety
 /// Cancel safe.
 pub async fn check(net: &Net, address: &str, hail: &Hail, limit: Duration) -> DialReport {
     let started = Instant::now();
-    match dial(net, address, hail, limit).await {
+    let mut report = match dial(net, address, hail, limit).await {
         Ok(Greeted { greeting, .. }) => DialReport {
             class: Class::Ok.as_str().to_owned(),
             detail: format!("{} node {}, version {}", greeting.role, greeting.id, greeting.version),
@@ -68,7 +70,15 @@ pub async fn check(net: &Net, address: &str, hail: &Hail, limit: Duration) -> Di
             elapsed_ms: millis(started.elapsed()),
         },
         Err(error) => error.report(),
+    };
+    // The connection did not wait for a slow name server.
+    let within = (limit / 2).saturating_sub(started.elapsed());
+    if report.class != Class::Dns.as_str()
+        && let Some(look_up) = net.look_up(address, within).await
+    {
+        report.detail = format!("{}; {look_up}", report.detail);
     }
+    report
 }
 
 /// A connection after its greeting.
@@ -111,7 +121,8 @@ async fn try_dial(
     let line = Hail { auth: shown, ..hail.clone() };
     let line = line.encode().map_err(|error| (Class::Parse, error.to_string(), None))?;
     let late = || (Class::Timeout, format!("no answer within {}", whole_ms(limit)), None);
-    let found = timeout(limit, net.addresses(address)).await.map_err(|_| late())?;
+    let slow = |_| unresolved(address, format!("DNS gave no answer in {}", whole_ms(limit)));
+    let found = timeout(limit, net.addresses(address)).await.map_err(slow)?;
     let found = found.map_err(|error| dial_failure(&error))?;
     let (mut left, mut failed) = (u32::try_from(found.len()).unwrap_or(u32::MAX), None::<Failed>);
     for one in &found {
@@ -128,17 +139,29 @@ async fn try_dial(
             Err(_) => {}
         }
     }
-    Err(failed.unwrap_or_else(late))
+    let failed = failed.unwrap_or_else(late);
+    // No machine is at the last known address: only DNS could tell where the node is now.
+    if matches!(failed.0, Class::Timeout | Class::Unreachable)
+        && let Some(LookUp::Failed(_, why)) = net.look_up(address, Duration::ZERO).await
+    {
+        return Err(unresolved(address, format!("{why}; at its last known address: {}", failed.1)));
+    }
+    Err(failed)
+}
+
+fn unresolved(address: &str, why: String) -> Failed {
+    let host = split_address(address).map_or(address, |(host, _)| host).to_owned();
+    (Class::Dns, NameError { host, why }.to_string(), None)
 }
 
 /// Words in the details of a failure, by which its class is found where only the text was kept.
 const WORDS: [(&str, Class); 15] = [
+    ("does not resolve", Class::Dns),
     ("connection refused", Class::Refused),
     ("a process listens there but", Class::Silent),
     ("no reply within", Class::Silent),
     ("no answer within", Class::Timeout),
     ("closed without an answer", Class::Reset),
-    ("does not resolve", Class::Dns),
     ("Redis answers at this address", Class::Redis),
     ("HTTP server answers at this address", Class::Http),
     ("TLS server answers at this address", Class::Tls),
@@ -337,6 +360,7 @@ mod tests {
             dial_failure(&io::Error::from(io::ErrorKind::ConnectionRefused)),
             dial_failure(&io::Error::from_raw_os_error(113)),
             dial_failure(&io::Error::other(name)),
+            unresolved("box:1", "at its last known address: no answer within 1 ms".to_owned()),
         ] {
             assert_eq!(class_of(&detail), Some(class), "{detail}");
         }

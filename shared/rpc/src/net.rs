@@ -8,12 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use dsync_core::doctor::LookUp;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::secure::Token;
 
+mod absolute;
+mod resolver;
 mod tcp;
 
+#[doc(hidden)]
+pub use absolute::with_absolute_names;
+#[doc(hidden)]
+pub use resolver::{NotFound, Query, Resolver};
 pub use tcp::{TcpNetwork, split_address};
 
 /// A connection of any kind of network.
@@ -64,6 +71,15 @@ pub trait Network: Send + Sync + fmt::Debug {
     /// Cancel safe.
     async fn addresses(&self, address: &str) -> io::Result<Vec<String>> {
         Ok(vec![address.to_owned()])
+    }
+    /// How the look-ups of the host in `host:port` go, after waiting at most `within` for a running
+    /// one; `None` if there was none.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    #[doc(hidden)]
+    async fn look_up(&self, _address: &str, _within: Duration) -> Option<LookUp> {
+        None
     }
     /// Listens on `host:port`.
     ///

@@ -9,7 +9,8 @@ use super::problem::shown;
 /// Maximum number of addresses in a list.
 pub const ADDRESSES_MAX: usize = 64;
 
-/// A host and a port in normalised form: names in lower case, IP addresses in standard notation.
+/// A host and a port in normalised form: names in lower case and without a final dot, IP addresses
+/// in standard notation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
     /// A host name or an IP address, IPv6 without brackets.
@@ -143,13 +144,33 @@ pub(super) fn is_unspecified(host: &str) -> bool {
         .any(|ip| host.parse::<IpAddr>().is_ok_and(|host| host == *ip))
 }
 
+fn entries(list: &str) -> impl Iterator<Item = &str> {
+    let between = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
+    list.split(between).filter(|entry| !entry.is_empty())
+}
+
+/// The names in a list of hosts or addresses that are written with a final dot, in normalised form.
+pub(super) fn absolute_hosts(list: &str) -> impl Iterator<Item = String> {
+    entries(list).filter_map(|entry| {
+        let bare = strip(entry).ok()?;
+        let host = split(bare).map_or(bare, |(host, _)| host);
+        parse_host(host).ok().filter(|_| host.ends_with('.'))
+    })
+}
+
+/// `[host]:port`, if the text is an IPv6 address whose last group looks like a port.
+pub(super) fn with_brackets(text: &str, own_port: u16) -> Option<String> {
+    let (host, last) = text.rsplit_once(':')?;
+    let port = parse_port(last).ok().filter(|port| *port == own_port || *port >= 1_000)?;
+    host.parse::<Ipv6Addr>().ok().map(|_| host_port(host, port))
+}
+
 /// Parses a list separated by commas, semicolons or spaces; empty entries are ignored.
 ///
 /// # Errors
 /// All invalid and duplicate entries, and a list that is too long.
 pub(super) fn parse_list(text: &str) -> Result<Vec<Address>, Vec<String>> {
-    let between = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
-    let entries: Vec<&str> = text.split(between).filter(|entry| !entry.is_empty()).collect();
+    let entries: Vec<&str> = entries(text).collect();
     if entries.len() > ADDRESSES_MAX {
         return Err(vec![format!(
             "lists {} addresses, the limit is {ADDRESSES_MAX}",

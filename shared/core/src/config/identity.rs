@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
-use super::address::{is_loopback, is_unspecified, parse_host, parse_list, parse_port};
+use super::address::{
+    absolute_hosts, is_loopback, is_unspecified, parse_host, parse_list, parse_port, with_brackets,
+};
 use super::problem::shown;
 use super::values::Values;
 use super::{AUTO, Address, Key};
@@ -78,6 +80,16 @@ pub(super) fn advertise(
          NODE_ADVERTISE=node_lock_1:8001";
     let port = port?;
     let result = if let Some(given) = values.get(Key::NodeAdvertise) {
+        if parse_host(&given.value).is_ok()
+            && let Some(meant) = with_brackets(&given.value, port)
+        {
+            let text = &given.value;
+            let message = format!(
+                "NODE_ADVERTISE={text} is read as an IPv6 address without a port: write {meant} if \
+                 it ends with the port, otherwise [{text}]:{port}"
+            );
+            values.warn(&given.place, message);
+        }
         values.read(Key::NodeAdvertise, None, FIX, |text| {
             let parsed = match parse_host(text) {
                 Ok(host) => Address { host, port },
@@ -116,6 +128,13 @@ pub(super) fn advertise(
         values.settle(Key::NodeAdvertise, address.to_string());
     }
     result
+}
+
+/// The host names of nodes that are written with a final dot.
+pub(super) fn absolute_names(values: &Values) -> Vec<String> {
+    let keys = [Key::NodeHost, Key::NodeAdvertise, Key::PeerAddresses, Key::ClusterAddresses];
+    let lists: Vec<_> = keys.into_iter().filter_map(|key| values.get(key)).collect();
+    lists.iter().flat_map(|given| absolute_hosts(&given.value)).collect()
 }
 
 /// Peers and nodes of other roles, without this node.

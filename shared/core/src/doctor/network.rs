@@ -2,6 +2,7 @@
 
 mod good;
 mod lists;
+mod names;
 mod others;
 mod unanswered;
 mod ways;
@@ -12,6 +13,8 @@ use super::security::{self, shut};
 use super::seen::{Dial, DialClass, Listed, NodeSeen, Observations, Reach};
 use super::{Check, clusters, list};
 use crate::vec_map::VecMap;
+
+pub use names::LookUp;
 
 /// All checks of the network.
 pub(super) fn checks(seen: &Observations) -> Vec<Check> {
@@ -29,6 +32,7 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
     found.extend(from_here(seen));
     found.extend(lists::agreement(seen));
     found.extend(versions(seen));
+    found.extend(names::checks(seen, &found));
     once(&mut found);
     found.extend(good::checks(seen, &found));
     found
@@ -89,9 +93,14 @@ fn anybody(seen: &Observations) -> Option<Check> {
     let ended: Vec<_> = behind.iter().filter_map(|one| one.trouble()).collect();
     let down: Vec<&str> =
         behind.iter().filter(|one| one.state == "exited").map(|one| one.name.as_str()).collect();
-    let no_way = seen.reach.iter().all(|one| one.dial.class == DialClass::Unreachable);
+    let all =
+        |class| !seen.reach.is_empty() && seen.reach.iter().all(|one| one.dial.class == class);
     let fix = match (ended.first(), down.as_slice()) {
-        (None, _) if no_way && !seen.reach.is_empty() => {
+        (None, _) if all(DialClass::Dns) => {
+            "check the host names of the endpoints, and DNS on this machine (getent hosts)"
+                .to_owned()
+        }
+        (None, _) if all(DialClass::Unreachable) => {
             "check the network of this machine: it has no route to the nodes (ip route get)"
                 .to_owned()
         }
@@ -273,7 +282,11 @@ fn of_a_peer_that_does_not(
         return Some(check.because(said));
     }
     let way = ways::closed(seen, node, (peer, &name));
-    let check = way.unwrap_or_else(|| absent(&name, peer, dial).at(name));
+    let check = match way {
+        Some(_) if dial.class == DialClass::Dns => names::unresolved(node, (peer, &name)),
+        Some(check) => check,
+        None => absent(&name, peer, dial).at(name),
+    };
     Some(explained(seen, peer, check.because(said)))
 }
 
@@ -336,7 +349,7 @@ fn absent(name: &str, address: &str, dial: &Dial) -> Check {
             "DS-NET-002",
             format!("{name}{where_} cannot be found: its host name does not resolve"),
         )
-        .fix(format!("start {name}; if it is running, correct the host in {address}")),
+        .fix(format!("start {name}; if it is running, check DNS, and the host in {address}")),
         DialClass::Busy => {
             Check::warn("DS-NET-012", format!("{name}{where_} accepts no more connections")).fix(
                 format!("check the log of {name}: it is stopping, or has too many connections"),

@@ -1,17 +1,28 @@
 //! The real network: TCP and the clocks of this machine.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use dsync_core::doctor::LookUp;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 
 use crate::dial::whole_ms;
 
-use super::{Listener, NameError, Network, Stream};
+use super::{Listener, Network, NotFound, Query, Resolver, Stream};
+
+/// The names that this process has looked up.
+static RESOLVER: Resolver = Resolver::new();
+/// How glibc and musl say that a name does not exist; the standard library keeps only their text.
+const NO_SUCH_NAME: [&str; 4] = [
+    "Name or service not known",
+    "No address associated with hostname",
+    "Name does not resolve",
+    "Name has no usable address",
+];
 
 /// Maximum number of connections that the kernel queues for us.
 const BACKLOG: u32 = 4_096;
@@ -34,7 +45,8 @@ const BOOT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 /// TCP, with the socket options that a lock service needs.
 ///
 /// Small messages are sent immediately (`TCP_NODELAY`), and a dead peer is detected within 25 s
-/// (keepalive, TCP_USER_TIMEOUT).
+/// (keepalive, TCP_USER_TIMEOUT). Host names are looked up for each connection; while DNS is slow or
+/// down, the addresses that a name last had in this process are used.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TcpNetwork;
 
@@ -68,6 +80,12 @@ impl Network for TcpNetwork {
 
     async fn addresses(&self, address: &str) -> io::Result<Vec<String>> {
         Ok(resolve(address).await?.iter().map(ToString::to_string).collect())
+    }
+
+    async fn look_up(&self, address: &str, within: Duration) -> Option<LookUp> {
+        // No name server is asked for it.
+        let (host, _) = split_address(address).ok().filter(|(host, _)| *host != "localhost")?;
+        RESOLVER.look_up(host, within).await
     }
 
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
@@ -157,17 +175,38 @@ pub fn split_address(address: &str) -> io::Result<(&str, u16)> {
 
 async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     let (host, port) = split_address(address)?;
-    let failed = |why: String| {
-        io::Error::new(io::ErrorKind::NotFound, NameError { host: host.to_owned(), why })
+    if let Ok(ip) = host.parse::<IpAddr>() {
+        return Ok(vec![SocketAddr::new(ip, port)]);
+    }
+    let found = RESOLVER.find(host, |query| ask_system(host.to_owned(), query)).await;
+    let mut found = found.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))?;
+    for one in &mut found {
+        one.set_port(port);
+    }
+    Ok(found)
+}
+
+/// Looks up a host on a thread of its own: on the blocking pool, the end of the runtime would wait
+/// for a name server.
+fn ask_system(host: String, query: Query) {
+    let ask = move || {
+        let begun = Instant::now();
+        let found = (host.as_str(), 0).to_socket_addrs().map(Iterator::collect).map_err(|error| {
+            let why = error.to_string();
+            let is_certain = NO_SUCH_NAME.iter().any(|words| why.contains(words));
+            if is_certain { NotFound::NoSuchName(why) } else { NotFound::Unknown(why) }
+        });
+        query.answer(found, begun.elapsed());
     };
-    let found: Vec<SocketAddr> =
-        lookup_host((host, port)).await.map_err(|e| failed(e.to_string()))?.collect();
-    if found.is_empty() { Err(failed("no address".to_owned())) } else { Ok(found) }
+    if let Err(error) = std::thread::Builder::new().name("look-up".to_owned()).spawn(ask) {
+        tracing::warn!(%error, "cannot start a thread to look up a host name");
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::NameError;
 
     #[test]
     fn addresses() {

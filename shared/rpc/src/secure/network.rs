@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::BytesMut;
 use dsync_core::access::Member;
+use dsync_core::doctor::LookUp;
 use parking_lot::RwLock;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
@@ -151,6 +152,10 @@ impl Network for SecureNetwork {
 
     async fn addresses(&self, address: &str) -> io::Result<Vec<String>> {
         self.inner.addresses(address).await
+    }
+
+    async fn look_up(&self, address: &str, within: Duration) -> Option<LookUp> {
+        self.inner.look_up(address, within).await
     }
 
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {

@@ -287,6 +287,26 @@ fn lists_that_do_not_agree() {
     root_is(&seen, Verdict::Degraded, "DS-NET-004", Some("lock-3"));
 }
 
+#[test]
+fn dns_is_blamed_only_for_the_names_of_running_nodes() {
+    let with = |look_up: LookUp| {
+        let mut seen = healthy();
+        seen.nodes[0].dials.get_mut("h:8002").unwrap().detail = format!("lock node; {look_up}");
+        seen
+    };
+    assert_eq!(findings(&report(&with(LookUp::Took(299)))), []);
+    for bad in [LookUp::Took(300), LookUp::Running(500), LookUp::Failed(1, "x".to_owned())] {
+        root_is(&with(bad), Verdict::Degraded, "DS-NET-013", Some("lock-1"));
+    }
+    let mut seen = healthy();
+    seen.nodes[0].dials.insert("h:8002".to_owned(), not(DialClass::Dns));
+    root_is(&seen, Verdict::Failed, "DS-NET-013", Some("lock-1"));
+    // The name of a stopped container is gone with it.
+    let mut seen = healthy();
+    without(&mut seen, 3, DialClass::Dns);
+    root_is(&seen, Verdict::Failed, "DS-NET-002", Some("lock-3"));
+}
+
 /// Names of containers do not resolve outside of them: what the nodes see counts.
 #[test]
 fn what_only_the_outside_does_not_see_is_no_finding() {

@@ -1,0 +1,216 @@
+//! Host names and their last known addresses.
+//!
+//! Every new connection to a name starts a look-up, so that a changed address is followed at once.
+//! But if the name has resolved before, the connection waits only a moment for the answer, and
+//! otherwise uses the last known addresses: an election cannot wait for a name server. Look-ups run
+//! in the background, and their answers are kept even if the caller has given up. A name is only
+//! forgotten when a name server says that it does not exist.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_core::doctor::LookUp;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::NameError;
+use crate::dial::millis;
+
+/// How long a look-up is waited for if there are known addresses: enough for a healthy name server,
+/// and a small part of the time of a vote.
+const GRACE: Duration = Duration::from_millis(50);
+/// A look-up that takes longer does not delay the next one: its packet may be lost, while the name
+/// server is back.
+const OVERDUE: Duration = Duration::from_secs(1);
+/// Maximum number of running look-ups of one name.
+const RUNNING_MAX: usize = 8;
+/// Maximum number of names; the one that was not used for the longest time makes room.
+const NAMES_MAX: usize = 1_024;
+
+/// Why a look-up has found no address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NotFound {
+    /// The name does not exist.
+    NoSuchName(String),
+    /// No name server could tell.
+    Unknown(String),
+}
+
+/// What is known about one name.
+#[derive(Debug, Default)]
+struct Known {
+    addresses: Vec<SocketAddr>,
+    /// The start of the look-up that has decided them.
+    since: Option<Instant>,
+    /// The starts of the running look-ups, the oldest first.
+    running: Vec<Instant>,
+    /// The look-up that ended last: its duration, and why it failed.
+    last: Option<(Duration, Option<String>)>,
+}
+
+/// The names that were looked up, and when each was last used.
+#[derive(Debug, Default)]
+pub struct Resolver(Mutex<BTreeMap<String, (Instant, Arc<watch::Sender<Known>>)>>);
+
+/// A running look-up. Dropping it ends it without a result.
+#[derive(Debug)]
+pub struct Query {
+    name: Arc<watch::Sender<Known>>,
+    begun: Instant,
+}
+
+impl Query {
+    /// Records the result, and the time that it took.
+    pub fn answer(self, found: Result<Vec<SocketAddr>, NotFound>, took: Duration) {
+        let (addresses, why) = match found {
+            Ok(addresses) => (Some(addresses), None),
+            Err(NotFound::NoSuchName(why)) => (Some(Vec::new()), Some(why)),
+            Err(NotFound::Unknown(why)) => (None, Some(why)),
+        };
+        // Those who wait are woken by the drop.
+        self.name.send_if_modified(|known| {
+            known.last = Some((took, why));
+            if let Some(addresses) = addresses.filter(|_| known.since <= Some(self.begun)) {
+                (known.addresses, known.since) = (addresses, Some(self.begun));
+            }
+            false
+        });
+    }
+}
+
+impl Drop for Query {
+    fn drop(&mut self) {
+        self.name.send_modify(|known| known.running.retain(|begun| *begun != self.begun));
+    }
+}
+
+impl Resolver {
+    /// Knows no name.
+    pub const fn new() -> Self {
+        Self(Mutex::new(BTreeMap::new()))
+    }
+
+    /// The addresses of a host. `start` begins a look-up in the background, and must not block.
+    ///
+    /// # Errors
+    /// The look-up has failed, and no address is known.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the look-up goes on, and the next call has its answer.
+    pub async fn find(
+        &self,
+        host: &str,
+        start: impl FnOnce(Query),
+    ) -> Result<Vec<SocketAddr>, NameError> {
+        let now = Instant::now();
+        let name = self.name(host, now);
+        let mut news = name.subscribe();
+        let mut running = None;
+        name.send_if_modified(|known| {
+            let is_full = known.running.len() >= RUNNING_MAX;
+            running = known.running.last().copied().filter(|at| is_full || now < *at + OVERDUE);
+            if running.is_none() {
+                known.running.push(now);
+            }
+            false
+        });
+        if running.is_none() {
+            start(Query { name: Arc::clone(&name), begun: now });
+        }
+        let is_known = !name.borrow().addresses.is_empty();
+        if is_known {
+            drop(timeout_at(running.unwrap_or(now) + GRACE, news.changed()).await);
+        } else {
+            drop(news.changed().await);
+        }
+        let known = name.borrow();
+        if known.addresses.is_empty() {
+            let why = known.last.as_ref().and_then(|(_, why)| why.clone());
+            let why = why.unwrap_or_else(|| "no address".to_owned());
+            return Err(NameError { host: host.to_owned(), why });
+        }
+        Ok(known.addresses.clone())
+    }
+
+    /// How the look-ups of a host go, after waiting at most `within` for a running one; `None` if
+    /// there was none.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn look_up(&self, host: &str, within: Duration) -> Option<LookUp> {
+        let mut name = self.0.lock().get(host)?.1.subscribe();
+        let newest = name.borrow().running.last().copied();
+        if let Some(newest) = newest.filter(|_| !within.is_zero()) {
+            let ended = name.wait_for(|known| !known.running.contains(&newest));
+            if timeout(within, ended).await.is_err() {
+                return Some(LookUp::Running(millis(newest.elapsed())));
+            }
+        }
+        let (took, why) = name.borrow().last.clone()?;
+        Some(match why {
+            None => LookUp::Took(millis(took)),
+            Some(why) => LookUp::Failed(millis(took), why),
+        })
+    }
+
+    fn name(&self, host: &str, now: Instant) -> Arc<watch::Sender<Known>> {
+        let mut names = self.0.lock();
+        if names.len() >= NAMES_MAX && !names.contains_key(host) {
+            let oldest = names.iter().min_by_key(|(_, (used, _))| *used);
+            if let Some(oldest) = oldest.map(|(host, _)| host.clone()) {
+                names.remove(&oldest);
+            }
+        }
+        let (used, name) = names.entry(host.to_owned()).or_insert_with(|| (now, Arc::default()));
+        *used = now;
+        Arc::clone(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    fn at(last: u8) -> Vec<SocketAddr> {
+        vec![SocketAddr::from(([10, 0, 0, last], 0))]
+    }
+
+    async fn answered(
+        names: &Resolver,
+        found: Result<Vec<SocketAddr>, NotFound>,
+    ) -> Option<Vec<SocketAddr>> {
+        names.find("a", |query| query.answer(found, Duration::from_millis(3))).await.ok()
+    }
+
+    #[tokio::test]
+    async fn a_name_follows_its_answers_and_outlasts_their_absence() {
+        let names = Resolver::new();
+        let down = || Err(NotFound::Unknown("down".to_owned()));
+        assert_eq!(answered(&names, down()).await, None);
+        assert_eq!(answered(&names, Ok(at(1))).await, Some(at(1)));
+        assert_eq!(answered(&names, Ok(at(2))).await, Some(at(2)));
+        assert_eq!(answered(&names, down()).await, Some(at(2)));
+        let told = names.look_up("a", Duration::ZERO).await;
+        assert_eq!(told, Some(LookUp::Failed(3, "down".to_owned())));
+        assert_eq!(answered(&names, Err(NotFound::NoSuchName(String::new()))).await, None);
+        assert_eq!(answered(&names, down()).await, None);
+    }
+
+    #[tokio::test]
+    async fn a_look_up_outlives_its_caller_and_a_late_answer_replaces_no_newer_one() {
+        let names = Resolver::new();
+        let (mut first, mut late) = (None, None);
+        assert!(names.find("a", |query| first = Some(query)).now_or_never().is_none());
+        first.unwrap().answer(Ok(at(1)), Duration::ZERO);
+        assert_eq!(names.find("a", |query| late = Some(query)).await, Ok(at(1)));
+        tokio::time::sleep(OVERDUE).await;
+        assert_eq!(answered(&names, Ok(at(2))).await, Some(at(2)));
+        late.unwrap().answer(Ok(at(1)), OVERDUE);
+        assert_eq!(names.find("a", drop).await, Ok(at(2)));
+    }
+}
