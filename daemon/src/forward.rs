@@ -1,9 +1,10 @@
 //! Forwards requests to the node that can serve them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync::api::{Answer, HOPS_MAX, Head, ServiceRequest};
+use dsync::api::{AdminRequest, Answer, HOPS_MAX, Head, ServiceRequest};
 use dsync::net::Net;
 use dsync::preamble::Plane;
 use dsync::{CallError, NodeConnection};
@@ -28,6 +29,8 @@ struct Route {
     open: Mutex<Option<NodeConnection>>,
     /// Only one request connects; the others wait for it.
     dialing: tokio::sync::Mutex<()>,
+    /// An answer has arrived since the last check, which then needs no ping.
+    answered: AtomicBool,
 }
 
 impl Route {
@@ -84,6 +87,9 @@ impl Forwarder {
         let way = self.way(address, request.rules().is_wait());
         let (client, head, left) = self.prepare(address, &way, head, until).await?;
         let sent = client.send(head, request, left).await;
+        if sent.is_ok() {
+            way.answered.store(true, Ordering::Relaxed);
+        }
         let broken = match &sent {
             Err(CallError::NotSent | CallError::Lost(_)) => true,
             Err(CallError::TimedOut(limit)) => *limit >= SILENCE,
@@ -98,6 +104,61 @@ impl Forwarder {
             }
         }
         self.finish(address, sent)
+    }
+
+    /// Whether that node answers on both connections to this address. Opens them if needed, and
+    /// sends a ping on one that was idle since the last call. If one fails, both are opened anew by
+    /// the next request, so that a ping of another node through this one speaks for both.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn keep_open(&self, address: &str, node: &str, within: Duration) -> bool {
+        let until = Instant::now() + within;
+        let (calls, waits) = tokio::join!(
+            biased;
+            self.answers(address, node, false, until),
+            self.answers(address, node, true, until),
+        );
+        if !(calls && waits) {
+            self.reconnect(address);
+        }
+        calls && waits
+    }
+
+    /// The same for a node that is not checked regularly: earlier answers do not count.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn is_up(&self, address: &str, node: &str, within: Duration) -> bool {
+        for waits in [false, true] {
+            self.way(address, waits).answered.store(false, Ordering::Relaxed);
+        }
+        self.keep_open(address, node, within).await
+    }
+
+    async fn answers(&self, address: &str, node: &str, waits: bool, until: Instant) -> bool {
+        let way = self.way(address, waits);
+        let was_used = way.answered.swap(false, Ordering::Relaxed) && way.usable().is_some();
+        let ready = self.prepare(address, &way, &Head::default(), until).await;
+        let Ok((client, head, left)) = ready else { return false };
+        if client.greeting().id != node {
+            return false;
+        }
+        if was_used {
+            return true;
+        }
+        if client.send(head, AdminRequest::Ping, left).await.is_ok() {
+            way.answered.store(true, Ordering::Relaxed);
+        }
+        // On a busy connection, other answers may arrive while the ping waits for its turn.
+        way.answered.load(Ordering::Relaxed)
+    }
+
+    /// Makes the next requests to this address open new connections. Running ones go on.
+    pub fn reconnect(&self, address: &str) {
+        for waits in [false, true] {
+            *self.way(address, waits).open.lock() = None;
+        }
     }
 
     fn way(&self, address: &str, waits: bool) -> Arc<Route> {

@@ -66,7 +66,7 @@ pub struct Transport {
     /// Addresses in the directory at which another node answered, perhaps an old instance.
     astray: Mutex<VecMap<RaftId, String>>,
     /// A leader that this node cannot connect to, and the follower that can.
-    around: Mutex<Option<(RaftId, String)>>,
+    around: watch::Sender<Option<(RaftId, String)>>,
     /// A leader that no node can connect to, and until when it is not followed.
     unfollowed: Mutex<Option<(RaftId, Instant)>>,
 }
@@ -105,7 +105,7 @@ impl Transport {
             elections,
             transfers: AtomicU64::new(1),
             astray: Mutex::default(),
-            around: Mutex::default(),
+            around: watch::Sender::new(None),
             unfollowed: Mutex::default(),
         })
     }
@@ -180,20 +180,31 @@ impl Transport {
     /// Sends requests to that leader through the node at that address from now on; `None`:
     /// directly.
     pub fn goes_around(&self, way: Option<(RaftId, String)>) {
-        let mut around = self.around.lock();
-        if let (Some((leader, by)), true) = (&way, *around != way) {
+        if *self.around.borrow() == way {
+            return;
+        }
+        if let Some((leader, by)) = &way {
             let leader = self.name_of(*leader);
             tracing::warn!(
                 node = self.hailer.node(),
                 "this node cannot connect to leader {leader}: requests go through {by}"
             );
         }
-        *around = way;
+        self.around.send_replace(way);
+    }
+
+    /// Returns when requests to that leader go through another node.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn gone_around(&self, leader: RaftId) {
+        let mut around = self.around.subscribe();
+        drop(around.wait_for(|way| way.as_ref().is_some_and(|(of, _)| *of == leader)).await);
     }
 
     /// The address to use for that leader, if it is not its own.
     pub fn way_around(&self, leader: RaftId) -> Option<String> {
-        let around = self.around.lock();
+        let around = self.around.borrow();
         around.as_ref().filter(|(of, _)| *of == leader).map(|(_, by)| by.clone())
     }
 

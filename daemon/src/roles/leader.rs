@@ -152,20 +152,9 @@ impl<M: Machine> LeaderClient<M> {
             let outcome = match self.route() {
                 Route::Here => call.here(until).await.map_err(Some),
                 Route::To(leader, node) => {
-                    let around = self.engine.transport().way_around(leader);
                     let known = (!astray).then(|| self.forwarder.address_of(&node));
-                    let around = around.filter(|_| !call.was_handed_on());
-                    let address = around.or(known).unwrap_or(node.address);
-                    let told = tokio::select! {
-                        biased;
-                        told = call.there(&address, until) => told,
-                        // A leader that was deposed may never answer. Its log may contain the
-                        // request nevertheless, and the next leader recognises it by its key.
-                        () = self.deposed(leader, &mut leadership) => {
-                            self.forwarder.forget(&address);
-                            Err(fault_of(NotDone::NotLeader(None)))
-                        }
-                    };
+                    let to = (leader, known.unwrap_or(node.address));
+                    let told = self.forward(call, to, &mut leadership, until).await;
                     match told {
                         Ok(answer) if !asks_elsewhere(&answer) => return answer,
                         Ok(answer) => {
@@ -206,6 +195,41 @@ impl<M: Machine> LeaderClient<M> {
                 () = pause => {}
             }
         }
+    }
+
+    /// Sends a request to the leader, at this address or through another follower.
+    async fn forward<C: LeaderCall>(
+        &self,
+        call: &C,
+        (leader, address): (RaftId, String),
+        leadership: &mut watch::Receiver<Leadership>,
+        until: Instant,
+    ) -> Result<Answer<C::Reply>, Fault> {
+        let transport = self.engine.transport();
+        let around = transport.way_around(leader).filter(|_| !call.was_handed_on());
+        let may_go_around = around.is_none() && !call.was_handed_on();
+        let address = around.unwrap_or(address);
+        let told = tokio::select! {
+            biased;
+            told = call.there(&address, until) => told,
+            // A leader that was deposed may never answer. Its log may contain the request
+            // nevertheless, and the next leader recognises it by its key.
+            () = self.deposed(leader, leadership) => {
+                self.forwarder.forget(&address);
+                Err(fault_of(NotDone::NotLeader(None)))
+            }
+            () = transport.gone_around(leader), if may_go_around => Err(Fault {
+                code: Code::Unavailable,
+                ..Fault::unknown("the leader does not answer this node")
+            }),
+        };
+        // The cache has connections of its own. If it cannot open one, old ones that still answer
+        // pings must not hide it.
+        let is_unsent = |fault: &Fault| fault.retryable && fault.effect == Effect::None;
+        if self.role == Role::Cache && told.as_ref().is_err_and(is_unsent) {
+            self.forwarder.reconnect(&address);
+        }
+        told
     }
 
     /// Returns when another node is the leader, possibly this one; not if there is no leader.

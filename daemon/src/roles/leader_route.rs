@@ -1,19 +1,18 @@
-//! Monitors the connection to the leader: a follower that receives its heartbeats must also be able
+//! Monitors the connections to the leader: a follower that receives its heartbeats must also be able
 //! to send it requests.
 //!
-//! Connections can fail in one direction only. A leader that reaches all nodes, but to which nobody
-//! can connect, would make its role unavailable as long as it lives. So each follower keeps a
-//! connection to its leader. If it cannot open one, it asks the other followers to try. Requests
-//! then go through one that can connect. If nobody can, the followers stop following this leader,
-//! and another one is elected.
+//! Connections can fail in one direction only. A leader that reaches all nodes, but that nobody can
+//! reach, would make its role unavailable as long as it lives. So each follower keeps the
+//! connections open on which it forwards requests, and sends pings on them while they are idle:
+//! dropped packets are noticed, and requests do not depend on new connections. If they fail, it
+//! sends a ping through each of the other followers. Requests then go through one that reaches the
+//! leader. If none does, the followers stop following this leader, and another one is elected.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::PeerConnection;
-use dsync::api::{AdminReply, AdminRequest, Head};
+use dsync::api::{AdminRequest, Head};
 use dsync_core::node::RaftId;
-use dsync_core::promised::Class;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -21,22 +20,20 @@ use crate::forward::Forwarder;
 use crate::raft::{Core, RaftNode};
 use crate::task::join_few;
 
-/// Time between two checks.
-const LOOK: Duration = Duration::from_millis(200);
-/// Maximum time for one attempt.
-const DIAL: Duration = Duration::from_millis(500);
-/// Number of consecutive failures before the other followers are asked.
-const ATTEMPTS: u32 = 2;
-/// How long the other followers have to try.
-const ASK: Duration = Duration::from_secs(1);
+/// Minimum time between the starts of two checks.
+const LOOK: Duration = Duration::from_millis(250);
+/// Time for the answer to a ping, or the election timeout if that is longer.
+const PING: Duration = Duration::from_millis(500);
 
-/// Monitors the connection to the leader until `stop`.
+/// Monitors the connections to the leader until `stop`.
 pub(super) async fn watch_way(engine: Core, forwarder: Arc<Forwarder>, stop: CancellationToken) {
-    let mut way = LeaderRoute { engine, forwarder, open: None, failed: 0 };
+    let patience = PING.max(Duration::from_millis(engine.timers().election_min_ms));
+    let mut way = LeaderRoute { engine, forwarder, patience, answered_at: None, failing: None };
     stop.run_until_cancelled(async {
         loop {
+            let next = Instant::now() + LOOK;
             way.look().await;
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep_until(next).await;
         }
     })
     .await;
@@ -45,10 +42,12 @@ pub(super) async fn watch_way(engine: Core, forwarder: Arc<Forwarder>, stop: Can
 struct LeaderRoute {
     engine: Core,
     forwarder: Arc<Forwarder>,
-    /// The connection to the leader.
-    open: Option<(RaftId, PeerConnection)>,
-    /// Number of consecutive failed attempts to open one.
-    failed: u32,
+    /// Time for the answer to a ping.
+    patience: Duration,
+    /// The address at which a leader answered the last check.
+    answered_at: Option<(RaftId, String)>,
+    /// The leader that does not answer, and since when.
+    failing: Option<(RaftId, Instant)>,
 }
 
 impl LeaderRoute {
@@ -57,46 +56,72 @@ impl LeaderRoute {
         let leader = self.engine.leader().filter(|(id, _)| *id != transport.raft_id());
         // A leader without heartbeats is replaced anyway.
         let Some((id, leader)) = leader.filter(|_| self.engine.hears_leader()) else {
-            (self.open, self.failed) = (None, 0);
+            self.failing = None;
             return;
         };
-        if self.open.as_ref().is_some_and(|(of, open)| *of == id && !open.is_closed()) {
-            return;
-        }
-        self.open = None;
-        if let Ok(open) = transport.dial(id, &leader, false, DIAL).await {
-            (self.open, self.failed) = (Some((id, open)), 0);
+        // One failure may be that of an old connection: the others are asked from the second on.
+        let since = self.failing.filter(|(of, _)| *of == id).map(|(_, since)| since);
+        let others = async {
+            match since {
+                Some(_) => self.ask_others(id, &leader).await,
+                None => FollowerAnswers::Silent,
+            }
+        };
+        let (address, others) = tokio::join!(biased; self.reach(id, &leader), others);
+        self.answered_at = address.map(|address| (id, address));
+        if self.answered_at.is_some() {
+            self.failing = None;
             transport.goes_around(None);
             return;
         }
-        self.failed += 1;
-        if self.failed < ATTEMPTS {
-            return;
-        }
-        match self.ask_others(id, &leader).await {
+        let since = since.unwrap_or_else(Instant::now);
+        self.failing = Some((id, since));
+        // The last heartbeats of a leader that has died may arrive just after the first failure.
+        let lives = transport.leader_heard().is_some_and(|(of, at)| of == id && at > since + LOOK);
+        match others {
             FollowerAnswers::Reach(address) => transport.goes_around(Some((id, address))),
-            FollowerAnswers::Fail => transport.unfollow(id),
-            FollowerAnswers::Silent => {}
+            FollowerAnswers::Fail if lives => transport.unfollow(id),
+            FollowerAnswers::Fail | FollowerAnswers::Silent => {}
         }
     }
 
-    /// Asks the other followers to connect to the leader.
-    async fn ask_others(&self, leader: RaftId, at: &RaftNode) -> FollowerAnswers {
+    /// The address at which the leader answers. That in the log is outdated if it has moved, and
+    /// that in the directory may be the one of another process.
+    async fn reach(&self, id: RaftId, leader: &RaftNode) -> Option<String> {
+        let addresses = match self.answered_at.clone().filter(|(of, _)| *of == id) {
+            Some((_, address)) => vec![address],
+            None => {
+                let mut both = vec![leader.address.clone(), self.forwarder.address_of(leader)];
+                both.dedup();
+                both
+            }
+        };
+        let tried = join_few(addresses.into_iter().map(|address| async move {
+            self.forwarder.keep_open(&address, &leader.node, self.patience).await.then_some(address)
+        }));
+        tried.await.into_iter().flatten().next()
+    }
+
+    /// Sends a ping to the leader through each of the other followers.
+    async fn ask_others(&self, id: RaftId, leader: &RaftNode) -> FollowerAnswers {
         let metrics = self.engine.metrics();
         let membership = metrics.membership_config.membership();
         let me = self.engine.transport().raft_id();
-        let others = membership.nodes().filter(|(id, _)| **id != me && **id != leader);
-        let addresses: Vec<String> =
-            others.map(|(_, node)| self.forwarder.address_of(node)).collect();
-        let (to, until) = (self.forwarder.address_of(at), Instant::now() + ASK);
-        let tried = join_few(addresses.into_iter().map(|address| {
-            let request = AdminRequest::DialCheck { address: to.clone() };
-            async move {
-                let head = Head::default();
-                let answer = self.forwarder.hand_on(&address, &head, request, until).await.ok()?;
-                let AdminReply::Dial(report) = answer.result.ok()? else { return None };
-                Some((report.class == Class::Ok.as_str(), address))
-            }
+        let others = membership.nodes().filter(|(other, _)| **other != me && **other != id);
+        let head = &Head { target: Some(leader.node.clone()), ..Head::default() };
+        // It has two hops.
+        let until = Instant::now() + self.patience * 3 / 2;
+        let tried = join_few(others.map(|(_, other)| async move {
+            let address = self.forwarder.address_of(other);
+            // A follower whose packets to the leader are dropped says nothing in this time, like
+            // one that is down. Its own ping tells them apart.
+            let (is_up, answer) = tokio::join!(
+                biased;
+                self.forwarder.is_up(&address, &other.node, self.patience),
+                self.forwarder.hand_on(&address, head, AdminRequest::Ping, until),
+            );
+            let reaches = answer.is_ok_and(|answer| answer.result.is_ok());
+            (is_up || reaches).then_some((reaches, address))
         }))
         .await;
         let mut tried = tried.into_iter().flatten().peekable();
@@ -111,9 +136,9 @@ impl LeaderRoute {
 
 /// The answers of the other followers.
 enum FollowerAnswers {
-    /// The follower at this address can connect to the leader.
+    /// The follower at this address reaches the leader.
     Reach(String),
-    /// None of those that answered can connect.
+    /// None of those that answered reaches it.
     Fail,
     /// None of them answered.
     Silent,
