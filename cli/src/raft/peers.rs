@@ -17,10 +17,25 @@ pub(super) async fn run(role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
         return survey::raft::main(groups).map(|_| Exit::Done);
     }
     let rows: Vec<_> = groups.iter().flat_map(view::rows).collect();
-    let lines: Vec<_> = groups.iter().map(|group| line(group, groups.len() > 1)).collect();
+    let lines = groups.iter().map(|group| line(group, groups.len() > 1));
+    let lines: Vec<_> = lines.chain(twins(&rows)).collect();
     ctx.out.show(&view::peers(&rows, &lines))?;
     let answers = groups.iter().flat_map(|group| &group.said).any(|one| one.answer.is_ok());
     Ok(if answers { Exit::Done } else { Exit::Unavailable })
+}
+
+/// Processes that have the name of a running voter.
+fn twins<'a>(rows: &'a [view::Peer<'_>]) -> impl Iterator<Item = String> + 'a {
+    let is_twin = |row: &&view::Peer<'_>| {
+        !row.voter
+            && rows.iter().any(|one| one.voter && (one.role, one.node) == (row.role, row.node))
+    };
+    rows.iter().filter(is_twin).map(|row| {
+        let (node, address) = (row.node, row.address);
+        format!(
+            "two nodes have the NODE_ID {node}: stop the one at {address}, which does not vote."
+        )
+    })
 }
 
 /// How many voters of a group are down, and how many more may fail.

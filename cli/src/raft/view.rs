@@ -30,7 +30,16 @@ pub(crate) fn leader(role: Role, leader: &RaftStatus, all: &[Led<'_>]) -> View {
 
 /// The peers, with what the others know about those that do not answer.
 pub(crate) fn rows(group: &Group) -> Vec<Peer<'_>> {
-    if group.elsewhere { Vec::new() } else { document::peers_of(group.role, &group.said) }
+    if group.elsewhere {
+        return Vec::new();
+    }
+    let mut rows = document::peers_of(group.role, &group.said);
+    // Of two processes with one name, only one votes.
+    let up: Vec<&str> = rows.iter().filter(|row| row.up).map(|row| row.node).collect();
+    for row in rows.iter_mut().filter(|row| !row.up && up.contains(&row.node)) {
+        row.voter = false;
+    }
+    rows
 }
 
 /// The result of `raft peers`.

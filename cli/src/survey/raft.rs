@@ -145,8 +145,28 @@ async fn statuses(ctx: &Ctx, role: Role, known: &[NodeRef]) -> Vec<NodeReply<Raf
             |one: &NodeRef| ctx.settings.expected.iter().any(|e| e.address == one.address);
         said.retain(|one| belongs(&one.known, &peers) || expected(&one.known));
     }
+    let mut said = without_doubles(said);
+    said.extend(hidden_voters(ctx, role, &said).await);
     said.sort_by_key(|one| one.known.label().to_owned());
-    without_doubles(said)
+    said
+}
+
+/// Voters that still answer at their own address, although another process answered to their name.
+async fn hidden_voters(
+    ctx: &Ctx,
+    role: Role,
+    said: &[NodeReply<RaftStatus>],
+) -> Vec<NodeReply<RaftStatus>> {
+    let answers = || said.iter().filter_map(|one| one.answer.as_ref().ok());
+    let newest = answers().max_by_key(|status| (status.term, status.voters.len()));
+    let hidden = newest.into_iter().flat_map(|status| &status.voters).filter(|(node, at, id)| {
+        answers().any(|other| other.node == *node && other.id != *id && other.address != *at)
+    });
+    let asked = hidden.map(async |(_, address, id)| {
+        let at = NodeRef { node: None, role: Some(role), address: address.clone() };
+        Some(status(ctx, at).await).filter(|one| one.answer.as_ref().is_ok_and(|s| s.id == *id))
+    });
+    join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// Whether a node is a member or a configured peer. A node that only greeted the cluster with a

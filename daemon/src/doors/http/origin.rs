@@ -7,7 +7,8 @@
 use std::net::IpAddr;
 
 /// Endings of names that only exist inside a network.
-const PRIVATE: [&str; 6] = [".localhost", ".local", ".internal", ".home.arpa", ".lan", ".test"];
+const PRIVATE: [&str; 8] =
+    [".localhost", ".local", ".internal", ".home.arpa", ".lan", ".test", ".svc", ".consul"];
 
 /// Why a request is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,12 +82,20 @@ mod tests {
             "LOCALHOST",
             "node_lock_1:8001",
             "dsync.default.svc.cluster.local:8001",
+            "dsync.default.svc:8001",
+            "dsync.service.consul",
             "locks.example.org:8001",
             "Locks.Example.org.",
         ] {
             assert_eq!(check(Some(host), None, own), Ok(()), "{host}");
         }
-        for host in ["evil.example:8001", "127.0.0.1.evil.example", "x.example.org", "1.2.3.4.5"] {
+        for host in [
+            "evil.example:8001",
+            "127.0.0.1.evil.example",
+            "x.example.org",
+            "1.2.3.4.5",
+            "dsync.default",
+        ] {
             let refused = check(Some(host), None, own);
             assert_eq!(refused, Err(Stranger::Name(host.to_owned())), "{host}");
         }
