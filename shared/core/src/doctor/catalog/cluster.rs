@@ -110,7 +110,9 @@ pub(super) const CHECKS: &[Entry] = &[
         Network,
         15,
         "host names resolve",
-        "A host name in PEER_ADDRESSES does not resolve on the machine of the node. With Compose, \
+        "A host name in PEER_ADDRESSES does not resolve on the machine of the node, or its look-up \
+         takes 300 ms or more. While DNS is slow or down, a node uses the last known addresses: \
+         it does not find a peer that moves, and after a restart it finds none. With Compose, \
          use the names of services on the same network; the name of a stopped container does not \
          resolve.",
     ),
