@@ -8,6 +8,15 @@ use rand::{RngExt, SeedableRng};
 /// A node that is told to stop has done so by then: a service manager kills it later.
 const STOPS_WITHIN_MS: u64 = 8_000;
 
+/// What is wrong with the name servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Names {
+    /// They answer after so many milliseconds.
+    Slow(u64),
+    /// They answer that they cannot tell.
+    Failing,
+}
+
 /// What goes wrong, or right again, on nodes that are named by their place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
@@ -51,6 +60,12 @@ pub enum Fault {
     Slow(usize, u64),
     /// It stands still to clients, too.
     Pause(usize),
+    /// Packets to its port are dropped, and come when this is mended; connections that it opens work.
+    Deaf(usize),
+    /// New connections to it are refused (true) or not answered; old ones live on.
+    Closed(usize, bool),
+    /// Look-ups of the nodes are slow, or fail.
+    Names(Names),
     /// The memory's leader is killed.
     KillLeader,
     /// The last one counted from the leader is.
@@ -91,6 +106,9 @@ impl Fault {
             Self::HoldBetween(..) => "hold between",
             Self::Slow(..) => "slow links",
             Self::Pause(_) => "pause",
+            Self::Deaf(_) => "dropped packets",
+            Self::Closed(..) => "no new connections",
+            Self::Names(_) => "bad names",
             Self::Start(_)
             | Self::Copy(_)
             | Self::Hang(_, 0)
@@ -140,7 +158,17 @@ pub fn schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
         }
         let node = random.random_range(0..nodes);
         let other = (node + random.random_range(1..nodes)) % nodes;
-        match random.random_range(0..10) {
+        let heal = (at + lasts, Fault::Heal);
+        match random.random_range(0..13) {
+            10 => plan.extend([(at, Fault::Deaf(node)), heal]),
+            11 => plan.extend([(at, Fault::Closed(node, random.random())), heal]),
+            // Names matter only to new connections.
+            12 => {
+                let slow = Names::Slow(random.random_range(100..5_000));
+                let names = Fault::Names(if random.random() { slow } else { Names::Failing });
+                let start = (at + lasts, Fault::Start(node));
+                plan.extend([(at, names), (at, Fault::Kill(node)), heal, start]);
+            }
             7 | 8 => plan.extend([(at, Fault::Stop(node)), (at + lasts, Fault::Start(node))]),
             9 => {
                 let full = Fault::Full(node, random.random_range(0..20_000));
@@ -151,9 +179,9 @@ pub fn schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
                 let cut = Fault::PowerCut(node, random.random());
                 plan.extend([(at, cut), (at + lasts, Fault::Start(node))]);
             }
-            3 => plan.extend([(at, Fault::Cut(node, other)), (at + lasts, Fault::Heal)]),
-            4 => plan.extend([(at, Fault::CutOneWay(node, other)), (at + lasts, Fault::Heal)]),
-            5 => plan.extend([(at, Fault::Isolate(node)), (at + lasts, Fault::Heal)]),
+            3 => plan.extend([(at, Fault::Cut(node, other)), heal]),
+            4 => plan.extend([(at, Fault::CutOneWay(node, other)), heal]),
+            5 => plan.extend([(at, Fault::Isolate(node)), heal]),
             // All of them at once: what was acknowledged is on a quorum of disks.
             _ => {
                 let seed = random.random();
@@ -429,7 +457,7 @@ mod tests {
 
     #[test]
     fn every_fault_is_mended_in_time_and_every_kind_occurs() {
-        assert_eq!(mended(3, |seed| schedule(seed, 3, 40_000)), 9);
+        assert_eq!(mended(3, |seed| schedule(seed, 3, 40_000)), 12);
         assert_eq!(mended(3, |seed| stops_schedule(seed, 3, 40_000)), 2);
         assert_eq!(mended(3, |seed| cache_schedule(seed, 3, 40_000, 2_000)), 13);
         assert_eq!(mended(3, |seed| links_schedule(seed, 3, 40_000)), 3);

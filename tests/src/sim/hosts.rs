@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::disks;
 use super::faults::Fault;
-use super::net::{Clock, SimNetwork};
+use super::net::{Clock, Conditions, SimNetwork};
 use super::trace::Trace;
 
 const PORT: u16 = 7_000;
@@ -119,6 +119,7 @@ pub(super) struct Hosts {
     /// The nodes' clocks show other times and go at other rates.
     clocks_differ: bool,
     trace: Trace,
+    conditions: Conditions,
     disks: Vec<SimFs>,
     lives: Vec<Arc<Mutex<Life>>>,
     copies: Mutex<BTreeMap<usize, Image>>,
@@ -133,8 +134,8 @@ impl Hosts {
         let trace = Trace::default();
         let folder = TempDir::with_prefix("dsync-sim-").expect("a temporary folder can be made");
         let copies = Mutex::default();
-        let clocks_differ = false;
-        Self { seed, nodes, told, clocks_differ, trace, disks, lives, copies, folder }
+        let (clocks_differ, conditions) = (false, Conditions::default());
+        Self { seed, nodes, told, clocks_differ, trace, conditions, disks, lives, copies, folder }
     }
 
     /// The same, with clocks that show other times and go at rates that differ by up to 4 %.
@@ -163,6 +164,7 @@ impl Hosts {
             advertise: address(at),
             peers: (0..self.nodes).filter(|n| *n != at).map(address).collect(),
             cluster: Vec::new(),
+            absolute_names: Vec::new(),
             data_dir: self.folder.path().join(node_name(at)).display().to_string(),
             store: Store::Raft,
             timers: Timers::default(),
@@ -189,9 +191,10 @@ impl Hosts {
         let number = u64::try_from(at).unwrap_or(0);
         let clock = if self.clocks_differ { Clock::of(number) } else { Clock::default() };
         let net = SimNetwork::new(&node_name(at), self.trace.clone()).with_clock(clock);
+        let net = net.under(self.conditions.clone());
         let host = Host {
             security: None,
-            net: Arc::new(net),
+            net: Arc::new(net.clone()),
             fs: Arc::new(self.disks.get(at).cloned().unwrap_or_default()),
             log: LogOptions {
                 writer: WriterKind::Task { sync_takes: Duration::from_millis(2) },
@@ -206,7 +209,7 @@ impl Hosts {
         let life = self.lives.get(at).cloned().unwrap_or_default();
         sim.host(node_name(at), move || {
             let (config, host, runs) = (config.clone(), host.clone(), runs.clone());
-            let life = Arc::clone(&life);
+            let (life, net) = (Arc::clone(&life), Arc::new(net.of_a_new_process()));
             async move {
                 let stop = CancellationToken::new();
                 let (starts, damaged) = {
@@ -218,7 +221,7 @@ impl Hosts {
                 // On a new disk it must not have the raft id of its former self.
                 let seed = host.seed.wrapping_add(starts << 16);
                 // Nor the incarnation: a clock goes on while disks are changed.
-                let host = Host { seed, started_ms: starts, ..host };
+                let host = Host { net, seed, started_ms: starts, ..host };
                 let node = match RunningNode::start(config, Vec::new(), telemetry, host).await {
                     Ok(node) => node,
                     Err(_) if damaged => {
@@ -260,7 +263,8 @@ impl Hosts {
     fn client_of(&self, host: &str, endpoints: Vec<String>) -> Client {
         let connect_timeout = Duration::from_secs(1);
         let config = ClientConfig { endpoints, connect_timeout, name: host.to_owned() };
-        Client::new(config, Arc::new(SimNetwork::new(host, self.trace.clone())))
+        let net = SimNetwork::new(host, self.trace.clone()).under(self.conditions.clone());
+        Client::new(config, Arc::new(net))
     }
 
     /// Has a fault happen, or mends it.
@@ -315,6 +319,7 @@ impl Hosts {
                     sim.hold(node_name(at), other);
                 }
             }
+            Fault::Deaf(_) | Fault::Closed(..) | Fault::Names(_) => self.conditions.add(fault),
             // It was to be told who leads.
             Fault::KillLeader
             | Fault::KillFollower
@@ -325,6 +330,7 @@ impl Hosts {
             | Fault::CutFollowers
             | Fault::StartAll => {}
             Fault::Heal => {
+                self.conditions.heal();
                 for at in 0..self.nodes {
                     self.slow(sim, at, TRIP);
                     for other in self.others(at) {

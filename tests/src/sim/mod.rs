@@ -14,13 +14,16 @@ mod invariants;
 mod net;
 mod queue;
 mod trace;
+mod way_back;
 
 pub use cache::{CacheFigures, CacheRun, CacheSetup, Faults, run_cache};
 pub use cluster::{Run, Setup, run};
 pub use faults::{
-    Fault, cache_schedule, late_schedule, links_schedule, moves_schedule, schedule, stops_schedule,
+    Fault, Names, cache_schedule, late_schedule, links_schedule, moves_schedule, schedule,
+    stops_schedule,
 };
 pub use invariants::{Invariants, Looks, Seen};
 pub use net::SimNetwork;
 pub use queue::{QueueRun, run_queue};
 pub use trace::Trace;
+pub use way_back::{WAY_BACK_KINDS, run_way_back};

@@ -3,15 +3,70 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dsync::net::{Listener, Network, Stream, split_address};
+use dsync::net::{Listener, Network, NotFound, Query, Resolver, Stream, split_address};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
+use super::faults::{Fault, Names};
+use super::hosts::node_name;
 use super::trace::Trace;
+
+/// The faults of ports and names that last now: turmoil knows only those of whole links.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Conditions(Arc<Mutex<Lasting>>);
+
+#[derive(Debug, Default)]
+struct Lasting {
+    faults: Vec<Fault>,
+    /// Those who wait for packets that are dropped.
+    readers: Vec<Waker>,
+}
+
+impl Conditions {
+    pub(super) fn add(&self, fault: Fault) {
+        self.0.lock().faults.push(fault);
+    }
+
+    pub(super) fn heal(&self) {
+        let Lasting { readers, .. } = std::mem::take(&mut *self.0.lock());
+        readers.into_iter().for_each(Waker::wake);
+    }
+
+    /// If new connections to that host fail: whether they are refused.
+    fn refuses(&self, host: &str) -> Option<bool> {
+        self.0.lock().faults.iter().find_map(|fault| {
+            if let Fault::Closed(at, refuses) = fault {
+                return (node_name(*at) == host).then_some(*refuses);
+            }
+            is_deaf(*fault, host).then_some(false)
+        })
+    }
+
+    /// Whether what is sent to the port of that host is dropped; if so, the reader is woken later.
+    fn drops(&self, host: &str, reader: &Waker) -> bool {
+        let mut lasting = self.0.lock();
+        let drops = lasting.faults.iter().any(|fault| is_deaf(*fault, host));
+        if drops {
+            lasting.readers.push(reader.clone());
+        }
+        drops
+    }
+
+    fn names(&self) -> Option<Names> {
+        let of = |fault: &Fault| if let Fault::Names(names) = fault { Some(*names) } else { None };
+        self.0.lock().faults.iter().find_map(of)
+    }
+}
+
+fn is_deaf(fault: Fault, host: &str) -> bool {
+    matches!(fault, Fault::Deaf(at) if node_name(at) == host)
+}
 
 /// What a host's clock shows.
 #[derive(Debug, Clone, Copy)]
@@ -47,12 +102,43 @@ pub struct SimNetwork {
     host: String,
     trace: Trace,
     clock: Clock,
+    conditions: Conditions,
+    /// The product's own; `None` where no fault reaches the names.
+    resolver: Option<Arc<Resolver>>,
 }
 
 impl SimNetwork {
     /// The network of `host`; what it dials and sends is written to `trace`.
     pub fn new(host: &str, trace: Trace) -> Self {
-        Self { host: host.to_owned(), trace, clock: Clock::default() }
+        let (clock, conditions) = (Clock::default(), Conditions::default());
+        Self { host: host.to_owned(), trace, clock, conditions, resolver: None }
+    }
+
+    /// The same, with these faults of ports.
+    pub(super) fn under(self, conditions: Conditions) -> Self {
+        Self { conditions, ..self }
+    }
+
+    /// The same for a node that starts: it knows no name, and has the faults of the name servers.
+    pub(super) fn of_a_new_process(&self) -> Self {
+        Self { resolver: Some(Arc::default()), ..self.clone() }
+    }
+
+    fn ask_name_server(&self, host: &str, query: Query) {
+        let found = Ok(vec![SocketAddr::new(turmoil::lookup(host), 0)]);
+        match self.conditions.names() {
+            None => query.answer(found, Duration::ZERO),
+            Some(Names::Failing) => {
+                query.answer(Err(NotFound::Unknown("SERVFAIL".to_owned())), Duration::ZERO);
+            }
+            Some(Names::Slow(ms)) => {
+                let takes = Duration::from_millis(ms);
+                tokio::spawn(async move {
+                    tokio::time::sleep(takes).await;
+                    query.answer(found, takes);
+                });
+            }
+        }
     }
 
     /// The same, where the host's clock shows that.
@@ -66,18 +152,35 @@ impl Network for SimNetwork {
     async fn connect(&self, address: &str, timeout: Duration) -> io::Result<Stream> {
         let (host, port) = split_address(address)?;
         // Nothing is sent again in the simulation: a greeting that is lost is never answered.
-        let dialed = tokio::time::timeout(timeout, TcpStream::connect((host, port))).await;
+        let dialing = async {
+            match self.conditions.refuses(host) {
+                None => TcpStream::connect((host, port)).await,
+                Some(true) => Err(io::ErrorKind::ConnectionRefused.into()),
+                Some(false) => std::future::pending().await,
+            }
+        };
+        let dialed = tokio::time::timeout(timeout, dialing).await;
         let dialed = dialed.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let how = dialed.as_ref().map_or_else(|e| e.kind().to_string(), |_| "connected".to_owned());
         self.trace.add(&format!("{} dials {address}: {how}", self.host));
         let label = format!("{} to {address}", self.host);
-        Ok(Box::new(Traced { inner: dialed?, label, trace: self.trace.clone() }))
+        Ok(Box::new(Traced { inner: dialed?, label, trace: self.trace.clone(), accepted: None }))
+    }
+
+    async fn addresses(&self, address: &str) -> io::Result<Vec<String>> {
+        if let Some(resolver) = &self.resolver {
+            let (host, _) = split_address(address)?;
+            let found = resolver.find(host, |query| self.ask_name_server(host, query)).await;
+            found.map_err(io::Error::other)?;
+        }
+        // No host moves, and a trace is easier to read with names.
+        Ok(vec![address.to_owned()])
     }
 
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         let (_, port) = split_address(address)?;
         let inner = TcpListener::bind(("0.0.0.0", port)).await?;
-        Ok(Box::new(SimListener { inner, host: self.host.clone(), trace: self.trace.clone() }))
+        Ok(Box::new(SimListener { inner, net: self.clone() }))
     }
 
     fn boot_time(&self) -> Duration {
@@ -88,16 +191,15 @@ impl Network for SimNetwork {
 
 struct SimListener {
     inner: TcpListener,
-    host: String,
-    trace: Trace,
+    net: SimNetwork,
 }
 
 #[async_trait]
 impl Listener for SimListener {
     async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         let (inner, from) = self.inner.accept().await?;
-        let label = format!("{} to {from}", self.host);
-        Ok((Box::new(Traced { inner, label, trace: self.trace.clone() }), from))
+        let (label, trace) = (format!("{} to {from}", self.net.host), self.net.trace.clone());
+        Ok((Box::new(Traced { inner, label, trace, accepted: Some(self.net.clone()) }), from))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -116,6 +218,8 @@ struct Traced {
     inner: TcpStream,
     label: String,
     trace: Trace,
+    /// The host at whose port it came in.
+    accepted: Option<SimNetwork>,
 }
 
 impl AsyncRead for Traced {
@@ -124,6 +228,9 @@ impl AsyncRead for Traced {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.accepted.as_ref().is_some_and(|by| by.conditions.drops(&by.host, cx.waker())) {
+            return Poll::Pending;
+        }
         let read = Pin::new(&mut self.get_mut().inner).poll_read(cx, buf);
         if read.is_ready() {
             cx.waker().wake_by_ref();

@@ -1,1 +1,279 @@
-//! Networks that drop packets or refuse new connections, and name servers that are slow or silent.
+//! Real networks: packets that are dropped, new connections that fail, name servers that are slow or down.
+
+use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use dsync::CallOptions;
+use dsync::api::AdminRequest;
+use dsync_core::node::Role;
+use dsync_tests::process::cluster::client_of;
+use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::namespace::{Answers, NameServer, Namespace};
+use dsync_tests::process::node::Node;
+use dsync_tests::process::{Cluster, Plan, dsctl, web};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Generous for a busy machine, and less than TCP needs to give up a connection. The simulation checks
+/// the five seconds.
+const PATIENCE: Duration = Duration::from_secs(18);
+
+/// Repeats a write at a node until it is served.
+async fn serves(node: &Node) {
+    static LOCKS: AtomicU32 = AtomicU32::new(0);
+    let served = async {
+        loop {
+            let lock = format!("l{}", LOCKS.fetch_add(1, Ordering::Relaxed));
+            let arguments: &[&str] = match node.role {
+                Role::Lock => &["lock", "acquire", &lock, "--ttl", "1h"],
+                Role::Queue => &["queue", "push", "q", "x"],
+                Role::Cache => &["cache", "set", &lock, "v"],
+            };
+            if dsctl::run(&node.listen, arguments).await.code == 0 {
+                return;
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    assert!(timeout(PATIENCE, served).await.is_ok(), "{} does not serve", node.name);
+}
+
+async fn others_serve(cluster: &Cluster, but: usize) {
+    let others = cluster.nodes.iter().enumerate().filter(|(at, _)| *at != but);
+    join_all(others.map(|(_, node)| serves(node))).await;
+}
+
+async fn all_serve(cluster: &Cluster) {
+    join_all(cluster.nodes.iter().map(serves)).await;
+}
+
+/// Waits for a diagnosis with that root cause.
+async fn diagnosed(cluster: &Cluster, id: &str) -> Diagnosis {
+    let until = Instant::now() + PATIENCE;
+    loop {
+        let diagnosis = Diagnosis::of(&cluster.endpoints()).await;
+        if diagnosis.root().0 == id {
+            return diagnosis;
+        }
+        assert!(Instant::now() < until, "the doctor does not find {id}: {}", diagnosis.run);
+    }
+}
+
+#[tokio::test]
+async fn a_leader_whose_packets_are_dropped_is_replaced() {
+    let test = "networks::a_leader_whose_packets_are_dropped_is_replaced";
+    let Some(network) = Namespace::enter(test) else { return };
+    for role in [Role::Lock, Role::Queue, Role::Cache] {
+        let cluster = Cluster::start_plan(Plan { role: Some(role), ..Plan::default() }).await;
+        all_serve(&cluster).await;
+        let leader = cluster.wait_for_leader().await.at;
+        network.filter(&cluster.nodes[leader].listen, "-j DROP");
+        others_serve(&cluster, leader).await;
+        network.heal();
+        all_serve(&cluster).await;
+    }
+}
+
+#[tokio::test]
+async fn followers_serve_while_new_connections_to_the_leader_fail() {
+    let test = "networks::followers_serve_while_new_connections_to_the_leader_fail";
+    let Some(network) = Namespace::enter(test) else { return };
+    let mut cluster = Cluster::start(3).await;
+    cluster.wait_for_convergence().await;
+    let leader = cluster.wait_for_leader().await.at;
+    let [one, other] = [1, 2].map(|step| (leader + step) % 3);
+    // One follower has forwarded a request, though none that waits; the other has forwarded nothing.
+    serves(&cluster.nodes[one]).await;
+    sleep(Duration::from_secs(1)).await;
+    network.filter(&cluster.nodes[leader].listen, "--syn -j REJECT");
+    others_serve(&cluster, leader).await;
+    let at = cluster.nodes[one].listen.clone();
+    dsctl::run(&at, &["lock", "acquire", "w", "--ttl", "2s", "--owner", "a"]).await.expect(0);
+    dsctl::run(&at, &["lock", "acquire", "w", "--wait", "20s", "--owner", "b"]).await.expect(0);
+    let diagnosis = diagnosed(&cluster, "DS-NET-009").await;
+    diagnosis.expect("failed", "DS-NET-009", &cluster.nodes[leader].name);
+    // Without its old connections, a follower has no way of its own; then neither has one.
+    for at in [one, other] {
+        cluster.node(at).kill();
+        cluster.node(at).spawn();
+        others_serve(&cluster, leader).await;
+    }
+}
+
+#[tokio::test]
+async fn a_dead_leader_is_not_said_to_reach_anybody() {
+    let mut cluster = Cluster::start(3).await;
+    for _ in 0..2 {
+        all_serve(&cluster).await;
+        let leader = cluster.wait_for_leader().await.at;
+        cluster.node(leader).kill();
+        others_serve(&cluster, leader).await;
+        cluster.node(leader).spawn();
+    }
+    for node in &cluster.nodes {
+        assert!(!node.logged().contains("still reaches this node"), "{}", node.name);
+    }
+}
+
+fn host(at: usize) -> String {
+    format!("n{at}.dsync.test")
+}
+
+/// Three lock nodes that know each other by names, each followed by `dot`.
+async fn named(names: &NameServer, dot: &str) -> Cluster {
+    let mut cluster = Cluster::prepare(Plan::default());
+    let listen: Vec<String> = cluster.nodes.iter().map(|node| node.listen.clone()).collect();
+    for (at, address) in listen.iter().enumerate() {
+        names.set(&host(at), Ipv4Addr::LOCALHOST);
+        let name = address.replace("127.0.0.1", &format!("{}{dot}", host(at)));
+        for node in &cluster.nodes {
+            node.edit(address, &name);
+        }
+        // Where the tests run in a container, the doctor objects to names that lead to loopback alone.
+        cluster.nodes[at].edit("NODE_HOST=127.0.0.1", "DSYNC_INSECURE=true\nNODE_HOST=0.0.0.0");
+    }
+    cluster.spawn_all().await;
+    cluster.wait_for_convergence().await;
+    cluster
+}
+
+#[tokio::test]
+async fn a_leader_is_elected_while_dns_is_slow_or_down() {
+    let test = "networks::a_leader_is_elected_while_dns_is_slow_or_down";
+    let Some(network) = Namespace::enter(test) else { return };
+    let names = network.name_server(1);
+    let mut cluster = named(&names, "").await;
+    for (answers, said) in [
+        (Answers::After(Duration::from_millis(350)), "the look-up of the name"),
+        (Answers::Failure, "the look-up of the name failed after"),
+        (Answers::Never, "the look-up of the name has no answer after"),
+    ] {
+        names.answers(answers);
+        let leader = cluster.wait_for_leader().await.at;
+        cluster.node(leader).kill();
+        others_serve(&cluster, leader).await;
+        names.answers(Answers::Well);
+        cluster.node(leader).spawn();
+        all_serve(&cluster).await;
+        diagnosed_names(&cluster).await;
+        names.answers(answers);
+        let diagnosis = diagnosed(&cluster, "DS-NET-013").await;
+        assert!(diagnosis.run.stdout.contains(said), "{}", diagnosis.run);
+    }
+    // A node that starts now knows no address.
+    names.answers(Answers::Failure);
+    cluster.node(0).kill();
+    cluster.node(0).spawn();
+    let blind = async || {
+        let diagnosis = Diagnosis::of(&cluster.endpoints()).await;
+        let root = ("DS-NET-013".to_owned(), cluster.nodes[0].name.clone());
+        (diagnosis.verdict == "failed" && diagnosis.root() == root).then_some(())
+    };
+    cluster.wait_until("the doctor to blame DNS", blind).await;
+}
+
+/// Waits until the doctor tells the time of healthy look-ups: every node has then resolved every name.
+async fn diagnosed_names(cluster: &Cluster) {
+    let told = async || {
+        let said = Diagnosis::of(&cluster.endpoints()).await.run.stdout;
+        (said.contains("the slowest look-up took") && said.contains("6 connections")).then_some(())
+    };
+    cluster.wait_until("the time of look-ups", told).await;
+}
+
+#[tokio::test]
+async fn a_client_keeps_a_name_while_dns_is_down_and_follows_it_when_it_moves() {
+    let test = "networks::a_client_keeps_a_name_while_dns_is_down_and_follows_it_when_it_moves";
+    let Some(network) = Namespace::enter(test) else { return };
+    let names = network.name_server(1);
+    let mut cluster = Cluster::start(1).await;
+    names.set(&host(0), Ipv4Addr::LOCALHOST);
+    let endpoint = cluster.nodes[0].listen.replace("127.0.0.1", &host(0));
+    // Each has a new connection.
+    let ping = async || {
+        let client = client_of(vec![endpoint.clone()], "client");
+        client.admin(AdminRequest::Ping, CallOptions::default()).await.map(drop)
+    };
+    for answers in [Answers::Well, Answers::Failure, Answers::Never] {
+        names.answers(answers);
+        assert_eq!(ping().await, Ok(()), "{answers:?}");
+    }
+    for (from, to, answers) in
+        [(1, 2, Answers::Well), (2, 3, Answers::After(Duration::from_secs(3)))]
+    {
+        let node = cluster.node(0);
+        node.kill();
+        node.edit(&format!("NODE_HOST=127.0.0.{from}"), &format!("NODE_HOST=127.0.0.{to}"));
+        node.spawn();
+        names.set(&host(0), Ipv4Addr::new(127, 0, 0, to));
+        names.answers(answers);
+        cluster.wait_until("the new address", async || ping().await.ok()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_final_dot_keeps_search_domains_out_and_is_not_compared() {
+    let test = "networks::a_final_dot_keeps_search_domains_out_and_is_not_compared";
+    let Some(network) = Namespace::enter(test) else { return };
+    let cluster = named(&network.name_server(5), ".").await;
+    all_serve(&cluster).await;
+    // As nodes of earlier versions have them.
+    for status in cluster.raft().await.into_iter().flatten() {
+        assert!(status.voters.iter().all(|(_, at, _)| at.contains(".test:")), "{status:?}");
+    }
+    diagnosed_names(&cluster).await;
+}
+
+#[tokio::test]
+async fn an_open_node_answers_to_the_names_of_kubernetes_and_consul() {
+    let cluster = Cluster::start(1).await;
+    for (host, status) in
+        [("dsync.default.svc", 200), ("dsync.service.consul", 200), ("dsync.example.org", 421)]
+    {
+        let mut node = web::Web::open(&cluster.nodes[0].listen).await;
+        node.send(format!("GET /livez HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes()).await;
+        assert_eq!(node.answer().await.unwrap().status, status, "{host}");
+    }
+}
+
+#[tokio::test]
+async fn a_second_process_with_the_name_of_a_node_is_shown_beside_it() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.wait_for_leader().await.at;
+    let others = [1, 2].map(|step| cluster.nodes[(leader + step) % 3].listen.clone());
+    let (folder, lines) =
+        (tempfile::tempdir().unwrap(), format!("PEER_ADDRESSES={}\n", others.join(",")));
+    let (port, metrics) = (cluster.spare_port(), cluster.spare_port());
+    let real = &cluster.nodes[leader];
+    let mut twin = Node::prepare(folder.path(), &real.name, port, metrics, &lines);
+    twin.spawn();
+    let shown = async || {
+        let shown = dsctl::run(&others[0], &["raft", "peers"]).await;
+        shown.stdout.contains(&twin.listen).then(|| shown.stdout + &shown.stderr)
+    };
+    let shown = cluster.wait_until("the second process", shown).await;
+    for words in [real.listen.as_str(), "3 of 3 voters up", "two nodes have the NODE_ID"] {
+        assert!(shown.contains(words), "{words}: {shown}");
+    }
+}
+
+#[tokio::test]
+async fn an_ipv6_address_that_ends_like_a_port_is_warned_of() {
+    let folder = tempfile::tempdir().unwrap();
+    for (advertise, warns) in
+        [("fd00::1:8001", true), ("[fd00::1]:8001", false), ("fd00::1:2", false)]
+    {
+        let node =
+            Node::prepare(folder.path(), "a", 8001, 8002, &format!("NODE_ADVERTISE={advertise}\n"));
+        let output = std::process::Command::new(dsync_tests::process::binaries::dsd())
+            .env_clear()
+            .args(["--node-type", "lock", "--check-config", "--env-file"])
+            .arg(&node.env_file)
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success(), "{said}");
+        assert_eq!(said.contains("write [fd00::1]:"), warns, "{said}");
+    }
+}

@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use super::{apart, check_apart, report, seeds};
 
 /// Seeds per test.
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 96;
 /// Kinds of faults.
-const FAULTS: usize = 9;
+const FAULTS: usize = 12;
 /// What clients must have been seen to do.
 const KINDS: [&str; 11] = [
     "shared",

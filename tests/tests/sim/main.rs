@@ -3,6 +3,7 @@
 mod cache;
 mod lock;
 mod queue;
+mod way_back;
 
 use std::path::Path;
 use std::process::Command;

@@ -8,7 +8,7 @@ use dsync_tests::sim::{QueueRun, run_queue};
 use super::{check_apart, report, seeds};
 
 /// Kinds of faults.
-const FAULTS: usize = 9;
+const FAULTS: usize = 12;
 
 fn check_many(kind: &str, wanted: u64) -> QueueRun {
     let folder = tempfile::TempDir::new().unwrap();

@@ -1,0 +1,201 @@
+//! A network of the test's own, with its own firewall and name server. Nothing of the machine's is changed.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, UdpSocket};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tempfile::TempDir;
+
+/// Set inside the namespaces, to the names of those outside.
+const OUTSIDE: &str = "DSYNC_TEST_OUTER_NAMESPACES";
+/// How to get what is needed.
+const NEEDS: &str = "these tests need unshare, ip and iptables (tests/run installs them), and \
+    either root or user namespaces: sysctl kernel.unprivileged_userns_clone=1, on Ubuntu \
+    kernel.apparmor_restrict_unprivileged_userns=0";
+/// The search domain, in which every name exists.
+const SEARCH: &str = "search.test";
+/// The address of these names: nothing listens there.
+const WILDCARD: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 99);
+
+/// Proof that this process is in network and mount namespaces of its own.
+#[derive(Debug)]
+pub struct Namespace {
+    folder: TempDir,
+}
+
+fn namespaces() -> [String; 2] {
+    ["net", "mnt"].map(|kind| {
+        let name = std::fs::read_link(format!("/proc/self/ns/{kind}"));
+        name.expect("Linux names a process's namespaces").display().to_string()
+    })
+}
+
+impl Namespace {
+    /// Runs the test of that name again, in new namespaces, and gives `None` when it has passed there.
+    /// Inside, it gives the namespace.
+    pub fn enter(test: &str) -> Option<Self> {
+        let Ok(outside) = std::env::var(OUTSIDE) else {
+            run_inside(test);
+            return None;
+        };
+        let are_own = namespaces().iter().all(|own| !outside.contains(own));
+        assert!(are_own && outside.contains("net:["), "{OUTSIDE} is not for others to set");
+        let folder = TempDir::with_prefix("dsync-net-").expect("a temporary folder can be made");
+        let this = Self { folder };
+        this.run("ip", &["link", "set", "lo", "up"]);
+        Some(this)
+    }
+
+    fn run(&self, program: &str, arguments: &[&str]) {
+        let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default());
+        let output = Command::new(program)
+            .args(arguments)
+            .env("PATH", path)
+            .env("XTABLES_LOCKFILE", self.folder.path().join("xtables.lock"))
+            .output()
+            .unwrap_or_else(|error| panic!("{program}: {error}; {NEEDS}"));
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{program} {arguments:?}: {said}; {NEEDS}");
+    }
+
+    /// Adds a rule for packets to the port of that address, such as `--syn -j REJECT`.
+    pub fn filter(&self, address: &str, rule: &str) {
+        let (_, port) = address.rsplit_once(':').expect("an address has a port");
+        let rule = format!("-A INPUT -p tcp --dport {port} {rule}");
+        self.run("iptables", &rule.split(' ').collect::<Vec<_>>());
+    }
+
+    /// Removes all rules.
+    pub fn heal(&self) {
+        self.run("iptables", &["-F", "INPUT"]);
+    }
+
+    /// Starts the only name server of the namespace. Names with fewer dots than `ndots` are first
+    /// tried in a search domain that has a wildcard.
+    pub fn name_server(&self, ndots: u8) -> NameServer {
+        let resolver = format!("nameserver 127.0.0.1\nsearch {SEARCH}\noptions ndots:{ndots}\n");
+        for (name, text) in [("resolv.conf", &*resolver), ("nsswitch.conf", "hosts: files dns\n")] {
+            let file = self.folder.path().join(name);
+            std::fs::write(&file, text).expect("the test's folder is writable");
+            self.run("mount", &["--bind", &file.to_string_lossy(), &format!("/etc/{name}")]);
+        }
+        NameServer::start()
+    }
+}
+
+fn run_inside(test: &str) {
+    let mut command = Command::new("unshare");
+    if !rustix::process::geteuid().is_root() {
+        command.args(["--user", "--map-root-user"]);
+    }
+    let output = command
+        .args(["--net", "--mount", "--propagation", "private"])
+        .arg(std::env::current_exe().expect("a test knows its own path"))
+        .args(["--exact", test, "--nocapture"])
+        .env(OUTSIDE, namespaces().join(" "))
+        .output()
+        .unwrap_or_else(|error| panic!("unshare: {error}; {NEEDS}"));
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(said.contains("running 1 test"), "{test} did not begin: {said}; {NEEDS}");
+    assert!(output.status.success(), "{said}");
+}
+
+/// How a name server answers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Answers {
+    /// At once.
+    #[default]
+    Well,
+    /// After this time.
+    After(Duration),
+    /// With SERVFAIL.
+    Failure,
+    /// Not at all.
+    Never,
+}
+
+#[derive(Debug, Default)]
+struct Zone {
+    hosts: BTreeMap<String, Ipv4Addr>,
+    answers: Answers,
+}
+
+/// A name server on 127.0.0.1:53, until the process ends.
+#[derive(Debug)]
+pub struct NameServer(Arc<Mutex<Zone>>);
+
+impl NameServer {
+    fn start() -> Self {
+        let socket = Arc::new(UdpSocket::bind("127.0.0.1:53").expect("the namespace is empty"));
+        let zone = Arc::new(Mutex::new(Zone::default()));
+        let served = Arc::clone(&zone);
+        std::thread::spawn(move || {
+            let mut buffer = [0; 512];
+            while let Ok((length, from)) = socket.recv_from(&mut buffer) {
+                let zone = served.lock();
+                let Some(reply) = buffer.get(..length).and_then(|query| zone.reply(query)) else {
+                    continue;
+                };
+                let socket = Arc::clone(&socket);
+                let send = move || drop(socket.send_to(&reply, from));
+                match zone.answers {
+                    Answers::Well | Answers::Failure => send(),
+                    Answers::After(delay) => later(delay, send),
+                    Answers::Never => {}
+                }
+            }
+        });
+        Self(zone)
+    }
+
+    /// Gives a host its address.
+    pub fn set(&self, host: &str, address: Ipv4Addr) {
+        self.0.lock().hosts.insert(host.to_owned(), address);
+    }
+
+    /// Changes how it answers.
+    pub fn answers(&self, how: Answers) {
+        self.0.lock().answers = how;
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the thread is there to wait")]
+fn later(delay: Duration, work: impl FnOnce() + Send + 'static) {
+    std::thread::spawn(move || {
+        std::thread::sleep(delay);
+        work();
+    });
+}
+
+impl Zone {
+    /// The answer to a query, as RFC 1035 has it.
+    fn reply(&self, query: &[u8]) -> Option<Vec<u8>> {
+        let (mut labels, mut at) = (Vec::new(), 12);
+        while let length @ 1.. = usize::from(*query.get(at)?) {
+            labels.push(String::from_utf8_lossy(query.get(at + 1..=at + length)?));
+            at += length + 1;
+        }
+        let name = labels.join(".");
+        let wildcard = name.ends_with(SEARCH).then_some(WILDCARD);
+        let found = self.hosts.get(&name).copied().or(wildcard);
+        let code = match found {
+            _ if self.answers == Answers::Failure => 2,
+            Some(_) => 0,
+            None => 3,
+        };
+        let wants_v4 = query.get(at + 1..at + 3)? == [0, 1];
+        let found = found.filter(|_| wants_v4 && code == 0);
+        let mut reply = query.get(..2)?.to_vec();
+        reply.extend([0x85, 0x80 | code, 0, 1, 0, u8::from(found.is_some()), 0, 0, 0, 0]);
+        reply.extend(query.get(12..at + 5)?);
+        if let Some(address) = found {
+            // The name of the question, type A, class IN, no time to live, four bytes.
+            reply.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);
+            reply.extend(address.octets());
+        }
+        Some(reply)
+    }
+}
