@@ -139,7 +139,7 @@ impl RunningNode {
         host: Host,
     ) -> Result<Self, CannotStart> {
         let net = host.security.as_ref().map(|security| security.dialing(Arc::clone(&host.net)));
-        let net = dsync::net::with_absolute_names(net.unwrap_or(host.net), &config.absolute_names);
+        let net = dsync::dial::with_absolute_names(net.unwrap_or(host.net), &config.absolute_names);
         let host = Host { net, ..host };
         let listen = config.listen();
         let farewell = ShutdownNotice::of(&config, &host.net);
