@@ -13,6 +13,8 @@ use tokio::time::{Instant, timeout};
 use crate::api::DialReport;
 use crate::foreign::{Protocol, server_protocol};
 use crate::greet::{Line, read_line};
+pub use crate::net::absolute::with_absolute_names;
+pub use crate::net::resolver::{NotFound, Query, Resolver};
 use crate::net::{NameError, Net, Stream, split_address};
 use crate::preamble::{Greeting, Hail, Malformed, PROTO, format_of, parse_reply};
 use crate::secure::{NoHandshake, Trouble, member_of};

@@ -13,14 +13,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::secure::Token;
 
-mod absolute;
-mod resolver;
+pub(crate) mod absolute;
+pub(crate) mod resolver;
 mod tcp;
 
-#[doc(hidden)]
-pub use absolute::with_absolute_names;
-#[doc(hidden)]
-pub use resolver::{NotFound, Query, Resolver};
 pub use tcp::{TcpNetwork, split_address};
 
 /// A connection of any kind of network.

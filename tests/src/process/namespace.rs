@@ -17,8 +17,8 @@ const NEEDS: &str = "these tests need unshare, ip and iptables (tests/run instal
     kernel.apparmor_restrict_unprivileged_userns=0";
 /// The search domain, in which every name exists.
 const SEARCH: &str = "search.test";
-/// The address of these names: nothing listens there.
-const WILDCARD: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 99);
+/// The address of these names: the namespace has no route there.
+const WILDCARD: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 
 /// Proof that this process is in network and mount namespaces of its own.
 #[derive(Debug)]

@@ -8,7 +8,8 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dsync::net::{Listener, Network, NotFound, Query, Resolver, Stream, split_address};
+use dsync::dial::{NotFound, Query, Resolver};
+use dsync::net::{Listener, Network, Stream, split_address};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};

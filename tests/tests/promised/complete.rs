@@ -168,7 +168,10 @@ fn body(code: &str) -> &str {
 
 /// Public fields, variants with their fields, functions of a trait.
 fn parts(body: &str, is_enum: bool, is_trait: bool) -> Vec<&str> {
-    let lines = body.lines().skip(1).map(str::trim).filter(|line| !line.starts_with('#'));
+    let lines = || body.lines().map(str::trim);
+    let shown =
+        lines().zip(lines().skip(1)).filter(|(before, _)| !is_trait || *before != "#[doc(hidden)]");
+    let lines = shown.map(|(_, line)| line).filter(|line| !line.starts_with('#'));
     lines
         .filter_map(|line| match line.strip_prefix("pub ") {
             _ if is_trait => line.trim_start_matches("async ").strip_prefix("fn "),

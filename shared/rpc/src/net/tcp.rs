@@ -12,7 +12,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::dial::whole_ms;
 
-use super::{Listener, Network, NotFound, Query, Resolver, Stream};
+use super::resolver::{NotFound, Query, Resolver};
+use super::{Listener, Network, Stream};
 
 /// The names that this process has looked up.
 static RESOLVER: Resolver = Resolver::new();
