@@ -8,10 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use dsync_core::doctor::LookUp;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::secure::Token;
 
+pub(crate) mod absolute;
+pub(crate) mod resolver;
 mod tcp;
 
 pub use tcp::{TcpNetwork, split_address};
@@ -64,6 +67,15 @@ pub trait Network: Send + Sync + fmt::Debug {
     /// Cancel safe.
     async fn addresses(&self, address: &str) -> io::Result<Vec<String>> {
         Ok(vec![address.to_owned()])
+    }
+    /// How the look-ups of the host in `host:port` go, after waiting at most `within` for a running
+    /// one; `None` if there was none.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    #[doc(hidden)]
+    async fn look_up(&self, _address: &str, _within: Duration) -> Option<LookUp> {
+        None
     }
     /// Listens on `host:port`.
     ///
