@@ -1,4 +1,4 @@
-//! Records what the state machines of this commit make of random logs: `record_logs NAME`.
+//! Records what the state machines of this commit make of random logs: `record_logs NAME [FORMAT]`.
 //!
 //! Run it once for each release, at its commit and with nothing changed, and commit what it writes:
 //!
@@ -13,6 +13,7 @@
 
 use std::path::Path;
 
+use dsync_core::format::Format;
 use dsync_tests::released::cache::Values;
 use dsync_tests::released::lock::Locks;
 use dsync_tests::released::queue::Jobs;
@@ -24,17 +25,21 @@ const SEED: u64 = 1;
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [name] = &arguments[..] else { panic!("usage: record_logs NAME-OF-THE-RELEASE") };
+    let (name, format) = match &arguments[..] {
+        [name] => (name, Format::LATEST),
+        [name, format] => (name, Format(format.parse().expect("a format is a number"))),
+        _ => panic!("usage: record_logs NAME-OF-THE-RELEASE [ITS-FORMAT]"),
+    };
     let release = folder().join(name);
     std::fs::create_dir_all(&release).expect("the folder can be made");
-    write::<Locks>(&release, 50);
-    write::<Jobs>(&release, 30);
-    write::<Values>(&release, 40);
+    write::<Locks>(&release, format, 50);
+    write::<Jobs>(&release, format, 30);
+    write::<Values>(&release, format, 40);
 }
 
-fn write<S: Source>(release: &Path, parts: usize) {
+fn write<S: Source>(release: &Path, format: Format, parts: usize) {
     let name = S::Machine::NAME;
-    let log = record::<S>(SEED, parts);
+    let log = record::<S>(SEED, format, parts);
     let log = log.unwrap_or_else(|missing| panic!("the {name} log lacks {missing:?}"));
     log.write(release, name);
     println!("{name}: {} log entries in {}", parts * PART, release.display());

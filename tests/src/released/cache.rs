@@ -3,6 +3,7 @@
 use dsync_core::cache::command::{Ask, By, Command, Done, Found, Query, Written};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
+use dsync_core::format::Format;
 
 use super::covered::{Covered, variants};
 use super::record::Source;
@@ -30,7 +31,7 @@ pub struct Values {
 impl Source for Values {
     type Machine = BackingMachine;
 
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, _: Format) -> Self {
         Self { random: Random::new(seed), covered: Covered::default() }
     }
 

@@ -38,11 +38,21 @@ pub struct Covered(BTreeMap<&'static str, u64>);
 impl Covered {
     /// Counts one.
     pub fn saw(&mut self, one: &impl Variants) {
-        *self.0.entry(one.variant()).or_default() += 1;
+        self.note(one.variant());
+    }
+
+    /// Counts something that is no variant.
+    pub fn note(&mut self, what: &'static str) {
+        *self.0.entry(what).or_default() += 1;
     }
 
     /// Those of an enum that did not come.
     pub fn missing<T: Variants>(&self) -> Vec<&'static str> {
-        T::ALL.iter().filter(|name| !self.0.contains_key(*name)).copied().collect()
+        self.missing_of(T::ALL)
+    }
+
+    /// Those of a list that did not come.
+    pub fn missing_of(&self, all: &[&'static str]) -> Vec<&'static str> {
+        all.iter().filter(|name| !self.0.contains_key(*name)).copied().collect()
     }
 }

@@ -1,25 +1,31 @@
 //! Clients of a few locks: sessions that are kept alive or not, and requests that react to the answers.
 
+mod takes;
+
+use std::collections::BTreeSet;
+
+use dsync_core::format::Format;
 use dsync_core::lock::{
     Applied, Batch, Command, EventKind, GROUP_MAX, LockMachine, Mode, Outcome, Policy, Request,
-    RequestKey, SessionId, Settings, Token, Want,
+    RequestKey, SessionId, Settings, Token, WITH_TAKE, Want,
 };
 use dsync_core::name::Name;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use self::takes::Taker;
 use super::covered::{Covered, variants};
 use super::record::Source;
 
 variants! {
     Command {
-        OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease;
-        never: Acknowledge RaiseToken Take // since format 2
+        OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease
+        Acknowledge RaiseToken Take
     }
     Outcome {
         SessionOpened SessionClosed Granted Queued WouldBlock Timeout Deadlock Wounded Cancelled
-        Released Renewed Converted SessionExpired NotHolder LimitReached StaleSeq Invalid;
-        never: Acknowledged TokenRaised Taken Waits
+        Released Renewed Converted SessionExpired NotHolder LimitReached StaleSeq Invalid
+        Acknowledged TokenRaised Taken Waits
     }
     EventKind { Granted Released Revoke SessionExpired Deadlock }
     Mode { Exclusive Shared Permits }
@@ -41,11 +47,23 @@ const SETTINGS: Settings = Settings {
     min_ttl_ms: 1_200,
 };
 
+/// Rules that a log must have used, although no command or outcome is named after them.
+const ENTERED: &str = "a command enters the lock of one around it";
+const PASSED_ON: &str = "a lock outlasts the session that took it";
+const BROUGHT: &str = "a grant from the backup of another cluster is used";
+
 /// What the clients know, and what came of it.
 #[derive(Debug)]
 pub struct Locks {
     rng: StdRng,
+    seed: u64,
+    format: Format,
     sessions: Vec<SessionId>,
+    takers: Vec<Taker>,
+    /// Grants that several commands have had.
+    entered: BTreeSet<Token>,
+    /// Grants of other clusters.
+    foreign: Vec<Held>,
     held: Vec<Held>,
     gone: Vec<Held>,
     sent: Vec<Request>,
@@ -70,10 +88,15 @@ fn name(text: &str) -> Name {
 impl Source for Locks {
     type Machine = LockMachine;
 
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, format: Format) -> Self {
         Self {
             rng: StdRng::seed_from_u64(seed),
+            seed,
+            format,
             sessions: Vec::new(),
+            takers: Vec::new(),
+            entered: BTreeSet::new(),
+            foreign: Vec::new(),
             held: Vec::new(),
             gone: Vec::new(),
             sent: Vec::new(),
@@ -87,6 +110,7 @@ impl Source for Locks {
         let lock_delay_ms = if self.chance(10) { 0 } else { SETTINGS.lock_delay_ms };
         let settings = Settings { lock_delay_ms, ..SETTINGS };
         let mut keep_alives = self.sessions.clone();
+        keep_alives.extend(self.takers.iter().map(|one| one.session));
         keep_alives.retain(|_| self.rng.random_range(0..100) < 15);
         let count = self.one(&[0, 1, 1, 1, 2, 3]);
         let requests = (0..count).map(|_| self.request()).collect();
@@ -103,6 +127,15 @@ impl Source for Locks {
                 }
             }
         }
+        for (request, outcome) in batch.requests.iter().zip(&applied.outcomes) {
+            self.took(request, outcome);
+            if let (Command::Renew { lock, token, .. }, Outcome::Renewed { .. }) =
+                (&request.command, outcome)
+                && self.foreign.iter().any(|held| held.token == *token && held.lock == *lock)
+            {
+                self.covered.note(BROUGHT);
+            }
+        }
         let asked = batch.requests.iter().map(|request| request.key).zip(&applied.outcomes);
         let settled = applied.settled.iter().map(|(key, outcome)| (*key, outcome));
         for (key, outcome) in asked.chain(settled) {
@@ -112,10 +145,26 @@ impl Source for Locks {
             self.covered.saw(&event.kind);
             self.happened(&event.kind);
         }
+        for event in &applied.events {
+            if let EventKind::SessionExpired { session, .. } = &event.kind
+                && self
+                    .held
+                    .iter()
+                    .any(|h| h.session == *session && self.entered.contains(&h.token))
+            {
+                self.covered.note(PASSED_ON);
+            }
+        }
         let surplus = self.sent.len().saturating_sub(SENT);
         self.sent.drain(..surplus);
         let surplus = self.gone.len().saturating_sub(GONE);
         self.gone.drain(..surplus);
+    }
+
+    fn join(&mut self, others: &Self) {
+        self.sessions.extend(others.sessions.iter().take(2));
+        self.takers.extend(others.takers.iter().cloned());
+        self.foreign.clone_from(&others.held);
     }
 
     fn missing(&self) -> Vec<&'static str> {
@@ -126,6 +175,7 @@ impl Source for Locks {
             covered.missing::<EventKind>(),
             covered.missing::<Mode>(),
             covered.missing::<Policy>(),
+            covered.missing_of(&[ENTERED, PASSED_ON, BROUGHT]),
         ]
         .concat()
     }
@@ -159,6 +209,12 @@ impl Locks {
                 RequestKey::Session { session, .. },
                 Outcome::SessionExpired | Outcome::SessionClosed,
             ) => self.forget(session),
+            (_, Outcome::Taken { grants, .. }) => {
+                for grant in grants.iter().filter(|grant| grant.count > 1) {
+                    self.covered.note(ENTERED);
+                    self.entered.insert(grant.token);
+                }
+            }
             _ => {}
         }
     }
@@ -181,6 +237,7 @@ impl Locks {
 
     fn forget(&mut self, session: SessionId) {
         self.sessions.retain(|one| *one != session);
+        self.takers.retain(|one| one.session != session);
     }
 
     fn request(&mut self) -> Request {
@@ -191,10 +248,39 @@ impl Locks {
         }
         self.serial += 1;
         let seq = self.serial;
-        let detached = RequestKey::Detached(u128::from(seq) << 64);
+        let (key, command) = match self.rng.random_range(0..100) {
+            _ if self.format < WITH_TAKE => self.of_a_program(),
+            0..=44 => self.of_a_shell(),
+            45..=49 => (self.detached(), self.about_the_past()),
+            _ => self.of_a_program(),
+        };
+        // Now and then a client says that it awaits nothing but its last requests.
+        let awaits = matches!(key, RequestKey::Session { .. }) && self.chance(15);
+        let first_outstanding = if awaits { seq.saturating_sub(12) } else { 0 };
+        let request = Request { key, first_outstanding, command };
+        self.sent.push(request.clone());
+        request
+    }
+
+    /// Another one in each cluster, which is named after its first.
+    fn detached(&self) -> RequestKey {
+        RequestKey::Detached(u128::from(self.serial) << 64 | u128::from(self.seed) << 32)
+    }
+
+    /// What follows a recovery: tokens are raised, and clients of the lost cluster come back.
+    fn about_the_past(&mut self) -> Command {
+        let kind = self.one(&[70, 85, 85, 85, 90]);
+        match self.late(&self.foreign.clone()).filter(|_| self.chance(85)) {
+            Some(held) => self.about(held, kind),
+            None => Command::RaiseToken { to: Token(self.one(&[1, 40, 1 << 51, u64::MAX])) },
+        }
+    }
+
+    fn of_a_program(&mut self) -> (RequestKey, Command) {
+        let (detached, seq) = (self.detached(), self.serial);
         let opens = self.rng.random_range(0..SESSIONS) >= self.sessions.len();
         let session = self.late(&self.sessions.clone()).filter(|_| !opens);
-        let (key, command) = match session {
+        match session {
             None => (detached, self.open()),
             Some(session) => {
                 let command = self.command(session);
@@ -208,13 +294,7 @@ impl Locks {
                 let alone = token_is_enough && self.chance(30);
                 (if alone { detached } else { RequestKey::Session { session, seq } }, command)
             }
-        };
-        // Now and then a client says that it awaits nothing but its last requests.
-        let awaits = matches!(key, RequestKey::Session { .. }) && self.chance(15);
-        let first_outstanding = if awaits { seq.saturating_sub(12) } else { 0 };
-        let request = Request { key, first_outstanding, command };
-        self.sent.push(request.clone());
-        request
+        }
     }
 
     fn open(&mut self) -> Command {
@@ -229,6 +309,10 @@ impl Locks {
     fn command(&mut self, session: SessionId) -> Command {
         let kind = self.rng.random_range(0..100);
         match kind {
+            0..=5 if self.format >= WITH_TAKE => {
+                let awaited = (self.serial.saturating_sub(20)..self.serial).collect::<Vec<_>>();
+                Command::Acknowledge { awaited: self.late(&awaited).into_iter().collect() }
+            }
             0..=54 => self.acquire(session),
             55..=56 => {
                 let (token, owner) = (None, Some(self.owner()));
@@ -246,9 +330,13 @@ impl Locks {
         let own = self.held.iter().filter(|held| held.session == session).cloned().collect();
         let others = [&self.held[..], &self.gone].concat();
         let of = if self.chance(12) { others } else { own };
-        let Some(Held { owner, lock, token, .. }) = self.late(&of) else {
-            return self.acquire(session);
-        };
+        match self.late(&of) {
+            Some(held) => self.about(held, kind),
+            None => self.acquire(session),
+        }
+    }
+
+    fn about(&mut self, Held { owner, lock, token, .. }: Held, kind: u32) -> Command {
         match kind {
             62..=68 => {
                 Command::Release { lock, token: None, owner: Some(owner), all: self.chance(50) }
@@ -276,6 +364,27 @@ impl Locks {
         let own: Vec<Name> = own.map(|held| held.owner.clone()).collect();
         // One who holds something asks for more: for the same again, or for what others have.
         let owner = if self.chance(30) { self.late(&own) } else { None };
+        Command::Acquire {
+            wants: self.wants(),
+            owner: owner.unwrap_or_else(|| self.owner()),
+            wait_ms: self.one(&[0, 200, 1_000, 1_000, 5_000]),
+            policy: self.policy(),
+            age: self.one(&[0, 0, 1, 2, 3]),
+            max_hold_ms: self.one(&[0, 0, 0, 0, 0, 100, 1_500]),
+        }
+    }
+
+    fn policy(&mut self) -> Policy {
+        self.one(&[
+            Policy::Detect,
+            Policy::Detect,
+            Policy::Detect,
+            Policy::WoundWait,
+            Policy::WaitDie,
+        ])
+    }
+
+    fn wants(&mut self) -> Vec<Want> {
         let count = self.one(&[1, 1, 1, 2, 3]);
         let mut wants: Vec<Want> = Vec::new();
         for _ in 0..count {
@@ -284,20 +393,7 @@ impl Locks {
                 wants.push(want);
             }
         }
-        Command::Acquire {
-            wants,
-            owner: owner.unwrap_or_else(|| self.owner()),
-            wait_ms: self.one(&[0, 200, 1_000, 1_000, 5_000]),
-            policy: self.one(&[
-                Policy::Detect,
-                Policy::Detect,
-                Policy::Detect,
-                Policy::WoundWait,
-                Policy::WaitDie,
-            ]),
-            age: self.one(&[0, 0, 1, 2, 3]),
-            max_hold_ms: self.one(&[0, 0, 0, 0, 0, 100, 1_500]),
-        }
+        wants
     }
 
     fn want(&mut self) -> Want {

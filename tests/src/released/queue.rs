@@ -1,8 +1,10 @@
 //! Producers and consumers of a few queues.
 
+use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::{
     Applied, Batch, Command, Outcome, Pushed, QueueMachine, Receipt, Request, Settled, State,
+    WITH_ONCE,
 };
 
 use super::covered::{Covered, variants};
@@ -12,7 +14,7 @@ use crate::queue::Random;
 variants! {
     Command {
         Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack
-        Delete; never: Once // since format 2
+        Delete Once
     }
     // `LimitReached` takes ten thousand queues.
     Outcome { Pushed Popped Settled Set Moved Invalid; never: LimitReached }
@@ -21,11 +23,17 @@ variants! {
     Settled { Done Dead Stale }
 }
 
+/// How many requests back one is repeated, at most.
+const SENT: u64 = 40;
+
 /// What they do to each queue, and what came of it.
 #[derive(Debug)]
 pub struct Jobs {
     queues: Vec<Users>,
     seed: u64,
+    format: Format,
+    /// Requests that take effect once: they may be repeated.
+    sent: Vec<Request>,
     covered: Covered,
 }
 
@@ -41,12 +49,12 @@ struct Users {
 impl Source for Jobs {
     type Machine = QueueMachine;
 
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, format: Format) -> Self {
         let queue = |name| Name::parse("queue", name).expect("a good name");
         let names = ["mails", "größe", "a/b"].into_iter().map(queue);
         let users = |(queue, seed)| Users { queue, random: Random::new(seed), taken: Vec::new() };
         let queues = names.zip(seed..).map(users).collect();
-        Self { queues, seed: seed + 3, covered: Covered::default() }
+        Self { queues, seed: seed + 3, format, sent: Vec::new(), covered: Covered::default() }
     }
 
     fn batch(&mut self, _: &QueueMachine) -> Batch {
@@ -66,7 +74,19 @@ impl Source for Jobs {
                 self.seed += 1;
                 *random = Random::new(self.seed);
             }
-            requests.extend(commands.into_iter().map(request));
+            for command in commands {
+                if self.format < WITH_ONCE || random.chance(50) {
+                    requests.push(request(command));
+                    continue;
+                }
+                let once = request(command.once(queue, random.below(u64::MAX).into()));
+                self.sent.push(once.clone());
+                requests.push(once);
+            }
+            if random.chance(15) {
+                let back = usize::try_from(random.below(SENT)).expect("a small number");
+                requests.extend(self.sent.iter().nth_back(back).cloned());
+            }
         }
         Batch { requests }
     }

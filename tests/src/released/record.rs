@@ -1,25 +1,32 @@
 //! Records a log: random commands, at random times, with all that befalls a cluster in between.
 
+use dsync_core::format::Format;
 use dsync_core::lock::At;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::machine::Machine;
 use super::recording::{Asked, Entry, PART, Part, Recording};
-use super::replay::{FORMAT, Outcome, of_format};
+use super::replay::{Outcome, of_format};
 
 /// Entries between a backup and the next one.
 const BACKUP_EVERY: usize = 900;
 /// Entries after which a backup is restored: much has changed since.
 const BACKUP_AGE: usize = 150;
+/// Entries between two other clusters whose backups are restored.
+const OTHER_EVERY: usize = 300;
+/// When a backup of such a cluster is restored, when a later one, and when the first one again.
+const OTHER_FIRST: usize = 60;
+const OTHER_LATER: usize = 63;
+const OTHER_AGAIN: usize = 110;
 
 /// What is asked of a machine: clients that react to what they are answered.
 pub trait Source {
     /// The machine.
     type Machine: Machine;
 
-    /// The clients of a seed.
-    fn new(seed: u64) -> Self;
+    /// The clients of a seed, in a cluster of that format.
+    fn new(seed: u64, format: Format) -> Self;
     /// What they ask for next.
     fn batch(&mut self, machine: &Self::Machine) -> <Self::Machine as Machine>::Batch;
     /// Tells them what was answered.
@@ -28,40 +35,51 @@ pub trait Source {
         batch: &<Self::Machine as Machine>::Batch,
         applied: &<Self::Machine as Machine>::Applied,
     );
+    /// The clients of another cluster come over, because its backup was restored.
+    fn join(&mut self, _others: &Self) {}
     /// Commands and outcomes that did not come yet.
     fn missing(&self) -> Vec<&'static str>;
 }
 
-/// Records so many parts.
+/// Records so many parts, by the rules of that format.
 ///
 /// # Errors
 /// The log lacks commands or outcomes: those.
-pub fn record<S: Source>(seed: u64, parts: usize) -> Result<Recording, Vec<&'static str>> {
-    let mut cluster = Cluster::<S>::new(seed);
+pub fn record<S: Source>(
+    seed: u64,
+    format: Format,
+    parts: usize,
+) -> Result<Recording, Vec<&'static str>> {
+    let mut cluster = Cluster::<S>::new(seed, format);
     let parts = (0..parts).map(|_| cluster.part()).collect();
     let missing = cluster.source.missing();
-    if missing.is_empty() { Ok(Recording { format: FORMAT, parts }) } else { Err(missing) }
+    if missing.is_empty() { Ok(Recording { format: format.0, parts }) } else { Err(missing) }
 }
 
 struct Cluster<S: Source> {
     rng: StdRng,
+    format: Format,
     source: S,
     machine: S::Machine,
     at: At,
     entries: usize,
     backup: Vec<u8>,
+    /// Another cluster, which has its first backup.
+    other: Option<Box<Self>>,
     outcome: Outcome,
 }
 
 impl<S: Source> Cluster<S> {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, format: Format) -> Self {
         Self {
             rng: StdRng::seed_from_u64(seed),
-            source: S::new(seed),
-            machine: of_format(S::Machine::default(), FORMAT),
+            format,
+            source: S::new(seed, format),
+            machine: of_format(S::Machine::default(), format.0),
             at: At { index: 1, term: 1, t_ms: 10_000 },
             entries: 0,
             backup: Vec::new(),
+            other: None,
             outcome: Outcome::default(),
         }
     }
@@ -78,12 +96,16 @@ impl<S: Source> Cluster<S> {
         if self.chance(1) {
             self.start_again();
         }
-        let asked = match self.entries % BACKUP_EVERY {
-            0 => {
+        let asked = match (self.entries % BACKUP_EVERY, self.entries % OTHER_EVERY) {
+            (0, _) => {
                 self.backup = self.machine.snapshot();
                 self.commands()
             }
-            BACKUP_AGE if !self.backup.is_empty() => self.restore_backup(),
+            (BACKUP_AGE, _) if !self.backup.is_empty() => {
+                let state = std::mem::take(&mut self.backup);
+                self.restore_backup(state)
+            }
+            (_, step @ (OTHER_FIRST | OTHER_LATER | OTHER_AGAIN)) => self.restore_other(step),
             _ => self.commands(),
         };
         let At { index, term, t_ms } = self.at;
@@ -127,17 +149,46 @@ impl<S: Source> Cluster<S> {
     /// As a node that is started again: the machine of its own snapshot is the machine.
     fn start_again(&mut self) {
         let restored = S::Machine::restore(&self.machine.snapshot());
-        let restored = of_format(restored.expect("a machine takes its own snapshot"), FORMAT);
+        let restored =
+            of_format(restored.expect("a machine takes its own snapshot"), self.format.0);
         assert_eq!(restored, self.machine, "a snapshot does not have all of the state");
         self.machine = restored;
     }
 
-    fn restore_backup(&mut self) -> Asked {
-        let state = std::mem::take(&mut self.backup);
+    /// A cluster with a history of its own: of this format or an earlier one, with a shorter log or
+    /// a longer one.
+    fn another(&mut self) -> Self {
+        let format = Format(self.rng.random_range(1..=self.format.0 + 1)).min(self.format);
+        let mut other = Self::new(self.rng.random_range(1_000..1_000_000), format);
+        if self.entries > OTHER_EVERY && self.chance(50) {
+            other.at.index += 2 * self.at.index;
+        }
+        other.backup = other.state_after(OTHER_FIRST);
+        other
+    }
+
+    fn state_after(&mut self, entries: usize) -> Vec<u8> {
+        for _ in 0..entries {
+            self.go_on();
+            self.commands();
+        }
+        self.machine.snapshot()
+    }
+
+    fn restore_other(&mut self, step: usize) -> Asked {
+        let known = self.other.take().filter(|_| step != OTHER_FIRST);
+        let mut other = known.unwrap_or_else(|| Box::new(self.another()));
+        let state = if step == OTHER_LATER { other.state_after(4) } else { other.backup.clone() };
+        self.source.join(&other.source);
+        self.other = Some(other);
+        self.restore_backup(state)
+    }
+
+    fn restore_backup(&mut self, state: Vec<u8>) -> Asked {
         // As the log gives it: seconds since 1970, times a million or so.
         let floor = (1_700_000_000 + self.at.index) << 20;
         let restored = self.machine.restore_backup(floor, &state);
-        self.machine = of_format(restored.expect("a machine takes its own backup"), FORMAT);
+        self.machine = of_format(restored.expect("a machine takes a backup"), self.format.0);
         Asked::Backup { floor, state }
     }
 }

@@ -9,9 +9,6 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use super::machine::Machine;
 use super::recording::{Asked, Entry, Part, Recording};
 
-/// The format that logs are recorded in.
-pub const FORMAT: u16 = Format::LATEST.0;
-
 /// Where a machine is not as the release had it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {

@@ -1,0 +1,84 @@
+//! Commands of a shell: each takes its locks with one request, and many run inside others.
+
+use dsync_core::lock::{Command, LINE_MAX, Outcome, Request, RequestKey, SessionId, Want};
+use rand::RngExt;
+
+use super::Locks;
+
+/// What sessions say about themselves. In format 2 the first two keep their levels until they end.
+const LABELS: [&str; 4] =
+    ["dsctl lock run", "dsctl lock acquire --keepalive", "dsctl lock acquire", "http"];
+/// Commands that are remembered.
+const TAKERS: usize = 6;
+
+/// A command whose `Take` has a session.
+#[derive(Debug, Clone)]
+pub(super) struct Taker {
+    pub(super) session: SessionId,
+    key: RequestKey,
+    line: Vec<u128>,
+    wants: Vec<Want>,
+}
+
+impl Locks {
+    /// A request of such a command: its `Take`, or what it does afterwards.
+    pub(super) fn of_a_shell(&mut self) -> (RequestKey, Command) {
+        let (detached, seq) = (self.detached(), self.serial);
+        let taker = self.late(&self.takers.clone());
+        let kind = self.rng.random_range(0..100);
+        let Some(taker) = taker.clone().filter(|_| kind >= 60) else {
+            return (detached, self.take(taker));
+        };
+        let in_session = RequestKey::Session { session: taker.session, seq };
+        match kind {
+            60..=69 => (in_session, Command::CloseSession),
+            70..=74 => (detached, Command::Cancel { target: taker.key }),
+            _ => {
+                let is_wanted = |lock| taker.wants.iter().any(|want| want.lock == lock);
+                let mut grants = self.held.clone();
+                grants.retain(|held| is_wanted(held.lock.clone()));
+                let kind = self.rng.random_range(69..100);
+                match self.late(&grants) {
+                    Some(held) => (detached, self.about(held, kind)),
+                    None => (in_session, Command::CloseSession),
+                }
+            }
+        }
+    }
+
+    fn take(&mut self, around: Option<Taker>) -> Command {
+        let around = around.filter(|_| self.chance(75));
+        let mut line = around.as_ref().map(|one| one.line.clone()).unwrap_or_default();
+        match self.rng.random_range(0..100) {
+            // The same id as the other one, or none.
+            0..=19 => {}
+            20 => line.extend((0..=LINE_MAX).map(|_| self.rng.random::<u128>())),
+            _ => line.push(self.rng.random_range(1..1_000)),
+        }
+        let again = around.map(|one| one.wants).filter(|_| self.chance(55));
+        Command::Take {
+            wants: again.unwrap_or_else(|| self.wants()),
+            owner: self.owner(),
+            meta: self.one(&LABELS).to_owned(),
+            ttl_ms: self.one(&[1_000, 2_000, 4_000, 9_000]),
+            waiting_ttl_ms: self.one(&[1_000, 3_000]),
+            wait_ms: self.one(&[0, 200, 1_000, 5_000, 5_000]),
+            policy: self.policy(),
+            line,
+        }
+    }
+
+    /// Remembers a command that holds its locks, or waits for them.
+    pub(super) fn took(&mut self, request: &Request, outcome: &Outcome) {
+        let Command::Take { wants, line, .. } = &request.command else { return };
+        let (Outcome::Taken { session, .. } | Outcome::Waits { session, .. }) = outcome else {
+            return;
+        };
+        if self.takers.iter().all(|one| one.session != *session) {
+            let (line, wants) = (line.clone(), wants.clone());
+            self.takers.push(Taker { session: *session, key: request.key, line, wants });
+        }
+        let surplus = self.takers.len().saturating_sub(TAKERS);
+        self.takers.drain(..surplus);
+    }
+}
