@@ -38,6 +38,7 @@ pub(crate) fn main() -> ExitCode {
     }
     let out = Output::new(settings.output, settings.style);
     let ctx = Ctx::new(settings, out);
+    child::inherit_orphans();
     let exit = run::run(cli.command, &ctx).unwrap_or_else(|failure| tell(&failure, &ctx.out));
     if let Exit::Signal(signal) = exit {
         child::die_of(signal);

@@ -1,11 +1,12 @@
 //! The command that `lock run` and `queue work` start: it has its own process group, gets the
 //! terminal when it wants it, and is killed when dsctl dies.
 
-mod groups;
+mod family;
 mod orphans;
 mod system;
 mod terminal;
 
+use std::cell::RefCell;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -28,6 +29,9 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::settings::process_vars;
 
+use self::family::{Family, MARKS};
+
+pub(crate) use orphans::inherit_orphans;
 pub(crate) use system::die_of;
 
 /// Maximum time until a change of the command is noticed that no signal reports.
@@ -52,6 +56,8 @@ pub(crate) struct Child {
     process: Process,
     pid: Pid,
     group: bool,
+    /// All that it starts.
+    family: RefCell<Family>,
     out: Output,
     /// Reports that a child has ended or stopped.
     changes: Stream,
@@ -112,16 +118,19 @@ fn spawn(mut starting: Command, command: &[OsString], how: &How<'_>) -> Result<C
     let program = command.first().map(OsString::as_os_str).unwrap_or_default();
     let changes = signal(SignalKind::child())
         .map_err(|error| run_failed(format!("cannot listen for the end of commands: {error}")))?;
+    let (family, is_first) = (Family::new(), orphans::is_childless());
+    starting.env(MARKS, family.marks());
     let process = starting.spawn().map_err(|error| cannot_start(program, &error))?;
     let pid = process.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
     let Some(pid) = pid else {
         return Err(run_failed("the command has no process id".to_owned()));
     };
-    orphans::adopt(pid);
+    orphans::adopt(pid, is_first);
     Ok(Child {
         process,
         pid,
         group: how.group,
+        family: RefCell::new(family),
         out: how.out.clone(),
         changes,
         stopped: None,
@@ -225,6 +234,9 @@ impl Child {
     /// Sends a signal to the process group, or only to the command if it has no group of its own.
     /// It reaches a stopped command too.
     pub(crate) fn signal(&mut self, signal: Signal) {
+        if signal == Signal::TERM || signal == Signal::KILL {
+            self.note_family();
+        }
         // Other errors mean that the command has just ended, which does not matter.
         if self.send(signal) == Err(Errno::PERM) {
             self.tell_out_of_reach();
@@ -254,22 +266,24 @@ impl Child {
         self.signal(signal);
     }
 
-    /// Kills the remaining processes of the group: the command may have ended before the processes
-    /// that it started. Without a group of its own, they cannot be told from those of the caller,
-    /// and nothing is killed.
+    /// Kills all that the command has started, however deep: it may have ended before them. Without
+    /// a group of its own nothing is killed, as `--foreground` promises.
     pub(crate) fn kill_rest(&self) {
-        let inner = self.inner_groups();
-        self.kill_group();
-        groups::kill(&inner);
+        if self.group {
+            self.kill_group();
+            self.family.borrow_mut().kill(self.pid, orphans::is_alone(self.pid));
+        }
     }
 
-    /// The groups of commands that another `dsctl` has started in this one.
-    fn inner_groups(&self) -> Vec<Pid> {
-        if self.group { groups::inside(self.pid) } else { Vec::new() }
+    /// Looks at the processes of the command while their parents still lead to them.
+    fn note_family(&self) {
+        if self.group && !orphans::is_alone(self.pid) {
+            self.family.borrow_mut().find(self.pid, false);
+        }
     }
 
     fn kill_group(&self) {
-        if self.group && self.send(Signal::KILL) == Err(Errno::PERM) {
+        if self.send(Signal::KILL) == Err(Errno::PERM) {
             let group = self.pid.as_raw_pid();
             self.out.note_aside(format!(
                 "processes of another user run on without the lease: stop them with `sudo kill \
@@ -283,13 +297,10 @@ impl Child {
         self.told.out_of_reach
     }
 
-    /// Kills the command and its group, and says so if somebody there cannot be killed.
+    /// Kills the command and all that it has started, and says so if somebody there cannot be killed.
     pub(crate) fn kill(&mut self) {
-        // Once their `dsctl` is dead, nothing leads to them.
-        let inner = self.inner_groups();
         self.signal(Signal::KILL);
-        self.kill_group();
-        groups::kill(&inner);
+        self.kill_rest();
     }
 }
 

@@ -5,8 +5,9 @@
 use std::fs;
 use std::process::Command;
 
+use dsync_core::node::Role;
 use dsync_tests::process::node::send;
-use dsync_tests::process::{Background, Cluster, Run, binaries, dsctl, family};
+use dsync_tests::process::{Background, Cluster, Plan, Run, binaries, dsctl, family};
 use rustix::process::Signal;
 
 /// Runs a script as a user types it, with `dsctl` on the PATH.
@@ -56,6 +57,96 @@ async fn what_runs_under_an_inner_command_ends_with_the_outer_lock() {
     assert_eq!(run.code().await, 80);
     // Killed processes may take a moment to go.
     cluster.wait_until("the worker to end", async || (!sleeps()).then_some(())).await;
+}
+
+/// Starts workers that ignore TERM: an ordinary one, one whose parent has ended, and one that has
+/// also left the session. Each adds its id to the file `$1`. The script itself ends at TERM.
+const WORKERS: &str = r#"worker='trap "" TERM; echo $$ >> "$0"; exec sleep 100'
+sh -c "$worker" "$1" &
+(sh -c "$worker" "$1" &)
+(setsid $WITHOUT sh -c "$worker" "$1" &)
+wait
+"#;
+
+/// Waits for the ids of these workers.
+async fn workers(cluster: &Cluster, name: &str) -> Vec<u32> {
+    let all = async || {
+        let ids = fs::read_to_string(cluster.folder().join(name)).ok()?;
+        let ids: Vec<u32> = ids.lines().filter_map(|line| line.parse().ok()).collect();
+        (ids.len() == 3).then_some(ids)
+    };
+    cluster.wait_until("the workers to run", all).await
+}
+
+fn running(ids: &[u32]) -> Vec<family::Process> {
+    family::all().into_iter().filter(|one| one.state != 'Z' && ids.contains(&one.pid)).collect()
+}
+
+#[tokio::test]
+async fn workers_of_an_inner_command_are_dead_before_the_next_grant_however_they_left() {
+    let cluster = Cluster::start_plan(Plan {
+        size: 1,
+        // The workers are looked at after the next grant: a busy machine needs time until then.
+        lines: "LOCK_DELAY_MS=3000".to_owned(),
+        ..Plan::default()
+    })
+    .await;
+    let (job, ids) = (file(&cluster, "job", WORKERS), file(&cluster, "ids", ""));
+    let dsctl = binaries::dsctl().display().to_string();
+    let inner = [&dsctl, "lock", "run", "b", "--", "env", "WITHOUT=env -i", "sh", &job, &ids];
+    let words = [&["lock", "run", "a", "--"], &inner[..]].concat();
+    let mut run = Background::start(&cluster.endpoints(), &words);
+    let workers = workers(&cluster, "ids").await;
+    force(&cluster, "a").await;
+    cluster.dsctl(&["lock", "acquire", "a", "--wait", "60s"]).await.expect(0);
+    let left = running(&workers);
+    family::signal(&left, Signal::KILL);
+    assert_eq!(left, []);
+    assert_eq!(run.code().await, 80);
+}
+
+/// A shell that replaces itself by `dsctl` leaves it its children.
+#[tokio::test]
+async fn a_lost_lock_does_not_end_what_the_caller_has_started() {
+    let cluster = Cluster::start(1).await;
+    file(&cluster, "job", WORKERS);
+    let text = "exec >/dev/null 2>&1; sh job callers & exec dsctl lock run a -- sh job ids";
+    let (run, (workers, callers)) = tokio::join!(script(&cluster, text), async {
+        let all = (workers(&cluster, "ids").await, workers(&cluster, "callers").await);
+        force(&cluster, "a").await;
+        all
+    });
+    run.expect(80);
+    cluster
+        .wait_until("the workers to end", async || running(&workers).is_empty().then_some(()))
+        .await;
+    let left = running(&callers);
+    family::signal(&left, Signal::KILL);
+    assert_eq!(left.len(), 3, "{left:?}");
+}
+
+#[tokio::test]
+async fn a_lost_job_takes_its_workers_along_and_not_those_of_another() {
+    let plan = Plan { size: 1, role: Some(Role::Queue), ..Plan::default() };
+    let cluster = Cluster::start_plan(plan).await;
+    let job =
+        format!("set -- \"$1/$DSYNC_JOB_ID\"\necho $DSYNC_RECEIPT > \"$1.receipt\"\n{WORKERS}");
+    let (job, folder) = (file(&cluster, "job", &job), cluster.folder().display().to_string());
+    for id in ["lost", "kept"] {
+        cluster.dsctl(&["queue", "push", "q", "x", "--id", id]).await.expect(0);
+    }
+    let work = ["queue", "work", "q", "--concurrency", "2", "--lease", "6s", "--"];
+    let _work =
+        Background::start(&cluster.endpoints(), &[&work[..], &["sh", &job, &folder]].concat());
+    let (lost, kept) = (workers(&cluster, "lost").await, workers(&cluster, "kept").await);
+    let receipt = fs::read_to_string(cluster.folder().join("lost.receipt")).unwrap();
+    cluster.dsctl(&["queue", "ack", "q", receipt.trim()]).await.expect(0);
+    // They do not stay as zombies either.
+    let gone = async || family::all().iter().all(|one| !lost.contains(&one.pid)).then_some(());
+    cluster.wait_until("the workers of the lost job to be gone", gone).await;
+    let left = running(&kept);
+    family::signal(&left, Signal::KILL);
+    assert_eq!(left.len(), 3, "{left:?}");
 }
 
 #[tokio::test]
