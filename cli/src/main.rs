@@ -39,6 +39,7 @@ mod settings;
 mod signals;
 mod survey;
 mod top;
+mod version;
 
 use std::process::ExitCode;
 

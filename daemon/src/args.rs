@@ -24,7 +24,7 @@ a flag overrides both. Exit codes: 0 stopped, 64 usage, 69 port or data director
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "dsd",
-    version,
+    version = crate::version::get(),
     before_help = EXAMPLES,
     after_help = AFTER,
     args_conflicts_with_subcommands = true

@@ -26,3 +26,4 @@ pub mod store;
 pub mod surroundings;
 pub mod task;
 pub mod telemetry;
+pub mod version;

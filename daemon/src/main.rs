@@ -10,6 +10,7 @@ use dsd::args::Args;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    dsd::version::set(dsync_commit::version!());
     match Args::read() {
         Ok(args) => dsd::start::start(args),
         Err(exit) => exit,

@@ -17,11 +17,12 @@ mod promised;
 const FILE_LINES_MAX: usize = 500;
 
 /// Which crates of the workspace each crate may name, in any kind of dependency.
-const ARROWS: [(&str, &[&str]); 5] = [
+const ARROWS: [(&str, &[&str]); 6] = [
+    ("dsync-commit", &[]),
     ("dsync-core", &[]),
     ("dsync", &["dsync-core"]),
-    ("dsd", &["dsync", "dsync-core"]),
-    ("dsctl", &["dsync", "dsync-core"]),
+    ("dsd", &["dsync", "dsync-commit", "dsync-core"]),
+    ("dsctl", &["dsync", "dsync-commit", "dsync-core"]),
     ("dsync-tests", &["dsync", "dsync-core", "dsd"]),
 ];
 
@@ -40,7 +41,8 @@ const OWNERS: [Owner; 9] = [
     Owner {
         what: "reads the environment or an .env file",
         words: &["env::var", "env::vars", "dotenvy::", "env::set_var"],
-        owners: &["daemon/src/config", "cli/src/settings"],
+        // The last one runs in the compiler.
+        owners: &["daemon/src/config", "cli/src/settings", "shared/commit"],
     },
     Owner {
         what: "prints",

@@ -3,11 +3,12 @@
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
+use crate::version::VERSION;
 
 use super::view;
 
 /// Prints the version of this program.
 pub(crate) fn run(ctx: &Ctx) -> Result<Exit> {
-    ctx.out.show(&view::version(env!("CARGO_PKG_VERSION")))?;
+    ctx.out.show(&view::version(VERSION))?;
     Ok(Exit::Done)
 }

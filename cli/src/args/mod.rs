@@ -30,7 +30,7 @@ use self::needs::Needs;
 #[derive(Debug, Parser)]
 #[command(
     name = "dsctl",
-    version,
+    version = crate::version::VERSION,
     max_term_width = 100,
     disable_help_subcommand = true,
     subcommand_required = true,

@@ -104,7 +104,7 @@ async fn nodes(ctx: &Ctx) -> Result<Collected> {
     collected.nodes = met.iter().map(|(_, info)| info.node.clone()).collect();
     let versions = met.iter().map(|(_, info)| json!({"node": info.node, "version": info.version}));
     let versions: Vec<Value> = versions.collect();
-    let own = env!("CARGO_PKG_VERSION");
+    let own = crate::version::VERSION;
     collected.document("versions.json", json!({"dsctl": own, "nodes": versions}));
     let (each, ()) = tokio::join!(
         join_all(met.iter().map(|(known, info)| node(ctx, known, info))),

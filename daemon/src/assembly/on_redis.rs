@@ -55,7 +55,7 @@ pub(super) async fn introduce(link: &RedisLink, config: &NodeConfig, incarnation
         node: config.node_id.clone(),
         format: Format::LATEST,
         incarnation,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: crate::version::get().to_owned(),
         address: config.advertise.clone(),
         // No node has answered a greeting yet.
         waits_for: config.peers.clone(),

@@ -155,7 +155,8 @@ fn wrong_usage_is_64_and_help_is_0() {
         assert_eq!(code, 0, "{args:?}");
         assert!(stdout.starts_with("Example"), "{args:?}: {stdout}");
     }
-    assert_eq!(run(dir.path(), &["--version"]).1, format!("dsd {}\n", env!("CARGO_PKG_VERSION")));
+    let version = run(dir.path(), &["--version"]).1;
+    assert!(version.starts_with(concat!("dsd ", env!("CARGO_PKG_VERSION"))), "{version}");
 }
 
 #[test]

@@ -1,12 +1,38 @@
-//! A log entry that a node cannot read: it says so and stops; the others go on.
+//! Versions: the programs show theirs; a node stops at a log entry of a later one, and the others go on.
 
+use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dsync::PeerConnection;
 use dsync::peer::{Destination, Entry, LogId, Payload, RaftCall, RaftReply, Vote};
 use dsync::preamble::{Hail, Plane};
-use dsync_tests::process::{Cluster, net};
+use dsync_tests::process::{Cluster, binaries, dsctl, net};
+
+#[tokio::test]
+async fn the_programs_show_their_commit() {
+    let mut git = Command::new("git");
+    let git = git.args(["rev-parse", "HEAD"]).current_dir(dsync_tests::source::root()).output();
+    let head = git.map(|git| String::from_utf8_lossy(&git.stdout).into_owned()).unwrap_or_default();
+    let given = option_env!("DSYNC_COMMIT").filter(|given| !given.is_empty());
+    let commit: String = given.unwrap_or(&head).chars().take(7).collect();
+    let plus = if commit.is_empty() { "" } else { "+" };
+    let version = format!("{}{plus}{commit}", env!("CARGO_PKG_VERSION"));
+    for program in [binaries::dsd(), binaries::dsctl()] {
+        let mut command = Command::new(program);
+        command.arg("--version");
+        let run = dsctl::run_command(command).await;
+        assert!(run.expect(0).stdout.contains(&version), "{version}: {run}");
+    }
+    let cluster = Cluster::start(3).await;
+    for verb in ["status", "upgrade"] {
+        let of_all = async || {
+            let run = cluster.dsctl(&["cluster", verb]).await;
+            (run.stdout.matches(&version).count() == 3).then_some(())
+        };
+        cluster.wait_until(&format!("{version} thrice in cluster {verb}"), of_all).await;
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_entry_of_a_later_version_stops_a_node_with_70_and_the_others_go_on() {
