@@ -36,6 +36,7 @@ mod handlers;
 mod info;
 mod logs;
 mod refused;
+mod stop;
 mod upgrade;
 
 pub use self::info::CATCHING_UP;
@@ -146,7 +147,7 @@ impl NodeService {
             role: me.config.role,
             address: me.config.advertise.clone(),
             incarnation: me.incarnation,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: crate::version::get().to_owned(),
             raft_id: me.raft_id,
             fingerprint: formation::fingerprint(&members),
             members,
@@ -165,7 +166,7 @@ impl NodeService {
             role: me.config.role,
             address: me.config.advertise.clone(),
             incarnation: me.incarnation,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: crate::version::get().to_owned(),
             heard_ms_ago: 0,
         }
     }
@@ -284,8 +285,10 @@ impl NodeService {
             return None;
         }
         let (id, node) = parts.raft.leader()?;
-        let is_later = request.since() > Format::FIRST;
-        if is_later && !self.has_announced(&node, request.since()) || id == parts.me.raft_id {
+        // A leader of an earlier version would take its own format for the end of the upgrade.
+        let is_upgrade = matches!(request, AdminRequest::Formats | AdminRequest::FinishUpgrade);
+        let needed = if is_upgrade { Format::LATEST } else { request.since() };
+        if needed > Format::FIRST && !self.has_announced(&node, needed) || id == parts.me.raft_id {
             return None;
         }
         Some(node)

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use dsync::documents::cluster as document;
-use dsync_core::format::{Member, Upgrade};
+use dsync_core::format::{Format, Member, Upgrade};
+use dsync_core::node::Role;
 use serde_json::{Value, json};
 
 use crate::output::view::Mood;
@@ -12,8 +13,19 @@ use crate::output::{Cell, Table, View};
 /// The command that finishes an upgrade.
 const FINISH: &str = "dsctl cluster upgrade --finish";
 
+/// A raise of the format that is in the log of a node, but not committed.
+#[derive(Debug)]
+pub(crate) struct Pending<'a> {
+    /// The role of the node.
+    pub(crate) role: Role,
+    /// The node.
+    pub(crate) node: &'a str,
+    /// The format that it activates.
+    pub(crate) format: Format,
+}
+
 /// The result of `cluster upgrade`.
-pub(crate) fn upgrade(upgrades: &[Upgrade]) -> View {
+pub(crate) fn upgrade(upgrades: &[Upgrade], pending: &[Pending<'_>]) -> View {
     // Nodes of two roles that share a Redis are members of both.
     let mut nodes: BTreeMap<_, (&Member, &Upgrade)> = BTreeMap::new();
     for one in upgrades {
@@ -38,8 +50,16 @@ pub(crate) fn upgrade(upgrades: &[Upgrade]) -> View {
             Cell::text(format!("format {}", of.in_force)),
         ]);
     }
-    let view = View::from(document::upgrades(upgrades)).table(table);
-    upgrades.iter().fold(view, |view, one| view.note(line(one))).named("role")
+    let pending_of = |one: &Upgrade| {
+        pending.iter().find(|raise| raise.role == one.role && raise.format > one.in_force)
+    };
+    let document = document::upgrades_with(upgrades, |one| Some(pending_of(one)?.format));
+    let note = |one| match pending_of(one) {
+        Some(Pending { role, node, format }) => format!("{role}: at {node}, {}.", format.pending()),
+        None => line(one),
+    };
+    let view = View::from(document).table(table);
+    upgrades.iter().fold(view, |view, one| view.note(note(one))).named("role")
 }
 
 /// The progress as a sentence.

@@ -16,6 +16,8 @@ pub(crate) struct Told {
     pub(crate) by: NodeRef,
     /// The progress.
     pub(crate) upgrade: Upgrade,
+    /// The node does not support the format at which the upgrade ends, so it cannot finish it.
+    pub(crate) is_earlier: bool,
 }
 
 /// Asks nodes of each role, or of one role, until one can tell the progress. Nodes of the first
@@ -32,7 +34,10 @@ pub(crate) async fn upgrades(
         for one in its {
             let answer = ask(ctx, &one.known, AdminRequest::Formats).await;
             if let Ok(AdminReply::Formats(upgrade)) = answer {
-                return Some(Told { by: one.known.clone(), upgrade: *upgrade });
+                let latest = upgrade.goal();
+                let is_earlier = upgrade.latest < latest;
+                let upgrade = Upgrade { latest, ..*upgrade };
+                return Some(Told { by: one.known.clone(), upgrade, is_earlier });
             }
         }
         None

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dsync::api::{DialReport, NodeInfo};
 use dsync::preamble::Plane as HailPlane;
+use dsync_core::format::Format;
 
 use super::NodeService;
 use crate::directory::OwnGreeting;
@@ -34,7 +35,8 @@ impl NodeService {
         let parts = &*self.parts;
         let me = &parts.me;
         let hello = self.hello_of_mine().await;
-        let problems = parts.raft.problems();
+        let mut problems = parts.raft.problems();
+        problems.extend(parts.raft.pending_format().await.map(Format::pending));
         // A node that lost its data first receives the log, and only then votes; until then, do not
         // count on it.
         let votes = hello.voters.is_empty()

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use dsync::api::AdminReply;
-use dsync_core::format::Format;
-use dsync_core::{Code, Fault};
+use dsync_core::Fault;
+use dsync_core::format::{Format, IN_DOUBT};
 
 use super::NodeService;
 use crate::raft::RaftNode;
@@ -36,18 +36,10 @@ impl NodeService {
         let parts = self.parts();
         parts.raft.settle(&parts.greeter).await;
         let upgrade = parts.raft.upgrade(&parts.greeter).await?;
-        let missing = upgrade.missing();
-        if !missing.is_empty() {
-            let (role, latest) = (upgrade.role, upgrade.latest);
-            let text = format!(
-                "format {latest} of the {role} nodes cannot be activated yet: {}",
-                missing.join("; ")
-            );
-            return Err(Fault::new(Code::Conflict, text)
-                .hint("start this version on each of them, then finish the upgrade"));
-        }
+        upgrade.check()?;
         if !upgrade.is_finished() {
-            parts.raft.set_format(upgrade.latest, within).await?;
+            let raised = parts.raft.set_format(upgrade.latest, within).await;
+            raised.map_err(|fault| fault.hint(IN_DOUBT))?;
             tracing::info!(format = %upgrade.latest, "the upgrade is finished");
         }
         self.upgrade().await

@@ -88,6 +88,10 @@ pub trait Group: fmt::Debug + Send + Sync {
     /// # Errors
     /// `Unavailable`: the store does not answer.
     async fn upgrade(&self, heard: &Greeter) -> Result<Upgrade, Fault>;
+    /// A format above the active one that is in the log of this node, but not committed.
+    async fn pending_format(&self) -> Option<Format> {
+        None
+    }
     /// Activates a format on all nodes.
     ///
     /// # Errors
@@ -248,6 +252,10 @@ impl Group for RaftGroup {
             by_itself: self.engine.transport().cluster().is_none(),
             members: members.collect(),
         })
+    }
+
+    async fn pending_format(&self) -> Option<Format> {
+        self.engine.pending_format().await
     }
 
     async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault> {

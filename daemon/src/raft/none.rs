@@ -8,9 +8,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dsync::api::{AdminReply, Probe, RaftStatus};
 use dsync::peer::{Destination, RaftCall, RaftReply};
-use dsync_core::format::{Format, Member, Upgrade};
+use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::formation::PeerAnswer;
+use dsync_core::redis::formats::first_format;
 use dsync_core::vec_map::VecMap;
 use dsync_core::{Code, Fault};
 use parking_lot::Mutex;
@@ -173,21 +174,19 @@ impl Group for NoGroup {
         let Ok(users) = self.link.users().await else { return };
         self.link.forget_outdated(&users).await;
         let peers = heard.peers();
-        let waits_for = users.waits_for(&peers);
-        let waits = !waits_for.is_empty();
-        self.link.announce_waits(waits_for).await;
+        self.link.announce_waits(users.waits_for(&peers)).await;
         if !self.link.is_young() {
             return;
         }
         let Ok(upgrade) = self.upgrade(heard).await else { return };
-        let is_first = |member: &Member| member.format == Some(Format::FIRST);
-        if peers.iter().chain(&upgrade.members).any(is_first) {
-            self.link.grow_up().await;
-        } else if !waits
-            && upgrade.missing().is_empty()
-            && let Err(fault) = self.link.set_format(upgrade.latest).await
-        {
-            tracing::debug!(%fault, "cannot raise the format of the store yet");
+        match first_format(&upgrade.members, &peers) {
+            None => {}
+            Some(Format::FIRST) => self.link.grow_up().await,
+            Some(format) => {
+                if let Err(fault) = self.link.set_format(format).await {
+                    tracing::debug!(%fault, "cannot raise the format of the store yet");
+                }
+            }
         }
     }
 

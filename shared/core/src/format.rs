@@ -15,7 +15,17 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::fault::{Code, Fault};
 use crate::node::Role;
+
+/// What to do if it is unknown whether a format was activated.
+#[doc(hidden)]
+pub const IN_DOUBT: &str = "the format may still become active, so going back to the earlier \
+    version is no longer safe: start what is down with this version, and finish the upgrade again";
+
+/// Follows the format in the problem of a node whose log has a raise that is not committed.
+const PENDING: &str = " is in the log, but not committed: it becomes active when a majority has \
+    it, so going back to the earlier version is no longer safe";
 
 /// A format level.
 ///
@@ -42,6 +52,19 @@ impl Format {
              run the later version on this node",
             Self::LATEST
         ))
+    }
+
+    /// The problem that a node reports while the raise to this level is in its log, but not
+    /// committed. It is a problem like others, so that every version of `dsctl` shows it.
+    #[doc(hidden)]
+    pub fn pending(self) -> String {
+        format!("format {self}{PENDING}")
+    }
+
+    /// The level that a problem is about, if it is one of [`pending`](Self::pending).
+    #[doc(hidden)]
+    pub fn pending_in(problem: &str) -> Option<Self> {
+        problem.strip_prefix("format ")?.strip_suffix(PENDING)?.parse().ok().map(Self)
     }
 }
 
@@ -108,6 +131,31 @@ impl Upgrade {
         }
         self.members.iter().filter_map(|member| member.lacks(self.latest)).collect()
     }
+
+    /// Checks that the upgrade can be finished.
+    ///
+    /// # Errors
+    /// `Conflict`: some members have not announced the latest level; the text lists them.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), Fault> {
+        let missing = self.missing();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let Self { role, latest, .. } = self;
+        let missing = missing.join("; ");
+        let text =
+            format!("format {latest} of the {role} nodes cannot be activated yet: {missing}");
+        Err(Fault::new(Code::Conflict, text)
+            .hint("start this version on each of them, then finish the upgrade"))
+    }
+
+    /// The level at which the upgrade ends. It is above `latest` if the reporting node is one of
+    /// those that are still to be replaced.
+    #[doc(hidden)]
+    pub fn goal(&self) -> Format {
+        self.members.iter().filter_map(|member| member.format).fold(self.latest, Format::max)
+    }
 }
 
 impl Member {
@@ -165,6 +213,13 @@ mod tests {
     fn a_finished_upgrade_lacks_nobody() {
         let done = upgrade(Format(2), vec![member("e", None, false)]);
         assert!(done.is_finished() && !done.is_left_open() && done.missing().is_empty());
+    }
+
+    #[test]
+    fn the_goal_is_the_highest_level_of_any_member() {
+        let members = vec![member("a", Some(2), true), member("b", None, false)];
+        assert_eq!(upgrade(Format(1), members).goal(), Format(2));
+        assert_eq!(upgrade(Format(2), vec![member("a", Some(3), false)]).goal(), Format(3));
     }
 
     #[test]

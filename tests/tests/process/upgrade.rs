@@ -101,3 +101,45 @@ async fn an_upgrade_is_finished_when_every_node_was_heard_and_not_before() {
     let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
     assert_eq!(show["holders"][0]["token"], held["token"], "{show:#}");
 }
+
+#[tokio::test]
+async fn a_raise_that_is_not_committed_is_shown_and_rules_out_going_back() {
+    // The leader must not miss its followers before it is asked to finish.
+    let lines = "RAFT_ELECTION_MIN_MS=1500\nRAFT_ELECTION_MAX_MS=3000".to_owned();
+    let mut cluster = Cluster::prepare(Plan { lines, ..Plan::default() });
+    name_as_the_first_version(&cluster.nodes[0]);
+    cluster.spawn_all().await;
+    let ready = async || (upgrade(&cluster).await["missing"] == json!([])).then_some(());
+    let leader = cluster.wait_for_leader().await.at;
+    cluster.wait_until("all to have announced their format", ready).await;
+    assert_eq!(upgrade(&cluster).await.get("pending_format"), None);
+    let followers = [1, 2].map(|next| (leader + next) % 3);
+    for follower in followers {
+        cluster.node(follower).kill();
+    }
+    let run = cluster.dsctl(&["cluster", "upgrade", "--finish", "--timeout", "3s"]).await;
+    let warning = "going back to the earlier version is no longer safe";
+    assert!([69, 75].contains(&run.code) && run.stderr.contains(warning), "{run}");
+
+    // The log says it, so a restart does not hide it.
+    cluster.node(leader).kill();
+    cluster.node(leader).spawn();
+    let shown = async || {
+        let run = cluster.dsctl(&["cluster", "upgrade"]).await;
+        (run.code == 0).then_some(run)
+    };
+    let run = cluster.wait_until("the node to answer", shown).await;
+    assert!(run.to_string().contains(warning), "{run}");
+    let shown = upgrade(&cluster).await;
+    assert_eq!((&shown["format"], &shown["pending_format"]), (&json!(1), &json!(Format::LATEST.0)));
+    assert!(status(&cluster).await.to_string().contains(warning));
+
+    // Nobody asks again.
+    cluster.node(followers[0]).spawn();
+    let finished = async || {
+        let shown = upgrade(&cluster).await;
+        (shown["finished"] == true).then_some(shown)
+    };
+    let shown = cluster.wait_until("the raise to be committed", finished).await;
+    assert_eq!(shown.get("pending_format"), None);
+}

@@ -13,13 +13,14 @@ use futures::FutureExt as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::impls::ProgressResponder;
+use openraft::storage::RaftLogStorage as _;
 use openraft::{Instant as _, Raft, ReadPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::NotDone;
-use crate::raft::log::{LogStore, LogWatch};
+use crate::raft::log::{LogReader, LogStore, LogWatch};
 use crate::raft::machine::{AppliedState, Encode, Shared, StateMachine};
 use crate::raft::network::PeerNetworkFactory;
 use crate::raft::numbers::OwnNumbers;
@@ -70,6 +71,7 @@ pub(super) struct Inner {
     pub(super) shared: Arc<Shared>,
     transport: Arc<Transport>,
     log: LogWatch,
+    pub(super) entries: LogReader,
     clock: Mutex<Option<(u64, LeaderClock)>>,
     nonce: AtomicU64,
     pub(super) started: Instant,
@@ -86,7 +88,7 @@ impl Core {
     /// The log or the latest snapshot cannot be read; the text has the file.
     pub(super) async fn open(
         shared: Arc<Shared>,
-        log: LogStore,
+        mut log: LogStore,
         transport: Arc<Transport>,
         (timers, options): (Timers, EngineOptions),
     ) -> io::Result<Self> {
@@ -97,7 +99,7 @@ impl Core {
                 shared.time.lock().told(term, t_ms);
             }
         }));
-        let watch = log.watch();
+        let (watch, entries) = (log.watch(), log.get_log_reader().await);
         let covered = shared.applied.borrow().last;
         shared.snapshots.store.check_covers(covered, watch.status().purged)?;
         let network = PeerNetworkFactory::new(Arc::clone(&transport));
@@ -110,6 +112,7 @@ impl Core {
             shared,
             transport,
             log: watch,
+            entries,
             clock: Mutex::new(None),
             nonce: AtomicU64::new(1),
             started: Instant::now(),

@@ -1,10 +1,12 @@
 //! The active format, and how it is raised.
 
 use dsync_core::format::Format;
+use openraft::storage::RaftLogReader as _;
 
 use super::core::other_answer;
 use super::{Core, NotDone};
 use crate::raft::replica::{Kind, Response, encode};
+use crate::raft::types::{Entry, EntryPayload};
 
 impl Core {
     /// The active format: newer records must not be proposed yet. It never falls.
@@ -15,6 +17,20 @@ impl Core {
     /// True if the log contains the active format, which stops nodes that do not support it.
     pub(in crate::raft) fn tells_format(&self) -> bool {
         self.inner.shared.machine.lock().is_told()
+    }
+
+    /// A format above the active one that an entry of the log activates once it is committed. Any
+    /// later leader may commit it, also one that does not support it.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(in crate::raft) async fn pending_format(&self) -> Option<Format> {
+        if self.format() >= Format::LATEST {
+            return None;
+        }
+        let first = self.reached().applied.saturating_add(1);
+        let entries = self.inner.entries.clone().try_get_log_entries(first..).await.ok()?;
+        entries.iter().filter_map(format_in).max().filter(|format| *format > self.format())
     }
 
     /// Activates a format on all nodes, unless a higher one is active.
@@ -30,4 +46,11 @@ impl Core {
             Response::Command(_) | Response::Restore(_) => Err(other_answer()),
         }
     }
+}
+
+/// The format that an entry activates.
+fn format_in(entry: &Entry) -> Option<Format> {
+    let EntryPayload::Normal(proposal) = &entry.payload else { return None };
+    let Ok((Kind::Format, rest)) = postcard::take_from_bytes(&proposal.data) else { return None };
+    postcard::from_bytes(rest).ok()
 }

@@ -64,7 +64,8 @@ pub(super) async fn standing(
         set(wire, LAYOUT, &formats::layout(before.format), false).await?;
         return Ok(Ok(before));
     }
-    let young = format < Format::LATEST && get(wire, YOUNG).await?.is_some();
+    // A mark that a raise has left behind must not end a later upgrade.
+    let young = format == Format::FIRST && get(wire, YOUNG).await?.is_some();
     Ok(Ok(Standing { format, young }))
 }
 

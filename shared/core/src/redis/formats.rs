@@ -3,7 +3,7 @@
 //! | key | type | content |
 //! |---|---|---|
 //! | `dsync:layout` | string | `N/256`: data in format N, in 256 partitions. Nodes refuse a later format |
-//! | `dsync:young` | string | exists while the format is raised automatically: the store was empty at first, and no node of the first format has used it since |
+//! | `dsync:young` | string | exists while the format is raised automatically, once: the store was empty at first, is still at the first format, and no node of that format has used it |
 //! | `dsync:formats` | hash | `ROLE/NODE_ID` to an [`Announcement`] |
 //!
 //! Nodes of the first format write only `dsync:layout`. They are detected by heartbeats without an
@@ -34,6 +34,15 @@ pub fn layout(format: Format) -> String {
 pub fn format_of(layout: &str) -> Option<Format> {
     let number = layout.strip_suffix("/256")?.parse().ok()?;
     Some(Format(number)).filter(|format| *format >= Format::FIRST)
+}
+
+/// The format with which a new store begins: the highest one that all `members` support. `None`
+/// while that is open. The last greetings of the configured `peers` count too.
+pub fn first_format(members: &[Member], peers: &[Member]) -> Option<Format> {
+    let announced = members.iter().chain(peers).filter_map(|member| member.format);
+    let lowest = announced.fold(Format::LATEST, Format::min);
+    let is_known = members.iter().all(|member| member.format.is_some());
+    (is_known || lowest == Format::FIRST).then_some(lowest)
 }
 
 /// The announcement of a node in the store.
@@ -163,7 +172,7 @@ impl Users {
     }
 
     /// The fields of announcements that an earlier run of a live node has made: it may have gone
-    /// back to the first format. If they stayed, they would speak for it once it is down.
+    /// back to an earlier format. If they stayed, they would speak for it once it is down.
     pub fn outdated(&self) -> Vec<String> {
         let is_outdated = |one: &&Announcement| {
             let mut signs =
@@ -297,7 +306,29 @@ mod tests {
         };
         let first = Some(Format::FIRST);
         let peers =
-            [peer("a", None), peer("b", None), peer("a", first), peer("c", Some(Format(2)))];
+            [peer("a", None), peer("b", None), peer("a", first), peer("c", Some(Format::LATEST))];
         assert_eq!(users.waits_for(&peers), ["b:1", "a:1"]);
+    }
+
+    #[test]
+    fn a_new_store_begins_with_what_all_support() {
+        let first = |members: &[Option<u16>], peers: &[Option<u16>]| {
+            let member = |format: &Option<u16>| Member {
+                role: Role::Queue,
+                node: String::new(),
+                address: String::new(),
+                version: None,
+                format: format.map(Format),
+                up: true,
+            };
+            let [members, peers] =
+                [members, peers].map(|of| of.iter().map(member).collect::<Vec<_>>());
+            first_format(&members, &peers).map(|format| format.0)
+        };
+        assert_eq!(first(&[Some(3), Some(300)], &[None]), Some(Format::LATEST.0));
+        assert_eq!(first(&[Some(3), Some(2)], &[]), Some(2));
+        assert_eq!(first(&[Some(3), Some(3)], &[Some(2)]), Some(2));
+        assert_eq!(first(&[Some(3), Some(2), None], &[]), None);
+        assert_eq!(first(&[Some(3), None], &[Some(1)]), Some(1));
     }
 }

@@ -1,7 +1,7 @@
 //! All nodes together.
 
 use dsync_core::Fault;
-use dsync_core::format::{Member, Upgrade};
+use dsync_core::format::{Format, Member, Upgrade};
 use dsync_core::node::{RaftId, Role};
 use serde_json::Value;
 
@@ -111,7 +111,19 @@ pub fn waited(goal: &str, found: &str, waited_ms: u64) -> Document {
 
 /// Of `cluster upgrade`.
 pub fn upgrades(upgrades: &[Upgrade]) -> Document {
-    Document::list("ClusterUpgrade", "RoleUpgrade", upgrades.iter().map(upgrade))
+    upgrades_with(upgrades, |_| None)
+}
+
+/// The same, with the format of each role that is in a log, but not committed.
+pub fn upgrades_with(
+    upgrades: &[Upgrade],
+    pending: impl Fn(&Upgrade) -> Option<Format>,
+) -> Document {
+    let item = |one| match pending(one) {
+        Some(format) => joined(upgrade(one), object!({"pending_format": format.0})),
+        None => upgrade(one),
+    };
+    Document::list("ClusterUpgrade", "RoleUpgrade", upgrades.iter().map(item))
 }
 
 /// How far the nodes of a role are with an upgrade.

@@ -1,0 +1,31 @@
+//! What a node does for its cluster before it stops.
+
+use std::time::Duration;
+
+use dsync::api::{AdminRequest, Head};
+use tokio::time::Instant;
+
+use super::NodeService;
+
+/// A stop waits this long for the entry that carries the time.
+const NOTED_WITHIN: Duration = Duration::from_millis(500);
+
+impl NodeService {
+    /// Has the leader write the cluster time to the log, so that no lease gets its idle time back
+    /// if the other nodes stop too. A follower does this as well: the quorum may end with it.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn note_time(&self) {
+        let raft = &self.parts().raft;
+        if raft.leader().is_none() || !raft.has_leader() {
+            return;
+        }
+        // A probe is an empty entry, and leaders of every version write one.
+        let (head, until) = (Head::default(), Instant::now() + NOTED_WITHIN);
+        let probe = Box::pin(self.serve_admin(&head, AdminRequest::RaftProbe, until));
+        if !tokio::time::timeout_at(until, probe).await.is_ok_and(|answer| answer.result.is_ok()) {
+            tracing::debug!("the time of the stop may not be in the log");
+        }
+    }
+}
