@@ -252,16 +252,21 @@ impl<M: Batched> Task<M> {
     }
 
     /// What the next entry has, if one is due: requests, those that have lingered for long enough, the
-    /// opening of a term, or a deadline that has passed.
+    /// opening of a term, a deadline that has passed, or time that the log does not know of.
     fn next_entry(&mut self) -> Option<impl Iterator<Item = Job<M>> + use<M>> {
         let (term, t) = self.engine.leader_time().unzip();
         let now_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         let deadline = *self.deadlines.borrow();
-        let tick = t.is_some_and(|t| self.ticks.is_due(deadline, t, now_ms));
+        let tick = t.is_some_and(|t| {
+            self.ticks.is_due(deadline, t, now_ms) || self.ticks.is_unnoted(deadline, t)
+        });
         let by_itself = [self.lingering_until, self.opening(term)].into_iter().flatten().min();
         let is_due = by_itself.is_some_and(|at| at <= Instant::now());
         if self.waiting.is_empty() && !is_due && !tick {
             return None;
+        }
+        if let Some(t) = t {
+            self.ticks.note(t);
         }
         self.opened_term = term.or(self.opened_term);
         self.bytes = 0;

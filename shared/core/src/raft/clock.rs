@@ -5,8 +5,10 @@
 //! - It never runs faster than real time. It advances only up to one election timeout beyond the
 //!   last acknowledgement of a quorum, and stands still without a leader. So elections, partitions
 //!   and pauses never shorten a lease.
-//! - Heartbeats carry it too. So an idle cluster writes nothing, and a new leader does not set the
-//!   time back to the last entry, which may be minutes old and would prolong all leases.
+//! - Heartbeats carry it too. So a new leader does not set the time back to the last entry, which
+//!   would prolong all leases.
+//! - Only the log outlasts a restart of all nodes. So an entry carries the time when a node stops,
+//!   and now and then while leases run ([`Ticks`](super::Ticks)).
 
 /// Shifts points in time, so that their distance to `to_ms` is the same as before to `from_ms`;
 /// `u64::MAX` means never.

@@ -1,9 +1,17 @@
-//! Decides when a leader proposes an empty entry, so that expired deadlines are processed.
+//! Decides when a leader proposes an empty entry, so that expired deadlines are processed, and so
+//! that the log knows how much time has passed: after a crash of all nodes, the clock continues from
+//! the last entry.
 
 /// An entry for the same deadline is not repeated for this time.
 const AGAIN_MS: u64 = 1_000;
 /// The cluster clock may stand still: check again after this time.
 const LOOK_MS: u64 = 1_000;
+/// The time that the log does not know of is at most this part of the time to the next deadline, so
+/// that a cluster with long leases seldom writes.
+const UNNOTED_PART: u64 = 100;
+/// The limits of that time.
+const UNNOTED_MIN_MS: u64 = 2_000;
+const UNNOTED_MAX_MS: u64 = 60_000;
 
 /// The entries proposed for deadlines. `deadline` and `t` are in cluster time, `now_ms` is any
 /// monotonic clock of the node.
@@ -11,6 +19,8 @@ const LOOK_MS: u64 = 1_000;
 pub struct Ticks {
     /// The deadline of the last proposed entry, and when it was proposed.
     last: Option<(u64, u64)>,
+    /// Cluster time of the last proposed entry of any kind.
+    noted: u64,
 }
 
 impl Ticks {
@@ -24,6 +34,21 @@ impl Ticks {
             self.last = Some((deadline, now_ms));
         }
         due
+    }
+
+    /// True if an entry should be proposed only to carry the time `t`: something is counting down,
+    /// and the last entry is long ago. Without deadlines, an idle cluster writes nothing.
+    pub fn is_unnoted(&self, deadline: Option<u64>, t: u64) -> bool {
+        deadline.is_some_and(|deadline| {
+            let part = deadline.saturating_sub(t) / UNNOTED_PART;
+            // The clock of a later term may be behind.
+            t.abs_diff(self.noted) >= part.clamp(UNNOTED_MIN_MS, UNNOTED_MAX_MS)
+        })
+    }
+
+    /// Handles an entry that is proposed at cluster time `t`.
+    pub fn note(&mut self, t: u64) {
+        self.noted = t;
     }
 
     /// The deadline of the last proposed entry.
@@ -97,6 +122,18 @@ mod tests {
         }
         assert_eq!(t, DUE, "nobody waited while something was due");
         assert!(entries <= 40, "{entries}");
+    }
+
+    #[test]
+    fn the_time_is_noted_while_something_counts_down_and_seldom_if_that_takes_long() {
+        const HOUR: u64 = 3_600_000;
+        let mut ticks = Ticks::default();
+        ticks.note(HOUR);
+        assert!(!ticks.is_unnoted(None, 9 * HOUR));
+        for (left, pause) in [(30_000, 2_000), (HOUR, 36_000), (23 * HOUR, 60_000)] {
+            let is_unnoted = |t| ticks.is_unnoted(Some(t + left), t);
+            assert!(!is_unnoted(HOUR + pause - 1) && is_unnoted(HOUR + pause), "{left}");
+        }
     }
 
     #[test]
