@@ -213,6 +213,8 @@ impl RunningNode {
 
     async fn stop_here(self) {
         self.telemetry.readiness.set_not_ready("the node is stopping");
+        // First, because the other nodes may be stopping too.
+        self.service.note_time().await;
         // If there is not enough time, the other nodes find out by themselves.
         match &self.service.parts().role {
             RunningRole::Lock(_) => {}
@@ -432,7 +434,7 @@ fn server_identity(service: &NodeService) -> ServerIdentity {
         role: me.config.role,
         address: me.config.advertise.clone(),
         names: me.config.security.names.clone(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: crate::version::get().to_owned(),
         cluster: service.parts().raft.cluster(),
     }
 }

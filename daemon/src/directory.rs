@@ -70,7 +70,7 @@ pub struct OwnGreeting {
 impl OwnGreeting {
     /// Creates the greeting of that node.
     pub fn new(node: &str) -> Self {
-        Self { node: node.to_owned(), version: env!("CARGO_PKG_VERSION").to_owned() }
+        Self { node: node.to_owned(), version: crate::version::get().to_owned() }
     }
 
     /// NODE_ID of this node.

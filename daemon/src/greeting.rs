@@ -306,7 +306,7 @@ impl Greeter {
                 role,
                 node: node.to_owned(),
                 address: my_address.clone(),
-                version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+                version: Some(crate::version::get().to_owned()),
                 format: Some(Format::LATEST),
                 up: true,
             };

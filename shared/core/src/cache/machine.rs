@@ -21,9 +21,6 @@ use crate::name::Name;
 /// Maximum number of expired keys, and of deleted keys, that one log entry removes.
 pub static SWEEP_MAX: Bound = Bound::new("cache: sweep", 1, 256);
 
-/// Maximum time that the log does not know of while keys have a time to live.
-const NOTE_MS: u64 = 60_000;
-
 /// One log entry of the backing store.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Batch {
@@ -93,11 +90,9 @@ impl BackingMachine {
     }
 
     /// When an empty log entry would remove something. Rounded to seconds, because many keys may
-    /// expire one after the other. But at most a minute after the last entry: if all nodes fail at
-    /// once, the time since then does not count for any key.
+    /// expire one after the other.
     pub fn next_deadline(&self) -> Option<u64> {
-        let due = self.records.next_due()?.div_ceil(1_000).saturating_mul(1_000);
-        Some(due.min(self.now_ms.saturating_add(NOTE_MS)))
+        Some(self.records.next_due()?.div_ceil(1_000).saturating_mul(1_000))
     }
 
     /// Applies a log entry, with one answer per command, in order. Time never goes back, even if
