@@ -32,7 +32,9 @@ fn program(name: &str) -> PathBuf {
     // The dependency file that Cargo writes beside a program names every source it was built from.
     if let Ok(list) = std::fs::read_to_string(path.with_extension("d")) {
         let built = modified(&path);
-        for source in list.split_whitespace().skip(1).map(Path::new) {
+        // Those of git only name the commit: one may be made while tests run.
+        let sources = list.split_whitespace().skip(1).filter(|file| !file.contains("/.git/"));
+        for source in sources.map(Path::new) {
             let newer = built < modified(source);
             let source = source.display();
             assert!(!newer, "{} is older than {source}: {fix}", path.display());

@@ -1,5 +1,6 @@
 //! Versions: the programs show theirs; a node stops at a log entry of a later one, and the others go on.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -9,20 +10,27 @@ use dsync::peer::{Destination, Entry, LogId, Payload, RaftCall, RaftReply, Vote}
 use dsync::preamble::{Hail, Plane};
 use dsync_tests::process::{Cluster, binaries, dsctl, net};
 
+async fn version_of(program: &Path) -> String {
+    let mut command = Command::new(program);
+    command.arg("--version");
+    let run = dsctl::run_command(command).await;
+    run.expect(0).stdout.split_whitespace().last().unwrap_or_default().to_owned()
+}
+
 #[tokio::test]
 async fn the_programs_show_their_commit() {
-    let mut git = Command::new("git");
-    let git = git.args(["rev-parse", "HEAD"]).current_dir(dsync_tests::source::root()).output();
-    let head = git.map(|git| String::from_utf8_lossy(&git.stdout).into_owned()).unwrap_or_default();
-    let given = option_env!("DSYNC_COMMIT").filter(|given| !given.is_empty());
-    let commit: String = given.unwrap_or(&head).chars().take(7).collect();
-    let plus = if commit.is_empty() { "" } else { "+" };
-    let version = format!("{}{plus}{commit}", env!("CARGO_PKG_VERSION"));
-    for program in [binaries::dsd(), binaries::dsctl()] {
-        let mut command = Command::new(program);
-        command.arg("--version");
-        let run = dsctl::run_command(command).await;
-        assert!(run.expect(0).stdout.contains(&version), "{version}: {run}");
+    let version = version_of(&binaries::dsd()).await;
+    assert_eq!(version_of(&binaries::dsctl()).await, version);
+    let (number, commit) = version.split_once('+').unwrap_or((&version, ""));
+    assert_eq!(number, env!("CARGO_PKG_VERSION"));
+    let is_commit = |name: &str| {
+        let mut git = Command::new("git");
+        git.args(["cat-file", "commit", name]).current_dir(dsync_tests::source::root());
+        git.output().is_ok_and(|git| git.status.success())
+    };
+    // Not compared with HEAD, which may have moved since the build.
+    if is_commit("HEAD") && option_env!("DSYNC_COMMIT").is_none() {
+        assert!(is_commit(commit), "{version}");
     }
     let cluster = Cluster::start(3).await;
     for verb in ["status", "upgrade"] {
