@@ -1,12 +1,46 @@
-//! A log entry that a node cannot read: it says so and stops; the others go on.
+//! Versions: the programs show theirs; a node stops at a log entry of a later one, and the others go on.
 
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dsync::PeerConnection;
 use dsync::peer::{Destination, Entry, LogId, Payload, RaftCall, RaftReply, Vote};
 use dsync::preamble::{Hail, Plane};
-use dsync_tests::process::{Cluster, net};
+use dsync_tests::process::{Cluster, binaries, dsctl, net};
+
+async fn version_of(program: &Path) -> String {
+    let mut command = Command::new(program);
+    command.arg("--version");
+    let run = dsctl::run_command(command).await;
+    run.expect(0).stdout.split_whitespace().last().unwrap_or_default().to_owned()
+}
+
+#[tokio::test]
+async fn the_programs_show_their_commit() {
+    let version = version_of(&binaries::dsd()).await;
+    assert_eq!(version_of(&binaries::dsctl()).await, version);
+    let (number, commit) = version.split_once('+').unwrap_or((&version, ""));
+    assert_eq!(number, env!("CARGO_PKG_VERSION"));
+    let is_commit = |name: &str| {
+        let mut git = Command::new("git");
+        git.args(["cat-file", "commit", name]).current_dir(dsync_tests::source::root());
+        git.output().is_ok_and(|git| git.status.success())
+    };
+    // Not compared with HEAD, which may have moved since the build.
+    if is_commit("HEAD") && option_env!("DSYNC_COMMIT").is_none() {
+        assert!(is_commit(commit), "{version}");
+    }
+    let cluster = Cluster::start(3).await;
+    for verb in ["status", "upgrade"] {
+        let of_all = async || {
+            let run = cluster.dsctl(&["cluster", verb]).await;
+            (run.stdout.matches(&version).count() == 3).then_some(())
+        };
+        cluster.wait_until(&format!("{version} thrice in cluster {verb}"), of_all).await;
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_entry_of_a_later_version_stops_a_node_with_70_and_the_others_go_on() {
