@@ -88,14 +88,10 @@ impl LeaderRoute {
     /// The address at which the leader answers. That in the log is outdated if it has moved, and
     /// that in the directory may be the one of another process.
     async fn reach(&self, id: RaftId, leader: &RaftNode) -> Option<String> {
-        let addresses = match self.answered_at.clone().filter(|(of, _)| *of == id) {
-            Some((_, address)) => vec![address],
-            None => {
-                let mut both = vec![leader.address.clone(), self.forwarder.address_of(leader)];
-                both.dedup();
-                both
-            }
-        };
+        let known = self.answered_at.as_ref().filter(|(of, _)| *of == id);
+        let both = || vec![leader.address.clone(), self.forwarder.address_of(leader)];
+        let mut addresses = known.map_or_else(both, |(_, address)| vec![address.clone()]);
+        addresses.dedup();
         let tried = join_few(addresses.into_iter().map(|address| async move {
             self.forwarder.keep_open(&address, &leader.node, self.patience).await.then_some(address)
         }));

@@ -46,7 +46,7 @@ async fn the_late_release_of_an_inner_level_leaves_the_outer_one() {
 #[tokio::test]
 async fn levels_are_released_in_any_order() {
     let cluster = Cluster::start(1).await;
-    let text = r#"left() { dsctl lock show $1 -o json | jq '.holders[0].expires_in_ms / 3600000 | ceil'; }
+    let text = r"left() { dsctl lock show $1 -o json | jq '.holders[0].expires_in_ms / 3600000 | ceil'; }
         t=$(dsctl lock acquire a --id X --ttl 1h -o token); dsctl lock acquire a --id X --ttl 5h > /dev/null
         dsctl lock release a --token $t > /dev/null; left a
 
@@ -54,7 +54,7 @@ async fn levels_are_released_in_any_order() {
         s=$(dsctl lock acquire b --id X --ttl 5h -o json | jq -r .session)
         dsctl lock renew b --token $t --session $s --ttl 9h > /dev/null; left b
         dsctl lock release b --token $t --session $s > /dev/null; left b
-        dsctl lock release b --token $t --session $s || echo again $?; left b"#;
+        dsctl lock release b --token $t --session $s || echo again $?; left b";
     assert_eq!(said(&cluster, text).await.0, "5\n9\n1\nagain 73\n1\n");
 }
 

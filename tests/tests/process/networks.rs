@@ -131,7 +131,7 @@ async fn named(names: &NameServer, dot: &str) -> Cluster {
             node.edit(address, &name);
         }
         // Where the tests run in a container, the doctor objects to names that lead to loopback alone.
-        cluster.nodes[at].edit("NODE_HOST=127.0.0.1", "DSYNC_INSECURE=true\nNODE_HOST=0.0.0.0");
+        cluster.node(at).edit("NODE_HOST=127.0.0.1", "DSYNC_INSECURE=true\nNODE_HOST=0.0.0.0");
     }
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;

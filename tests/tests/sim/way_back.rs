@@ -1,6 +1,4 @@
 //! Faults of the network that last: the majority serves again within seconds.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
 use std::time::Duration;
 

@@ -13,8 +13,9 @@
 //! - **T3** `now = max(now, t_ms)`. First keep-alives renew their sessions, then everything that
 //!   has expired ends, then the requests are executed in order. A keep-alive in the log always
 //!   counts, even if it is late.
-//! - **T4** An empty batch is a tick. The leader proposes one at [`LockMachine::next_deadline`], so
-//!   an idle cluster writes nothing. The first entry of a term may be empty too.
+//! - **T4** An empty batch is a tick. The leader proposes one at [`LockMachine::next_deadline`],
+//!   and now and then before, so that a restart gives no time back. A cluster without deadlines
+//!   writes nothing. The first entry of a term may be empty too.
 //! - **T5** All expirations are processed before the queues: first sessions, maximum hold times and
 //!   wounds, then delays and waits, each in order of time. So nothing is granted to an owner that
 //!   ends in the same entry.

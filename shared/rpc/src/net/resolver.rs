@@ -51,9 +51,12 @@ struct Known {
     last: Option<(Duration, Option<String>)>,
 }
 
-/// The names that were looked up, and when each was last used.
+/// When a name was last used, and what is known of it.
+type Used = (Instant, Arc<watch::Sender<Known>>);
+
+/// The names that were looked up.
 #[derive(Debug, Default)]
-pub struct Resolver(Mutex<BTreeMap<String, (Instant, Arc<watch::Sender<Known>>)>>);
+pub struct Resolver(Mutex<BTreeMap<String, Used>>);
 
 /// A running look-up. Dropping it ends it without a result.
 #[derive(Debug)]

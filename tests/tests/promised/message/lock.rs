@@ -57,7 +57,7 @@ fn lock_request() -> [LockRequest; 10] {
     ]
 }
 
-fn command() -> [Command; 11] {
+fn command() -> [Command; 15] {
     [
         Command::OpenSession {
             ttl_ms: any::<u64>(),

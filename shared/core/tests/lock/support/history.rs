@@ -244,10 +244,8 @@ impl Clients {
             },
             Op::Release { session, label, lock, all } => {
                 let session = *pick(&self.sessions, *session)?;
-                let owner = Some(label_of(session, *label));
-                let command =
-                    Command::Release { lock: lock_of(*lock), token: None, owner, all: *all };
-                (of(session), command)
+                let (lock, owner) = (lock_of(*lock), Some(label_of(session, *label)));
+                (of(session), Command::Release { lock, token: None, owner, all: *all })
             }
             Op::ReleaseToken { grant, as_session } => {
                 let (lock, token, _) = pick(&self.grants, *grant)?.clone();
@@ -285,12 +283,7 @@ impl Clients {
             | Op::NewCluster
             | Op::Backup { .. } => return None,
         };
-        // Now and then the client says that it awaits nothing older than its last ten requests.
-        let first_outstanding = match key {
-            RequestKey::Session { .. } if next.is_multiple_of(7) => next.saturating_sub(10),
-            _ => 0,
-        };
-        Some(Request { key, first_outstanding, command })
+        Some(Request { key, first_outstanding: first_outstanding(key, next), command })
     }
 
     fn raise_token(&self, by: u8) -> Command {
@@ -409,6 +402,14 @@ fn of_level(
             (Command::CloseLater { after_ms, meta }, Some(session))
         }
     })
+}
+
+/// Now and then the client says that it awaits nothing older than its last ten requests.
+fn first_outstanding(key: RequestKey, next: u64) -> u64 {
+    match key {
+        RequestKey::Session { .. } if next.is_multiple_of(7) => next.saturating_sub(10),
+        _ => 0,
+    }
 }
 
 fn ttl_of(number: u8) -> Option<u64> {
