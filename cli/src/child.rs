@@ -118,7 +118,8 @@ fn spawn(mut starting: Command, command: &[OsString], how: &How<'_>) -> Result<C
     let program = command.first().map(OsString::as_os_str).unwrap_or_default();
     let changes = signal(SignalKind::child())
         .map_err(|error| run_failed(format!("cannot listen for the end of commands: {error}")))?;
-    let (family, is_first) = (Family::new(), orphans::is_childless());
+    let is_first = orphans::is_idle();
+    let family = Family::new(is_first && orphans::has_children());
     starting.env(MARKS, family.marks());
     let process = starting.spawn().map_err(|error| cannot_start(program, &error))?;
     let pid = process.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
@@ -273,6 +274,12 @@ impl Child {
             self.kill_group();
             self.family.borrow_mut().kill(self.pid, orphans::is_alone(self.pid));
         }
+    }
+
+    /// True if its process group has a process left.
+    pub(crate) fn has_group_left(&self) -> bool {
+        orphans::fetch();
+        self.group && self.test().is_ok()
     }
 
     /// Looks at the processes of the command while their parents still lead to them.

@@ -2,9 +2,9 @@
 //! own, and those whose parents have ended.
 //!
 //! dsctl inherits the orphans (see [`orphans`](super::orphans)), so all of them stay below it. If it
-//! has nothing else below it, that is the whole answer. Otherwise, as with several jobs at once, an
-//! orphan is known by a mark in its environment, or by a process group in which the command had a
-//! process.
+//! runs one command at a time, they are all but those that were there before. With several jobs at
+//! once, an orphan is known by a mark in its environment, or by a process group in which the command
+//! had a process.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -31,12 +31,17 @@ struct Process {
 pub(super) struct Family {
     mark: String,
     groups: BTreeSet<i32>,
+    /// What was below dsctl before the command, such as the `tee` of `> >(tee log)`.
+    before: BTreeSet<i32>,
 }
 
 impl Family {
-    /// For a command that is about to start.
-    pub(super) fn new() -> Self {
-        Self { mark: format!("{:016x}", rand::random::<u64>()), groups: BTreeSet::new() }
+    /// For a command that is about to start. `has_others`: dsctl has children that are no commands.
+    pub(super) fn new(has_others: bool) -> Self {
+        let all = if has_others { processes() } else { Vec::new() };
+        let before = below(&all, BTreeSet::from([getpid().as_raw_pid()]));
+        let before = before.iter().map(|one| one.id).collect();
+        Self { mark: format!("{:016x}", rand::random::<u64>()), groups: BTreeSet::new(), before }
     }
 
     /// The value of [`MARKS`] for the command. Those of outer commands stay, because an outer
@@ -47,16 +52,21 @@ impl Family {
     }
 
     /// Finds the processes of the command with that group, and remembers their groups for the time
-    /// when their parents have ended. `is_alone`: dsctl has no others below it.
+    /// when their parents have ended. `is_alone`: dsctl has run no other command beside it.
     pub(super) fn find(&mut self, group: Pid, is_alone: bool) -> BTreeSet<i32> {
         self.groups.insert(group.as_raw_pid());
         let (all, me) = (processes(), getpid().as_raw_pid());
         let ours = below(&all, BTreeSet::from([me]));
-        let is_known =
-            |one: &&Process| is_alone || self.groups.contains(&one.group) || self.has_mark(one.id);
+        let own = all.iter().find(|one| one.id == me).map(|one| one.group);
+        let mut others = self.before.clone();
+        others.extend(below(&ours, self.before.clone()).iter().map(|one| one.id));
+        // What those others start stays in the group of dsctl, also as an orphan.
+        let is_new = |one: &Process| !others.contains(&one.id) && Some(one.group) != own;
+        let is_known = |one: &&Process| {
+            is_alone && is_new(one) || self.groups.contains(&one.group) || self.has_mark(one.id)
+        };
         let known: Vec<Process> = ours.iter().filter(is_known).copied().collect();
         let found = [below(&ours, known.iter().map(|one| one.id).collect()), known].concat();
-        let own = all.iter().find(|one| one.id == me).map(|one| one.group);
         self.groups.extend(found.iter().map(|one| one.group).filter(|group| Some(*group) != own));
         found.iter().map(|one| one.id).collect()
     }

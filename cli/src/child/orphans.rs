@@ -21,7 +21,7 @@ struct Children {
     is_watched: bool,
     /// Commands that dsctl started: tokio fetches them.
     own: BTreeSet<i32>,
-    /// The command from which all children descend, if there is one.
+    /// The command that has run alone since its start, if there is one.
     only: Option<Pid>,
 }
 
@@ -36,17 +36,21 @@ pub(crate) fn inherit_orphans() {
     CHILDREN.with_borrow_mut(|children| children.inherits = inherits);
 }
 
-/// True if all children from now on come from the commands that dsctl starts. A shell may have left
-/// it some, such as the `tee` of `> >(tee log)`.
-pub(super) fn is_childless() -> bool {
-    fetch();
-    let any = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    CHILDREN.with_borrow(|children| children.inherits)
+/// True if no other command runs. Not in the first process of a container, which also inherits what
+/// `docker exec` leaves behind.
+pub(super) fn is_idle() -> bool {
+    CHILDREN.with_borrow(|children| children.inherits && children.own.is_empty())
         && getpid() != Pid::INIT
-        && matches!(waitid(WaitId::All, any), Err(Errno::CHILD))
 }
 
-/// Leaves this child to tokio. `is_first`: there was no other.
+/// True if dsctl has children: a shell may have left it some, or an earlier command.
+pub(super) fn has_children() -> bool {
+    fetch();
+    let any = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    !matches!(waitid(WaitId::All, any), Err(Errno::CHILD))
+}
+
+/// Leaves this child to tokio. `is_first`: no other command runs.
 pub(super) fn adopt(child: Pid, is_first: bool) {
     CHILDREN.with_borrow_mut(|children| {
         children.own.insert(child.as_raw_pid());
@@ -57,7 +61,7 @@ pub(super) fn adopt(child: Pid, is_first: bool) {
     });
 }
 
-/// True if all processes below dsctl come from this command.
+/// True if no other command has run beside this one.
 pub(super) fn is_alone(child: Pid) -> bool {
     CHILDREN.with_borrow(|children| children.only == Some(child))
 }

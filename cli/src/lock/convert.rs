@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync::take;
-use dsync_core::lock::{Command, Lease, MIN_TTL_MS, Outcome, RequestKey};
+use dsync_core::lock::{Command, Lease, Outcome, RequestKey};
 
 use crate::error::Result;
 use crate::exit::Exit;
@@ -35,6 +35,9 @@ pub(super) async fn run(args: Convert, ctx: &Ctx) -> Result<Exit> {
             ctx.out.show(&converted(&grant))?;
             Ok(Exit::Done)
         }
+        other if refusal::still_held(&other, args.token).is_some() => {
+            Err(refusal::level_is_over(&args.name, args.token, None))
+        }
         other => Err(refusal::of(&other, args.name.as_str()).of_request(ctx.request_id)),
     }
 }
@@ -49,9 +52,7 @@ async fn wait(ctx: &Ctx, args: &Convert, key: RequestKey) -> Result<Outcome> {
         let decided = known(ctx, key).await?;
         return Ok(decided.unwrap_or(Outcome::NotHolder { current: holders }));
     };
-    // Of several levels the last end is shown, and the holder's own lease may be much shorter.
-    let most = if own.count > 1 { MIN_TTL_MS } else { u64::MAX };
-    let lease = Lease { confirmed: sent, ttl: Duration::from_millis(own.expires_in_ms.min(most)) };
+    let lease = Lease { confirmed: sent, ttl: Duration::from_millis(own.shortest_lease_ms()) };
     let mut keeper = Keeper::start(ctx.client(), ctx.net(), own.session, lease, &[]);
     let spinner = progress::spinner(
         &ctx.out,

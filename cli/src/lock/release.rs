@@ -49,9 +49,10 @@ async fn own_token(args: &Release, ctx: &Ctx) -> Result<Token> {
 }
 
 async fn told(outcome: &Outcome, args: &Release, ctx: &Ctx) -> Result<Exit> {
-    // With another token it is the outcome of another request under the same id.
+    // With another token it is the outcome of another request under the same id, unless the grant of
+    // the session was converted.
     if let Outcome::Released { token, remaining } = outcome
-        && args.token.is_none_or(|asked| asked == *token)
+        && args.token.is_none_or(|asked| asked == *token || args.session.is_some())
     {
         ctx.out.show(&released(args.name.as_str(), *token, *remaining))?;
         return Ok(Exit::Done);

@@ -28,6 +28,8 @@ const SHORT_GRACE: Duration = Duration::from_millis(500);
 const REVOKED_MARGIN: Duration = Duration::from_millis(300);
 /// Time between two checks of the clock, which continues while the machine is suspended.
 const LOOK: Duration = Duration::from_millis(500);
+/// Time between two looks at processes that are about to end.
+const SOON: Duration = Duration::from_millis(20);
 /// Minimum time for the release at the end.
 const FAREWELL: Duration = Duration::from_secs(2);
 /// Pause before the locks are requested again after a loss.
@@ -185,6 +187,9 @@ async fn supervise(
             status = child.wait() => {
                 let status = status?;
                 if ending == ChildEnd::No {
+                    if signals.ended_by() == Some(Signal::TERM) {
+                        outlast_group(ctx, &child, &keeper, grace).await;
+                    }
                     return Ok(child::exit_of(status));
                 }
                 // Processes that the command started may have ignored TERM, or not received it.
@@ -206,6 +211,20 @@ async fn supervise(
             () = keeper.changed() => {}
             () = tokio::time::sleep(pause.min(LOOK)) => {}
         }
+    }
+}
+
+/// Keeps the locks until all that got the TERM have ended, and kills them if that takes too long. A script
+/// ends at once, while its workers may need time; the TERM may come from a `lock run` around this one.
+async fn outlast_group(ctx: &Ctx, child: &Child, keeper: &Keeper, grace: Option<Duration>) {
+    let until = ctx.net().boot_time() + deadline::grace(keeper.now().lease, grace);
+    while child.has_group_left() {
+        let kept = keeper.now();
+        let is_lost = kept.lost.is_some() || kept.revoked.is_some();
+        if is_lost || ctx.net().boot_time() >= until.min(kept.lease.deadline()) {
+            return child.kill_rest();
+        }
+        tokio::time::sleep(SOON).await;
     }
 }
 
@@ -250,7 +269,9 @@ fn act(ctx: &Ctx, child: &mut Child, next: ChildEnd, kept: &Kept) {
             ctx.out.note_aside(format!("{}; stopping the command (TERM)", why(kept)));
         }
         ChildEnd::Killed => {
-            ctx.out.note_aside("the lease has expired; killing the command".to_owned());
+            let is_taken = kept.lost.is_some() || kept.revoked.is_some();
+            let why = if is_taken { "the time to stop is over" } else { "the lease has expired" };
+            ctx.out.note_aside(format!("{why}; killing the command"));
             child.kill();
         }
     }

@@ -127,6 +127,25 @@ async fn two_waiters_with_one_id_are_granted_together() {
 }
 
 #[tokio::test]
+async fn a_conversion_keeps_the_level_that_waits_for_it() {
+    let cluster = Cluster::start(1).await;
+    let by_dsctl = "dsctl lock convert $lock --token $t --to exclusive --wait 60";
+    let by_http = r#"curl -fsS -XPOST "$DSCTL_ENDPOINTS/v1/lock/convert/$lock?token=$t&to=exclusive&wait=20s""#;
+    // The reader stays for longer than the lease of the inner level.
+    let text = |lock: &str, convert: &str| {
+        format!(
+            "lock={lock}; dsctl lock acquire $lock -s --ttl 5s >&2
+            dsctl lock acquire $lock -s --id X --ttl 1h >&2
+            t=$(dsctl lock acquire $lock -s --id X --ttl 3s -o token); {convert} >&2
+            dsctl lock show $lock -o json | jq '.holders[0].count'"
+        )
+    };
+    let (one, other) = (text("a", by_dsctl), text("b", by_http));
+    let (one, other) = tokio::join!(said(&cluster, &one), said(&cluster, &other));
+    assert_eq!((one.0.as_str(), other.0.as_str()), ("2\n", "2\n"));
+}
+
+#[tokio::test]
 async fn the_cluster_holds_the_rest_however_long_the_lease_is() {
     let cluster = Cluster::start(1).await;
     // A `dsctl` that stayed for the hour would be ended by the script's time limit.

@@ -105,12 +105,25 @@ async fn workers_of_an_inner_command_are_dead_before_the_next_grant_however_they
     assert_eq!(run.code().await, 80);
 }
 
+/// The inner `dsctl` only sees a TERM, of which its script ends at once.
+#[tokio::test]
+async fn an_inner_lock_is_kept_until_its_workers_have_ended_of_a_term() {
+    let cluster = Cluster::start(1).await;
+    file(&cluster, "worker", "trap '' TERM; touch began; sleep 2; echo worker >> log");
+    let text = "dsctl lock run b --ttl 1m -- sh -c 'sh worker & wait' & run=$!
+        until [ -e began ]; do sleep 0.05; done; kill $run
+        dsctl lock run b -- sh -c 'echo next >> log'; until grep -q worker log; do sleep 0.05; done; cat log";
+    assert_eq!(script(&cluster, text).await.expect(0).stdout, "worker\nnext\n");
+}
+
 /// A shell that replaces itself by `dsctl` leaves it its children.
 #[tokio::test]
 async fn a_lost_lock_does_not_end_what_the_caller_has_started() {
     let cluster = Cluster::start(1).await;
     file(&cluster, "job", WORKERS);
-    let text = "exec >/dev/null 2>&1; sh job callers & exec dsctl lock run a -- sh job ids";
+    let text = "exec >/dev/null 2>&1; : > callers; sh job callers &
+        until [ $(wc -l < callers) = 3 ]; do sleep 0.05; done
+        WITHOUT='env -i' exec dsctl lock run a -- sh job ids";
     let (run, (workers, callers)) = tokio::join!(script(&cluster, text), async {
         let all = (workers(&cluster, "ids").await, workers(&cluster, "callers").await);
         force(&cluster, "a").await;

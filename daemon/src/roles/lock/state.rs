@@ -243,6 +243,10 @@ impl Machine for LockState {
         encode_later(self.machine.frozen())
     }
 
+    fn backup(&self, now_ms: u64) -> Encode {
+        encode_later(self.machine.backup(now_ms))
+    }
+
     fn digest(&self) -> Digest {
         hash_later(self.machine.frozen())
     }

@@ -23,6 +23,10 @@ impl LockMachine {
         else {
             return self.not_holder(lock);
         };
+        // It may come from a command whose lease has ended, and would change the lock under the others.
+        if !held.expired.is_empty() {
+            return self.not_holder(lock);
+        }
         match (held.mode, to) {
             (Mode::Exclusive, Mode::Shared) => self.downgrade(step, lock, token),
             (Mode::Shared, Mode::Exclusive) => {

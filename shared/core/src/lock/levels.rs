@@ -8,7 +8,6 @@
 //! then what is left lasts at least as long as anybody was promised. Such a renewal counts for all.
 //! Neither touches a level that its client keeps itself.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -17,7 +16,7 @@ use super::deadlines::Due;
 use super::grant::End;
 use super::kin::Kin;
 use super::machine::{LockMachine, Step};
-use super::{EXPIRED_MAX, Outcome, RequestKey, SessionId, Token};
+use super::{EXPIRED_MAX, Outcome, RequestKey, SessionId, Token, WITH_LEVELS};
 use crate::name::Name;
 
 /// Who renews a session and ends it.
@@ -46,6 +45,14 @@ impl Expired {
     /// True if no level has expired, or all of them were released since.
     pub(super) fn is_empty(&self) -> bool {
         self.sessions.is_empty()
+    }
+
+    /// The late release of a level has come.
+    fn forget(&mut self, session: SessionId) {
+        if let Some(place) = self.sessions.iter().position(|expired| *expired == session) {
+            self.sessions.remove(place);
+        }
+        self.renewed &= !self.is_empty();
     }
 }
 
@@ -85,16 +92,65 @@ impl LockMachine {
 
     /// Releases the level that ends first.
     pub(super) fn release_first(&mut self, step: &mut Step, lock: &Name, token: Token) -> Outcome {
+        let levels = self.kept_by_token(lock, token);
+        let end = |id: &SessionId| (self.state.sessions.get(id).map(|s| s.expires_at_ms), *id);
+        let last = levels.iter().copied().max_by_key(end);
         if let Some(held) = self.held_mut(lock, token).filter(|held| !held.expired.is_empty()) {
-            held.expired.sessions.remove(0);
+            let was_renewed = held.expired.renewed;
+            let first = held.expired.sessions.first().copied().unwrap_or_default();
+            held.expired.forget(first);
+            // Any of the others may be the one that is left for the client that was renewed.
+            if let Some(last) = last.filter(|_| was_renewed) {
+                levels.iter().for_each(|level| self.extend_lease(*level, last));
+            }
             return self.not_holder(lock);
         }
-        let end = |id: &SessionId| self.state.sessions.get(id).map(|s| s.expires_at_ms);
-        let levels = self.kept_by_token(lock, token).into_iter();
-        match levels.min_by_key(|id| (end(id), Reverse(*id))) {
-            Some(first) => self.end_level(step, lock, token, first),
-            None => self.not_holder(lock),
+        // It most likely comes from the innermost command, and the others need their sessions: these
+        // have their ids and labels. So that session ends, and the others last at least as long as it
+        // would have.
+        let held_on = || self.levels(lock, token).filter(|id| self.closes_later(*id)).max();
+        let Some(youngest) = levels.iter().max().copied().or_else(held_on) else {
+            return self.not_holder(lock);
+        };
+        for level in levels {
+            self.extend_lease(level, youngest);
         }
+        self.end_level(step, lock, token, youngest)
+    }
+
+    /// Makes the lease of a session at least that of another one.
+    fn extend_lease(&mut self, id: SessionId, like: SessionId) {
+        let other = self.state.sessions.get(&like).map(|s| (s.expires_at_ms, s.ttl_ms));
+        let Some(((until_ms, ttl_ms), session)) = other.zip(self.state.sessions.get_mut(&id))
+        else {
+            return;
+        };
+        self.deadlines.remove(session.expires_at_ms, Due::Session(id));
+        session.expires_at_ms = session.expires_at_ms.max(until_ms);
+        session.ttl_ms = session.ttl_ms.max(ttl_ms);
+        self.deadlines.add(session.expires_at_ms, Due::Session(id));
+    }
+
+    /// The token of the grant of which a session has a level: another of its commands may have
+    /// converted it since the session was `told` one.
+    fn token_of_level(&self, lock: &Name, told: Token, session: SessionId) -> Token {
+        let mut levels = self.levels_of(session).into_iter();
+        levels.find(|(name, _)| name == lock).map_or(told, |(_, token)| token.max(told))
+    }
+
+    /// A keep-alive for a session. If that waits to convert a grant, any command with the token may have
+    /// asked for it, so it is for their levels too.
+    pub(super) fn keep_alive_with_levels(&mut self, id: SessionId) -> Option<u64> {
+        let waits = self.state.sessions.get(&id).is_some_and(|s| !s.tickets.is_empty());
+        if waits && self.format >= WITH_LEVELS {
+            // While it waits, a session with ids has levels only if it converts one.
+            for (lock, token) in self.levels_of(id) {
+                for level in self.kept_by_token(&lock, token) {
+                    self.keep_alive(level);
+                }
+            }
+        }
+        self.keep_alive(id)
     }
 
     /// Releases the level of one session.
@@ -104,11 +160,12 @@ impl LockMachine {
         (lock, token): (&Name, Token),
         session: SessionId,
     ) -> Outcome {
+        let token = self.token_of_level(lock, token, session);
         let is_live = self.levels(lock, token).any(|level| level == session);
         let is_by_token = self.is_kept_by_token(session);
         let Some(held) = self.held_mut(lock, token) else { return self.not_holder(lock) };
         if !is_live {
-            held.expired.sessions.retain(|expired| *expired != session);
+            held.expired.forget(session);
             return self.not_holder(lock);
         }
         if held.expired.renewed && is_by_token {
@@ -178,6 +235,7 @@ impl LockMachine {
         session: SessionId,
         ttl_ms: Option<u64>,
     ) -> Outcome {
+        let token = self.token_of_level(lock, token, session);
         if !self.levels(lock, token).any(|level| level == session) {
             return self.not_holder(lock);
         }

@@ -17,8 +17,8 @@ pub const KEEPERS: [&str; 2] = ["dsctl lock run", "dsctl lock acquire --keepaliv
 
 impl Command {
     /// The request of a `dsctl` that does not know `TakeAndKeep`, as a later one would make it.
-    #[doc(hidden)]
     #[must_use]
+    #[doc(hidden)]
     pub fn with_keeper_named(self) -> Self {
         if let Self::Take { meta, .. } = &self
             && KEEPERS.contains(&meta.as_str())

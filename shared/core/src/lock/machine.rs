@@ -103,7 +103,8 @@ impl LockMachine {
             self.recount_levels();
             self.doubt_all(&mut step);
         }
-        step.applied.keep_alives = batch.keep_alives.iter().map(|s| self.keep_alive(*s)).collect();
+        step.applied.keep_alives =
+            batch.keep_alives.iter().map(|s| self.keep_alive_with_levels(*s)).collect();
         self.end_what_is_due(&mut step, at);
         for request in &batch.requests {
             let outcome = self.request(&mut step, request);

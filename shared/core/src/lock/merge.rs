@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::levels::Keeper;
 use super::occupancy::Occupancy;
 use super::saved::lose;
 use super::state::{Brought, Held, Lock, Session, State};
@@ -78,7 +79,10 @@ impl State {
                 state.last_session.0 = state.last_session.0.saturating_add(1);
                 now = state.last_session;
             }
-            let expires_at_ms = state.now_ms.saturating_add(session.ttl_ms).max(promised);
+            // A session that was left to the cluster has no client that could be alive.
+            let is_left = self.kin.get(&id).is_some_and(|kin| kin.keeper == Keeper::Cluster);
+            let full = state.now_ms.saturating_add(session.ttl_ms);
+            let expires_at_ms = if is_left { session.expires_at_ms } else { full }.max(promised);
             state.sessions.insert(now, Session { expires_at_ms, ..session });
             brought.insert(id, now);
         }

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Mode, SessionId, Token};
+use super::{MIN_TTL_MS, Mode, SessionId, Token};
 use crate::name::Name;
 
 /// The reason if a lock was released at its maximum hold time.
@@ -39,6 +39,15 @@ pub struct Holder {
     pub count: u32,
     /// Time until its lease expires without a keep-alive; of several levels, the last one.
     pub expires_in_ms: u64,
+}
+
+impl Holder {
+    /// The lease by which its session is to be renewed while it waits for a conversion. Of several
+    /// levels only the last end is shown, and the others may have the shortest lease that there is.
+    #[doc(hidden)]
+    pub fn shortest_lease_ms(&self) -> u64 {
+        if self.count > 1 { self.expires_in_ms.min(MIN_TTL_MS) } else { self.expires_in_ms }
+    }
 }
 
 /// A waiter, as shown to others.

@@ -104,18 +104,20 @@ impl LockMachine {
         own.is_some_and(|ticket| self.find_cycle(ticket, &BTreeSet::new()).is_some())
     }
 
-    /// Asks the victims to release their locks within the grace period. The requests of their
-    /// owners end immediately, so that they can do it.
-    pub(super) fn wound(&mut self, step: &mut Step, victims: BTreeSet<(Name, Token)>, by: &Name) {
+    /// Asks the victims to release their locks within the grace period, for the request `of`. The
+    /// requests of their owners end immediately, so that they can do it.
+    pub(super) fn wound(
+        &mut self,
+        step: &mut Step,
+        victims: BTreeSet<(Name, Token)>,
+        (of, by): (TicketId, &Name),
+    ) {
         let grace_ms = step.settings.wound_grace_ms;
         let until_ms = step.now_ms.saturating_add(grace_ms);
         for (name, token) in victims {
-            let lock = self.state.locks.get_mut(&name);
-            let Some(held) = lock.and_then(|lock| lock.holders.get_mut(&token)) else { continue };
+            let Some(held) = self.held_mut(&name, token) else { continue };
             held.wound = Some(Wound { by: by.clone(), until_ms });
             let session = held.session;
-            let waits = self.state.sessions.get(&session).and_then(|s| s.tickets.get(&held.owner));
-            let waits = waits.copied();
             self.deadlines.add(until_ms, Due::Wound(name.clone(), token));
             step.event(EventKind::Revoke {
                 lock: name.clone(),
@@ -124,9 +126,14 @@ impl LockMachine {
                 by: by.clone(),
                 grace_ms,
             });
-            if let Some(ticket) = waits {
-                let outcome = Outcome::Wounded { lock: name, by: by.clone() };
-                self.settle(step, ticket, outcome);
+            let Some(held) = self.held(&name, token) else { continue };
+            let waiting: BTreeSet<TicketId> = if self.format >= WITH_LEVELS {
+                self.tickets_of(&name, token, held).filter(|id| *id != of).collect()
+            } else {
+                self.ticket_of(held).into_iter().collect()
+            };
+            for ticket in waiting {
+                self.settle(step, ticket, Outcome::Wounded { lock: name.clone(), by: by.clone() });
             }
         }
     }

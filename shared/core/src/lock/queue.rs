@@ -7,7 +7,8 @@ use super::grant::{Grantee, WITH_WOUNDING};
 use super::machine::{LockMachine, Step};
 use super::state::{Standing, Ticket, TicketId};
 use super::{
-    EventKind, Grant, Mode, Outcome, Policy, RequestKey, SessionId, Token, WAITERS_MAX, Want,
+    EventKind, Grant, Mode, Outcome, Policy, RequestKey, SessionId, Token, WAITERS_MAX,
+    WITH_LEVELS, Want,
 };
 use crate::name::Name;
 
@@ -41,7 +42,7 @@ impl LockMachine {
         if no_wait && let Some(ticket) = self.remove_ticket(step, id) {
             return self.would_block(ticket.session, &ticket.owner, &ticket.wants);
         }
-        self.wound(step, victims, &by);
+        self.wound(step, victims, (id, &by));
         self.queued(id)
     }
 
@@ -159,13 +160,14 @@ impl LockMachine {
     /// Grants waiting requests after locks were released, in the order of tickets (L5).
     ///
     /// One pass is usually enough: the runs already count a granted ticket as a holder, so granting
-    /// it enables no others. But one that is refused leaves its places to those behind it.
+    /// it enables no others. But one that is refused, or enters a grant, leaves its places to those
+    /// behind it.
     pub(super) fn serve(&mut self, step: &mut Step) {
         while !step.touched.is_empty() && self.serve_once(step) {}
         step.touched.clear();
     }
 
-    /// Returns whether a request was refused. Its locks are among those still touched.
+    /// Returns whether a request has left a place unused. Its locks are among those still touched.
     fn serve_once(&mut self, step: &mut Step) -> bool {
         let mut candidates = BTreeSet::new();
         for name in &std::mem::take(&mut step.touched) {
@@ -179,10 +181,10 @@ impl LockMachine {
                 candidates.extend(lock.queue.range(..=end).map(|(place, _)| place.ticket));
             }
         }
-        let mut refused = false;
+        let mut unused = false;
         for id in candidates {
             if self.is_clear(id) {
-                refused |= !self.grant_ticket(step, id);
+                unused |= !self.grant_ticket(step, id);
             }
         }
         for name in &step.touched {
@@ -190,7 +192,7 @@ impl LockMachine {
                 lock.refresh_run();
             }
         }
-        refused
+        unused
     }
 
     /// True if the ticket is in the run of every lock that it waits for.
@@ -205,10 +207,11 @@ impl LockMachine {
         self.state.locks.get(lock).is_some_and(|lock| lock.run.end >= Some(place))
     }
 
-    /// Returns false if the request was refused, because a command around it has lost a lock that it
-    /// needs, or has converted it.
+    /// Returns false if the request leaves a place unused: it enters what a command around it was just
+    /// granted, or is refused because that command has lost a lock that it needs, or has converted it.
     pub(super) fn grant_ticket(&mut self, step: &mut Step, id: TicketId) -> bool {
-        let Some(ticket) = self.remove_ticket(step, id) else { return true };
+        let Some(mut ticket) = self.remove_ticket(step, id) else { return true };
+        let enters = self.format >= WITH_LEVELS && self.enter_what_it_can(&mut ticket);
         let outcome = if ticket.is_upgrade() {
             self.finish_upgrade(step, &ticket)
         } else if let Some(lock) = self.lost_entry(&ticket) {
@@ -229,7 +232,7 @@ impl LockMachine {
         };
         let granted = !matches!(outcome, Outcome::NotHolder { .. });
         self.decided(step, ticket.key, outcome);
-        granted
+        granted && !enters
     }
 
     /// True if the owner of a ticket, or a command around it, holds a lock as the ticket wants it.

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::kin::Kin;
 use super::machine::{LockMachine, Step};
-use super::state::{Standing, Ticket, TicketId, TicketWant};
+use super::state::{Standing, Ticket, TicketId};
 use super::{EventKind, Outcome, SessionId, WITH_LEVELS};
 use crate::name::Name;
 
@@ -74,6 +74,21 @@ impl LockMachine {
         false
     }
 
+    /// Makes a request count on entering the locks that a command around it has gained since it began
+    /// to wait. Returns whether there are any.
+    pub(super) fn enter_what_it_can(&self, ticket: &mut Ticket) -> bool {
+        if !self.has_line(ticket.session) {
+            return false;
+        }
+        let wants = ticket.wants.iter();
+        let enters: Vec<bool> =
+            wants.map(|w| w.standing.is_ordinary() && self.can_enter(ticket, &w.want)).collect();
+        for (want, _) in ticket.wants.iter_mut().zip(&enters).filter(|(_, enters)| **enters) {
+            want.standing = Standing::Held;
+        }
+        enters.contains(&true)
+    }
+
     /// Refuses a request that cannot enter what it counted on, and takes one out of the queues of the
     /// locks that it can enter. Returns whether it did either.
     fn stand_again(&mut self, step: &mut Step, id: TicketId) -> bool {
@@ -83,15 +98,11 @@ impl LockMachine {
             self.settle(step, id, outcome);
             return true;
         }
-        let enters = |w: &TicketWant| w.standing.is_ordinary() && self.can_enter(ticket, &w.want);
-        let enters: Vec<bool> = ticket.wants.iter().map(enters).collect();
-        if !enters.contains(&true) {
+        let mut ticket = ticket.clone();
+        if !self.enter_what_it_can(&mut ticket) {
             return false;
         }
-        let Some(mut ticket) = self.remove_ticket(step, id) else { return false };
-        for (want, _) in ticket.wants.iter_mut().zip(enters).filter(|(_, enters)| *enters) {
-            want.standing = Standing::Held;
-        }
+        self.remove_ticket(step, id);
         let waits = ticket.places(id).next().is_some();
         self.index_ticket(id, &ticket);
         self.state.tickets.insert(id, ticket);

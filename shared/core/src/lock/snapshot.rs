@@ -168,6 +168,13 @@ impl LockMachine {
         Frozen(Snapshot::of(self.format, self.state.frozen()))
     }
 
+    /// The same for a backup at cluster time `now_ms`: what has passed since the last entry stays
+    /// passed.
+    pub fn backup(&self, now_ms: u64) -> Frozen {
+        let state = State { now_ms: self.state.now_ms.max(now_ms), ..self.state.frozen() };
+        Frozen(Snapshot::of(self.format, state))
+    }
+
     /// The highest version of snapshots in the active format.
     pub(super) fn latest_version(&self) -> u16 {
         if self.format >= WITH_LEVELS {

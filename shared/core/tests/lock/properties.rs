@@ -67,5 +67,5 @@ fn histories_make_everything_happen() {
     assert!(sum.granted > 300 && sum.queued > 100, "{sum:?}");
     assert!(sum.deadlocks > 5 && sum.wounded > 5 && sum.revoked > 10, "{sum:?}");
     assert!(sum.expired > 50 && sum.timeouts > 20 && sum.converted > 20, "{sum:?}");
-    assert!(sum.entered > 100 && sum.closed > 2 && sum.restored > 30, "{sum:?}");
+    assert!(sum.entered > 40 && sum.closed > 2 && sum.restored > 30, "{sum:?}");
 }

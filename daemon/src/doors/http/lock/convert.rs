@@ -81,7 +81,7 @@ async fn wait_for(
         let not_held = (Outcome::NotHolder { current: Vec::new() }, said.by);
         return Ok(decided(asked, key).await?.unwrap_or(not_held));
     };
-    let lease = Lease { confirmed, ttl: Duration::from_millis(own.expires_in_ms) };
+    let lease = Lease { confirmed, ttl: Duration::from_millis(own.shortest_lease_ms()) };
     let mut session = Session { id: own.session, owner: own.owner.clone(), lease, single: true };
     match wait(asked, key, &mut session, position, confirmed + time + PATIENCE / 2).await? {
         Wait::Decided(outcome, by) => Ok((outcome, by)),

@@ -75,9 +75,11 @@ pub(super) async fn wait(
     until: Instant,
 ) -> Result<Wait> {
     let mut unknown = 0;
+    // The pace stays, for a conversion renews other levels too, whose leases may be shorter.
+    let pace = session.lease.ttl / 3;
     loop {
         let left = until.saturating_duration_since(Instant::now());
-        let slice = left.min(SLICE).min(session.lease.ttl / 3);
+        let slice = left.min(SLICE).min(pace).min(session.lease.ttl / 3);
         let said = asked.ask(LockRequest::Await { key, wait_ms: millis(slice) }).await?;
         let LockReply::Lookup(found) = said.reply else {
             return Err(Problem::unexpected(&said.by));
@@ -94,7 +96,7 @@ pub(super) async fn wait(
             }
         }
         let is_over = left.is_zero();
-        if (is_over || session.lease.left() < session.lease.ttl * 2 / 3)
+        if (is_over || session.lease.confirmed.elapsed() > pace.min(session.lease.ttl / 3))
             && let Err(problem) = session.lease.renew(asked, session.id, "the request").await
         {
             // With its only request, a session is over too.

@@ -79,11 +79,8 @@ impl Checkers {
         }
     }
 
-    /// A renewal by token is for all levels of a grant, and its answer names only one.
-    pub(super) fn learn_shared_leases(&mut self, batch: &Batch, machine: &LockMachine) {
-        if !batch.requests.iter().any(|request| matches!(request.command, Command::Renew { .. })) {
-            return;
-        }
+    /// What one level of a grant does may extend the leases of the others, and no answer tells.
+    pub(super) fn learn_shared_leases(&mut self, machine: &LockMachine) {
         for view in machine.sessions(SessionId(0), 10_000).0 {
             if let Some(lease) = self.leases.get_mut(&view.session)
                 && is_nested(&view.owner)

@@ -80,7 +80,7 @@ impl Checkers {
             self.exclusion(event, batch, applied)?;
         }
         self.learn_leases(batch, applied);
-        self.learn_shared_leases(batch, machine);
+        self.learn_shared_leases(machine);
         let before = std::mem::replace(&mut self.locks, machine.list("", false, None, 10_000).0);
         self.one_effect(batch, applied)?;
         self.views_agree()?;

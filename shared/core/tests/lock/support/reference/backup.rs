@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::super::api::lock::{Mode, SessionId};
-use super::{Held, Reference, Session, go_together};
+use super::{Held, Keeper, Reference, Session, go_together};
 
 impl Reference {
     /// A backup is restored, and the counters go on from `floor`. Only the first restore of another
@@ -21,7 +21,10 @@ impl Reference {
                 id = SessionId(self.last_session);
             }
             ids.insert(session.id, id);
-            self.sessions.push(Session { id, expires: self.now + session.ttl, ..session });
+            let end = (session.expires + self.now).saturating_sub(backup.now);
+            let expires =
+                if session.keeper == Keeper::Cluster { end } else { self.now + session.ttl };
+            self.sessions.push(Session { id, expires, ..session });
         }
         let mut grants = backup.grants.clone();
         grants.sort_by_key(|g| g.token);

@@ -1,7 +1,5 @@
 //! Commands inside others, and their levels of a grant.
 
-use std::cmp::Reverse;
-
 use super::super::api::lock::{EventKind, Grant, Outcome, SessionId, Token, Want};
 use super::super::api::name::Name;
 use super::requests::covers;
@@ -70,6 +68,17 @@ impl Reference {
             || grant.levels().iter().any(|level| around.contains(level))
     }
 
+    /// The request, counting on all that it can enter now.
+    pub(super) fn entering(&self, ticket: &Ticket) -> Ticket {
+        let mut entering = ticket.clone();
+        for (want, standing) in &mut entering.wants {
+            if *standing == Standing::Queued && self.can_enter(ticket, want) {
+                *standing = Standing::Held;
+            }
+        }
+        entering
+    }
+
     /// Puts the oldest request right that has lost an entry, or gained one.
     pub(super) fn stand_again(&mut self) -> bool {
         for (place, ticket) in self.tickets.clone().into_iter().enumerate() {
@@ -77,12 +86,7 @@ impl Reference {
                 self.settle(ticket.id, refusal);
                 return true;
             }
-            let mut entering = ticket.clone();
-            for (want, standing) in &mut entering.wants {
-                if *standing == Standing::Queued && self.can_enter(&ticket, want) {
-                    *standing = Standing::Held;
-                }
-            }
+            let entering = self.entering(&ticket);
             if entering.wants != ticket.wants {
                 self.tickets[place] = entering;
                 return true;
@@ -115,21 +119,65 @@ impl Reference {
     }
 
     pub(super) fn release_first(&mut self, held: &Held) -> Outcome {
-        if !held.expired.is_empty() {
-            self.held_mut(&held.lock, held.token).unwrap().expired.remove(0);
+        let mut levels: Vec<Session> = self.kept_by_token(held).into_iter().cloned().collect();
+        levels.sort_by_key(|s| (s.expires, s.id));
+        if let Some(first) = held.expired.first() {
+            self.forget_expired(held, *first);
+            for level in levels.iter().filter(|_| held.renewed) {
+                self.extend(level.id, levels.last().unwrap());
+            }
             return self.not_holder(&held.lock);
         }
-        let first = self.kept_by_token(held).into_iter().min_by_key(|s| (s.expires, Reverse(s.id)));
-        match first.map(|session| session.id) {
-            Some(first) => self.end_level(held, first),
-            None => self.not_holder(&held.lock),
+        let Some(youngest) = levels.iter().max_by_key(|s| s.id) else {
+            let is_left = |id: &SessionId| self.session(*id).unwrap().keeper == Keeper::Cluster;
+            return match held.levels().into_iter().filter(is_left).max() {
+                Some(left) => self.end_level(held, left),
+                None => self.not_holder(&held.lock),
+            };
+        };
+        for level in &levels {
+            self.extend(level.id, youngest);
+        }
+        self.end_level(held, youngest.id)
+    }
+
+    fn extend(&mut self, id: SessionId, like: &Session) {
+        let session = self.session_mut(id).unwrap();
+        session.expires = session.expires.max(like.expires);
+        session.ttl = session.ttl.max(like.ttl);
+    }
+
+    fn forget_expired(&mut self, held: &Held, id: SessionId) {
+        let held = self.held_mut(&held.lock, held.token).unwrap();
+        if let Some(place) = held.expired.iter().position(|expired| *expired == id) {
+            held.expired.remove(place);
+        }
+        held.renewed &= !held.expired.is_empty();
+    }
+
+    /// The grant with that token, or what a conversion has made of it for a command with ids.
+    fn named(&self, (lock, token): (&Name, Token), id: SessionId) -> Option<Held> {
+        let has_line = self.session(id).is_some_and(|s| !s.line.is_empty());
+        let mut later = self.grants.iter().filter(|g| g.lock == *lock && g.token > token);
+        later.find(|g| has_line && g.levels().contains(&id)).or(self.held(lock, token)).cloned()
+    }
+
+    /// A keep-alive for a session that converts a grant is for its other levels too.
+    pub(super) fn keep_levels_alive(&mut self, id: SessionId) {
+        let converts = |g: &&Held| {
+            let mut own = self.tickets.iter().filter(|t| t.session == id).flat_map(|t| &t.wants);
+            g.session == id && own.any(|(w, s)| w.lock == g.lock && *s == Standing::Upgrade)
+        };
+        let levels = self.grants.iter().filter(converts).flat_map(|g| self.kept_by_token(g));
+        for level in levels.map(|s| s.id).collect::<Vec<_>>() {
+            self.keep_alive(level);
         }
     }
 
     pub(super) fn release_level(&mut self, lock: &Name, token: Token, id: SessionId) -> Outcome {
-        let Some(held) = self.held(lock, token).cloned() else { return self.not_holder(lock) };
+        let Some(held) = self.named((lock, token), id) else { return self.not_holder(lock) };
         if !held.levels().contains(&id) {
-            self.held_mut(lock, token).unwrap().expired.retain(|expired| *expired != id);
+            self.forget_expired(&held, id);
             self.not_holder(lock)
         } else if held.renewed && self.session(id).unwrap().is_kept_by_token() {
             self.release_first(&held)
@@ -174,7 +222,8 @@ impl Reference {
         session: SessionId,
         ttl: Option<u64>,
     ) -> Outcome {
-        if !self.held(lock, token).is_some_and(|held| held.levels().contains(&session)) {
+        if !self.named((lock, token), session).is_some_and(|held| held.levels().contains(&session))
+        {
             return self.not_holder(lock);
         }
         Outcome::Renewed { expires_in_ms: self.renew_session(session, ttl, true), session }

@@ -143,6 +143,7 @@ impl Reference {
             self.no_expiry_before = self.no_expiry_before.max(grace);
         }
         for id in &batch.keep_alives {
+            self.keep_levels_alive(*id);
             let left = self.keep_alive(*id);
             self.applied.keep_alives.push(left);
         }

@@ -388,6 +388,9 @@ impl Reference {
             return self.not_holder(lock);
         };
         let held = self.held(lock, token).unwrap().clone();
+        if !held.expired.is_empty() {
+            return self.not_holder(lock);
+        }
         if held.mode == to {
             let grant = Grant { lock: lock.clone(), mode: to, token, count: held.count };
             return Outcome::Converted(grant);

@@ -53,6 +53,7 @@ impl Reference {
             }
             for ticket in clear {
                 self.tickets.retain(|t| t.id != ticket.id);
+                let ticket = self.entering(&ticket);
                 let outcome = self.lost_entry(&ticket).unwrap_or_else(|| self.grant_all(&ticket));
                 let outcome = match outcome {
                     Outcome::Granted(all) if ticket.is_take() => self.taken(ticket.session, all),
@@ -164,7 +165,7 @@ impl Reference {
         }
         victims.sort();
         for (lock, token) in victims {
-            self.wound(&lock, token, &ticket.owner);
+            self.wound(&lock, token, &ticket);
         }
         self.queued(&ticket)
     }
@@ -237,12 +238,14 @@ impl Reference {
         true
     }
 
-    fn wound(&mut self, lock: &Name, token: Token, by: &Name) {
+    fn wound(&mut self, lock: &Name, token: Token, of: &Ticket) {
+        let by = &of.owner;
         let grace_ms = self.settings.wound_grace_ms;
         let until = self.now + grace_ms;
         let held = self.held_mut(lock, token).unwrap();
         held.wound = Some((by.clone(), until));
-        let (session, owner) = (held.session, held.owner.clone());
+        let held = held.clone();
+        let session = held.session;
         self.event(EventKind::Revoke {
             lock: lock.clone(),
             token,
@@ -250,8 +253,8 @@ impl Reference {
             by: by.clone(),
             grace_ms,
         });
-        let waits = self.tickets.iter().find(|t| t.session == session && t.owner == owner);
-        if let Some(id) = waits.map(|t| t.id) {
+        let waiting = self.tickets.iter().filter(|t| t.id != of.id && self.is_held_up_by(&held, t));
+        for id in waiting.map(|t| t.id).collect::<Vec<_>>() {
             self.settle(id, Outcome::Wounded { lock: lock.clone(), by: by.clone() });
         }
     }
