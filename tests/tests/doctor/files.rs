@@ -14,7 +14,9 @@ use tempfile::TempDir;
 fn project() -> TempDir {
     let folder = TempDir::with_prefix("dsync-docker-").expect("a temporary folder can be made");
     let at = |path: &str| folder.path().join(path);
-    for path in ["docker", ".cargo", "shared/core", "shared/rpc", "daemon", "cli", "tests"] {
+    for path in
+        ["docker", ".cargo", "shared/commit", "shared/core", "shared/rpc", "daemon", "cli", "tests"]
+    {
         fs::create_dir_all(at(path)).expect("the folder is writable");
     }
     for path in ["docker/Dockerfile.node", "docker/docker-compose.yml", ".dockerignore"] {
@@ -23,6 +25,7 @@ fn project() -> TempDir {
     for path in [
         "Cargo.toml",
         "Cargo.lock",
+        "shared/commit/Cargo.toml",
         "shared/core/Cargo.toml",
         "shared/rpc/Cargo.toml",
         "daemon/Cargo.toml",

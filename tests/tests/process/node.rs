@@ -214,10 +214,10 @@ async fn bad_configuration_ends_with_78_and_names_every_problem_at_once() {
 #[tokio::test]
 async fn an_idle_cluster_writes_nothing_to_disk() {
     let cluster = Cluster::start(3).await;
-    cluster.dsctl(&["lock", "acquire", "a", "--ttl", "1h", "-o", "json"]).await.ok();
+    cluster.dsctl(&["lock", "acquire", "a", "--ttl", "24h", "-o", "json"]).await.ok();
     cluster.wait_for_convergence().await;
-    // What was still in flight when the last node had applied.
-    sleep(Duration::from_secs(2)).await;
+    // Within 4 s of the last write, each node stores where its log ends.
+    sleep(Duration::from_secs(6)).await;
     let pids: Vec<u32> = cluster.nodes.iter().filter_map(Node::pid).collect();
     let before: Vec<Usage> = pids.iter().map(|pid| Usage::of(*pid)).collect();
     sleep(Duration::from_secs(10)).await;
