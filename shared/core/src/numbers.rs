@@ -3,31 +3,74 @@
 //!
 //! The clock counts 2^20 numbers a second, which is more than a cluster can use. So a counter that
 //! begins at the clock stays behind it, and whatever begins at the clock later is above all of its
-//! numbers. This holds unless the clock goes back, or an operator raises a counter beyond it.
+//! numbers. This holds unless the clock goes back, or a counter is set ahead of it.
 
 use serde::{Deserialize, Serialize};
 
 use crate::format::Format;
 use crate::node::ClusterId;
 
-/// Since this format, a cluster has an [`Origin`], and restores do not jump ahead of the clock.
+/// Since this format, a cluster has an [`Origin`], and a [`Restore`] always follows the clock.
 pub const WITH_ORIGIN: Format = Format(3);
 
 /// The clock has a second in these lowest bits of its number.
 pub const SECOND_BITS: u32 = 20;
 /// The clock stops here, in the year 2106: half of the numbers that a double holds exactly are left.
 const CLOCK_MAX: u64 = (1 << 52) - (1 << SECOND_BITS);
+/// A restore sets the clock ahead in steps of 12 days: much longer than a recovery takes, and yet
+/// the numbers below [`EXACT_MAX`] are enough for thousands of them.
+const STEP: u64 = 1 << 40;
+/// A double holds all numbers up to this one exactly.
+const EXACT_MAX: u64 = (1 << 53) - 1;
 
 /// The number of the clock, `wall_ms` after 1970.
 pub fn of_clock(wall_ms: u64) -> u64 {
     (wall_ms.saturating_mul(1 << SECOND_BITS) / 1_000).min(CLOCK_MAX)
 }
 
-/// Whether a restore must skip numbers after the `last` one of its backup, because the cluster of
-/// the backup may have used them since. The `clock` is above all of these, unless that cluster was
-/// ahead of it.
-pub fn needs_gap(format: Format, last: u64, clock: u64) -> bool {
-    format < WITH_ORIGIN || last >= clock
+/// Where a counter continues when a backup is restored. The cluster of the backup has used more
+/// numbers since, and so may other clusters that were made of it.
+#[derive(Debug, Clone, Copy)]
+pub struct Restore {
+    /// The format of the running cluster.
+    pub format: Format,
+    /// The [number of the clock](of_clock); 0: unknown.
+    pub clock: u64,
+    /// More numbers than the cluster of the backup can have used since.
+    pub gap: u64,
+}
+
+impl Restore {
+    /// The counter, for a backup whose last number is `last`; `None`: there are no numbers left.
+    ///
+    /// The clock is above all numbers in use, unless the backup is ahead of it. Then the gap alone
+    /// would give every restore the same numbers. So the clock is set ahead by as many whole steps
+    /// as it takes to pass the gap. A later restore begins as much higher as the clock has gone on,
+    /// or, when it needs a step less, far below: numbers can only meet again whole steps later.
+    pub fn after(self, last: u64) -> Option<u64> {
+        if self.follows_clock() && last < self.clock {
+            return Some(self.clock);
+        }
+        let least = last.checked_add(self.gap)?.max(self.clock);
+        if !self.follows_clock() {
+            return Some(least);
+        }
+        // Half of the exact numbers that are left stay for counting.
+        let step = (EXACT_MAX.saturating_sub(least) / 2).clamp(1, STEP);
+        let lead = (least - self.clock).checked_next_multiple_of(step)?;
+        self.clock.checked_add(lead)
+    }
+
+    /// The same for a state that replaces one whose last number is `running`.
+    pub fn after_both(self, last: u64, running: u64) -> u64 {
+        // With a gap after the running counter, each restore into a cluster would add a step.
+        let last = if self.follows_clock() { last } else { last.max(running) };
+        self.after(last).unwrap_or(u64::MAX).max(running)
+    }
+
+    fn follows_clock(self) -> bool {
+        self.format >= WITH_ORIGIN && self.clock > 0
+    }
 }
 
 /// Where a new cluster begins to count.
@@ -69,6 +112,45 @@ mod tests {
         assert_eq!(of_clock(NOW_MS), (NOW_MS / 1_000) << 20, "as `raise-token` of any release");
         assert!(of_clock(NOW_MS + 1) > of_clock(NOW_MS) + 1_000);
         assert!(of_clock(u64::MAX) < 1 << 52);
+    }
+
+    const GAP: u64 = 1 << 32;
+    const SECOND: u64 = 1 << SECOND_BITS;
+
+    fn at(format: Format, seconds: u64) -> Restore {
+        Restore { format, clock: of_clock(NOW_MS) + seconds * SECOND, gap: GAP }
+    }
+
+    #[test]
+    fn restores_of_a_backup_that_is_ahead_are_as_far_apart_as_their_times() {
+        let now = of_clock(NOW_MS);
+        for last in [now + 100 * SECOND, now + GAP, 1 << 52, EXACT_MAX - 2 * GAP] {
+            let [first, second] = [0, 60].map(|late| at(WITH_ORIGIN, late).after(last).unwrap());
+            assert_eq!(second, first + 60 * SECOND, "{last}");
+            assert!(first >= last + GAP && second < EXACT_MAX.min(last + GAP + STEP), "{last}");
+        }
+        assert_eq!(at(WITH_ORIGIN, 1).after(now), Some(now + SECOND), "the clock has passed it");
+        assert_eq!(at(WITH_ORIGIN, 0).after(1 << 53), Some((1 << 53) + GAP), "none is exact");
+        assert_eq!(at(WITH_ORIGIN, 0).after(u64::MAX), None);
+    }
+
+    #[test]
+    fn a_backup_that_is_restored_again_in_one_cluster_adds_no_step() {
+        let last = of_clock(NOW_MS) + GAP;
+        let first = at(WITH_ORIGIN, 0).after_both(last, 0);
+        assert_eq!(at(WITH_ORIGIN, 1).after_both(last, first + 9), first + SECOND);
+        assert_eq!(at(WITH_ORIGIN, 1).after_both(last, 1 << 52), 1 << 52);
+    }
+
+    #[test]
+    fn earlier_formats_skip_the_gap_and_no_more() {
+        let now = of_clock(NOW_MS);
+        for restore in [1, 2].map(|format| at(Format(format), 0)) {
+            assert_eq!(restore.after(7), Some(now));
+            assert_eq!(restore.after(now - 1), Some(now - 1 + GAP));
+            assert_eq!(restore.after(now + 1), Some(now + 1 + GAP));
+            assert_eq!(restore.after_both(7, now), now + GAP);
+        }
     }
 
     #[test]

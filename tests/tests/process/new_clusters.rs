@@ -141,6 +141,26 @@ async fn a_backup_in_two_clusters_gives_no_version_twice() {
 }
 
 #[tokio::test]
+async fn a_backup_that_is_ahead_of_the_clock_gives_no_token_twice_in_two_clusters() {
+    let mut cluster = start(Role::Lock, 1).await;
+    let take = async |cluster: &Cluster, name: &str| {
+        number(&json(cluster, &format!("lock acquire {name} --ttl 1h")).await["token"])
+    };
+    // By an hour, as after a restore at format 2.
+    let ahead = take(&cluster, "first").await + (1 << 32);
+    json(&cluster, &format!("lock raise-token --to {ahead}")).await;
+    let file = save(&cluster, Role::Lock).await;
+    let mut last = take(&cluster, "after").await;
+    for _ in 0..2 {
+        replace(&mut cluster).await;
+        restore(&cluster, &file).await;
+        let next = take(&cluster, "after").await;
+        assert!(last < next && next < 1 << 53, "{next} after {last}");
+        last = next;
+    }
+}
+
+#[tokio::test]
 async fn a_new_redis_gives_no_receipt_and_no_version_twice() {
     for role in [Role::Queue, Role::Cache] {
         let mut numbers = Numbers { role, given: Vec::new() };

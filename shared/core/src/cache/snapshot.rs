@@ -10,7 +10,7 @@ use super::view::{Member, View};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::Name;
-use crate::numbers::needs_gap;
+use crate::numbers::Restore;
 use crate::raft::moved;
 use crate::tree::Tree;
 use crate::vec_map::VecSet;
@@ -117,11 +117,9 @@ impl BackingMachine {
             back: here.back || there.back,
         };
         machine.view = view;
-        let versions = machine.gate.versions().max(self.gate.versions());
-        let floor = if self.format >= WITH_FLOOR { floor } else { 0 };
-        let needs_gap = needs_gap(self.format, machine.gate.versions(), floor);
-        let gap = if needs_gap { RESTORE_GAP } else { 0 };
-        machine.gate.shut(versions.saturating_add(gap).max(floor));
+        let clock = if self.format >= WITH_FLOOR { floor } else { 0 };
+        let restore = Restore { format: self.format, clock, gap: RESTORE_GAP };
+        machine.gate.shut(restore.after_both(machine.gate.versions(), self.gate.versions()));
         machine.index = self.index;
         if self.format >= WITH_TIME_LEFT {
             // Remaining times stay the same, even if this cluster has been running for a different

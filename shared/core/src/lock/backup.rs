@@ -10,7 +10,7 @@ use super::{At, Batch, DEFAULT_LOCK_DELAY_MS, Mode, SessionId, Token};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::Name;
-use crate::numbers::{Origin, WITH_ORIGIN, needs_gap};
+use crate::numbers::{Origin, Restore, WITH_ORIGIN};
 use crate::raft::moved;
 
 /// Since this format, a restore takes no locks from live clients.
@@ -25,8 +25,8 @@ impl Snapshot {
     ///
     /// - The backup does not know the tokens and sessions issued after it was taken. So both
     ///   counters continue above `floor`, the [clock](crate::numbers): another cluster may have
-    ///   continued from that backup, and be lost. They skip 2^32 where that is
-    ///   [not enough](needs_gap), and are never below those of `running`, which may have been
+    ///   continued from that backup, and be lost. They skip at least 2^32 where that is
+    ///   [not enough](Restore), and are never below those of `running`, which may have been
     ///   restored from the same backup before (L1).
     /// - Cluster time continues from `running`, and all times of the backup are shifted
     ///   accordingly. Every session of the backup gets a full lease, because its client may be
@@ -52,17 +52,17 @@ impl Snapshot {
             )
             .hint("see `dsctl cluster upgrade`"));
         }
+        let restore = Restore { format: running.format, clock: floor, gap: RESTORE_GAP };
         let skip = |counter: u64, what: &str| {
-            let gap = if needs_gap(running.format, counter, floor) { RESTORE_GAP } else { 0 };
-            counter.checked_add(gap).ok_or_else(|| {
+            restore.after(counter).ok_or_else(|| {
                 Fault::new(Code::LimitReached, format!("{what} {counter} is too large to restore"))
             })
         };
         let state = &mut self.state;
         let token = Token(skip(state.last_token.0, "token")?);
         let session = SessionId(skip(state.last_session.0, "session id")?);
-        let token = token.max(running.state.last_token).max(Token(floor));
-        let session = session.max(running.state.last_session).max(SessionId(floor));
+        let token = token.max(running.state.last_token);
+        let session = session.max(running.state.last_session);
         if running.format >= WITH_MERGE {
             let merged = std::mem::take(state).beside(running, (token, session));
             return Ok(Self::of(running.format, State { index: 0, term: 0, ..merged }));

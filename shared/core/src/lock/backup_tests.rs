@@ -257,7 +257,9 @@ fn a_restore_jumps_ahead_of_the_clock_only_if_the_backup_is_ahead_of_it() {
     lost.request(RequestKey::Detached(1), Command::RaiseToken { to: Token(LAST) });
     for (format, clock, last) in [
         (WITH_ORIGIN, LAST + 9, LAST + 9),
-        (WITH_ORIGIN, LAST - 9, LAST + RESTORE_GAP),
+        (WITH_ORIGIN, LAST - 9, LAST - 9 + (1 << 40)),
+        (WITH_ORIGIN, LAST - 5, LAST - 5 + (1 << 40)),
+        (WITH_MERGE, LAST - 9, LAST + RESTORE_GAP),
         (WITH_MERGE, LAST + 9, LAST + RESTORE_GAP),
     ] {
         let mut cluster = Cluster::of(format, 0);

@@ -14,7 +14,7 @@ use super::state::{Place, Queue};
 use super::view::Totals;
 use crate::fault::{Code, Fault};
 use crate::name::Name;
-use crate::numbers::needs_gap;
+use crate::numbers::Restore;
 use crate::raft::moved;
 
 /// The latest version of the format, which is written. Version 2 has recent answers.
@@ -153,8 +153,8 @@ impl QueueMachine {
         }
         let mut machine = Self::restore(backup)?;
         machine.check_sound()?;
-        let gap = if needs_gap(self.format, machine.token, floor) { RESTORE_GAP } else { 0 };
-        machine.token = machine.token.max(self.token).saturating_add(gap).max(floor);
+        let restore = Restore { format: self.format, clock: floor, gap: RESTORE_GAP };
+        machine.token = restore.after_both(machine.token, self.token);
         machine.index = self.index;
         machine.now_ms = machine.now_ms.max(self.now_ms);
         Ok(machine)
