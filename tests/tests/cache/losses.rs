@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dsync::api::{CacheReply, CacheRequest, LostKey};
+use dsync_core::cache::backing::SKIP;
 use dsync_core::cache::op::{Condition, Outcome};
 use dsync_tests::cache::hand::set_if;
 use dsync_tests::cache::nodes::Nodes;
@@ -135,6 +136,36 @@ async fn what_a_killed_node_had_is_listed_on_raft() {
 #[tokio::test]
 async fn what_a_killed_node_had_is_listed_on_redis() {
     what_a_killed_node_had_is_listed(true).await;
+}
+
+/// The keys of the dead node are wanted at once, so their homes fence it off before the view changes.
+async fn a_death_skips_versions_once_for_each_home(on_redis: bool) {
+    let mut nodes = Nodes::start(on_redis, false, BACK).await;
+    let dirty = dirty_at(&nodes, 0).await;
+    let before = dirty.iter().map(|one| one.last).max().unwrap();
+    nodes.cluster.node(0).kill();
+    let hand = nodes.at(1);
+    let set = async |one: &Dirty| {
+        // It may fail while the view changes.
+        if let Ok(next) = hand.set(&one.name, "next").await {
+            assert!(next > one.last, "{next} was given out before: {one:?}");
+        }
+    };
+    futures::future::join_all(dirty.iter().map(set)).await;
+    nodes.all_serve(2).await;
+    let skips = (hand.set("new", "x").await.unwrap() - before) / SKIP;
+    // Two homes and the next view; a busy machine may change the view again.
+    assert!(skips <= 6, "versions were skipped {skips} times");
+}
+
+#[tokio::test]
+async fn a_death_skips_versions_once_for_each_home_on_raft() {
+    a_death_skips_versions_once_for_each_home(false).await;
+}
+
+#[tokio::test]
+async fn a_death_skips_versions_once_for_each_home_on_redis() {
+    a_death_skips_versions_once_for_each_home(true).await;
 }
 
 /// Of a node that writes through nothing is lost, and nothing is listed; nor is there a file.

@@ -15,6 +15,7 @@
 
 mod active_view;
 mod backing;
+mod fences;
 mod home;
 mod invalidate;
 mod journal;
@@ -134,6 +135,7 @@ impl CacheRole {
             problem: Mutex::default(),
             adopted: watch::Sender::new(0),
             opening: Mutex::default(),
+            fenced: fences::Fenced::default(),
             invalidations: Mutex::default(),
             journal,
             tally: Tally::default(),

@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::active_view::Acting;
 use super::backing::BackingStore;
+use super::fences::Fenced;
 use super::home::{Executed, Home, HomeWork};
 use super::invalidate::Invalidation;
 use super::journal::Journal;
@@ -67,6 +68,7 @@ pub(super) struct Shared {
     pub(super) adopted: watch::Sender<u64>,
     /// Locks, so that only one session is opened at a time with each home node.
     pub(super) opening: Mutex<HashMap<Name, Arc<tokio::sync::Mutex<()>>>>,
+    pub(super) fenced: Fenced,
     pub(super) journal: Arc<Journal>,
     /// Results of the last requests to delete many keys.
     pub(super) invalidations: Mutex<VecDeque<Invalidation>>,
@@ -322,7 +324,11 @@ impl Cache {
 
     /// Sends a command to the backing store until it answers, or until it is no longer `wanted`.
     /// Also returns when it was last sent, and whether earlier copies may still arrive there.
-    async fn command(&self, command: Command, wanted: impl Fn() -> bool) -> (u64, Answered, bool) {
+    pub(super) async fn command(
+        &self,
+        command: Command,
+        wanted: impl Fn() -> bool,
+    ) -> (u64, Answered, bool) {
         let shared = &*self.shared;
         let ask = Ask::Do(command);
         let (begun, mut pause, mut uncertain) = (Instant::now(), PAUSE, false);
@@ -367,38 +373,6 @@ impl Cache {
                 CacheAnswer::NotNow("a write to the backing store is in progress".to_owned())
             }
         }
-    }
-
-    pub(super) async fn fence(
-        &self,
-        epoch: u64,
-        key: Key,
-        node: Name,
-        session: Session,
-    ) -> Vec<HomeWork> {
-        if self.fence_off(epoch, &key, &node, session).await {
-            return self.shared.home.fenced(&key, &node, session);
-        }
-        Vec::new()
-    }
-
-    /// Makes the backing store refuse the writes of this session; false: the epoch has ended.
-    async fn fence_off(&self, epoch: u64, key: &Key, node: &Name, session: Session) -> bool {
-        let skip = self.shared.acting.read().view.skip_of(node);
-        let (partition, node) = (partition_of(key), node.clone());
-        let command = Command::Fence { partition, node, session, skip };
-        let mut pause = PAUSE;
-        while self.is_home_in(epoch) {
-            let (_, done, _) = self.command(command.clone(), || self.is_home_in(epoch)).await;
-            match done {
-                Answered::Done(Done::Is(true)) => return true,
-                // The epoch has ended.
-                Answered::Done(_) => return false,
-                Answered::NotDone(_) | Answered::Unknown => tokio::time::sleep(pause).await,
-            }
-            pause = (pause * 2).min(PAUSE_MAX);
-        }
-        false
     }
 
     pub(super) async fn read_for_home(&self, epoch: u64, key: Key) -> Vec<HomeWork> {
@@ -452,7 +426,7 @@ impl Cache {
                 // An earlier copy may still be in transit. It is fenced off before the key is used
                 // again.
                 shared.home.execute_anew(session);
-                self.fence_off(epoch, &key, &node, session).await;
+                self.fence_off(partition_of(&key), &node, session, 0).await;
             }
             break match done {
                 Answered::Done(Done::Written { item, outcome: Some(outcome), .. }) => {
@@ -473,7 +447,7 @@ impl Cache {
 }
 
 /// The result of a command in the backing store.
-enum Answered {
+pub(super) enum Answered {
     Done(Done),
     /// It was never sent, or it was refused: nothing was done.
     NotDone(String),

@@ -22,7 +22,7 @@ impl Cache {
                     What::Revoke { from, revocation } => {
                         cache.send_revocation(epoch, key, from, revocation).await
                     }
-                    What::Fence { node, session } => cache.fence(epoch, key, node, session).await,
+                    What::Fence { node, session } => cache.fence(key, node, session).await,
                     What::Read => cache.read_for_home(epoch, key).await,
                     What::Execute { request, op } => cache.execute(epoch, key, request, op).await,
                 };

@@ -156,6 +156,12 @@ impl Homes {
         self.of.get(usize::from(partition)).copied().map(usize::from)
     }
 
+    /// All partitions that have the same home as this one, in ascending order.
+    pub fn beside(&self, partition: u16) -> Vec<u16> {
+        let home = self.get(partition);
+        (0..PARTITIONS).filter(|other| home.is_some() && self.get(*other) == home).collect()
+    }
+
     /// The number of partitions whose home is this member.
     pub fn count(&self, member: usize) -> usize {
         self.of.iter().filter(|home| usize::from(**home) == member).count()
