@@ -253,8 +253,6 @@ impl Cluster {
 #[test]
 fn a_restore_jumps_ahead_of_the_clock_only_if_the_backup_is_ahead_of_it() {
     const LAST: u64 = 1 << 50;
-    let mut lost = Cluster::of(WITH_ORIGIN, 0);
-    lost.request(RequestKey::Detached(1), Command::RaiseToken { to: Token(LAST) });
     for (format, clock, last) in [
         (WITH_ORIGIN, LAST + 9, LAST + 9),
         (WITH_ORIGIN, LAST - 9, LAST - 9 + (1 << 40)),
@@ -262,6 +260,8 @@ fn a_restore_jumps_ahead_of_the_clock_only_if_the_backup_is_ahead_of_it() {
         (WITH_MERGE, LAST - 9, LAST + RESTORE_GAP),
         (WITH_MERGE, LAST + 9, LAST + RESTORE_GAP),
     ] {
+        let mut lost = Cluster::of(format, 0);
+        lost.request(RequestKey::Detached(1), Command::RaiseToken { to: Token(LAST) });
         let mut cluster = Cluster::of(format, 0);
         cluster.merge(&lost.machine.snapshot(), clock);
         assert_eq!(cluster.machine.counts().last_token, Token(last), "{format}");
