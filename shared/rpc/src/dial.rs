@@ -14,7 +14,7 @@ use crate::api::DialReport;
 use crate::foreign::{Protocol, server_protocol};
 use crate::greet::{Line, read_line};
 pub use crate::net::absolute::with_absolute_names;
-pub use crate::net::resolver::{NotFound, Query, Resolver};
+pub use crate::net::resolver::{Query, Resolver};
 use crate::net::{NameError, Net, Stream, split_address};
 use crate::preamble::{Greeting, Hail, Malformed, PROTO, format_of, parse_reply};
 use crate::secure::{NoHandshake, Trouble, member_of};

@@ -113,6 +113,8 @@ pub enum Answers {
     After(Duration),
     /// With SERVFAIL.
     Failure,
+    /// That no name exists, as a public name server does of private ones.
+    NoSuchName,
     /// Not at all.
     Never,
 }
@@ -142,7 +144,7 @@ impl NameServer {
                 let socket = Arc::clone(&socket);
                 let send = move || drop(socket.send_to(&reply, from));
                 match zone.answers {
-                    Answers::Well | Answers::Failure => send(),
+                    Answers::Well | Answers::Failure | Answers::NoSuchName => send(),
                     Answers::After(delay) => later(delay, send),
                     Answers::Never => {}
                 }
@@ -154,6 +156,11 @@ impl NameServer {
     /// Gives a host its address.
     pub fn set(&self, host: &str, address: Ipv4Addr) {
         self.0.lock().hosts.insert(host.to_owned(), address);
+    }
+
+    /// Takes a host's name away.
+    pub fn remove(&self, host: &str) {
+        self.0.lock().hosts.remove(host);
     }
 
     /// Changes how it answers.
@@ -183,6 +190,7 @@ impl Zone {
         let found = self.hosts.get(&name).copied().or(wildcard);
         let code = match found {
             _ if self.answers == Answers::Failure => 2,
+            _ if self.answers == Answers::NoSuchName => 3,
             Some(_) => 0,
             None => 3,
         };

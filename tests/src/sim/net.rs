@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dsync::dial::{NotFound, Query, Resolver};
+use dsync::dial::{Query, Resolver};
 use dsync::net::{Listener, Network, Stream, split_address};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -130,7 +130,7 @@ impl SimNetwork {
         match self.conditions.names() {
             None => query.answer(found, Duration::ZERO),
             Some(Names::Failing) => {
-                query.answer(Err(NotFound::Unknown("SERVFAIL".to_owned())), Duration::ZERO);
+                query.answer(Err("SERVFAIL".to_owned()), Duration::ZERO);
             }
             Some(Names::Slow(ms)) => {
                 let takes = Duration::from_millis(ms);

@@ -3,8 +3,8 @@
 //! Every new connection to a name starts a look-up, so that a changed address is followed at once.
 //! But if the name has resolved before, the connection waits only a moment for the answer, and
 //! otherwise uses the last known addresses: an election cannot wait for a name server. Look-ups run
-//! in the background, and their answers are kept even if the caller has given up. A name is only
-//! forgotten when a name server says that it does not exist.
+//! in the background, and their answers are kept even if the caller has given up. "No such name"
+//! erases nothing either: with search domains or a second name server, an outage looks the same.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,15 +29,6 @@ const OVERDUE: Duration = Duration::from_secs(1);
 const RUNNING_MAX: usize = 8;
 /// Maximum number of names; the one that was not used for the longest time makes room.
 const NAMES_MAX: usize = 1_024;
-
-/// Why a look-up has found no address.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NotFound {
-    /// The name does not exist.
-    NoSuchName(String),
-    /// No name server could tell.
-    Unknown(String),
-}
 
 /// What is known about one name.
 #[derive(Debug, Default)]
@@ -66,12 +57,11 @@ pub struct Query {
 }
 
 impl Query {
-    /// Records the result, and the time that it took.
-    pub fn answer(self, found: Result<Vec<SocketAddr>, NotFound>, took: Duration) {
+    /// Records the addresses or why there are none, and the time that it took.
+    pub fn answer(self, found: Result<Vec<SocketAddr>, String>, took: Duration) {
         let (addresses, why) = match found {
             Ok(addresses) => (Some(addresses), None),
-            Err(NotFound::NoSuchName(why)) => (Some(Vec::new()), Some(why)),
-            Err(NotFound::Unknown(why)) => (None, Some(why)),
+            Err(why) => (None, Some(why)),
         };
         // Those who wait are woken by the drop.
         self.name.send_if_modified(|known| {
@@ -185,7 +175,7 @@ mod tests {
 
     async fn answered(
         names: &Resolver,
-        found: Result<Vec<SocketAddr>, NotFound>,
+        found: Result<Vec<SocketAddr>, String>,
     ) -> Option<Vec<SocketAddr>> {
         names.find("a", |query| query.answer(found, Duration::from_millis(3))).await.ok()
     }
@@ -193,15 +183,13 @@ mod tests {
     #[tokio::test]
     async fn a_name_follows_its_answers_and_outlasts_their_absence() {
         let names = Resolver::new();
-        let down = || Err(NotFound::Unknown("down".to_owned()));
+        let down = || Err("down".to_owned());
         assert_eq!(answered(&names, down()).await, None);
         assert_eq!(answered(&names, Ok(at(1))).await, Some(at(1)));
         assert_eq!(answered(&names, Ok(at(2))).await, Some(at(2)));
         assert_eq!(answered(&names, down()).await, Some(at(2)));
         let told = names.look_up("a", Duration::ZERO).await;
         assert_eq!(told, Some(LookUp::Failed(3, "down".to_owned())));
-        assert_eq!(answered(&names, Err(NotFound::NoSuchName(String::new()))).await, None);
-        assert_eq!(answered(&names, down()).await, None);
     }
 
     #[tokio::test]

@@ -12,18 +12,11 @@ use tokio::time::{Instant, timeout};
 
 use crate::dial::whole_ms;
 
-use super::resolver::{NotFound, Query, Resolver};
+use super::resolver::{Query, Resolver};
 use super::{Listener, Network, Stream};
 
 /// The names that this process has looked up.
 static RESOLVER: Resolver = Resolver::new();
-/// How glibc and musl say that a name does not exist; the standard library keeps only their text.
-const NO_SUCH_NAME: [&str; 4] = [
-    "Name or service not known",
-    "No address associated with hostname",
-    "Name does not resolve",
-    "Name has no usable address",
-];
 
 /// Maximum number of connections that the kernel queues for us.
 const BACKLOG: u32 = 4_096;
@@ -192,12 +185,8 @@ async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
 fn ask_system(host: String, query: Query) {
     let ask = move || {
         let begun = Instant::now();
-        let found = (host.as_str(), 0).to_socket_addrs().map(Iterator::collect).map_err(|error| {
-            let why = error.to_string();
-            let is_certain = NO_SUCH_NAME.iter().any(|words| why.contains(words));
-            if is_certain { NotFound::NoSuchName(why) } else { NotFound::Unknown(why) }
-        });
-        query.answer(found, begun.elapsed());
+        let found = (host.as_str(), 0).to_socket_addrs().map(Iterator::collect);
+        query.answer(found.map_err(|error| error.to_string()), begun.elapsed());
     };
     if let Err(error) = std::thread::Builder::new().name("look-up".to_owned()).spawn(ask) {
         tracing::warn!(%error, "cannot start a thread to look up a host name");
