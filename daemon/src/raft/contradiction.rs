@@ -41,8 +41,9 @@ impl Core {
                 "{why}. The others may have lost acknowledged writes, usually because one of them \
                  was restored from a disk image. Save what this node has (`dsctl raft snapshot save \
                  --from DATA_DIR FILE`). Then, if the other nodes have a leader, move this node's \
-                 data directory away and start the node again: docs/operations.md, \"Replicas that \
-                 differ\""
+                 data directory away and start the node again. If a majority has stopped like \
+                 this, stop that leader instead, and start them again with their data: \
+                 docs/operations.md, \"Replicas that differ\""
             ));
         }
         Err(why)
