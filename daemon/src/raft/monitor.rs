@@ -11,6 +11,7 @@ use openraft::errors::Fatal;
 use tokio::sync::watch;
 
 use super::engine::Core;
+use super::stall::watch_stalls;
 use super::types::RaftNode;
 use crate::task::spawn;
 
@@ -35,6 +36,7 @@ pub struct Leadership {
 /// Watches the engine until it stops.
 pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
     let (sender, receiver) = watch::channel(Leadership::default());
+    let stalls = watch_stalls(engine.clone());
     let following = async move {
         // The other metrics change several times with each entry.
         let mut changes = engine.raft().server_metrics();
@@ -63,7 +65,13 @@ pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
             };
         }
     };
-    spawn(following);
+    spawn(async move {
+        tokio::select! {
+            biased;
+            () = following => {}
+            () = stalls => {}
+        }
+    });
     receiver
 }
 

@@ -25,6 +25,7 @@ use openraft::raft::{
     StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::task::unconstrained;
+use tokio::time::{Instant, sleep};
 
 use super::appends::worth_sending;
 use super::numbers;
@@ -46,6 +47,8 @@ const BYTES_PER_MS: usize = 200;
 const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a refused snapshot.
 const SNAPSHOT_AGAIN: Duration = Duration::from_secs(2);
+/// How long the kept connection stands in for one that could not be opened, before another attempt.
+const BORROWED_FOR: Duration = Duration::from_secs(5);
 /// Maximum number of appends in flight per follower.
 const PIPELINE: usize = 4;
 
@@ -76,6 +79,7 @@ impl PeerNetworkFactory {
             node: node.clone(),
             class,
             connection: None,
+            borrowed_at: None,
             broken: Arc::new(AtomicBool::new(false)),
         }
     }
@@ -104,6 +108,8 @@ pub(super) struct PeerNetwork {
     node: RaftNode,
     class: Class,
     connection: Option<PeerConnection>,
+    /// Since when it is the kept connection, which other calls share.
+    borrowed_at: Option<Instant>,
     /// An append on the connection failed: the next one opens a new connection.
     broken: Arc<AtomicBool>,
 }
@@ -143,11 +149,19 @@ impl PeerNetwork {
     }
 
     async fn connect(&mut self, within: Duration) -> Result<PeerConnection, String> {
-        if let Some(open) = self.connection.as_ref().filter(|open| !open.is_closed()) {
+        let is_due = self.borrowed_at.is_some_and(|at| at.elapsed() > BORROWED_FOR);
+        if let Some(open) = self.connection.as_ref().filter(|open| !open.is_closed() && !is_due) {
             return Ok(open.clone());
         }
-        let bulk = self.class != Class::Heartbeat;
-        let connection = self.transport.dial(self.target, &self.node, bulk, within).await?;
+        let (transport, bulk) = (&self.transport, self.class != Class::Heartbeat);
+        let dialed = transport.dial(self.target, &self.node, bulk, within).await;
+        self.borrowed_at = dialed.is_err().then(Instant::now);
+        let connection = match (dialed, transport.links().get(self.target)) {
+            (Ok(connection), _) => connection,
+            // An append would wait long on a dead one; a heartbeat has no time to ask first.
+            (Err(_), Some(link)) if !bulk || transport.carries(&link, 0, within / 4).await => link,
+            (Err(why), _) => return Err(why),
+        };
         self.connection = Some(connection.clone());
         Ok(connection)
     }
@@ -166,7 +180,18 @@ impl PeerNetwork {
         let term = rpc.vote.leader_id().term;
         let within = Duration::from_millis(self.transport.timers().election_min_ms);
         self.transport.elections().began(term, pre, || self.transport.why_elect());
-        let answer = self.call(call, within).await;
+        // If the packets of a new connection are dropped, a vote has no time to wait for its failure.
+        let (transport, target, again) = (Arc::clone(&self.transport), self.target, call.clone());
+        let by_link = async move {
+            sleep(within / 3).await;
+            let (link, to) = (transport.links().get(target)?, transport.destination(target).ok()?);
+            link.raft(to, again, within).await.ok()?.ok()
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = self.call(call, within) => answer,
+            Some(reply) = by_link => Ok(reply),
+        };
         let told = answer.as_ref().map_err(ToString::to_string);
         self.transport.elections().answered(term, pre, &self.node.node, told);
         let answer = answer?;
@@ -235,14 +260,21 @@ fn bytes_of(call: &RaftCall) -> usize {
     entries.iter().map(of).sum()
 }
 
-fn append_call(rpc: &AppendEntriesRequest<TypeConfig>, t_ms: u64) -> RaftCall {
-    RaftCall::Append {
+/// The call for an append, unless its leader has resigned.
+fn append_call(
+    rpc: &AppendEntriesRequest<TypeConfig>,
+    transport: &Transport,
+) -> Result<RaftCall, Unreachable<TypeConfig>> {
+    if transport.has_resigned(rpc.vote.leader_id().term) {
+        return Err(unreachable("this leader has resigned".to_owned()));
+    }
+    Ok(RaftCall::Append {
         vote: vote_to_peer(&rpc.vote),
         prev: rpc.prev_log_id.as_ref().map(log_id_to_peer),
         commit: rpc.leader_commit.as_ref().map(log_id_to_peer),
         entries: rpc.entries.iter().map(entry_to_peer).collect(),
-        t_ms,
-    }
+        t_ms: transport.clock(),
+    })
 }
 
 /// The vote in an answer to a node with term `own`.
@@ -328,7 +360,7 @@ impl Line {
         let prev = rpc.prev_log_id;
         let last = rpc.entries.last().map(|entry| entry.log_id).or(prev);
         let term = rpc.vote.leader_id().term;
-        let call = append_call(&rpc, self.transport.clock());
+        let call = append_call(&rpc, &self.transport)?;
         let bytes = bytes_of(&call);
         let within = time_to_append(self.under_way.fetch_add(bytes, Ordering::Relaxed) + bytes);
         let sent = self.connection.raft(self.to, call, within).await;
@@ -365,7 +397,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let call = append_call(&rpc, self.transport.clock());
+        let call = append_call(&rpc, &self.transport)?;
         let within = match self.class {
             Class::Heartbeat => option.soft_ttl(),
             Class::Append | Class::Snapshot => time_to_append(bytes_of(&call)),
@@ -433,7 +465,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
                 let sent = self.send_snapshot(vote, snapshot).await;
                 if sent.is_err() {
                     // openraft reads the whole snapshot from disk for each attempt.
-                    tokio::time::sleep(SNAPSHOT_AGAIN).await;
+                    sleep(SNAPSHOT_AGAIN).await;
                 }
                 sent
             } => Ok(sent?),

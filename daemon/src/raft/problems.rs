@@ -1,4 +1,4 @@
-//! Disk problems with which a node keeps running: reported in its status, and so by the doctor.
+//! Problems with which a node keeps running: reported in its status, and so by the doctor.
 
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
@@ -14,6 +14,8 @@ pub(super) enum ProblemKind {
     Log,
     /// A snapshot from the leader cannot be stored.
     Received,
+    /// Large packets to other members are lost.
+    Packets,
 }
 
 /// One message per kind, until the problem is solved.

@@ -56,7 +56,6 @@ pub(super) struct PeerReports {
     /// When the last attempt to ask a leader failed: it may reach this node, but not the other way
     /// round.
     in_vain: Mutex<Option<Instant>>,
-    links: Mutex<VecMap<RaftId, PeerConnection>>,
     /// Since when this node's disk is nearly full.
     short: Mutex<Option<Instant>>,
     /// The disk space of all voters, with the time of the last check.
@@ -277,8 +276,7 @@ impl Core {
 
     /// Reports to one member; returns the connection to it.
     async fn stand_before(&self, id: RaftId, member: &RaftNode) -> Result<PeerConnection, String> {
-        let open = self.standings().links.lock().get(&id).cloned();
-        let link = match open.filter(|link| !link.is_closed()) {
+        let link = match self.transport().links().get(id) {
             Some(link) => link,
             None => self.transport().dial(id, member, false, WITHIN).await?,
         };
@@ -302,7 +300,7 @@ impl Core {
                 return Err("this node's data is an older copy".to_owned());
             }
         }
-        self.standings().links.lock().insert(id, link.clone());
+        self.transport().links().keep(id, link.clone());
         self.standings().vouched.lock().insert(id);
         Ok(link)
     }

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::election::Elections;
+use super::links::Links;
 use super::types::RaftNode;
 use crate::directory::{Nodes, OwnGreeting};
 use crate::telemetry::{ElectionReason, Metrics};
@@ -65,8 +66,12 @@ pub struct Transport {
     transfers: AtomicU64,
     /// Addresses in the directory at which another node answered, perhaps an old instance.
     astray: Mutex<VecMap<RaftId, String>>,
-    /// A leader that this node cannot connect to, and the follower that can.
-    around: watch::Sender<Option<(RaftId, String)>>,
+    /// A leader that this node cannot connect to, and the follower that can. Without an id: this
+    /// node hears no leader, but that member has one.
+    around: watch::Sender<Option<(Option<RaftId>, String)>>,
+    /// The term in which this node has resigned as the leader, and until when.
+    resigned: Mutex<Option<(u64, Instant)>>,
+    links: Links,
     /// A leader that no node can connect to, and until when it is not followed.
     unfollowed: Mutex<Option<(RaftId, Instant)>>,
 }
@@ -107,6 +112,8 @@ impl Transport {
             astray: Mutex::default(),
             around: watch::Sender::new(None),
             unfollowed: Mutex::default(),
+            resigned: Mutex::default(),
+            links: Links::default(),
         })
     }
 
@@ -177,18 +184,18 @@ impl Transport {
         *self.leader_heard.lock()
     }
 
-    /// Sends requests to that leader through the node at that address from now on; `None`:
-    /// directly.
-    pub fn goes_around(&self, way: Option<(RaftId, String)>) {
+    /// Sends requests to that leader, or without an id to any, through the node at that address
+    /// from now on; `None`: directly.
+    pub fn goes_around(&self, way: Option<(Option<RaftId>, String)>) {
         if *self.around.borrow() == way {
             return;
         }
         if let Some((leader, by)) = &way {
-            let leader = self.name_of(*leader);
-            tracing::warn!(
-                node = self.hailer.node(),
-                "this node cannot connect to leader {leader}: requests go through {by}"
+            let why = leader.map_or_else(
+                || "hears no leader".to_owned(),
+                |leader| format!("cannot connect to leader {}", self.name_of(leader)),
             );
+            tracing::warn!(node = self.hailer.node(), "this node {why}: requests go through {by}");
         }
         self.around.send_replace(way);
     }
@@ -199,13 +206,21 @@ impl Transport {
     /// Cancel safe.
     pub async fn gone_around(&self, leader: RaftId) {
         let mut around = self.around.subscribe();
-        drop(around.wait_for(|way| way.as_ref().is_some_and(|(of, _)| *of == leader)).await);
+        while self.way_around(leader).is_none() {
+            // `self` contains the sender.
+            drop(around.changed().await);
+        }
     }
 
     /// The address to use for that leader, if it is not its own.
     pub fn way_around(&self, leader: RaftId) -> Option<String> {
         let around = self.around.borrow();
-        around.as_ref().filter(|(of, _)| *of == leader).map(|(_, by)| by.clone())
+        around.as_ref().filter(|(of, _)| of.is_none_or(|of| of == leader)).map(|(_, by)| by.clone())
+    }
+
+    /// The address of a member that has a leader, while this node hears none.
+    pub fn relay(&self) -> Option<String> {
+        self.around.borrow().as_ref().filter(|(of, _)| of.is_none()).map(|(_, by)| by.clone())
     }
 
     /// Stops following a leader that no node can connect to, until there was time for an election.
@@ -225,6 +240,28 @@ impl Transport {
     pub(super) fn is_unfollowed(&self, leader: RaftId) -> bool {
         let unfollowed = *self.unfollowed.lock();
         unfollowed.is_some_and(|(of, until)| of == leader && Instant::now() < until)
+    }
+
+    /// Sends no appends and heartbeats of this term until there was time for an election. A transfer
+    /// cannot do this: it needs a follower that has all entries.
+    pub(super) fn resign(&self, term: u64) {
+        let until = Instant::now() + Duration::from_millis(8 * self.timers.election_max_ms);
+        *self.resigned.lock() = Some((term, until));
+        tracing::warn!(
+            node = self.hailer.node(),
+            "the heartbeats of this leader arrive, but its entries do not: another leader must be \
+             elected"
+        );
+    }
+
+    /// True while the leader of this term must be silent.
+    pub(super) fn has_resigned(&self, term: u64) -> bool {
+        self.resigned.lock().is_some_and(|(of, until)| of == term && Instant::now() < until)
+    }
+
+    /// The connections that are kept to the other members.
+    pub(super) fn links(&self) -> &Links {
+        &self.links
     }
 
     /// Records that this node leads now.

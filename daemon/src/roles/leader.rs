@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::leader_route::watch_way;
+use super::leader_route::{LOOK, watch_way};
 use crate::forward::Forwarder;
 use crate::raft::{Core, Engine, Leadership, Machine, NotDone, RaftNode};
 use crate::task::spawn;
@@ -83,6 +83,8 @@ impl<M: Machine> fmt::Debug for LeaderClient<M> {
 enum Route {
     Here,
     To(RaftId, RaftNode),
+    /// This node hears no leader, but the member at this address has one.
+    Through(String),
     /// This node is the leader, but no quorum has acknowledged it for this time.
     Alone(Duration),
     Nowhere,
@@ -169,9 +171,13 @@ impl<M: Machine> LeaderClient<M> {
                     }
                 }
                 Route::Alone(age) => Err(Some(self.alone(age))),
-                Route::Nowhere if call.was_handed_on() => {
+                Route::Through(_) | Route::Nowhere if call.was_handed_on() => {
                     return self.forwarder.answer(Err(doubt.worst(or_no_leader(last))));
                 }
+                Route::Through(by) => match self.relay(call, &by, until).await {
+                    Ok(answer) if !asks_elsewhere(&answer) => return answer,
+                    told => Err(told.and_then(|answer| answer.result).err()),
+                },
                 Route::Nowhere => Err(None),
             };
             match outcome {
@@ -218,10 +224,7 @@ impl<M: Machine> LeaderClient<M> {
                 self.forwarder.forget(&address);
                 Err(fault_of(NotDone::NotLeader(None)))
             }
-            () = transport.gone_around(leader), if may_go_around => Err(Fault {
-                code: Code::Unavailable,
-                ..Fault::unknown("the leader does not answer this node")
-            }),
+            () = transport.gone_around(leader), if may_go_around => Err(unanswered()),
         };
         // The cache has connections of its own. If it cannot open one, old ones that still answer
         // pings must not hide it.
@@ -232,12 +235,34 @@ impl<M: Machine> LeaderClient<M> {
         told
     }
 
+    /// Sends a request to a member that has a leader, and waits as long as that is the only way.
+    async fn relay<C: LeaderCall>(
+        &self,
+        call: &C,
+        by: &str,
+        until: Instant,
+    ) -> Result<Answer<C::Reply>, Fault> {
+        let lost = async {
+            while matches!(self.route(), Route::Through(now) if now == by) {
+                tokio::time::sleep(LOOK).await;
+            }
+            // The leader may only be heard again: an answer that is on its way still counts.
+            tokio::time::sleep(LOOK).await;
+        };
+        // This is rare. The box keeps the future of every request small.
+        tokio::select! {
+            biased;
+            told = Box::pin(call.there(by, until)) => told,
+            () = lost => Err(unanswered()),
+        }
+    }
+
     /// Returns when another node is the leader, possibly this one; not if there is no leader.
     async fn deposed(&self, leader: RaftId, leadership: &mut watch::Receiver<Leadership>) {
         loop {
             match self.route() {
                 Route::To(now, _) if now == leader => {}
-                Route::Nowhere => {}
+                Route::Through(_) | Route::Nowhere => {}
                 Route::Here | Route::To(..) | Route::Alone(_) => return,
             }
             if leadership.changed().await.is_err() {
@@ -261,7 +286,7 @@ impl<M: Machine> LeaderClient<M> {
             {
                 Route::To(id, node)
             }
-            _ => Route::Nowhere,
+            _ => self.engine.transport().relay().map_or(Route::Nowhere, Route::Through),
         }
     }
 
@@ -314,6 +339,11 @@ pub fn no_leader(role: Role) -> Fault {
     Fault::unavailable(format!("the {role} nodes have no leader at the moment")).hint(format!(
         "see `dsctl raft leader`: a majority of the {role} nodes must run and reach each other"
     ))
+}
+
+/// The fault for a request that is given up on one way to the leader, to try another.
+fn unanswered() -> Fault {
+    Fault { code: Code::Unavailable, ..Fault::unknown("the leader does not answer this node") }
 }
 
 /// Whether the node that was asked is not the leader either.

@@ -7,11 +7,14 @@
 //! dropped packets are noticed, and requests do not depend on new connections. If they fail, it
 //! sends a ping through each of the other followers. Requests then go through one that reaches the
 //! leader. If none does, the followers stop following this leader, and another one is elected.
+//!
+//! A follower that hears no leader at all sends its requests through a member that has one. And
+//! since any member may lead next, when new connections may fail, those to all of them are kept open.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::api::{AdminRequest, Head};
+use dsync::api::{AdminReply, AdminRequest, Head};
 use dsync_core::node::RaftId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -21,22 +24,47 @@ use crate::raft::{Core, RaftNode};
 use crate::task::join_few;
 
 /// Minimum time between the starts of two checks.
-const LOOK: Duration = Duration::from_millis(250);
+pub(super) const LOOK: Duration = Duration::from_millis(250);
 /// Time for the answer to a ping, or the election timeout if that is longer.
 const PING: Duration = Duration::from_millis(500);
+/// Pause between two checks of the connections to the members that do not lead.
+const KEEP: Duration = Duration::from_secs(2);
 
 /// Monitors the connections to the leader until `stop`.
 pub(super) async fn watch_way(engine: Core, forwarder: Arc<Forwarder>, stop: CancellationToken) {
     let patience = PING.max(Duration::from_millis(engine.timers().election_min_ms));
-    let mut way = LeaderRoute { engine, forwarder, patience, answered_at: None, failing: None };
-    stop.run_until_cancelled(async {
+    let keeping = keep_others(engine.clone(), Arc::clone(&forwarder));
+    let started = Instant::now();
+    let mut way =
+        LeaderRoute { engine, forwarder, patience, started, answered_at: None, failing: None };
+    let looking = async {
         loop {
             let next = Instant::now() + LOOK;
             way.look().await;
             tokio::time::sleep_until(next).await;
         }
-    })
-    .await;
+    };
+    stop.run_until_cancelled(async { tokio::join!(biased; looking, keeping) }).await;
+}
+
+/// Keeps the connections to the members open that do not lead.
+async fn keep_others(engine: Core, forwarder: Arc<Forwarder>) {
+    loop {
+        tokio::time::sleep(KEEP).await;
+        let (leader, forwarder) = (engine.leader().map(|(id, _)| id), &forwarder);
+        let others = others(&engine).into_iter().filter(|(id, _)| Some(*id) != leader);
+        join_few(others.map(|(_, other)| async move {
+            forwarder.keep_open(&forwarder.address_of(&other), &other.node, KEEP).await
+        }))
+        .await;
+    }
+}
+
+/// The members except this node.
+fn others(engine: &Core) -> Vec<(RaftId, RaftNode)> {
+    let (metrics, me) = (engine.metrics(), engine.transport().raft_id());
+    let others = metrics.membership_config.membership().nodes().filter(|(id, _)| **id != me);
+    others.map(|(id, node)| (*id, node.clone())).collect()
 }
 
 struct LeaderRoute {
@@ -44,6 +72,7 @@ struct LeaderRoute {
     forwarder: Arc<Forwarder>,
     /// Time for the answer to a ping.
     patience: Duration,
+    started: Instant,
     /// The address at which a leader answered the last check.
     answered_at: Option<(RaftId, String)>,
     /// The leader that does not answer, and since when.
@@ -54,11 +83,15 @@ impl LeaderRoute {
     async fn look(&mut self) {
         let transport = Arc::clone(self.engine.transport());
         let leader = self.engine.leader().filter(|(id, _)| *id != transport.raft_id());
-        // A leader without heartbeats is replaced anyway.
         let Some((id, leader)) = leader.filter(|_| self.engine.hears_leader()) else {
             self.failing = None;
+            let relay = self.find_relay().await;
+            transport.goes_around(relay.map(|by| (None, by)));
             return;
         };
+        if transport.relay().is_some() {
+            transport.goes_around(None);
+        }
         // One failure may be that of an old connection: the others are asked from the second on.
         let since = self.failing.filter(|(of, _)| *of == id).map(|(_, since)| since);
         let others = async {
@@ -79,10 +112,37 @@ impl LeaderRoute {
         // The last heartbeats of a leader that has died may arrive just after the first failure.
         let lives = transport.leader_heard().is_some_and(|(of, at)| of == id && at > since + LOOK);
         match others {
-            FollowerAnswers::Reach(address) => transport.goes_around(Some((id, address))),
+            FollowerAnswers::Reach(address) => transport.goes_around(Some((Some(id), address))),
             FollowerAnswers::Fail if lives => transport.unfollow(id),
             FollowerAnswers::Fail | FollowerAnswers::Silent => {}
         }
+    }
+
+    /// The address of a member that has a leader, if this node needs one. A member that itself
+    /// needs one does not call itself serving, so requests do not go in circles.
+    async fn find_relay(&self) -> Option<String> {
+        let is_needed = || self.engine.leader_time().is_none() && !self.engine.hears_leader();
+        // After a start, the leader needs a moment to connect.
+        if !is_needed() || self.started.elapsed() < self.patience * 2 {
+            return None;
+        }
+        let serves = |address: String| async move {
+            let (head, until) = (Head::default(), Instant::now() + self.patience);
+            let asked = self.forwarder.hand_on(&address, &head, AdminRequest::NodeInfo, until);
+            let Ok(AdminReply::Node(info)) = asked.await.ok()?.result else { return None };
+            let is_ours = info.cluster == self.engine.transport().cluster();
+            (is_ours && matches!(info.state.as_str(), "serving" | "joining")).then_some(address)
+        };
+        let mut found = None;
+        if let Some(known) = self.engine.transport().relay() {
+            found = serves(known).await;
+        }
+        if found.is_none() {
+            let others = others(&self.engine).into_iter();
+            let asked = others.map(|(_, other)| serves(self.forwarder.address_of(&other)));
+            found = join_few(asked).await.into_iter().flatten().next();
+        }
+        found.filter(|_| is_needed())
     }
 
     /// The address at which the leader answers. That in the log is outdated if it has moved, and
@@ -100,15 +160,12 @@ impl LeaderRoute {
 
     /// Sends a ping to the leader through each of the other followers.
     async fn ask_others(&self, id: RaftId, leader: &RaftNode) -> FollowerAnswers {
-        let metrics = self.engine.metrics();
-        let membership = metrics.membership_config.membership();
-        let me = self.engine.transport().raft_id();
-        let others = membership.nodes().filter(|(other, _)| **other != me && **other != id);
+        let others = others(&self.engine).into_iter().filter(|(other, _)| *other != id);
         let head = &Head { target: Some(leader.node.clone()), ..Head::default() };
         // It has two hops.
         let until = Instant::now() + self.patience * 3 / 2;
         let tried = join_few(others.map(|(_, other)| async move {
-            let address = self.forwarder.address_of(other);
+            let address = self.forwarder.address_of(&other);
             // A follower whose packets to the leader are dropped says nothing in this time, like
             // one that is down. Its own ping tells them apart.
             let (is_up, answer) = tokio::join!(

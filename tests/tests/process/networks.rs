@@ -11,6 +11,7 @@ use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::namespace::{Answers, NameServer, Namespace};
 use dsync_tests::process::node::Node;
+use dsync_tests::process::proxy::Rule;
 use dsync_tests::process::{Cluster, Plan, dsctl, web};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
@@ -102,6 +103,68 @@ async fn followers_serve_while_new_connections_to_the_leader_fail() {
 }
 
 #[tokio::test]
+async fn a_leader_whose_large_packets_are_dropped_is_replaced_and_named() {
+    let test = "networks::a_leader_whose_large_packets_are_dropped_is_replaced_and_named";
+    let Some(network) = Namespace::enter(test) else { return };
+    let cluster = Cluster::start_plan(Plan { role: Some(Role::Queue), ..Plan::default() }).await;
+    all_serve(&cluster).await;
+    let leader = cluster.wait_for_leader().await.at;
+    for follower in [1, 2].map(|step| &cluster.nodes[(leader + step) % 3]) {
+        network.filter(&follower.listen, "-m length --length 1401:65535 -j DROP");
+    }
+    let large = ["queue", "push", "q", &"x".repeat(3_000), "--timeout", "1s"];
+    dsctl::run(&cluster.nodes[leader].listen, &large).await.expect(75);
+    others_serve(&cluster, leader).await;
+    let diagnosis = diagnosed(&cluster, "DS-NET-009").await;
+    diagnosis.expect("failed", "DS-NET-009", &cluster.nodes[leader].name);
+    assert!(diagnosis.run.stdout.contains("check the MTU"), "{}", diagnosis.run);
+    network.heal();
+    let mended = async || {
+        (!Diagnosis::of(&cluster.endpoints()).await.run.stdout.contains("MTU")).then_some(())
+    };
+    cluster.wait_until("the end of the finding", mended).await;
+}
+
+#[tokio::test]
+async fn a_follower_that_is_cut_off_from_the_leader_serves_through_the_other() {
+    for role in [Role::Lock, Role::Queue] {
+        let plan = Plan { role: Some(role), proxied: true, ..Plan::default() };
+        let mut cluster = Cluster::start_plan(plan).await;
+        all_serve(&cluster).await;
+        let leader = cluster.wait_for_leader().await.at;
+        let cut = (leader + 1) % 3;
+        let [one, other] = [leader, cut].map(|at| cluster.nodes[at].name.clone());
+        cluster.faults.set_both(&one, &other, Rule { hold: true, ..Rule::default() });
+        // By now it has missed the heartbeats.
+        sleep(Duration::from_millis(1_500)).await;
+        serves(&cluster.nodes[cut]).await;
+        cluster.node(cut).kill();
+        cluster.node(cut).spawn();
+        serves(&cluster.nodes[cut]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_leader_is_elected_while_all_new_connections_between_nodes_fail() {
+    let test = "networks::a_leader_is_elected_while_all_new_connections_between_nodes_fail";
+    let Some(network) = Namespace::enter(test) else { return };
+    for how in ["REJECT", "DROP"] {
+        // Nodes connect to the advertised ports, clients to the others.
+        let mut cluster = Cluster::start_plan(Plan { proxied: true, ..Plan::default() }).await;
+        cluster.wait_for_convergence().await;
+        // Followers connect to each other in the background.
+        sleep(Duration::from_secs(3)).await;
+        let leader = cluster.wait_for_leader().await.at;
+        for node in &cluster.nodes {
+            network.filter(&node.advertise, &format!("--syn -j {how}"));
+        }
+        cluster.node(leader).kill();
+        others_serve(&cluster, leader).await;
+        network.heal();
+    }
+}
+
+#[tokio::test]
 async fn a_dead_leader_is_not_said_to_reach_anybody() {
     let mut cluster = Cluster::start(3).await;
     for _ in 0..2 {
@@ -147,6 +210,7 @@ async fn a_leader_is_elected_while_dns_is_slow_or_down() {
     for (answers, said) in [
         (Answers::After(Duration::from_millis(350)), "the look-up of the name"),
         (Answers::Failure, "the look-up of the name failed after"),
+        (Answers::NoSuchName, "the look-up of the name failed after"),
         (Answers::Never, "the look-up of the name has no answer after"),
     ] {
         names.answers(answers);
@@ -173,6 +237,23 @@ async fn a_leader_is_elected_while_dns_is_slow_or_down() {
     cluster.wait_until("the doctor to blame DNS", blind).await;
 }
 
+/// As with a stopped container.
+#[tokio::test]
+async fn a_node_whose_name_is_gone_with_it_is_said_to_be_down() {
+    let test = "networks::a_node_whose_name_is_gone_with_it_is_said_to_be_down";
+    let Some(network) = Namespace::enter(test) else { return };
+    let names = network.name_server(1);
+    let mut cluster = named(&names, ".").await;
+    diagnosed_names(&cluster).await;
+    cluster.node(0).kill();
+    names.remove(&host(0));
+    network.filter(&cluster.nodes[0].listen, "-j DROP");
+    others_serve(&cluster, 0).await;
+    let diagnosis = Diagnosis::of(&cluster.nodes[1].listen).await;
+    diagnosis.expect("failed", "DS-NET-002", &cluster.nodes[0].name);
+    assert!(diagnosis.run.stdout.contains("does not resolve"), "{}", diagnosis.run);
+}
+
 /// Waits until the doctor tells the time of healthy look-ups: every node has then resolved every name.
 async fn diagnosed_names(cluster: &Cluster) {
     let told = async || {
@@ -195,7 +276,7 @@ async fn a_client_keeps_a_name_while_dns_is_down_and_follows_it_when_it_moves() 
         let client = client_of(vec![endpoint.clone()], "client");
         client.admin(AdminRequest::Ping, CallOptions::default()).await.map(drop)
     };
-    for answers in [Answers::Well, Answers::Failure, Answers::Never] {
+    for answers in [Answers::Well, Answers::Failure, Answers::NoSuchName, Answers::Never] {
         names.answers(answers);
         assert_eq!(ping().await, Ok(()), "{answers:?}");
     }

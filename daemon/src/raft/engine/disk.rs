@@ -22,7 +22,7 @@ impl Core {
         &self.inner.standings
     }
 
-    /// Disk problems with which the node keeps running.
+    /// Problems with which the node keeps running.
     pub(in crate::raft) fn troubles(&self) -> &Problems {
         &self.inner.shared.snapshots.troubles
     }

@@ -24,6 +24,7 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
         found.extend(in_a_container(node));
         found.extend(of_its_peers(seen, node));
     }
+    found.extend(seen.nodes.iter().filter_map(ways::narrow));
     found.extend(names(seen));
     found.extend(clusters::checks(seen));
     found.extend(others::checks(seen));

@@ -5,6 +5,7 @@ mod clock;
 pub mod formation;
 pub mod replicas;
 pub mod room;
+pub mod stall;
 mod ticks;
 
 pub use clock::{LeaderClock, TimeSeen, moved};

@@ -79,7 +79,8 @@ pub(super) const CHECKS: &[Entry] = &[
         31,
         "nodes reach each other in both directions",
         "A node cannot reach another one that others can reach. The cause is a firewall rule, a \
-         route, or a host name that resolves differently there.",
+         route, or a host name that resolves differently there. If only the large packets of a \
+         node are lost, the cause is an MTU that is too large for the path.",
     ),
     check(
         "DS-NET-010",

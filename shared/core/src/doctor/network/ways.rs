@@ -2,6 +2,7 @@
 
 use super::super::Check;
 use super::super::seen::{DialClass, NodeSeen, Observations};
+use crate::raft::stall::LARGE_PACKETS_LOST;
 
 /// A running node that `node` cannot reach at that address.
 pub(super) fn closed(
@@ -37,6 +38,18 @@ pub(super) fn closed(
     );
     let fix = format!("check firewalls, routes and host names between {} and {peer}", node.node);
     Some(Check::fail("DS-NET-009", text).at(&node.node).because(by).fix(fix))
+}
+
+/// A node that could not commit as the leader, because its large packets are lost.
+pub(super) fn narrow(node: &NodeSeen) -> Option<Check> {
+    let said = node.raft_now()?.problems.iter().find(|why| why.contains(LARGE_PACKETS_LOST))?;
+    let name = &node.node;
+    let text = format!("large packets from {name} are lost: as the leader, it cannot commit");
+    let fix = format!(
+        "check the MTU of {name} and of its routes to the other nodes (ip link, tracepath), and \
+         that no firewall drops ICMP"
+    );
+    Some(Check::fail("DS-NET-009", text).at(name).because(format!("{name}: {said}")).fix(fix))
 }
 
 /// Packets are lost: for a hanging process, the operating system would still accept connections.

@@ -1,0 +1,58 @@
+//! A leader whose heartbeats arrive, but whose entries do not.
+
+/// How a node reports it, before the names of the others; the doctor looks for these words.
+pub const LARGE_PACKETS_LOST: &str = "its small packets arrive, but large ones do not, at";
+
+/// The voters, as seen by a leader that commits nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stall {
+    /// Number of voters, with the leader.
+    pub voters: usize,
+    /// Followers that answer heartbeats.
+    pub answering: usize,
+    /// Those of them at which a large message does not arrive.
+    pub cut: usize,
+}
+
+impl Stall {
+    fn majority(self) -> usize {
+        self.voters / 2 + 1
+    }
+
+    /// True if a majority answers, but entries cannot reach one.
+    pub fn is_by_network(self) -> bool {
+        let reached = self.answering.saturating_sub(self.cut);
+        self.answering + 1 >= self.majority() && reached + 1 < self.majority()
+    }
+
+    /// True if the leader should resign. The others need a majority without it: it has the longest
+    /// log, so it votes for none of them.
+    pub fn needs_another_leader(self) -> bool {
+        self.is_by_network() && self.answering >= self.majority()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_resigns_only_if_it_cannot_commit_and_the_others_can_elect() {
+        for (voters, answering, cut, by_network, resigns) in [
+            (1, 0, 0, false, false),
+            (3, 0, 0, false, false),
+            (3, 2, 0, false, false),
+            (3, 2, 1, false, false),
+            (3, 2, 2, true, true),
+            (3, 1, 1, true, false),
+            (5, 4, 2, false, false),
+            (5, 4, 3, true, true),
+            (5, 3, 2, true, true),
+            (5, 2, 1, true, false),
+        ] {
+            let stall = Stall { voters, answering, cut };
+            let decided = (stall.is_by_network(), stall.needs_another_leader());
+            assert_eq!(decided, (by_network, resigns), "{stall:?}");
+        }
+    }
+}
