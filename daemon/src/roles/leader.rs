@@ -100,7 +100,7 @@ impl<M: Machine> LeaderClient<M> {
         role: Role,
         stopping: CancellationToken,
     ) -> Self {
-        let way = watch_way(Core::clone(&engine), Arc::clone(&forwarder), stopping.clone());
+        let way = watch_way(Core::clone(&engine), Arc::clone(&forwarder), role, stopping.clone());
         spawn(way);
         Self { engine, leadership, forwarder, role, stopping }
     }

@@ -8,14 +8,14 @@
 //! sends a ping through each of the other followers. Requests then go through one that reaches the
 //! leader. If none does, the followers stop following this leader, and another one is elected.
 //!
-//! A follower that hears no leader at all sends its requests through a member that has one. And
-//! since any member may lead next, when new connections may fail, those to all of them are kept open.
+//! A lock or queue node that hears no leader at all sends its requests through a member that has one.
+//! Connections to all members are kept open: any may lead next, and new connections may fail by then.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, Head};
-use dsync_core::node::RaftId;
+use dsync_core::node::{RaftId, Role};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -31,12 +31,24 @@ const PING: Duration = Duration::from_millis(500);
 const KEEP: Duration = Duration::from_secs(2);
 
 /// Monitors the connections to the leader until `stop`.
-pub(super) async fn watch_way(engine: Core, forwarder: Arc<Forwarder>, stop: CancellationToken) {
+pub(super) async fn watch_way(
+    engine: Core,
+    forwarder: Arc<Forwarder>,
+    role: Role,
+    stop: CancellationToken,
+) {
     let patience = PING.max(Duration::from_millis(engine.timers().election_min_ms));
     let keeping = keep_others(engine.clone(), Arc::clone(&forwarder));
     let started = Instant::now();
-    let mut way =
-        LeaderRoute { engine, forwarder, patience, started, answered_at: None, failing: None };
+    let mut way = LeaderRoute {
+        engine,
+        forwarder,
+        role,
+        patience,
+        started,
+        answered_at: None,
+        failing: None,
+    };
     let looking = async {
         loop {
             let next = Instant::now() + LOOK;
@@ -70,6 +82,7 @@ fn others(engine: &Core) -> Vec<(RaftId, RaftNode)> {
 struct LeaderRoute {
     engine: Core,
     forwarder: Arc<Forwarder>,
+    role: Role,
     /// Time for the answer to a ping.
     patience: Duration,
     started: Instant,
@@ -123,7 +136,9 @@ impl LeaderRoute {
     async fn find_relay(&self) -> Option<String> {
         let is_needed = || self.engine.leader_time().is_none() && !self.engine.hears_leader();
         // After a start, the leader needs a moment to connect.
-        if !is_needed() || self.started.elapsed() < self.patience * 2 {
+        let is_new = self.started.elapsed() < self.patience * 2;
+        // A cache node would stay the home of keys, although other nodes cannot reach it.
+        if !is_needed() || is_new || self.role == Role::Cache {
             return None;
         }
         let serves = |address: String| async move {
@@ -131,7 +146,7 @@ impl LeaderRoute {
             let asked = self.forwarder.hand_on(&address, &head, AdminRequest::NodeInfo, until);
             let Ok(AdminReply::Node(info)) = asked.await.ok()?.result else { return None };
             let is_ours = info.cluster == self.engine.transport().cluster();
-            (is_ours && matches!(info.state.as_str(), "serving" | "joining")).then_some(address)
+            (is_ours && info.state == "serving").then_some(address)
         };
         let mut found = None;
         if let Some(known) = self.engine.transport().relay() {
