@@ -162,6 +162,7 @@ fn a_password_of_redis_that_outlived_its_secret_is_known() {
             sentinel_master: String::new(),
             cluster: Vec::new(),
             allow_unsafe: false,
+            absolute_names: Vec::new(),
         });
         old_redis_password(&config)
     };

@@ -35,6 +35,7 @@ fn config(port: u16) -> Config {
         sentinel_master: String::new(),
         cluster: Vec::new(),
         allow_unsafe: false,
+        absolute_names: Vec::new(),
     }
 }
 

@@ -1,6 +1,8 @@
 //! Real networks: packets that are dropped, new connections that fail, name servers that are slow or down.
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::Ipv4Addr;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -12,7 +14,8 @@ use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::namespace::{Answers, NameServer, Namespace};
 use dsync_tests::process::node::Node;
 use dsync_tests::process::proxy::Rule;
-use dsync_tests::process::{Cluster, Plan, dsctl, web};
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl, web};
+use dsync_tests::source::root;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -294,6 +297,59 @@ async fn a_client_keeps_a_name_while_dns_is_down_and_follows_it_when_it_moves() 
 }
 
 #[tokio::test]
+async fn the_name_of_redis_keeps_its_dot_and_outlasts_dns() {
+    let test = "networks::the_name_of_redis_keeps_its_dot_and_outlasts_dns";
+    let Some(network) = Namespace::enter(test) else { return };
+    let names = network.name_server(5);
+    names.set(&host(0), Ipv4Addr::LOCALHOST);
+    let mut redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+    let lines = format!("STORE=redis\nREDIS_HOST={}.\nREDIS_PORT={}\n", host(0), redis.port());
+    let plan = Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() };
+    let mut cluster = Cluster::prepare(plan);
+    cluster.node(0).spawn();
+    serves(&cluster.nodes[0]).await;
+    for answers in [Answers::Failure, Answers::Never] {
+        names.answers(answers);
+        redis.kill9();
+        redis.restart().await;
+        serves(&cluster.nodes[0]).await;
+    }
+}
+
+/// Takes a lock on a new connection for each line of its input.
+const PYTHON: &str = "import sys
+from dsync_client import Client
+for name in sys.stdin:
+    with Client(sys.argv[1]) as client, client.lock(name.strip()):
+        print('held', flush=True)";
+
+#[tokio::test]
+async fn the_python_client_keeps_a_name_while_dns_is_down() {
+    let test = "networks::the_python_client_keeps_a_name_while_dns_is_down";
+    let Some(network) = Namespace::enter(test) else { return };
+    let names = network.name_server(1);
+    let cluster = Cluster::start(1).await;
+    names.set("dsync.default.svc", Ipv4Addr::LOCALHOST);
+    let endpoint = cluster.nodes[0].listen.replace("127.0.0.1", "dsync.default.svc");
+    let mut python = Command::new("python3")
+        .args(["-B", "-c", PYTHON, &endpoint])
+        .env("PYTHONPATH", root().join("shared/python/src"))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut said = BufReader::new(python.stdout.take().unwrap()).lines();
+    let mut input = python.stdin.take().unwrap();
+    for answers in [Answers::Well, Answers::Failure, Answers::NoSuchName, Answers::Never] {
+        names.answers(answers);
+        writeln!(input, "{answers:?}").unwrap();
+        assert_eq!(said.next().transpose().unwrap().as_deref(), Some("held"), "{answers:?}");
+    }
+    drop(input);
+    assert!(python.wait().unwrap().success());
+}
+
+#[tokio::test]
 async fn a_final_dot_keeps_search_domains_out_and_is_not_compared() {
     let test = "networks::a_final_dot_keeps_search_domains_out_and_is_not_compared";
     let Some(network) = Namespace::enter(test) else { return };
@@ -347,7 +403,7 @@ async fn an_ipv6_address_that_ends_like_a_port_is_warned_of() {
     {
         let node =
             Node::prepare(folder.path(), "a", 8001, 8002, &format!("NODE_ADVERTISE={advertise}\n"));
-        let output = std::process::Command::new(dsync_tests::process::binaries::dsd())
+        let output = Command::new(dsync_tests::process::binaries::dsd())
             .env_clear()
             .args(["--node-type", "lock", "--check-config", "--env-file"])
             .arg(&node.env_file)

@@ -20,6 +20,7 @@ use redis::{
 use super::fault::{denied, judge, said};
 use super::format::{self, Standing};
 use super::losses;
+use super::names::Names;
 use super::sentinel;
 use super::server::Server;
 
@@ -158,17 +159,23 @@ fn certificates(redis: &Redis) -> RedisResult<TlsCertificates> {
     Ok(TlsCertificates { client_tls: None, root_cert })
 }
 
-/// A connection to one server with this response timeout.
+/// A connection to the current master with this response timeout, and a description of its address.
 pub(super) async fn one(
-    client: &Client,
-    address: &str,
+    redis: &Redis,
     answer: Duration,
-) -> Result<MultiplexedConnection, CannotConnect> {
-    let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(CONNECT))
-        .set_response_timeout(Some(answer));
+) -> Result<(MultiplexedConnection, String), CannotConnect> {
+    let (client, address) = client(redis).await?;
+    let config = options(redis, CONNECT, answer);
     let connection = client.get_multiplexed_async_connection_with_config(&config).await;
-    connection.map_err(|error| not_now(address, &error))
+    Ok((connection.map_err(|error| not_now(&address, &error))?, address))
+}
+
+/// How to connect to one server, with these timeouts.
+pub(super) fn options(redis: &Redis, connect: Duration, answer: Duration) -> AsyncConnectionConfig {
+    AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(connect))
+        .set_response_timeout(Some(answer))
+        .set_dns_resolver(Names::of(redis))
 }
 
 /// An error before any request was sent, so it had no effect.
@@ -212,8 +219,8 @@ pub(super) async fn connect(
         crate::security::certificates("REDIS_TLS_CA", file).map_err(CannotConnect::Refused)?;
     }
     let (mut wire, address) = if redis.cluster.is_empty() {
-        let (client, address) = client(redis).await?;
-        (Wire::One(one(&client, &address, ANSWER).await?), address)
+        let (connection, address) = one(redis, ANSWER).await?;
+        (Wire::One(connection), address)
     } else {
         let address = format!("cluster {}", redis.cluster.join(","));
         (Wire::Cluster(cluster(redis, &address).await?), address)
@@ -266,6 +273,7 @@ pub(super) async fn open_cluster(redis: &Redis) -> RedisResult<ClusterConnection
         .connection_timeout(CONNECT)
         .response_timeout(ANSWER)
         .retries(3)
+        .async_dns_resolver(Names::of(redis))
         .tcp_settings(tcp());
     if redis.tls {
         builder = builder.tls(TlsMode::Secure).certs(certificates(redis)?);

@@ -7,16 +7,17 @@ use dsync_core::config::Redis;
 use dsync_core::doctor::{RedisClass, RedisSeen, UNSYNCED};
 use dsync_core::vec_map::VecMap;
 use futures::future::select_ok;
+use redis::RedisError;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::cluster_async::ClusterConnection;
-use redis::{AsyncConnectionConfig, RedisError};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::connect::{client, find, infos, open_cluster};
+use super::connect::{client, find, infos, open_cluster, options};
 use super::fault::said;
 use super::losses::store;
+use super::names::Names;
 use super::sentinel::split;
 use super::server::{Flush, Server, version};
 use crate::telemetry::wall_ms;
@@ -83,9 +84,7 @@ async fn look(redis: &Redis, writes: bool, limit: Duration) -> RedisSeen {
             return seen;
         }
     };
-    let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(limit))
-        .set_response_timeout(Some(limit));
+    let config = options(redis, limit, limit);
     let asked = async {
         let mut to = client.get_multiplexed_async_connection_with_config(&config).await?;
         ask(&mut to, &mut seen).await?;
@@ -111,7 +110,7 @@ type Unreached = (RedisClass, String);
 async fn place(redis: &Redis) -> Result<Redis, Unreached> {
     let found = find(redis).await.map_err(|why| (RedisClass::Other, why.to_string()))?;
     let (host, port) = found;
-    let stream = connect(&host, port).await?;
+    let stream = connect(redis, &host, port).await?;
     // If it answers with TLS, it has presented a certificate.
     if !redis.tls {
         greet(stream).await?;
@@ -131,12 +130,10 @@ async fn seed(redis: &Redis) -> Result<Redis, Unreached> {
     Ok(greeted.await?.0)
 }
 
-async fn connect(host: &str, port: u16) -> Result<TcpStream, Unreached> {
-    let found = tokio::net::lookup_host((host, port)).await;
-    if let Err(error) = found {
-        return Err((RedisClass::Dns, format!("{host} does not resolve: {error}")));
-    }
-    TcpStream::connect((host, port)).await.map_err(|error| {
+async fn connect(redis: &Redis, host: &str, port: u16) -> Result<TcpStream, Unreached> {
+    let found = Names::of(redis).find(host, port).await;
+    let found = found.map_err(|error| (RedisClass::Dns, error.to_string()))?;
+    TcpStream::connect(found.as_slice()).await.map_err(|error| {
         if error.kind() == ErrorKind::ConnectionRefused {
             (RedisClass::Refused, "connection refused".to_owned())
         } else {

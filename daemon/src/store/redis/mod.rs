@@ -16,6 +16,7 @@ mod format;
 mod inspect;
 mod link;
 mod losses;
+mod names;
 mod reply;
 mod script;
 mod sentinel;

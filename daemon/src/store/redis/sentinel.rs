@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
-use redis::{AsyncConnectionConfig, ErrorKind, RedisError, RedisResult};
+use redis::{ErrorKind, RedisError, RedisResult};
 
 use super::connect;
 use super::fault::said;
@@ -94,9 +94,7 @@ fn is_shut(error: &RedisError) -> bool {
 
 async fn ask_as((host, port): &(String, u16), redis: &Redis) -> RedisResult<Option<Known>> {
     let client = connect::open(redis, host.clone(), *port)?;
-    let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(PATIENCE))
-        .set_response_timeout(Some(PATIENCE));
+    let config = connect::options(redis, PATIENCE, PATIENCE);
     let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
     let mut question = redis::cmd("SENTINEL");
     question.arg("get-master-addr-by-name").arg(&redis.sentinel_master);

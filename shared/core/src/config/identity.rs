@@ -132,8 +132,15 @@ pub(super) fn advertise(
 
 /// The host names of nodes that are written with a final dot.
 pub(super) fn absolute_names(values: &Values) -> Vec<String> {
-    let keys = [Key::NodeHost, Key::NodeAdvertise, Key::PeerAddresses, Key::ClusterAddresses];
-    let lists: Vec<_> = keys.into_iter().filter_map(|key| values.get(key)).collect();
+    absolute_in(
+        values,
+        &[Key::NodeHost, Key::NodeAdvertise, Key::PeerAddresses, Key::ClusterAddresses],
+    )
+}
+
+/// The host names in these settings that are written with a final dot.
+pub(super) fn absolute_in(values: &Values, keys: &[Key]) -> Vec<String> {
+    let lists: Vec<_> = keys.iter().filter_map(|key| values.get(*key)).collect();
     lists.iter().flat_map(|given| absolute_hosts(&given.value)).collect()
 }
 

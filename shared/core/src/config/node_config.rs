@@ -109,6 +109,8 @@ pub struct Redis {
     pub cluster: Vec<String>,
     /// `REDIS_ALLOW_UNSAFE`: only warn about settings of Redis that may lose data.
     pub allow_unsafe: bool,
+    /// The host names among these that are written with a final dot.
+    pub absolute_names: Vec<String>,
 }
 
 impl Redis {

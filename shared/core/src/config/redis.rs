@@ -1,7 +1,7 @@
 //! Settings of the connection to Redis.
 
 use super::address::{parse_host, parse_port};
-use super::identity::addresses as address_list;
+use super::identity::{absolute_in, addresses as address_list};
 use super::tuning::{number, truth};
 use super::values::Values;
 use super::{Address, Key, Redis};
@@ -74,6 +74,10 @@ pub(super) fn redis(values: &mut Values) -> Option<Redis> {
         sentinel_master,
         cluster,
         allow_unsafe,
+        absolute_names: absolute_in(
+            values,
+            &[Key::RedisHost, Key::RedisSentinels, Key::RedisCluster],
+        ),
     })
 }
 

@@ -100,9 +100,8 @@ impl RedisLink {
             CannotConnect::NotNow(fault) => fault,
             CannotConnect::Refused(why) => Fault::unavailable(why),
         };
-        let (client, address) = connect::client(&self.shared.redis).await.map_err(not_now)?;
-        let connection =
-            connect::one(&client, &address, ANSWER + CONFIRM).await.map_err(not_now)?;
+        let (connection, _) =
+            connect::one(&self.shared.redis, ANSWER + CONFIRM).await.map_err(not_now)?;
         let durable = Durable { connection, broken: CancellationToken::new() };
         *open = Some(durable.clone());
         Ok(durable)

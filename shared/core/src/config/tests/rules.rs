@@ -275,6 +275,7 @@ fn secrets_are_masked_everywhere() {
             sentinel_master: "mymaster".to_owned(),
             cluster: Vec::new(),
             allow_unsafe: false,
+            absolute_names: Vec::new(),
             tls: true,
             tls_ca: None,
         })

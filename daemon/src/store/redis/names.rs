@@ -1,0 +1,40 @@
+//! The host names of Redis, looked up like those of nodes: the last known addresses are used while DNS is
+//! slow or down, and a final dot keeps search domains out.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use dsync::net::{Net, TcpNetwork};
+use dsync_core::config::Redis;
+use redis::RedisFuture;
+use redis::io::AsyncDNSResolver;
+
+/// Looks up the servers of one Redis.
+#[derive(Debug)]
+pub(super) struct Names(Net);
+
+impl Names {
+    pub(super) fn of(redis: &Redis) -> Self {
+        Self(dsync::dial::with_absolute_names(Arc::new(TcpNetwork), &redis.absolute_names))
+    }
+
+    /// The addresses of a server.
+    pub(super) async fn find(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        let address =
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let found = self.0.addresses(&address).await?;
+        Ok(found.iter().filter_map(|address| address.parse().ok()).collect())
+    }
+}
+
+type Found<'a> = Box<dyn Iterator<Item = SocketAddr> + Send + 'a>;
+
+impl AsyncDNSResolver for Names {
+    fn resolve<'a, 'b: 'a>(&'a self, host: &'b str, port: u16) -> RedisFuture<'a, Found<'a>> {
+        Box::pin(async move {
+            let found: Found<'a> = Box::new(self.find(host, port).await?.into_iter());
+            Ok(found)
+        })
+    }
+}
