@@ -101,7 +101,9 @@ impl LockMachine {
             held.expired.forget(first);
             // Any of the others may be the one that is left for the client that was renewed.
             if let Some(last) = last.filter(|_| was_renewed) {
-                levels.iter().for_each(|level| self.extend_lease(*level, last));
+                for level in levels {
+                    self.extend_lease(level, last);
+                }
             }
             return self.not_holder(lock);
         }

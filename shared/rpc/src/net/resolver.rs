@@ -25,7 +25,9 @@ const GRACE: Duration = Duration::from_millis(50);
 /// A look-up that takes longer does not delay the next one: its packet may be lost, while the name
 /// server is back.
 const OVERDUE: Duration = Duration::from_secs(1);
-/// Maximum number of running look-ups of one name.
+/// A running look-up of this age does not show how the name server answers now.
+const OLD: Duration = Duration::from_millis(200);
+/// Maximum number of running look-ups of one name for connections; as many more may be for reports.
 const RUNNING_MAX: usize = 8;
 /// Maximum number of names; the one that was not used for the longest time makes room.
 const NAMES_MAX: usize = 1_024;
@@ -38,8 +40,8 @@ struct Known {
     since: Option<Instant>,
     /// The starts of the running look-ups, the oldest first.
     running: Vec<Instant>,
-    /// The look-up that ended last: its duration, and why it failed.
-    last: Option<(Duration, Option<String>)>,
+    /// The newest look-up that has ended: its start, its duration, and why it failed.
+    last: Option<(Instant, Duration, Option<String>)>,
 }
 
 /// When a name was last used, and what is known of it.
@@ -65,7 +67,9 @@ impl Query {
         };
         // Those who wait are woken by the drop.
         self.name.send_if_modified(|known| {
-            known.last = Some((took, why));
+            if known.last.as_ref().is_none_or(|(begun, ..)| *begun <= self.begun) {
+                known.last = Some((self.begun, took, why));
+            }
             if let Some(addresses) = addresses.filter(|_| known.since <= Some(self.begun)) {
                 (known.addresses, known.since) = (addresses, Some(self.begun));
             }
@@ -121,7 +125,7 @@ impl Resolver {
         }
         let known = name.borrow();
         if known.addresses.is_empty() {
-            let why = known.last.as_ref().and_then(|(_, why)| why.clone());
+            let why = known.last.as_ref().and_then(|(.., why)| why.clone());
             let why = why.unwrap_or_else(|| "no address".to_owned());
             return Err(NameError { host: host.to_owned(), why });
         }
@@ -129,20 +133,38 @@ impl Resolver {
     }
 
     /// How the look-ups of a host go, after waiting at most `within` for a running one; `None` if
-    /// there was none.
+    /// there was none. If that one is old, `start` begins another: it may be from an outage that is
+    /// over.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn look_up(&self, host: &str, within: Duration) -> Option<LookUp> {
-        let mut name = self.0.lock().get(host)?.1.subscribe();
+    pub async fn look_up(
+        &self,
+        host: &str,
+        within: Duration,
+        start: impl FnOnce(Query),
+    ) -> Option<LookUp> {
+        let name = Arc::clone(&self.0.lock().get(host)?.1);
         let newest = name.borrow().running.last().copied();
         if let Some(newest) = newest.filter(|_| !within.is_zero()) {
-            let ended = name.wait_for(|known| !known.running.contains(&newest));
+            let (now, mut awaited) = (Instant::now(), newest);
+            name.send_if_modified(|known| {
+                if now > newest + OLD && known.running.len() < 2 * RUNNING_MAX {
+                    known.running.push(now);
+                    awaited = now;
+                }
+                false
+            });
+            if awaited != newest {
+                start(Query { name: Arc::clone(&name), begun: now });
+            }
+            let mut news = name.subscribe();
+            let ended = news.wait_for(|known| !known.running.contains(&awaited));
             if timeout(within, ended).await.is_err() {
                 return Some(LookUp::Running(millis(newest.elapsed())));
             }
         }
-        let (took, why) = name.borrow().last.clone()?;
+        let (_, took, why) = name.borrow().last.clone()?;
         Some(match why {
             None => LookUp::Took(millis(took)),
             Some(why) => LookUp::Failed(millis(took), why),
@@ -188,8 +210,21 @@ mod tests {
         assert_eq!(answered(&names, Ok(at(1))).await, Some(at(1)));
         assert_eq!(answered(&names, Ok(at(2))).await, Some(at(2)));
         assert_eq!(answered(&names, down()).await, Some(at(2)));
-        let told = names.look_up("a", Duration::ZERO).await;
+        let told = names.look_up("a", Duration::ZERO, drop).await;
         assert_eq!(told, Some(LookUp::Failed(3, "down".to_owned())));
+    }
+
+    #[tokio::test]
+    async fn a_report_is_not_about_a_look_up_from_an_outage_that_is_over() {
+        let names = Resolver::new();
+        let mut lost = None;
+        answered(&names, Ok(at(1))).await;
+        assert_eq!(names.find("a", |query| lost = Some(query)).await, Ok(at(1)));
+        tokio::time::sleep(OLD).await;
+        let answers = |query: Query| query.answer(Ok(at(1)), Duration::from_millis(2));
+        assert_eq!(names.look_up("a", OVERDUE, answers).await, Some(LookUp::Took(2)));
+        lost.unwrap().answer(Err("timeout".to_owned()), OVERDUE);
+        assert_eq!(names.look_up("a", OVERDUE, drop).await, Some(LookUp::Took(2)));
     }
 
     #[tokio::test]

@@ -79,7 +79,7 @@ impl Network for TcpNetwork {
     async fn look_up(&self, address: &str, within: Duration) -> Option<LookUp> {
         // No name server is asked for it.
         let (host, _) = split_address(address).ok().filter(|(host, _)| *host != "localhost")?;
-        RESOLVER.look_up(host, within).await
+        RESOLVER.look_up(host, within, |query| ask_system(host.to_owned(), query)).await
     }
 
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {

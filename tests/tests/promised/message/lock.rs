@@ -57,7 +57,7 @@ fn lock_request() -> [LockRequest; 10] {
     ]
 }
 
-fn command() -> [Command; 15] {
+fn command() -> [Command; 11] {
     [
         Command::OpenSession {
             ttl_ms: any::<u64>(),
@@ -106,6 +106,11 @@ fn command() -> [Command; 15] {
             policy: any::<Policy>(),
             line: any::<Vec<u128>>(),
         },
+    ]
+}
+
+fn command_of_levels() -> [Command; 4] {
+    [
         Command::TakeAndKeep {
             wants: any::<Vec<Want>>(),
             owner: any::<Name>(),
