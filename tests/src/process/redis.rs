@@ -27,6 +27,8 @@ pub struct RedisPlan {
     pub args: Vec<String>,
     /// Environment variables of the process, beside the test's own.
     pub environment: Vec<(String, String)>,
+    /// If there are any, it runs under `strace` with these arguments.
+    pub strace: Vec<String>,
 }
 
 /// A server. Dropping it kills the process and deletes its files.
@@ -83,7 +85,12 @@ impl Redis {
         let log = OpenOptions::new().create(true).append(true).open(self.log());
         let log = log.expect("the log file can be opened");
         let port = self.port.to_string();
-        let mut command = Command::new("redis-server");
+        let program = if self.plan.strace.is_empty() { "redis-server" } else { "strace" };
+        let mut command = Command::new(program);
+        if !self.plan.strace.is_empty() {
+            // The server stays our own child, and strace ends with it.
+            command.arg("--daemonize").args(&self.plan.strace).arg("redis-server");
+        }
         command
             .args(["--port", &port, "--bind", "127.0.0.1", "--save", "", "--daemonize", "no"])
             .arg("--dir")
@@ -104,7 +111,7 @@ impl Redis {
         self.child = match child {
             Ok(child) => Some(child),
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                panic!("redis-server is missing: `apt-get install redis-server`")
+                panic!("{program} is missing: `apt-get install {program}`")
             }
             Err(error) => panic!("redis-server cannot be started: {error}"),
         };
@@ -141,6 +148,13 @@ impl Redis {
     pub fn connection(&self) -> redis::Connection {
         let client = redis::Client::open(self.url()).expect("the address is well formed");
         client.get_connection().expect("redis-server runs")
+    }
+
+    /// A field of its `INFO everything`.
+    pub fn info(&self, field: &str) -> Option<String> {
+        let all = redis::cmd("INFO").arg("everything").query::<String>(&mut self.connection());
+        let all = all.expect("redis-server answers INFO");
+        all.lines().find_map(|line| Some(line.strip_prefix(field)?.strip_prefix(':')?.to_owned()))
     }
 
     /// Process id, while there is one.

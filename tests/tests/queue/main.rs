@@ -4,6 +4,7 @@ mod long_log;
 mod raft;
 mod raft_state;
 mod redis;
+mod redis_durability;
 mod redis_errors;
 mod redis_format;
 mod redis_hosted;

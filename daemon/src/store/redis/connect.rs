@@ -357,6 +357,9 @@ fn weakest(servers: Vec<Server>) -> Server {
     let all = servers.into_iter().reduce(|a, b| Server {
         memory: if a.is_full(false) { a.memory } else { b.memory },
         version: a.version.min(b.version),
+        release: if b.version < a.version { b.release } else { a.release },
+        rewrite: a.rewrite.max(b.rewrite),
+        file: a.file,
         master: a.master && b.master,
         eviction: if a.eviction == "noeviction" { b.eviction } else { a.eviction },
         aof: a.aof && b.aof,

@@ -19,7 +19,7 @@ use super::fault::said;
 use super::losses::store;
 use super::names::Names;
 use super::sentinel::split;
-use super::server::{Flush, Server, version};
+use super::server::{Flush, Server, release, version};
 use crate::telemetry::wall_ms;
 
 /// A key that is written to test whether Redis accepts writes. It expires after a second.
@@ -233,8 +233,8 @@ fn weaker(a: &RedisSeen, b: &RedisSeen) -> RedisSeen {
         (Some(used), Some(limit)) if limit > 0 => u128::from(used) * 1_000 / u128::from(limit),
         _ => 0,
     };
-    let release = |one: &RedisSeen| version(one.version.as_deref().unwrap_or_default());
-    let older = if release(b) < release(a) { b } else { a };
+    let number = |one: &RedisSeen| version(one.version.as_deref().unwrap_or_default());
+    let older = if number(b) < number(a) { b } else { a };
     let fuller = if usage(b) > usage(a) { b } else { a };
     let evicting = if evicts(b) { b } else { a };
     RedisSeen {
@@ -269,7 +269,7 @@ fn read(info: &str, seen: &mut RedisSeen) {
     let get = |name: &str| fields.get(name).map(|value| (*value).to_owned());
     let number = |name: &str| fields.get(name).and_then(|value| value.parse().ok());
     seen.run_id = get("run_id");
-    seen.version = get("redis_version");
+    seen.version = release(&fields);
     seen.replica = get("role").map(|role| role == "slave");
     seen.aof = get("aof_enabled").map(|on| on == "1");
     seen.eviction = get("maxmemory_policy");

@@ -74,8 +74,7 @@ struct Up {
     /// The last information about the server.
     server: Mutex<Server>,
     full: AtomicBool,
-    /// The connection for writes with a required durability: WAIT blocks all later commands, so a
-    /// silent replica only affects this connection.
+    /// The connections that wait for a disk or a replica: a wait blocks all later commands.
     durable: tokio::sync::Mutex<Option<Durable>>,
     broken: CancellationToken,
 }
@@ -90,6 +89,7 @@ impl Up {
     /// Updates the information about the server, and warns if its settings became unsafe, because
     /// the next connection would be refused.
     fn note(&self, server: Server) {
+        let server = server.after(&self.server.lock());
         self.full.store(server.is_full(self.full.load(Ordering::Relaxed)), Ordering::Relaxed);
         let found = server.warnings();
         let known = std::mem::replace(&mut *self.server.lock(), server).warnings();
@@ -393,8 +393,7 @@ impl RedisLink {
 /// Logs the connection, and settings that may lose data.
 fn report(met: &CheckedConnection) {
     let (server, redis) = (&met.server, &met.address);
-    let (major, minor, patch) = server.version;
-    let version = format!("{major}.{minor}.{patch}");
+    let version = server.release.as_str();
     let (aof, replicas) = (server.aof, server.replicas);
     let event = NodeEvent::RedisConnected;
     tracing::info!(%event, %redis, version, aof, replicas, "connected to Redis");

@@ -1,5 +1,6 @@
 //! Information about a Redis server, and whether it is safe for data.
 
+use dsync_core::doctor::VALKEY;
 use dsync_core::vec_map::VecMap;
 use std::collections::BTreeMap;
 
@@ -11,15 +12,42 @@ pub enum Flush {
     /// After about a second, or unknown.
     #[default]
     Soon,
+    /// Before the reply, but not while a snapshot or the append-only file is written anew.
+    UnlessSaving,
     /// Before the reply, also while the append-only file is rewritten.
     Always,
+}
+
+/// Whether a server writes its append-only file anew.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Rewrite {
+    /// It does not.
+    #[default]
+    No,
+    /// It does, or is about to.
+    Running,
+    /// The file was just turned on: a restart finds nothing of it until this has ended.
+    First,
+}
+
+/// The state of the append-only file at one moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct AppendOnlyFile {
+    /// Its size, if nothing waits to be written or synced, and no child process runs.
+    pub at_rest: Option<u64>,
+    /// True unless the server says that no sync runs and that the last one succeeded.
+    pub syncing: bool,
+    /// How often the server put off its next sync: for a slow disk, or for a rewrite.
+    pub delays: u64,
 }
 
 /// Information about a server, as far as known.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Server {
-    /// Version: major, minor, patch.
+    /// The version of Redis that it is, or stands in for: major, minor, patch.
     pub version: (u32, u32, u32),
+    /// Its own version, as in `7.0.15` or `9.1.0 (Valkey)`.
+    pub release: String,
     /// True if it is the master.
     pub master: bool,
     /// Its `maxmemory-policy`.
@@ -28,6 +56,10 @@ pub struct Server {
     pub aof: bool,
     /// When it writes its data to disk.
     pub flush: Flush,
+    /// Whether it writes its append-only file anew.
+    pub rewrite: Rewrite,
+    /// The state of that file.
+    pub file: AppendOnlyFile,
     /// Number of connected replicas.
     pub replicas: u32,
     /// Used memory and memory limit in bytes, if there is a limit.
@@ -40,8 +72,6 @@ pub struct Server {
 const OLDEST: (u32, u32, u32) = (6, 2, 0);
 /// Free memory from which a full server counts as usable again.
 const FREED: u64 = 1 << 20;
-/// The first version that can confirm writes to disk.
-const WAITAOF: (u32, u32, u32) = (7, 2, 0);
 
 impl Server {
     /// Reads the output of `INFO` and, if it is allowed, `CONFIG GET *appendfsync*`: names and
@@ -60,18 +90,30 @@ impl Server {
                 .chunks(2)
                 .any(|pair| matches!(pair, [key, there] if key == name && there == value))
         };
+        let rewrites = bytes("aof_rewrite_in_progress") + bytes("aof_rewrite_scheduled") > 0;
+        let saves = bytes("rdb_bgsave_in_progress") + bytes("module_fork_in_progress") > 0;
+        let syncing = get("aof_pending_bio_fsync") != "0" || get("aof_last_write_status") != "ok";
+        let is_at_rest = !(rewrites || saves || syncing) && get("aof_buffer_length") == "0";
         Self {
             version: version(get("redis_version")),
+            release: release(&fields).unwrap_or_default(),
             master: get("role") != "slave",
             eviction: get("maxmemory_policy").to_owned(),
             aof,
             flush: if aof && is("appendfsync", "no") {
                 Flush::Never
-            } else if aof && is("appendfsync", "always") && !is("no-appendfsync-on-rewrite", "yes")
-            {
-                Flush::Always
-            } else {
+            } else if !aof || !is("appendfsync", "always") {
                 Flush::Soon
+            } else if is("no-appendfsync-on-rewrite", "yes") {
+                Flush::UnlessSaving
+            } else {
+                Flush::Always
+            },
+            rewrite: if rewrites { Rewrite::Running } else { Rewrite::No },
+            file: AppendOnlyFile {
+                at_rest: is_at_rest.then(|| bytes("aof_current_size")),
+                syncing,
+                delays: bytes("aof_delayed_fsync").saturating_add(bytes("aof_rewrites")),
             },
             replicas: get("connected_slaves").parse().unwrap_or(0),
             memory: (limit > 0).then_some((used, limit)),
@@ -89,6 +131,20 @@ impl Server {
             address.clone_into(there);
         }
         self
+    }
+
+    /// The same server, which was like this `before`: `INFO` does not tell the first rewrite from
+    /// the later ones.
+    pub(super) fn after(mut self, before: &Self) -> Self {
+        if self.rewrite == Rewrite::Running && (!before.aof || before.rewrite == Rewrite::First) {
+            self.rewrite = Rewrite::First;
+        }
+        self
+    }
+
+    /// True if every write is on its disk when it is answered.
+    pub fn syncs_every_write(&self) -> bool {
+        self.flush == Flush::Always && self.rewrite != Rewrite::First
     }
 
     /// Settings that may lose data, each with a fix.
@@ -136,35 +192,36 @@ impl Server {
         })
     }
 
-    /// Whether writes must be confirmed to be on disk.
-    ///
-    /// # Errors
-    /// This cannot be determined, with the setting that prevents it.
-    pub fn waits_for_disk(&self) -> Result<bool, String> {
-        let (major, minor, patch) = self.version;
-        if self.flush == Flush::Always {
-            return Ok(false);
-        }
+    /// Why it cannot confirm that a write is on its disk, if so, with the setting that helps.
+    pub fn cannot_confirm(&self, has_waitaof: bool) -> Option<String> {
         if self.flush == Flush::Never {
-            return Err(
+            return Some(
                 "it has appendfsync no, and cannot tell when a write is on its disk: CONFIG SET \
                  appendfsync everysec"
                     .to_owned(),
             );
         }
-        if self.aof && self.version >= WAITAOF {
-            return Ok(true);
-        }
-        Err(format!(
-            "this Redis ({major}.{minor}.{patch}) cannot tell when a write is on its disk: it \
-             needs appendonly yes, appendfsync always and no-appendfsync-on-rewrite no, or \
-             appendonly yes and version 7.2"
-        ))
+        let can = self.flush == Flush::Always || self.aof && has_waitaof;
+        (!can).then(|| {
+            format!(
+                "this server, version {}, cannot tell when a write is on its disk: it needs \
+                 appendonly yes, and either the command WAITAOF (Redis 7.2, Valkey), or \
+                 appendfsync always and no-appendfsync-on-rewrite no, which CONFIG GET must show",
+                self.release
+            )
+        })
     }
 }
 
+/// The server's own version among the fields of `INFO`. Every Valkey also claims to be Redis 7.2.4.
+/// The number comes first, where all releases of `dsctl` look for it.
+pub(super) fn release(fields: &VecMap<&str, &str>) -> Option<String> {
+    let valkey = fields.get("valkey_version").map(|version| format!("{version}{VALKEY}"));
+    valkey.or_else(|| fields.get("redis_version").map(|version| (*version).to_owned()))
+}
+
 pub(super) fn version(text: &str) -> (u32, u32, u32) {
-    let mut parts = text.split('.').map(|part| part.parse().unwrap_or(0));
+    let mut parts = text.split(['.', ' ']).map(|part| part.parse().unwrap_or(0));
     let mut next = || parts.next().unwrap_or(0);
     (next(), next(), next())
 }
@@ -180,7 +237,7 @@ mod tests {
         let server = Server::read(info, &config("always", "no"));
         assert_eq!(server.version, (7, 0, 15));
         assert!(server.master && server.aof);
-        assert_eq!(server.waits_for_disk(), Ok(false));
+        assert!(server.syncs_every_write());
         assert_eq!(server.replicas, 2);
         assert_eq!(server.clone().at("a:1").runs, [("0f3a".to_owned(), "a:1".to_owned())].into());
         assert!(server.unsafe_settings().is_empty());
@@ -190,26 +247,42 @@ mod tests {
     /// Each setting that keeps a write from the disk is named.
     #[test]
     fn how_safe_a_write_can_be() {
-        let of = |version: &str, aof: u8, config: &[String]| {
-            let info = format!("redis_version:{version}\nrole:master\naof_enabled:{aof}\n");
-            Server::read(&info, config).waits_for_disk()
+        let of = |has_waitaof: bool, aof: u8, config: &[String]| {
+            Server::read(&format!("aof_enabled:{aof}\n"), config).cannot_confirm(has_waitaof)
         };
-        assert_eq!(of("7.2.4", 1, &config("everysec", "no")), Ok(true));
-        assert_eq!(
-            of("7.2.4", 1, &config("always", "yes")),
-            Ok(true),
-            "not while it rewrites the file"
-        );
-        assert_eq!(of("7.0.15", 1, &config("always", "no")), Ok(false));
-        for (version, aof, config, names) in [
-            ("7.0.15", 1, config("always", "yes"), "no-appendfsync-on-rewrite no"),
-            ("7.2.4", 1, config("no", "no"), "appendfsync no"),
-            ("7.2.4", 0, config("always", "no"), "appendonly yes"),
-            ("7.0.15", 1, config("everysec", "no"), "version 7.2"),
+        assert_eq!(of(true, 1, &config("everysec", "no")), None);
+        assert_eq!(of(true, 1, &config("always", "yes")), None);
+        assert_eq!(of(true, 1, &[]), None);
+        assert_eq!(of(false, 1, &config("always", "no")), None);
+        for (has_waitaof, aof, config, names) in [
+            (false, 1, config("always", "yes"), "no-appendfsync-on-rewrite no"),
+            (true, 1, config("no", "no"), "appendfsync no"),
+            (true, 0, config("always", "no"), "appendonly yes"),
+            (false, 1, config("everysec", "no"), "WAITAOF"),
+            (false, 1, Vec::new(), "CONFIG GET"),
         ] {
-            let why = of(version, aof, &config).unwrap_err();
+            let why = of(has_waitaof, aof, &config).unwrap();
             assert!(why.contains(names), "{why}");
         }
+    }
+
+    #[test]
+    fn a_file_that_was_just_turned_on_keeps_nothing_until_it_is_written() {
+        let at = |aof: u8, rewrites: u8| {
+            let info = format!("aof_enabled:{aof}\naof_rewrite_in_progress:{rewrites}\n");
+            Server::read(&info, &config("always", "no"))
+        };
+        let first = at(1, 1).after(&at(0, 0));
+        assert!(!first.syncs_every_write() && !at(1, 1).after(&first).syncs_every_write());
+        assert!(at(1, 0).after(&first).syncs_every_write());
+        assert!(at(1, 1).after(&at(1, 0)).syncs_every_write(), "a later rewrite");
+    }
+
+    #[test]
+    fn valkey_has_a_version_of_its_own() {
+        let server = Server::read("redis_version:7.2.4\nvalkey_version:9.1.3\n", &[]);
+        assert_eq!((server.version, server.release.as_str()), ((7, 2, 4), "9.1.3 (Valkey)"));
+        assert_eq!(version(&server.release), (9, 1, 3));
     }
 
     fn config(appendfsync: &str, on_rewrite: &str) -> Vec<String> {

@@ -44,7 +44,7 @@ pub use docker::{
 };
 pub use host::{HostSeen, Occupied, check_host};
 pub use network::LookUp;
-pub use redis::UNSYNCED;
+pub use redis::{UNSYNCED, VALKEY};
 pub use seen::{
     Dial, DialClass, HandedSeen, Listed, NodeSeen, Observations, ProbeSeen, QueuesSeen, RaftSeen,
     Reach, RedisClass, RedisSeen, Silence, WriteSeen, is_missed,

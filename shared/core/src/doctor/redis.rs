@@ -14,6 +14,8 @@ const OLDEST: (u32, u32) = (6, 2);
 
 /// Part of a node's message if Redis does not sync its file.
 pub const UNSYNCED: &str = "; appendfsync no";
+/// Follows the version of a server that is a Valkey.
+pub const VALKEY: &str = " (Valkey)";
 
 /// All checks of Redis.
 pub(super) fn checks(seen: &Observations) -> Vec<Check> {
@@ -56,11 +58,14 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
     let good = users.iter().filter(|(_, redis)| redis.class == RedisClass::Ok);
     let (count, all) = (good.clone().count(), users.len());
     if count == all && silent.is_empty() {
+        let valkey =
+            good.clone().find_map(|(_, redis)| redis.version.as_deref()?.strip_suffix(VALKEY));
+        let valkey = valkey.map_or(String::new(), |version| format!(" (Valkey {version})"));
         let ping = good.filter_map(|(_, redis)| redis.ping_us).max();
         let ping = ping.map_or(String::new(), |us| format!("; a PING takes {us} µs at most"));
         found.push(Check::pass(
             "DS-REDIS-001",
-            format!("Redis answers all {all} nodes that use it{ping}"),
+            format!("Redis{valkey} answers all {all} nodes that use it{ping}"),
         ));
     }
     found

@@ -1,32 +1,29 @@
 //! Writes with a required durability.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::Durability;
 use dsync_core::redis::{Call, Reply};
 use dsync_core::{Code, Fault};
-use redis::Value;
-use redis::aio::MultiplexedConnection;
-use tokio_util::sync::CancellationToken;
 
+use self::confirm::Confirmer;
 use super::{RedisLink, Up};
-use crate::store::redis::connect::{self, ANSWER, CannotConnect, Wire};
 use crate::store::redis::reply::reply;
 use crate::store::redis::script::Script;
-use crate::store::redis::server::Flush;
+use crate::store::redis::server::Server;
+
+mod confirm;
 
 /// Timeout for the confirmation by a replica or a disk.
 pub const CONFIRM: Duration = Duration::from_millis(1_500);
 
-/// Written before a confirmation is asked for.
-const MARK: &str = "dsync:wait";
-
-#[derive(Clone)]
+/// One wait of each kind serves all queues. They are apart, so that a silent replica does not hold
+/// up those who wait for the disk.
+#[derive(Default)]
 pub(super) struct Durable {
-    connection: MultiplexedConnection,
-    broken: CancellationToken,
+    disk: Option<Confirmer>,
+    replica: Option<Confirmer>,
 }
 
 impl RedisLink {
@@ -37,12 +34,12 @@ impl RedisLink {
 
     /// The durability of a write without further requirements.
     pub fn plain(&self) -> Durability {
-        let always = self.server().is_some_and(|server| server.flush == Flush::Always);
+        let always = self.server().as_ref().is_some_and(Server::syncs_every_write);
         if always { Durability::Fsync } else { Durability::Memory }
     }
 
-    /// Checks whether a write can reach this durability, and returns whether it needs a separate
-    /// connection.
+    /// Checks whether a write can reach this durability, and returns whether it must be confirmed:
+    /// see [`run_safely`](Self::run_safely), which may refuse it too.
     ///
     /// # Errors
     /// `InvalidArgument`: not with this store or server; the text has the reason. `Unavailable`:
@@ -52,14 +49,15 @@ impl RedisLink {
         let alone = self.shared.redis.cluster.is_empty();
         let why = match wanted {
             Durability::Memory => return Ok(false),
-            Durability::Fsync if server.flush == Flush::Always => return Ok(false),
-            Durability::Fsync | Durability::Replica if !alone => {
-                "a Redis Cluster cannot confirm it".to_owned()
+            Durability::Fsync if !alone && server.syncs_every_write() => return Ok(false),
+            Durability::Fsync if !alone => {
+                "a Redis Cluster cannot confirm it, unless every master has appendonly yes, \
+                 appendfsync always and no-appendfsync-on-rewrite no"
+                    .to_owned()
             }
-            Durability::Fsync => match server.waits_for_disk() {
-                Ok(waits) => return Ok(waits),
-                Err(why) => why,
-            },
+            Durability::Replica if !alone => "a Redis Cluster cannot confirm it".to_owned(),
+            // Even with `appendfsync always`: that may have been changed since the last look.
+            Durability::Fsync => return Ok(true),
             Durability::Replica if server.replicas > 0 => return Ok(true),
             // After a failover, the replicas soon follow the new master.
             Durability::Replica if !self.shared.redis.sentinels.is_empty() => {
@@ -68,13 +66,13 @@ impl RedisLink {
             Durability::Replica => "this Redis has no replica".to_owned(),
             Durability::Quorum => "only STORE=raft has a quorum".to_owned(),
         };
-        Err(Fault::new(Code::InvalidArgument, format!("durability {}: {why}", wanted.as_str())))
+        Err(refusal(wanted, &why))
     }
 
     /// Calls a script whose writes can then be waited for.
     ///
     /// # Errors
-    /// See [`run`](Self::run).
+    /// See [`run`](Self::run). `InvalidArgument`: the server cannot confirm it.
     ///
     /// # Cancel safety
     /// See [`run`](Self::run).
@@ -85,61 +83,51 @@ impl RedisLink {
         wanted: Durability,
     ) -> Result<(Reply, Written), Fault> {
         let up = self.up()?;
-        let durable = self.durable(&up).await?;
-        let mut wire = Wire::One(durable.connection.clone());
-        let value = self.call((&up, &durable.broken), &mut wire, script, call).await?;
-        Ok((reply(value), Written { link: self.clone(), up, durable, wanted }))
+        let confirmer = self.confirmer(&up, wanted).await?;
+        if wanted == Durability::Fsync
+            && let Some(why) = up.server.lock().cannot_confirm(confirmer.has_waitaof)
+        {
+            return Err(refusal(wanted, &why));
+        }
+        let mut wire = up.met.wire.clone();
+        let value = self.call((&up, &up.broken), &mut wire, script, call).await?;
+        Ok((reply(value), Written { link: self.clone(), confirmer, wanted }))
     }
 
-    async fn durable(&self, up: &Up) -> Result<Durable, Fault> {
-        let mut open = up.durable.lock().await;
-        if let Some(durable) = open.as_ref().filter(|durable| !durable.broken.is_cancelled()) {
-            return Ok(durable.clone());
+    async fn confirmer(&self, up: &Up, wanted: Durability) -> Result<Confirmer, Fault> {
+        let mut durable = up.durable.lock().await;
+        let Durable { disk, replica } = durable.get_or_insert_default();
+        let open = if wanted == Durability::Fsync { disk } else { replica };
+        if let Some(confirmer) = open.as_ref().filter(|confirmer| confirmer.is_running()) {
+            return Ok(confirmer.clone());
         }
-        let not_now = |why| match why {
-            CannotConnect::NotNow(fault) => fault,
-            CannotConnect::Refused(why) => Fault::unavailable(why),
-        };
-        let (connection, _) =
-            connect::one(&self.shared.redis, ANSWER + CONFIRM).await.map_err(not_now)?;
-        let durable = Durable { connection, broken: CancellationToken::new() };
-        *open = Some(durable.clone());
-        Ok(durable)
+        let server = up.server.lock().clone();
+        let confirmer = Confirmer::start(self.shared.redis.clone(), server, wanted).await?;
+        Ok(open.insert(confirmer).clone())
     }
+}
+
+fn refusal(wanted: Durability, why: &str) -> Fault {
+    Fault::new(Code::InvalidArgument, format!("durability {}: {why}", wanted.as_str()))
 }
 
 /// The result of a script whose durability is not confirmed yet.
 pub struct Written {
     link: RedisLink,
-    up: Arc<Up>,
-    durable: Durable,
+    confirmer: Confirmer,
     wanted: Durability,
 }
 
 impl Written {
     /// Waits for the required durability, up to the timeout; returns the one that was reached.
     pub async fn reached(self) -> Durability {
-        let Self { link, up, durable, wanted } = self;
-        let mut wait = redis::cmd(if wanted == Durability::Fsync { "WAITAOF" } else { "WAIT" });
-        wait.arg(1);
-        if wanted == Durability::Fsync {
-            wait.arg(0);
+        if self.confirmer.confirm().await {
+            self.wanted
+        } else if self.wanted == Durability::Fsync {
+            Durability::Memory
+        } else {
+            self.link.plain()
         }
-        wait.arg(u64::try_from(CONFIRM.as_millis()).unwrap_or(1_000));
-        let mut wire = Wire::One(durable.connection);
-        // Since version 7.2, Redis waits for what this connection has written. A repeated push has written nothing.
-        let mut mark = redis::cmd("SET");
-        mark.arg(MARK).arg(1).arg("PX").arg(1_000);
-        if link.send((&up, &durable.broken), &mut wire, &mark).await.is_err() {
-            return link.plain();
-        }
-        let confirmed = match link.send((&up, &durable.broken), &mut wire, &wait).await {
-            Ok(Value::Int(count)) => count > 0,
-            Ok(Value::Array(counts)) => matches!(counts.first(), Some(Value::Int(1..))),
-            // It was written, but its durability is unknown.
-            Ok(_) | Err(_) => false,
-        };
-        if confirmed { wanted } else { link.plain() }
     }
 }
 
