@@ -256,16 +256,24 @@ async fn a_replica_has_what_is_confirmed_and_all_queues_share_the_wait() {
         (replicas(redis.port()) == 1 && reached == Ok(Durability::Replica)).then_some(())
     };
     cluster.wait_until("the replica to be in step", is_ready).await;
-    let all = |name: &str| join_all((0..32).map(|number| push(format!("{name}-{number}-q"))));
-    for (number, reached) in all("there").await.into_iter().enumerate() {
+    let has = |server: &Redis, queue: &str| {
         let mut keys = redis::cmd("KEYS");
-        keys.arg(format!("*there-{number}-q*"));
-        let keys: Vec<String> = keys.query(&mut replica.connection()).unwrap();
-        assert!(reached != Ok(Durability::Replica) || !keys.is_empty(), "{number}");
-    }
+        let keys = keys.arg(format!("*{queue}*")).query::<Vec<String>>(&mut server.connection());
+        !keys.unwrap().is_empty()
+    };
     replica.stop();
+    assert_eq!(push("frozen".to_owned()).await, Ok(Durability::Memory));
     let before = calls(&redis, "wait");
-    assert_eq!(all("frozen").await, vec![Ok(Durability::Memory); 32]);
+    let queues: Vec<String> = (0..32).map(|number| format!("the-{number}-queue")).collect();
+    let thaw = async {
+        let are_stored = async || queues.iter().all(|queue| has(&redis, queue)).then_some(());
+        cluster.wait_until("all pushes to wait for the replica", are_stored).await;
+        replica.cont();
+    };
+    let (reached, ()) = tokio::join!(join_all(queues.iter().cloned().map(push)), thaw);
+    for (queue, reached) in queues.iter().zip(reached) {
+        assert!(reached.unwrap() != Durability::Replica || has(&replica, queue), "{queue}");
+    }
     let waits = calls(&redis, "wait") - before;
     assert!(waits < 16, "{waits} waits for 32 queues");
 }

@@ -38,8 +38,12 @@ async fn a_service_that_lets_nobody_read_its_settings() {
     let cluster = start(1, at(&redis)).await;
     cluster.dsctl(&["queue", "push", "q", "hello"]).await.expect(0);
     let push = ["queue", "push", "q", "safe", "--durability", "fsync"];
-    let refused = cluster.dsctl(&push).await;
-    assert!(refused.expect(64).stderr.contains("no-appendfsync-on-rewrite no"), "{refused}");
+    let pushed = cluster.dsctl(&push).await;
+    if redis::cmd("WAITAOF").arg(&[0, 0, 0]).exec(&mut redis.connection()).is_ok() {
+        assert!(pushed.expect(0).stdout.contains("fsync"), "{pushed}");
+    } else {
+        assert!(pushed.expect(64).stderr.contains("no-appendfsync-on-rewrite no"), "{pushed}");
+    }
 }
 
 #[tokio::test]
