@@ -46,7 +46,8 @@ pub(super) async fn run(args: &Upgrade, ctx: &Ctx) -> Result<Exit> {
     }
     let upgrades: Vec<_> = told.into_iter().map(|one| one.upgrade).collect();
     ctx.out.show(&upgrade_view::upgrade(&upgrades, &pending(&said)))?;
-    Ok(Exit::Done)
+    let is_whole = upgrades.iter().all(|one| one.left_behind().is_empty());
+    Ok(if is_whole { Exit::Done } else { Exit::Conflict })
 }
 
 /// The raises that are in the logs of the nodes that answered, but not committed.

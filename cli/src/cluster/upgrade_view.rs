@@ -65,6 +65,11 @@ pub(crate) fn upgrade(upgrades: &[Upgrade], pending: &[Pending<'_>]) -> View {
 /// The progress as a sentence.
 fn line(one: &Upgrade) -> String {
     let Upgrade { role, in_force, latest, .. } = one;
+    let behind = one.left_behind();
+    if !behind.is_empty() {
+        let behind = behind.join("; ");
+        return format!("{role}: format {in_force} is active, but {behind}. Upgrade or stop it.");
+    }
     if one.is_finished() {
         return format!("{role}: format {in_force} is active; it is the latest.");
     }

@@ -43,6 +43,8 @@ pub struct NoGroup {
     others: Mutex<Vec<String>>,
     /// Set while more peers have a different store than the same one.
     apart: Arc<AtomicBool>,
+    /// Nodes of this store that answer, but do not support its format: they have no heartbeat.
+    behind: Mutex<Vec<String>>,
 }
 
 impl NoGroup {
@@ -54,7 +56,8 @@ impl NoGroup {
         role: Role,
     ) -> Self {
         let (leadership, others) = (watch::Sender::default(), Mutex::default());
-        Self { cluster, leadership, problems, store, link, role, others, apart: Arc::default() }
+        let (apart, behind) = (Arc::default(), Mutex::default());
+        Self { cluster, leadership, problems, store, link, role, others, apart, behind }
     }
 
     /// Uses this flag to report that more peers have a different store than the same one.
@@ -118,7 +121,17 @@ impl Group for NoGroup {
     }
 
     async fn step(&self, me: &Hello, answers: &[PeerAnswer]) {
-        let peers = answers.iter().filter_map(|answer| answer.hello.as_ref().ok());
+        let earlier = answers.iter().filter(|answer| answer.format < self.link.format());
+        let earlier = earlier.filter_map(|answer| answer.hello.as_ref().ok());
+        let behind = earlier
+            .filter(|peer| peer.role == me.role && me.other_store(peer, &self.store).is_none());
+        *self.behind.lock() = behind.map(|peer| peer.node.to_string()).collect();
+        // Others are only greeted to learn their format: their store is not this node's concern.
+        let counts = |answer: &&PeerAnswer| {
+            let is_alike = |peer: &Hello| peer.version == me.version || peer.cluster == me.cluster;
+            me.members.contains(&answer.address) || answer.hello.as_ref().is_ok_and(is_alike)
+        };
+        let peers = answers.iter().filter(counts).filter_map(|answer| answer.hello.as_ref().ok());
         let all = peers.clone().filter(|peer| peer.role == me.role && peer.node != me.node).count();
         let found: Vec<String> =
             peers.filter_map(|peer| me.other_store(peer, &self.store)).collect();
@@ -202,6 +215,7 @@ impl Group for NoGroup {
         let users = self.link.users().await?;
         let mut mine = users.waits_for(&heard.peers());
         mine.push(heard.node().to_owned());
+        mine.extend(self.behind.lock().iter().cloned());
         let announced = |role, node: &str, address: &str| heard.announced(role, node, address);
         let members = users.members((self.role, &mine), announced);
         let (in_force, by_itself) = (self.link.format(), self.link.is_young());

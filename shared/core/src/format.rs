@@ -132,6 +132,13 @@ impl Upgrade {
         self.members.iter().filter_map(|member| member.lacks(self.latest)).collect()
     }
 
+    /// The members that run although they do not support the active level, with reasons.
+    #[doc(hidden)]
+    pub fn left_behind(&self) -> Vec<String> {
+        let known = self.members.iter().filter(|member| member.up && member.format.is_some());
+        known.filter_map(|member| member.lacks(self.in_force)).collect()
+    }
+
     /// Checks that the upgrade can be finished.
     ///
     /// # Errors
@@ -213,6 +220,16 @@ mod tests {
     fn a_finished_upgrade_lacks_nobody() {
         let done = upgrade(Format(2), vec![member("e", None, false)]);
         assert!(done.is_finished() && !done.is_left_open() && done.missing().is_empty());
+    }
+
+    #[test]
+    fn who_runs_below_the_active_level_is_left_behind() {
+        let fine =
+            [member("a", Some(2), true), member("b", Some(1), false), member("c", None, true)];
+        let all =
+            upgrade(Format(2), fine.into_iter().chain([member("d", Some(1), true)]).collect());
+        assert_eq!(all.left_behind(), ["d runs an earlier version, which supports only format 1"]);
+        assert_eq!(Upgrade { in_force: Format(1), ..all }.left_behind(), [""; 0]);
     }
 
     #[test]

@@ -10,6 +10,7 @@ pub mod doctor;
 pub mod dsctl;
 pub mod family;
 pub mod local;
+pub mod meter;
 pub mod namespace;
 pub mod node;
 pub mod panics;

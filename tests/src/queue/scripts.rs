@@ -1,10 +1,12 @@
 //! The queue's scripts on a connection that blocks.
 
+use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{
-    COMMANDS, Call, Done, READS, Reply, decode, decode_query, encode, encode_query, go_on,
+    COMMANDS, Call, Calls, Done, READS, Reply, decode_query, encode_query, go_on,
 };
 use dsync_core::queue::{Command, Query, Seen};
+use dsync_core::redis::fence::{self, FENCE};
 use redis::{Connection, Value};
 
 use crate::process::Redis;
@@ -27,9 +29,7 @@ impl std::fmt::Debug for Scripts {
 impl Scripts {
     /// Loads the scripts. One call does all of a command, as a step of the machine does: nodes ask again for the rest.
     pub fn load(server: &Redis) -> Self {
-        let few = "MOVED_JOBS = 250\n";
-        assert!(COMMANDS.contains(few), "{few}");
-        Self::load_these(server, &COMMANDS.replace(few, "MOVED_JOBS = 1000\n"), READS)
+        Self::load_these(server, &unbounded(COMMANDS), READS)
     }
 
     /// Loads others.
@@ -58,14 +58,11 @@ impl Scripts {
         commands: &[Command],
         now: Option<u64>,
     ) -> Result<Done, String> {
-        let call = encode(queue, commands, now);
-        let mut woken = false;
+        let mut calls = Calls::new(Format::LATEST, queue, commands);
         loop {
-            let reply = self.call(&self.commands.clone(), &call)?;
-            let mut done = decode(commands, reply)?;
-            woken |= done.woken;
+            let reply = self.call(&self.commands.clone(), &calls.call(now))?;
+            let done = calls.read(reply)?;
             if !done.again {
-                done.woken = woken;
                 return Ok(done);
             }
         }
@@ -106,6 +103,27 @@ impl Scripts {
             answers.push(decode_query(query, replies)?);
         }
         Ok(answers)
+    }
+}
+
+/// The script of commands without its bounds on the work of a call.
+pub fn unbounded(script: &str) -> String {
+    let bounds = [
+        ("MOVED_JOBS = 125\n", "MOVED_JOBS = 1000\n"),
+        ("WORK_MAX = 524288\n", "WORK_MAX = 2^50\n"),
+    ];
+    bounds.iter().fold(script.to_owned(), |script, (bound, instead)| {
+        assert!(script.contains(bound), "{bound}");
+        script.replace(bound, instead)
+    })
+}
+
+/// Fences all keys for that format, as a node does that activates it.
+pub fn fence_all(connection: &mut Connection, format: Format) {
+    let sha: String =
+        redis::cmd("SCRIPT").arg("LOAD").arg(FENCE).query(connection).expect("it compiles");
+    for call in fence::calls(format) {
+        evalsha(&sha, &call).exec(connection).expect("the keys can be fenced");
     }
 }
 

@@ -8,4 +8,5 @@ mod nodes;
 mod raft_backing;
 mod redis_backing;
 mod redis_model;
+mod redis_work;
 mod room;

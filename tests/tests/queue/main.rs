@@ -1,10 +1,12 @@
 //! Job queues on both stores, and faults.
 
+mod expired;
 mod long_log;
 mod raft;
 mod raft_state;
 mod redis;
 mod redis_errors;
+mod redis_fence;
 mod redis_format;
 mod redis_hosted;
 mod redis_losses;
@@ -13,3 +15,4 @@ mod redis_nodes;
 mod redis_pieces;
 mod redis_places;
 mod redis_store;
+mod redis_work;

@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use dsync_core::format::Format;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Command, Outcome, Overflow, Pushed, Settled};
 use dsync_tests::process::{Redis, RedisPlan};
+use dsync_tests::queue::scripts::fence_all;
 use dsync_tests::queue::twins::STATES;
 use dsync_tests::queue::{Random, Scripts, Twins};
 
@@ -179,6 +181,10 @@ async fn random_commands_are_answered_alike() {
     let mut scripts = Scripts::load(&server);
     let mut seen = Seen::new();
     for seed in 0..seeds() {
+        // The keys of the earlier formats, then those of the latest.
+        if seed == seeds() / 2 {
+            fence_all(scripts.connection(), Format::LATEST);
+        }
         if let Err(why) = history(usual(seed), &mut scripts, &mut seen) {
             panic!("{why}");
         }
@@ -255,7 +261,7 @@ const FAULTS: [(&str, &str, &str); 14] = [
         "if s.stale == 0 or #ids == 0 then return ids end",
         "if true then return ids end",
     ),
-    ("a failed job goes to the tail", "enqueue(marks[at] and 'head' or 'tail'", "enqueue('tail'"),
+    ("a failed job goes to the tail", "enqueue(failed and 'head' or 'tail'", "enqueue('tail'"),
     ("a job's life goes on while it is leased", "if life > 0 then", "if false then"),
     ("the last attempt is not the last", "attempts >= most then", "attempts > most then"),
 ];

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Command, NewJob, Outcome, Query, Receipt, Seen, Settled, State};
 use dsync_tests::jobs::Hand;
 use dsync_tests::jobs::hand::{ids, job, receipts};
@@ -13,9 +14,9 @@ use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
 
 const JOBS: usize = 40;
-/// Bytes of each: a script takes about a megabyte, which is 11 of them.
+/// Bytes of each: a script moves about half a megabyte, which is 6 of them.
 const BYTES: usize = 100_000;
-const FITS: usize = 11;
+const FITS: usize = 6;
 const LEASE: Duration = Duration::from_secs(60);
 
 fn reject(receipts: Vec<Receipt>) -> Command {
@@ -38,9 +39,9 @@ fn taken(queue: &Name, scripts: &mut Scripts) -> Vec<Receipt> {
 }
 
 #[tokio::test]
-async fn a_script_moves_and_reads_about_a_megabyte() {
+async fn a_script_moves_and_reads_about_half_a_megabyte() {
     let server = Redis::start(RedisPlan::default()).await;
-    let mut scripts = Scripts::load(&server);
+    let mut scripts = Scripts::load_these(&server, COMMANDS, READS);
     let queue = Name::parse("queue", "large").unwrap();
     let mut left = taken(&queue, &mut scripts);
     while !left.is_empty() {

@@ -1,6 +1,7 @@
 //! The format of a store, as described in [`dsync_core::redis::formats`].
 
 use dsync_core::format::Format;
+use dsync_core::redis::fence::FENCED;
 use dsync_core::redis::formats::{self, Announcement, FORMATS, LAYOUT, YOUNG};
 use redis::{RedisResult, Value};
 
@@ -102,6 +103,24 @@ pub(super) async fn forget(wire: &mut Wire, fields: &[String]) -> RedisResult<()
 pub(super) async fn raise(wire: &mut Wire, format: Format) -> RedisResult<()> {
     set(wire, LAYOUT, &formats::layout(format), false).await?;
     grow_up(wire).await
+}
+
+/// Whether nodes of formats before this one are fenced out of all keys.
+pub(super) async fn is_fenced(wire: &mut Wire, format: Format) -> RedisResult<bool> {
+    Ok(get(wire, FENCED).await? == Some(format.to_string()))
+}
+
+/// Notes that they are.
+pub(super) async fn note_fenced(wire: &mut Wire, format: Format) -> RedisResult<()> {
+    set(wire, FENCED, &format.to_string(), false).await
+}
+
+/// Reads the heartbeats of a role, before or after they were fenced.
+pub(super) async fn signs(wire: &mut Wire, [before, after]: [&str; 2]) -> RedisResult<Value> {
+    let mut kind = redis::cmd("TYPE");
+    kind.arg(before);
+    let is_fenced = kind.query_async::<String>(&mut *wire).await? == "string";
+    hash(wire, if is_fenced { after } else { before }).await
 }
 
 /// From now on, the format is only raised on request.

@@ -1,9 +1,21 @@
-//! Unfinished upgrades.
+//! Unfinished upgrades, and nodes that have missed the end of one.
 
 use super::{Check, Observations};
 
 pub(super) fn checks(seen: &Observations) -> impl Iterator<Item = Check> {
-    seen.upgrades.iter().filter(|one| one.is_left_open()).map(|one| {
+    let missed = seen.upgrades.iter().filter_map(|one| {
+        let behind = Some(one.left_behind()).filter(|behind| !behind.is_empty())?;
+        let (role, in_force) = (one.role, one.in_force);
+        let check =
+            Check::fail("DS-NET-016", format!("a node has missed the upgrade of the {role} nodes"))
+                .because(format!(
+                    "format {in_force} is active, and a node that runs does not support it"
+                ))
+                .evidence(behind)
+                .fix("start this version on that node, or stop it");
+        Some(check)
+    });
+    let open = seen.upgrades.iter().filter(|one| one.is_left_open()).map(|one| {
         let (role, in_force, latest) = (one.role, one.in_force, one.latest);
         let missing = one.missing();
         let first =
@@ -12,5 +24,6 @@ pub(super) fn checks(seen: &Observations) -> impl Iterator<Item = Check> {
             .because(format!("format {in_force} is active, and {latest} is available"))
             .evidence(missing)
             .fix(format!("{first}dsctl cluster upgrade --finish"))
-    })
+    });
+    missed.chain(open)
 }

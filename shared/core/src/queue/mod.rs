@@ -45,6 +45,8 @@
 //!   smaller token first).
 //! - **ttl**: a ready or delayed job whose time to live is over moves to the dead letters (cause
 //!   "expired …") instead of being delivered; a leased one when its delivery fails or is released.
+//!   Since format 3 also if more are over than one sweep takes: a pop ends at such a job, and if it
+//!   has no other, says to ask again at once.
 //! - **Dead letters** keep payload, errors and cause. They are removed by a redrive (attempts,
 //!   errors and ttl start again, at the tail) or by `PurgeDead`, and since format 2 when they are
 //!   older than [`DEAD_MS`] or there are more than [`DEAD_MAX`].

@@ -4,6 +4,7 @@
 use super::machine::Step;
 use super::state::{Bucket, Job, JobNo, Place, Queue, Remembered};
 use super::{BATCH_BYTES_MAX, Delivery, Limits, POP_MEMORY_MS, Popped, Receipt, WITH_ONCE};
+use crate::format::Format;
 use crate::name::Name;
 
 /// The options of a pop.
@@ -14,6 +15,9 @@ pub(super) struct Wish<'a> {
     pub(super) ack: bool,
     pub(super) consumer: &'a Name,
 }
+
+/// The first format in which a pop looks at the end of a job's life itself.
+const WITH_STRICT_TTL: Format = Format(3);
 
 /// Units in the token bucket for one delivery.
 const ONE: u64 = 1_000;
@@ -34,6 +38,11 @@ impl Queue {
         while u64::try_from(taken.len()).unwrap_or(u64::MAX) < allowed {
             let Some((_, no)) = self.order.ready.first() else { break };
             let no = *no;
+            let is_over = self.jobs.get(no).is_some_and(|job| job.expires_ms <= step.now_ms);
+            if is_over && step.format >= WITH_STRICT_TTL {
+                // The sweep has not come to it yet: `next_try` says to ask again at once.
+                break;
+            }
             let size = self.jobs.get(no).map_or(0, Job::bytes);
             if !taken.is_empty() && bytes + size > BATCH_BYTES_MAX {
                 break;

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `dsync:layout` | string | `N/256`: data in format N, in 256 partitions. Nodes refuse a later format |
 //! | `dsync:young` | string | exists while the format is raised automatically, once: the store was empty at first, is still at the first format, and no node of that format has used it |
+//! | `dsync:fenced` | string | the format whose [fence](super::fence) is complete |
 //! | `dsync:formats` | hash | `ROLE/NODE_ID` to an [`Announcement`] |
 //!
 //! Nodes of the first format write only `dsync:layout`. They are detected by heartbeats without an
@@ -22,8 +23,12 @@ pub const LAYOUT: &str = "dsync:layout";
 pub const YOUNG: &str = "dsync:young";
 /// Key of the announcements.
 pub const FORMATS: &str = "dsync:formats";
-/// Keys of the heartbeats of queue and cache nodes.
-pub const SIGNS: [&str; 2] = [queue::redis::SIGNS, cache::redis::SIGNS];
+/// Keys of the heartbeats of queue and cache nodes: before they are [fenced](super::fence), and
+/// after it.
+pub const SIGNS: [[&str; 2]; 2] = [
+    [queue::redis::SIGNS, "dsync:{dsync:members}:beats"],
+    [cache::redis::SIGNS, "dsync:{dsync-cache}:beats"],
+];
 
 /// The layout string of a format.
 pub fn layout(format: Format) -> String {

@@ -6,18 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::Durability;
+use dsync_core::Fault;
 use dsync_core::name::Name;
-use dsync_core::queue::redis::{COMMANDS, Done, Kind, decode, encode_at};
+use dsync_core::queue::redis::{COMMANDS, Done, Kind, StoredAnswers};
 use dsync_core::queue::{BATCH_MAX, Command, Outcome};
-use dsync_core::{Effect, Fault};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::calls::{Confirmation, average, carry_out, keeps_much};
 use crate::roles::queue::waiting::Waiting;
-use crate::store::redis::{RedisLink, Script, Written};
+use crate::store::redis::{RedisLink, Script};
 use crate::task::spawn;
 use crate::telemetry::Metrics;
 
@@ -62,11 +63,11 @@ pub(super) struct Dispatch {
     inner: Arc<Inner>,
 }
 
-struct Inner {
-    link: RedisLink,
-    metrics: Arc<Metrics>,
+pub(super) struct Inner {
+    pub(super) link: RedisLink,
+    pub(super) metrics: Arc<Metrics>,
     waiting: Waiting,
-    script: Script,
+    pub(super) script: Script,
     queues: Mutex<HashMap<Name, mpsc::Sender<Ask>>>,
     /// Whether consumers may wait for a queue at another node.
     shared: Box<dyn Fn(&Name) -> bool + Send + Sync>,
@@ -156,6 +157,8 @@ enum Told {
         looked: bool,
         /// Average size of a delivered job.
         each: Option<usize>,
+        /// It has stored answers that are worth freeing in time.
+        kept: bool,
     },
     Failed,
 }
@@ -179,6 +182,7 @@ struct Task {
     failed: u32,
     /// Approximate size of a delivered job.
     each: usize,
+    answers: StoredAnswers,
 }
 
 impl Task {
@@ -196,6 +200,7 @@ impl Task {
             look: false,
             failed: 0,
             each: 0,
+            answers: StoredAnswers::default(),
         }
     }
 
@@ -330,7 +335,7 @@ impl Task {
     }
 
     fn hear(&mut self, told: Told) {
-        let Told::Done { done, looked, each } = told else {
+        let Told::Done { done, looked, each, kept } = told else {
             let longer = AGAIN.saturating_mul(1 << self.failed.min(8)).min(AGAIN_MAX);
             self.failed = self.failed.saturating_add(1);
             self.due = Some(Instant::now() + if self.is_awaited() { AGAIN } else { longer });
@@ -339,7 +344,9 @@ impl Task {
         self.failed = 0;
         self.each = each.unwrap_or(self.each);
         self.inner.metrics.happened(&done.happened);
-        self.due = done.next_due_ms.map(|ms| Instant::now() + Duration::from_millis(ms.max(1)));
+        let frees = self.answers.next_check_ms(&done, looked, kept);
+        let next = done.next_due_ms.into_iter().chain(frees).min();
+        self.due = next.map(|ms| Instant::now() + Duration::from_millis(ms.max(1)));
         if done.ready > 0 && (done.woken || looked) {
             let ready = usize::try_from(done.ready).unwrap_or(usize::MAX);
             self.inner.waiting.wake(&self.queue, ready);
@@ -347,37 +354,6 @@ impl Task {
         if done.woken && (self.inner.shared)(&self.queue) {
             self.inner.link.tell(self.queue.as_str());
         }
-    }
-}
-
-/// Calls the script with those commands, again as long as it has to clear away first what jobs left behind.
-async fn carry_out(
-    inner: &Inner,
-    queue: &Name,
-    commands: &[Command],
-    wanted: Option<Durability>,
-) -> Result<(Done, Option<Written>), Fault> {
-    let call = encode_at(inner.link.format(), queue, commands, None);
-    let mut woken = false;
-    loop {
-        let safely = match wanted {
-            Some(wanted) => inner.link.can(wanted)?.then_some(wanted),
-            None => None,
-        };
-        let (reply, written) = match safely {
-            Some(wanted) => {
-                let (reply, written) = inner.link.run_safely(&inner.script, &call, wanted).await?;
-                (reply, Some(written))
-            }
-            None => (inner.link.run(&inner.script, &call).await?, None),
-        };
-        let mut done = decode(commands, reply).map_err(|why| nonsense(&why))?;
-        woken |= done.woken;
-        if !done.again {
-            done.woken = woken;
-            return Ok((done, written));
-        }
-        inner.metrics.happened(&done.happened);
     }
 }
 
@@ -390,42 +366,23 @@ async fn call(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> Told {
             let outcomes: Vec<Outcome> = done.outcomes.drain(..).collect();
             let each = average(&outcomes);
             tell(replies, answers(&inner, &commands, outcomes, done.full), inner.link.plain());
-            Told::Done { done, looked, each }
+            Told::Done { done, looked, each, kept: keeps_much(&commands, each.is_some()) }
         }
         Err(fault) => refuse(replies, &fault),
     }
 }
 
-/// Average size of the popped jobs, if any.
-fn average(outcomes: &[Outcome]) -> Option<usize> {
-    let popped = outcomes.iter().filter_map(|outcome| match outcome {
-        Outcome::Popped(popped) => Some(&popped.jobs),
-        Outcome::Invalid(_)
-        | Outcome::LimitReached(_)
-        | Outcome::Pushed(_)
-        | Outcome::Settled(_)
-        | Outcome::Set
-        | Outcome::Moved(_) => None,
-    });
-    let sizes = popped.flatten().map(|job| job.payload.len());
-    let (count, bytes) = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));
-    bytes.checked_div(count)
-}
-
 /// Executed commands that are answered when they have reached their durability.
 struct Unconfirmed {
     inner: Arc<Inner>,
-    written: Option<Written>,
+    written: Confirmation,
     outcomes: Vec<Result<Outcome, Fault>>,
     replies: Replies,
 }
 
 impl Unconfirmed {
     async fn confirm(self) {
-        let reached = match self.written {
-            Some(written) => written.reached().await,
-            None => self.inner.link.plain(),
-        };
+        let reached = self.written.reached().await.unwrap_or_else(|| self.inner.link.plain());
         tell(self.replies, self.outcomes, reached);
     }
 }
@@ -444,7 +401,10 @@ async fn write(
             let outcomes = std::mem::take(&mut done.outcomes);
             let outcomes = answers(&inner, &commands, outcomes, done.full);
             let unconfirmed = Unconfirmed { inner, written, outcomes, replies };
-            (Told::Done { done, looked: false, each: None }, Some(unconfirmed))
+            (
+                Told::Done { done, looked: false, each: None, kept: keeps_much(&commands, false) },
+                Some(unconfirmed),
+            )
         }
         Err(fault) => (refuse(replies, &fault), None),
     }
@@ -456,7 +416,7 @@ fn split(jobs: Vec<Job>) -> (Vec<Command>, Replies) {
     jobs.into_iter().map(|job| (job.command, job.reply)).unzip()
 }
 
-/// The answer for each command. If Redis is full, pushes were not executed.
+/// The answer for each command. If Redis is full, pushes are refused.
 fn answers(
     inner: &Inner,
     commands: &[Command],
@@ -464,8 +424,12 @@ fn answers(
     full: bool,
 ) -> Vec<Result<Outcome, Fault>> {
     let answer = |(command, outcome)| {
-        let refused = full && Kind::of(command) == Kind::Push;
-        if refused { Err(inner.link.out_of_memory()) } else { Ok(outcome) }
+        let refused = matches!(outcome, Outcome::LimitReached(_));
+        if full && refused && Kind::of(command) == Kind::Push {
+            Err(inner.link.out_of_memory())
+        } else {
+            Ok(outcome)
+        }
     };
     commands.iter().zip(outcomes).map(answer).collect()
 }
@@ -489,10 +453,4 @@ fn too_many(queue: &Name) -> Fault {
         "{BACKLOG} commands for queue {queue} are already waiting for Redis; this one was refused"
     );
     Fault::unavailable(text)
-}
-
-fn nonsense(why: &str) -> Fault {
-    tracing::error!("{why}");
-    let text = format!("Redis sent an unexpected reply: {why}");
-    Fault { effect: Effect::Unknown, ..Fault::new(dsync_core::Code::Internal, text) }
 }

@@ -1,5 +1,6 @@
 //! Queues in Redis: any node can serve any queue; the ring determines where consumers wait.
 
+mod calls;
 mod dispatch;
 mod members;
 mod pieces;
@@ -14,7 +15,7 @@ use dsync_core::doubt::Doubt;
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 use dsync_core::queue::redis::{
-    COMMANDS, Call, READS, Reply, decode, decode_query, encode_at, encode_query, go_on,
+    COMMANDS, Call, Calls, READS, Reply, decode, decode_query, encode_query, go_on,
 };
 use dsync_core::queue::{Command, Query, Seen, Stats, WITH_ONCE, partition_of};
 use dsync_core::{Code, Effect, Fault};
@@ -331,7 +332,7 @@ impl RedisQueues {
         let queue = query.queue();
         if let Some(queue) = queue {
             // Process expired leases and delays first.
-            let sweep = encode_at(self.link.format(), queue, &[], None);
+            let sweep = Calls::new(self.link.format(), queue, &[]).call(None);
             let swept = self.link.run(commands, &sweep).await;
             if let Ok(done) = decode(&[], swept.map_err(seen_nothing)?) {
                 self.desk.metrics.happened(&done.happened);

@@ -1,7 +1,8 @@
 //! Splits commands that move many jobs: while Redis executes a call, it does nothing else, so one
-//! call moves about a megabyte between jobs and dead letters.
+//! call moves about half a megabyte between jobs and dead letters.
 
 use dsync_core::name::Name;
+use dsync_core::queue::redis::SETTLED_TOGETHER;
 use dsync_core::queue::{Command, Outcome};
 use dsync_core::{Effect, Fault};
 
@@ -12,6 +13,9 @@ impl Store for Dispatch {
     async fn submit(&self, queue: Name, command: Command) -> Result<Outcome, Fault> {
         if let Some(settled) = settle(self, &queue, &command).await? {
             return Ok(settled);
+        }
+        if matches!(command, Command::GiveBack { .. }) {
+            return give_back(self, &queue, &command).await;
         }
         let (mut moved, mut piece) = (0, 0);
         while let Some(rest) = command.rest(piece, moved) {
@@ -34,8 +38,18 @@ impl Store for Dispatch {
     }
 }
 
-/// Maximum number of receipts that one call settles, as in the script.
-const TOGETHER: usize = 250;
+/// Gives back the jobs of a pop, as many at a time as one call settles.
+async fn give_back(dispatch: &Dispatch, queue: &Name, command: &Command) -> Result<Outcome, Fault> {
+    let mut moved = 0;
+    loop {
+        let (outcome, _) = dispatch.submit_safely(queue, command.clone(), None).await?;
+        let Outcome::Moved(some) = outcome else { return Ok(outcome) };
+        moved += some;
+        if usize::try_from(some).is_ok_and(|some| some < SETTLED_TOGETHER) {
+            return Ok(Outcome::Moved(moved));
+        }
+    }
+}
 
 /// Settles deliveries; `None`: the command does not settle any. A call that has moved enough leaves
 /// the remaining receipts unanswered and unchanged.
@@ -48,8 +62,8 @@ async fn settle(
 ) -> Result<Option<Outcome>, Fault> {
     let count = command.items();
     let mut pieces = Vec::new();
-    for first in (0..count).step_by(TOGETHER).rev() {
-        let (last, mut piece) = (count.min(first + TOGETHER), Vec::new());
+    for first in (0..count).step_by(SETTLED_TOGETHER).rev() {
+        let (last, mut piece) = (count.min(first + SETTLED_TOGETHER), Vec::new());
         while let Some(rest) = command.part(first + piece.len()..last) {
             match dispatch.submit_safely(queue, rest, None).await {
                 Ok((Outcome::Settled(some), _)) => piece.extend(some),

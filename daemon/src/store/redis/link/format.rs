@@ -2,7 +2,9 @@
 
 use dsync_core::Fault;
 use dsync_core::format::Format;
+use dsync_core::redis::fence::{self, FENCE, WITH_FENCE};
 use dsync_core::redis::formats::{Announcement, FORMATS, SIGNS, Users};
+use futures::future::join_all;
 use redis::RedisResult;
 
 use super::{RedisLink, Up};
@@ -10,6 +12,10 @@ use crate::store::redis::connect::Wire;
 use crate::store::redis::fault::judge;
 use crate::store::redis::format::{self, Standing};
 use crate::store::redis::reply::reply;
+use crate::store::redis::script::Script;
+
+/// Number of calls in parallel that fence keys, so that other requests are not delayed.
+const FENCED_TOGETHER: usize = 8;
 
 impl RedisLink {
     fn standing(&self) -> Option<Standing> {
@@ -61,6 +67,10 @@ impl RedisLink {
             Ok(Ok(now)) => {
                 self.shared.known.lock().standing = Some(now);
                 self.introduce(&up.met.wire).await;
+                // Whoever raised the format may have stopped halfway, or the data was replaced.
+                if let Err(fault) = self.fence(now.format).await {
+                    tracing::debug!(%fault, "cannot fence nodes of earlier formats out yet");
+                }
                 true
             }
             // The next connection is refused with the reason.
@@ -79,8 +89,8 @@ impl RedisLink {
         let read = async {
             let announced = format::hash(&mut wire, FORMATS).await?;
             let [queue, cache] = SIGNS;
-            let queue = format::hash(&mut wire, queue).await?;
-            let cache = format::hash(&mut wire, cache).await?;
+            let queue = format::signs(&mut wire, queue).await?;
+            let cache = format::signs(&mut wire, cache).await?;
             RedisResult::Ok(Users::read(reply(announced), [reply(queue), reply(cache)]))
         };
         read.await.map_err(|error| judge(&up.met.address, &error).fault)
@@ -107,7 +117,27 @@ impl RedisLink {
         let raised = format::raise(&mut up.met.wire.clone(), format).await;
         raised.map_err(|error| judge(&up.met.address, &error).fault)?;
         self.shared.known.lock().standing = Some(Standing { format, young: false });
-        Ok(())
+        self.fence(format).await
+    }
+
+    /// Makes the scripts of earlier formats fail, unless that was done: see [`fence`].
+    async fn fence(&self, format: Format) -> Result<(), Fault> {
+        if format < WITH_FENCE {
+            return Ok(());
+        }
+        let up = self.up()?;
+        let mut wire = up.met.wire.clone();
+        let judged = |error| judge(&up.met.address, &error).fault;
+        if format::is_fenced(&mut wire, format).await.map_err(judged)? {
+            return Ok(());
+        }
+        let script = Script::new(FENCE);
+        for some in fence::calls(format).chunks(FENCED_TOGETHER) {
+            for done in join_all(some.iter().map(|call| self.run(&script, call))).await {
+                done?;
+            }
+        }
+        format::note_fenced(&mut wire, format).await.map_err(judged)
     }
 
     /// Called when a node of the first format is detected: from now on, the format is only raised

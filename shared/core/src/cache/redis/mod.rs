@@ -27,18 +27,23 @@ use super::view::Member;
 
 /// The script for commands and heartbeats.
 pub const COMMANDS: &str = concat!(
+    include_str!("../../redis/lua/format.lua"),
     include_str!("lua/common.lua"),
     include_str!("lua/write.lua"),
     include_str!("lua/main.lua"),
 );
 
 /// The script for reads. It writes nothing.
-pub const READS: &str = concat!(include_str!("lua/common.lua"), include_str!("lua/read.lua"));
+pub const READS: &str = concat!(
+    include_str!("../../redis/lua/format.lua"),
+    include_str!("lua/common.lua"),
+    include_str!("lua/read.lua")
+);
 
 /// The key that all others are derived from.
 pub const KEY: &str = "dsync:{dsync-cache}:s";
 
-/// The key with the heartbeats.
+/// The key with the heartbeats, before format 3.
 pub const SIGNS: &str = "dsync:{dsync-cache}:b";
 
 /// The member that sent a heartbeat; `None`: it cannot be read.

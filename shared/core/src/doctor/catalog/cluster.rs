@@ -139,7 +139,8 @@ pub(super) const CHECKS: &[Entry] = &[
         "upgrades are finished",
         "The nodes still write data that the earlier version can read, so that you can go back to \
          it. Until the upgrade is finished, new formats and corrected rules of locks, queues and \
-         the cache are not active.",
+         the cache are not active. It is a failure if a node runs that does not support the active \
+         format: it cannot serve.",
     ),
     check(
         "DS-NET-017",

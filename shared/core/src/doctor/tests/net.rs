@@ -50,9 +50,10 @@ fn an_upgrade_that_nobody_finished() {
     assert_eq!(report.root_cause.unwrap().fix, fix);
     let check = report.checks.iter().find(|check| check.is_finding()).unwrap();
     assert!(check.evidence[1].starts_with("lock-3 runs an earlier version"), "{check:?}");
-    for closed in
-        [Upgrade { in_force: Format(2), ..open.clone() }, Upgrade { by_itself: true, ..open }]
-    {
+    let missed = Upgrade { in_force: Format(2), ..open.clone() };
+    let seen = Observations { upgrades: vec![missed.clone()], ..healthy() };
+    root_is(&seen, Verdict::Failed, "DS-NET-016", None);
+    for closed in [Upgrade { members: Vec::new(), ..missed }, Upgrade { by_itself: true, ..open }] {
         let seen = Observations { upgrades: vec![closed], ..healthy() };
         assert!(diagnose(&seen, Scope::Cluster).is_healthy());
     }

@@ -12,7 +12,7 @@ use crate::redis::reply::{Read, Reply};
 /// The result of a call of the command script.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Done {
-    /// One outcome per command, in the same order.
+    /// One outcome per command, in the same order; see `again`.
     pub outcomes: Vec<Outcome>,
     /// Number of ready jobs now.
     pub ready: u64,
@@ -28,7 +28,8 @@ pub struct Done {
     /// Redis is full: commands that add jobs were refused with `LimitReached`. The others were
     /// executed.
     pub full: bool,
-    /// No command was carried out, for there was much to clear away first: the same call goes on with that.
+    /// The call has had enough to do, and left commands to the next one. They have no outcome; the
+    /// last outcome may be that of the first jobs of a push.
     pub again: bool,
 }
 
@@ -48,19 +49,19 @@ pub fn decode(commands: &[Command], reply: Reply) -> Result<Done, String> {
     };
     let runs = runs(commands);
     let mut full = false;
-    let again = answers == Reply::Bytes(b"again".to_vec());
-    if again {
-        outcomes.clear();
-    } else if answers == Reply::Bytes(b"full".to_vec()) {
+    // The number of outcomes, if commands are left.
+    let mut ends = None;
+    if answers == Reply::Bytes(b"full".to_vec()) {
         let text = format!("the limit of {PARTITION_QUEUES_MAX} queues in a partition is reached");
         for place in runs.iter().flat_map(|run| &run.places) {
             set(*place, Outcome::LimitReached(text.clone()));
         }
     } else {
         let answers = answers.list()?;
-        if answers.len() != runs.len() {
+        if answers.len() > runs.len() {
             return Err(format!("{} answers to {} runs", answers.len(), runs.len()));
         }
+        ends = runs.get(answers.len()).and_then(|run| run.places.first().copied());
         for (run, answer) in runs.iter().zip(answers) {
             if run.kind == Kind::Push && answer == Reply::Bytes(b"memory".to_vec()) {
                 full = true;
@@ -69,9 +70,12 @@ pub fn decode(commands: &[Command], reply: Reply) -> Result<Done, String> {
                 continue;
             }
             let of_run = outcomes_of(run, commands, answer, now_ms)?;
+            let cut = cut_at(run, commands, &of_run);
             run.places.iter().zip(of_run).for_each(|(place, outcome)| set(*place, outcome));
+            ends = cut.or(ends);
         }
     }
+    outcomes.truncate(ends.unwrap_or(commands.len()));
     Ok(Done {
         outcomes,
         ready: ready.count()?,
@@ -85,8 +89,21 @@ pub fn decode(commands: &[Command], reply: Reply) -> Result<Done, String> {
             outlived: outlived.count()?,
         },
         full,
-        again,
+        again: ends.is_some(),
     })
+}
+
+/// Whether that is the outcome of only the first jobs of a push.
+pub(super) fn is_partial(command: &Command, outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Pushed(jobs) if jobs.len() < command.items())
+}
+
+/// The number of commands that have an outcome, if the call has ended within this run.
+fn cut_at(run: &Run, commands: &[Command], outcomes: &[Outcome]) -> Option<usize> {
+    let partial = run.places.iter().zip(outcomes).find(|(place, outcome)| {
+        commands.get(**place).is_some_and(|command| is_partial(command, outcome))
+    });
+    partial.map(|(place, _)| place + 1).or_else(|| run.places.get(outcomes.len()).copied())
 }
 
 /// The outcome of a command that was not sent. For the others it is replaced.

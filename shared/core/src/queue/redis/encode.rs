@@ -17,18 +17,25 @@ use crate::redis::bytes::{put, put_sized};
 /// Redis's clock is used; `now_ms` is for tests with their own clock.
 ///
 /// # Limits
-/// Redis does nothing else meanwhile, so use at most 1 000 jobs, receipts and pops together.
+/// Redis does nothing else meanwhile, so a call may leave commands to [the next](super::Calls).
 pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
-    encode_at(Format::LATEST, queue, commands, now_ms)
+    encode_at(Format::LATEST, queue, (commands, None), now_ms)
 }
 
-/// The same while that format is in force.
-pub fn encode_at(format: Format, queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
+/// The same while that format is in force. `resumed`: these commands are what a call has left, and
+/// the first one is a push without so many jobs, which are answered already.
+pub(super) fn encode_at(
+    format: Format,
+    queue: &Name,
+    (commands, resumed): (&[Command], Option<usize>),
+    now_ms: Option<u64>,
+) -> Call {
     let runs = runs(commands);
     // Redis refuses only these when it is full.
     let brings = if runs.iter().any(|run| run.kind == Kind::Push) { "P" } else { "" };
-    let first = if format < WITH_ONCE { "1" } else { "" };
-    let how = format!("{brings}{first}").into_bytes();
+    let first = if format < WITH_ONCE { "F" } else { "" };
+    let resumed = resumed.map(|jobs| jobs.to_string()).unwrap_or_default();
+    let how = format!("{brings}{first}{resumed}").into_bytes();
     let mut args = vec![clock(now_ms), queue.as_str().as_bytes().to_vec(), how];
     for run in &runs {
         encode_run(&mut args, commands, run);

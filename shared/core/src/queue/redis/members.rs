@@ -6,9 +6,10 @@ use crate::redis::Call;
 use crate::redis::reply::{Read, Reply};
 
 /// The member script.
-pub const MEMBERS: &str = include_str!("lua/members.lua");
+pub const MEMBERS: &str =
+    concat!(include_str!("../../redis/lua/format.lua"), include_str!("lua/members.lua"));
 
-/// The key with the heartbeats.
+/// The key with the heartbeats, before format 3; the script derives the later one from it.
 pub const SIGNS: &str = "dsync:members";
 /// After this time without a heartbeat, a node is no longer shown.
 const FORGET_MS: u64 = 60_000;

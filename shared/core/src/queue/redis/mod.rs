@@ -9,6 +9,9 @@
 //!   no token twice.
 //! - Time is that of Redis and may go back with its clock: leases and delays are then longer by as
 //!   much, none is shorter.
+//! - A call does a few milliseconds of work, and [`Calls`] asks again for the rest: so a push that
+//!   drops many jobs takes several steps, and a sweep more than in the machine. Of the leases that
+//!   are over it ends the latest first, so that their jobs keep their order.
 //! - A partition holds [`PARTITION_QUEUES_MAX`] queues; the machine counts all queues together.
 //! - A job that outlives its time leaves its entry in a list behind. A call comes across 2 000 such entries at most:
 //!   a pop that finds no other gives nothing, and says to ask again at once; one that has found some gives no more;
@@ -18,6 +21,7 @@
 //! See `lua/common.lua`. All keys of a partition have the same hash tag, so that a call affects
 //! only one node of a Redis Cluster.
 
+mod calls;
 mod decode;
 mod encode;
 mod members;
@@ -25,8 +29,9 @@ mod query;
 mod record;
 mod runs;
 
+pub use calls::{Calls, StoredAnswers};
 pub use decode::{Done, decode};
-pub use encode::{encode, encode_at};
+pub use encode::encode;
 pub use members::{MEMBERS, SIGNS, decode_beats, encode_beat};
 pub use query::{decode_query, encode_query, go_on};
 pub use runs::Kind;
@@ -40,8 +45,13 @@ use crate::name::Name;
 /// it.
 pub const PARTITION_QUEUES_MAX: usize = 256;
 
+/// Maximum number of receipts of a nack, reject, release or extend that one call settles.
+pub const SETTLED_TOGETHER: usize = 125;
+
 /// The command script. Redis identifies it by its SHA-1.
 pub const COMMANDS: &str = concat!(
+    include_str!("../../redis/lua/format.lua"),
+    include_str!("lua/names.lua"),
     include_str!("lua/common.lua"),
     include_str!("lua/state.lua"),
     include_str!("lua/dead.lua"),
@@ -56,6 +66,8 @@ pub const COMMANDS: &str = concat!(
 
 /// The read script. It writes nothing.
 pub const READS: &str = concat!(
+    include_str!("../../redis/lua/format.lua"),
+    include_str!("lua/names.lua"),
     include_str!("lua/none.lua"),
     include_str!("lua/common.lua"),
     include_str!("lua/read.lua"),
@@ -70,8 +82,8 @@ fn prefix(partition: u16) -> String {
     format!("dsync:{{p{partition:03}}}:")
 }
 
-/// The key with the names of a partition's queues.
-fn names_key(partition: u16) -> Vec<u8> {
+/// The key with the names of a partition's queues, before format 3.
+pub(crate) fn names_key(partition: u16) -> Vec<u8> {
     // The keys of a queue have one more colon, so they cannot conflict with this one.
     format!("{}queues", prefix(partition)).into_bytes()
 }
@@ -128,6 +140,7 @@ mod tests {
             format!("BATCH_BYTES_MAX = {BATCH_BYTES_MAX}\n"),
             format!("ERRORS_KEPT = {ERRORS_KEPT}\n"),
             format!("DEAD_MAX = {DEAD_MAX}\n"),
+            format!("MOVED_JOBS = {SETTLED_TOGETHER}\n"),
             format!("DEAD_MS = {DEAD_MS}\n"),
             format!("POP_MEMORY_MS = {POP_MEMORY_MS}\n"),
             format!("SLICE_MS = {}\n", crate::queue::answers::SLICE_MS),

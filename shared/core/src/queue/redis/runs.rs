@@ -1,6 +1,6 @@
 //! Groups adjacent commands that the script can execute together.
 
-use crate::queue::{BATCH_MAX, Command, check};
+use crate::queue::{BATCH_BYTES_MAX, BATCH_MAX, Command, check};
 
 /// Kinds of commands that are executed together, in the best order for the commands of one call:
 /// pushes before pops, and all commands of a kind together.
@@ -30,7 +30,7 @@ pub(super) struct Run {
 /// The groups of the valid commands, in order.
 pub(super) fn runs(commands: &[Command]) -> Vec<Run> {
     let mut all: Vec<Run> = Vec::new();
-    let mut size = 0;
+    let (mut size, mut bytes) = (0, 0);
     for (place, command) in commands.iter().enumerate() {
         if check(command).is_err() {
             continue;
@@ -38,13 +38,15 @@ pub(super) fn runs(commands: &[Command]) -> Vec<Run> {
         let (kind, items) = (Kind::of(command), command.items().max(1));
         let once = matches!(command, Command::Once { .. });
         let joins = |run: &Run| (run.kind, run.once) == (kind, once) && kind != Kind::Single;
+        let more = command.size();
+        let fits = size + items <= BATCH_MAX && bytes + more <= BATCH_BYTES_MAX;
         match all.last_mut() {
-            Some(run) if joins(run) && size + items <= BATCH_MAX => {
-                size += items;
+            Some(run) if joins(run) && fits => {
+                (size, bytes) = (size + items, bytes + more);
                 run.places.push(place);
             }
             _ => {
-                size = items;
+                (size, bytes) = (items, more);
                 all.push(Run { kind, once, places: vec![place] });
             }
         }

@@ -15,12 +15,15 @@
 --   x      ZSET    KEY -> ms when its time is over: Redis drops `k:KEY` by itself, a sweep the rest
 --   y      HASH    KEY -> tags of those in `x`
 --
+-- Since format 3, `s` is called `state`, and `b` `beats`.
+--
 -- OUTCOME: S set, D0 D1 deleted, N<sum>, U<version> unmet, X no number, O overflow, P put.
 
 local call, pcall, unpack = redis.call, redis.pcall, unpack
 local sub, find, match, gmatch = string.sub, string.find, string.match, string.gmatch
 
-local S, base = KEYS[1], sub(KEYS[1], 1, -2)
+local base = slot
+local S, B = base .. (fenced and 'state' or 's'), base .. (fenced and 'beats' or 'b')
 local N, X, Y = base .. 'n', base .. 'x', base .. 'y'
 
 local time = call('TIME')

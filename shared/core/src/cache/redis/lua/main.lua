@@ -1,7 +1,8 @@
 -- Fences, views and signs of life; and the way through a call.
 
 local FORGET_MS = 60000
-local SWEEP_LIVE = 2000
+-- Entries of lists that a heartbeat removes.
+local SWEEP_LIVE = 3000
 
 -- Redis refuses what takes memory if it is the first write of a script and the memory is full. This
 -- is one that takes none: what follows is small, and must be possible then too.
@@ -52,7 +53,7 @@ end
 
 -- L, node, count, member, whether it leaves
 local function live()
-  local B, node, member = base .. 'b', ARGV[2], ARGV[4]
+  local node, member = ARGV[2], ARGV[4]
   -- Who asks knows its own sign: what stood there tells of another process of its name.
   local before = call('HGET', B, node)
   small()

@@ -1,7 +1,10 @@
 -- Writes of one key.
 
 local GONE_MS = 60000
-local SWEEP = 8
+-- Entries of lists that a write removes: more than it can add.
+local SWEEP = 64
+-- Lists that have every key with a time to live: `n`, `x` and `y`.
+local LISTS = 3
 
 local key, record, gone, present, id
 
@@ -17,16 +20,31 @@ local function forget(name)
   call('HDEL', Y, name)
 end
 
+-- Forgets keys whose time is over, until about so many entries of lists are removed: a key is in that of each of its
+-- tags too. One command takes all of them out of a list.
 local function sweep(most)
-  local over = call('ZRANGEBYSCORE', X, '-inf', '(' .. integer(now), 'LIMIT', 0, most)
+  local over = call('ZRANGEBYSCORE', X, '-inf', '(' .. integer(now), 'LIMIT', 0, math.ceil(most / LISTS))
+  local names, tagged = {}, {}
   for _, name in ipairs(over) do
+    if most <= 0 then break end
+    most = most - LISTS
     if call('EXISTS', base .. 'k:' .. name) == 1 then
       -- The clock went back, perhaps: another time.
       call('ZADD', X, integer(now + 1000), name)
     else
-      forget(name)
+      names[#names + 1] = name
+      for tag in gmatch(call('HGET', Y, name) or '', '[^\n]+') do
+        local list = tagged[tag] or {}
+        list[#list + 1], tagged[tag] = name, list
+        most = most - 1 - #tag / 128
+      end
     end
   end
+  if #names == 0 then return end
+  for tag, list in pairs(tagged) do call('ZREM', base .. 't:' .. tag, unpack(list)) end
+  call('ZREM', N, unpack(names))
+  call('ZREM', X, unpack(names))
+  call('HDEL', Y, unpack(names))
 end
 
 -- What the key holds; `sent`: that is what the caller sent.

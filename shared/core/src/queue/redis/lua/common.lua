@@ -1,12 +1,12 @@
 -- One queue of dsync in Redis. What is common to the script of commands and that of reads.
 --
 -- KEYS[1] is the queue's `c`; all its keys are named alike but for what follows the last colon, and
--- have one hash tag, so that they are on one node of a cluster. KEYS[2] names the queues of the
+-- have one hash tag, so that they are on one node of a cluster. NAMES has the queues of the
 -- partition. Numbers are big-endian, so that the order of bytes is that of numbers; Lua's are exact
 -- up to 2^53, which milliseconds and microseconds of this epoch do not reach. Ids are 16 bytes.
 --
---   c    HASH    s: the counters of STATE; p: why it is paused; l: its limits, packed, unless they are
---                the default; d: the slices of time of `t`
+--   c    HASH    S, before format 3 s: the counters of STATE; p: why it is paused; l: its limits, packed, unless
+--                they are the default; d: the slices of time of `t`
 --   b    HASH    id -> RECORD of every job that is ready, delayed or leased
 --   r0-9 LIST    ids that are ready, by priority; entries that `g` counts are passed over. The first one stands
 --                for a job, unless UNTRIMMED says that a call had to stop before it came to one
@@ -45,9 +45,8 @@ local HEAD_BYTES = 41
 local STATE = '>I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8'
 -- Arguments of one call of Redis, below what Lua's stack holds; even, for pairs.
 local CHUNK = 1000
--- Records of one HMGET, which may be half a megabyte each.
-local RECORDS = 64
 
+local COUNTERS = fenced and 'S' or 's'
 local base = sub(KEYS[1], 1, -2)
 local C, B, L, W, Z = KEYS[1], base .. 'b', base .. 'l', base .. 'w', base .. 'z'
 local M, E, D, X, G = base .. 'm', base .. 'e', base .. 'd', base .. 'x', base .. 'g'
@@ -68,14 +67,13 @@ local function integer(number)
 end
 
 -- HMGET or ZMSCORE of many, in one table; what is not there is false.
-local function fetch(name, key, fields, chunk)
+local function fetch(name, key, fields)
   local count = #fields
-  chunk = chunk or CHUNK
   if count == 0 then return {} end
-  if count <= chunk then return call(name, key, unpack(fields)) end
+  if count <= CHUNK then return call(name, key, unpack(fields)) end
   local all = {}
-  for from = 1, count, chunk do
-    local part = call(name, key, unpack(fields, from, min(from + chunk - 1, count)))
+  for from = 1, count, CHUNK do
+    local part = call(name, key, unpack(fields, from, min(from + CHUNK - 1, count)))
     for at = 1, #part do all[from + at - 1] = part[at] end
   end
   return all

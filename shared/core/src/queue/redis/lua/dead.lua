@@ -15,7 +15,7 @@ parts.dead = function()
       end
       local ids = call('LRANGE', list, 0, min(part, STALE_MAX - met) - 1)
       if #ids == 0 then return end
-      part = CHUNK
+      part, work = CHUNK, work + #ids * SEEN
       local names = {}
       for at, id in ipairs(ids) do names[at] = char(priority) .. id end
       local counts, left, stale = call('HMGET', G, unpack(names)), {}, 0
@@ -66,39 +66,40 @@ parts.dead = function()
     for at = 1, #found, 2 do
       if over > #ids or tonumber(found[at + 1]) + DEAD_MS <= now then ids[#ids + 1] = id_of(found[at]) end
     end
-    local records = records_within(D, ids, MOVED_BYTES)
+    -- Whatever the call has done so far: else more would come than go.
+    cut_to_fit(ids, D, WORK_MAX / 2, HANDLED)
+    local records = fetch('HMGET', D, ids)
     for n, letter in ipairs(records) do
       local _
       _, _, _, records[n] = open_dead(letter)
     end
-    for n = #ids, #records + 1, -1 do ids[n] = nil end
     unbury(ids, records)
     s.purged = s.purged + #ids
   end
 
-  -- To the dead letters: id, marks and cause of each, which is ready, delayed or leased no more.
+  -- To the dead letters: id, marks and cause of each, which is ready, delayed or leased no more; and its record, if
+  -- that was read already. Whoever made the list has counted the work.
   local function bury(list)
-    for from = 1, #list, RECORDS do
-      local ids, letters, places, marked = {}, {}, {}, {}
-      for at = from, min(from + RECORDS - 1, #list) do ids[#ids + 1] = list[at].id end
-      local records = call('HMGET', B, unpack(ids))
-      for at, id in ipairs(ids) do
-        local one, record = list[from + at - 1], records[at]
-        local size = unpackb('>I4', record, 20)
-        if one.cause == EXPIRED then outlived = outlived + 1 end
-        s.bytes, s.dead_bytes, s.died = s.bytes - size, s.dead_bytes + size, s.died + 1
-        local letter = pack('>I6I2', now, #one.cause) .. one.cause .. pack('>I4', #one.marks)
-          .. one.marks .. record
-        letters[#letters + 1], letters[#letters + 2] = id, letter
-        places[#places + 1], places[#places + 2] = integer(now), member_of(record, id)
-        if one.marks ~= '' then marked[#marked + 1] = id end
-      end
-      call('HSET', D, unpack(letters))
-      call('ZADD', X, unpack(places))
-      many('HDEL', B, ids)
-      many('HDEL', M, marked)
+    local ids, letters, places, marked = {}, {}, {}, {}
+    local since = integer(now)
+    for at, one in ipairs(list) do
+      local id = one.id
+      local record = one.record or call('HGET', B, id)
+      local size = unpackb('>I4', record, 20)
+      if one.cause == EXPIRED then outlived = outlived + 1 end
+      s.bytes, s.dead_bytes, s.died = s.bytes - size, s.dead_bytes + size, s.died + 1
+      local letter = pack('>I6I2', now, #one.cause) .. one.cause .. pack('>I4', #one.marks)
+        .. one.marks .. record
+      ids[at] = id
+      letters[at * 2 - 1], letters[at * 2] = id, letter
+      places[at * 2 - 1], places[at * 2] = since, member_of(record, id)
+      if one.marks ~= '' then marked[#marked + 1] = id end
     end
-    if #list > 0 then forget(#list) end
+    many('HSET', D, letters)
+    many('ZADD', X, places)
+    many('HDEL', B, ids)
+    many('HDEL', M, marked)
+    forget(#list)
   end
 
   return { trim = trim, trim_all = trim_all, bury = bury, unbury = unbury }

@@ -12,13 +12,15 @@ local function save()
   if not is_used() then
     if existed then
       call('UNLINK', C)
-      call('ZREM', KEYS[2], ARGV[2])
+      call('ZREM', NAMES, ARGV[2])
     end
     return
   end
-  if not existed then call('ZADD', KEYS[2], 0, ARGV[2]) end
+  if not existed then call('ZADD', NAMES, 0, ARGV[2]) end
+  -- Too short for counters: see `fence.rs`.
+  if fenced and not packed then call('HSET', C, 's', 'moved in format 3') end
   local after = save_state()
-  if after ~= packed then call('HSET', C, 's', after) end
+  if after ~= packed then call('HSET', C, COUNTERS, after) end
   if slices_changed then
     local all = {}
     for n, set in ipairs(slices) do
@@ -32,10 +34,11 @@ local PART = { P = 'push', T = 'pop', S = 'settle' }
 
 -- A single command: its answer is a number.
 local function single(letter, at)
+  work = work + MOVED
   if not keys then return need('set')[letter](at) end
   local once, after = need('once'), at - 1 + passed
-  local answered, names = once.known()
-  local before = answered[names[1]]
+  local names = once.names()
+  local before = once.known(names)[names[1]]
   if before then return tonumber(before), after end
   local count
   count, after = need('set')[letter](at)
@@ -72,14 +75,17 @@ local function close(answers)
   return { now, woken and 1 or 0, ready, wait, answers, happened }
 end
 
-if s.due > 0 and s.due <= now then need('settle').sweep() end
-if not existed and #ARGV > 3 and call('ZCARD', KEYS[2]) >= NAMES_MAX then
+-- A call that goes on is for its commands: else they would wait for the end of a long sweep.
+if s.due > 0 and s.due <= now and not resumed then need('settle').sweep() end
+if full or #ARGV == 3 then need('once').forget() end
+if not existed and #ARGV > 3 and call('ZCARD', NAMES) >= NAMES_MAX then
   return { now, 0, 0, -1, 'full', { 0, 0, 0, 0 } }
 end
 -- All that commands see is in order, or they are not carried out yet.
-if s.lists >= UNTRIMMED and not need('dead').trim_all() and #ARGV > 3 then return close('again') end
+if s.lists >= UNTRIMMED and (work >= WORK_MAX or not need('dead').trim_all()) then return close({}) end
 local answers, at = {}, 4
-while at <= #ARGV do
+-- A run may be as much work as a call, so it does not follow on much.
+while at <= #ARGV and work < WORK_MAX / 2 do
   answers[#answers + 1], at = run(ARGV[at], at + 1)
 end
 return close(answers)

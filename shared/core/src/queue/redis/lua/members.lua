@@ -1,6 +1,7 @@
 -- Signs of life of the queue nodes.
--- KEYS[1]: HASH node -> "<time> <incarnation> <address>", times in ms of Redis
+-- BEATS: HASH node -> "<time> <incarnation> <address>", times in ms of Redis
 -- ARGV: beat|leave, node, incarnation, address, life in ms, ms after which a silent node is forgotten
+local BEATS = fenced and slot .. 'beats' or KEYS[1]
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local what, node, incarnation, address = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
@@ -10,22 +11,22 @@ local function read(value)
   return now - (tonumber(at) or 0), of, where
 end
 
-local known = redis.call('HGET', KEYS[1], node)
+local known = redis.call('HGET', BEATS, node)
 local age, of, where
 if known then age, of, where = read(known) end
 if what == 'leave' then
-  if of == incarnation then redis.call('HDEL', KEYS[1], node) end
+  if of == incarnation then redis.call('HDEL', BEATS, node) end
 elseif not known or of == incarnation or where == address or age > tonumber(ARGV[5]) then
   -- Else another process lives under that name: it is shown, not silenced.
-  redis.call('HSET', KEYS[1], node, string.format('%.0f %s %s', now, incarnation, address))
+  redis.call('HSET', BEATS, node, string.format('%.0f %s %s', now, incarnation, address))
 end
 
 local beats = {}
-local all = redis.call('HGETALL', KEYS[1])
+local all = redis.call('HGETALL', BEATS)
 for i = 1, #all, 2 do
   local age_of, inc, at = read(all[i + 1])
   if age_of > tonumber(ARGV[6]) then
-    redis.call('HDEL', KEYS[1], all[i])
+    redis.call('HDEL', BEATS, all[i])
   else
     beats[#beats + 1] = { all[i], inc, at, math.max(0, age_of) }
   end

@@ -8,17 +8,23 @@ parts.once = function()
   local slice = floor(now / SLICE_MS)
   local this, last = base .. 'a' .. integer(slice), base .. 'a' .. integer(slice - 1)
 
-  -- The answers that are known, by key, and the keys with their numbers of items.
-  local function known()
-    local names, items, found = {}, {}, {}
+  -- The keys of the run, and their numbers of items.
+  local function names_of()
+    local names, items = {}, {}
     for at = 1, #keys, 20 do
       names[#names + 1] = sub(keys, at, at + 15)
       items[#items + 1] = unpackb('>I4', keys, at + 16)
     end
+    keys = nil
+    return names, items
+  end
+
+  -- The answers that are known, by key. Those to pops have their jobs in them: they are asked for one by one.
+  local function known(names)
+    local found = {}
     local now_ones, old_ones = fetch('HMGET', this, names), fetch('HMGET', last, names)
     for n, name in ipairs(names) do found[name] = now_ones[n] or old_ones[n] or nil end
-    keys = nil
-    return found, names, items
+    return found
   end
 
   -- Remembers answers: key, answer, …
@@ -28,5 +34,11 @@ parts.once = function()
     call('PEXPIRE', this, integer((slice + 2) * SLICE_MS - now + SPARE_MS))
   end
 
-  return { known = known, keep = keep }
+  -- Unlinks the slices that are over. Redis expires them later, for it would be held up by a large one.
+  local function forget()
+    local over = { base .. 'a' .. integer(slice - 2), base .. 'a' .. integer(slice - 3) }
+    if call('EXISTS', unpack(over)) > 0 then call('UNLINK', unpack(over)) end
+  end
+
+  return { names = names_of, known = known, keep = keep, forget = forget }
 end

@@ -2,6 +2,8 @@
 
 parts.pop = function()
   local BATCH_BYTES_MAX = 786432
+  -- Bytes of marks after which a pop takes no further job: one that has failed often has kilobytes of errors.
+  local MARKS_MAX = WORK_MAX / 2
   -- However long a lease is, whoever has not heard the answer by then has given up.
   local POP_MEMORY_MS = 60000
 
@@ -21,6 +23,7 @@ parts.pop = function()
         live[#live + 1] = ids[n]
       else
         left[name], s.stale, met = count - 1, s.stale - 1, met + 1
+        work = work + SEEN
       end
     end
     local gone = {}
@@ -39,7 +42,8 @@ parts.pop = function()
     return max(1, min(500, floor(BATCH_BYTES_MAX / max(each, 1))))
   end
 
-  local function fill_pool(want)
+  -- Takes up to so many jobs and bytes, one job at least.
+  local function fill_pool(want, room)
     want = min(want, records_at_once())
     local ids, lists = {}, {}
     for priority = 9, 0, -1 do
@@ -58,13 +62,13 @@ parts.pop = function()
     end
     if met >= STALE_MAX then s.lists = bit.bor(s.lists, UNTRIMMED) end
     -- A few large ones among many small: what is not read goes back at once.
-    local records = records_within(B, ids, BATCH_BYTES_MAX)
-    for at = #ids, #records + 1, -1 do
-      call('LPUSH', base .. 'r' .. lists[at], ids[at])
-      s.lists = bit.bor(s.lists, bit.lshift(1, lists[at]))
-      ids[at] = nil
-    end
-    pool = { ids = ids, records = records, marks = marks_of(ids), next = 1 }
+    local read = { unpack(ids) }
+    if #ids > 1 then cut_to_fit(read, B, room, 0) end
+    for at = #ids, #read + 1, -1 do enqueue('head', lists[at], ids[at]) end
+    flush_lists('LPUSH', 'head')
+    local records = fetch('HMGET', B, read)
+    work = work + #ids * HANDLED + (#ids == 1 and #records[1] or 0)
+    pool = { ids = read, records = records, marks = marks_of(read), next = 1 }
   end
 
   local function put_back()
@@ -117,6 +121,7 @@ parts.pop = function()
         local n = #jobs
         jobs[n + 1], jobs[n + 2], jobs[n + 3] = sub(receipt, 1, 8), id, integer(max(ends - now, 0))
         jobs[n + 4], jobs[n + 5] = call('HGET', B, id), call('HGET', M, id)
+        work = work + HANDLED + #jobs[n + 4] + #(jobs[n + 5] or '')
       end
     end
     return jobs
@@ -128,17 +133,20 @@ parts.pop = function()
     local ids, records, marks, memory, bytes, given = {}, {}, {}, {}, 0, 0
     local ends = integer(now + lease)
     local token = max(s.token, now_us)
-    local first = token + 1
-    while given < most do
+    local first, noted = token + 1, 0
+    while given < most and noted < MARKS_MAX do
       if pool.next > #pool.ids then
-        fill_pool(max(wanted, most) - given)
+        fill_pool(max(wanted, most) - given, BATCH_BYTES_MAX - bytes + MARKS_MAX - noted)
         if #pool.ids == 0 then break end
       end
       local at = pool.next
       local id, record = pool.ids[at], pool.records[at]
       local _, _, life, _, size, headers = unpackb(HEAD, record)
+      -- The sweep has not come to it yet: the consumer is told to ask again at once.
+      if life > 0 and life <= now then break end
       if given > 0 and bytes + size + headers > BATCH_BYTES_MAX then break end
       pool.next, bytes, given, token = at + 1, bytes + size + headers, given + 1, token + 1
+      noted = noted + #(pool.marks[at] or '')
       local token8 = pack('>I8', token)
       if life > 0 then add('unlive', member_of(record, id)) end
       if at_once then
@@ -161,7 +169,8 @@ parts.pop = function()
     return { 'jobs', integer(first), concat(ids), records, marks }, memory, given
   end
 
-  -- `count`, then for each pop its request in hexadecimal, max4 lease8 ack1, and consumer.
+  -- `count`, then for each pop its request in hexadecimal, max4 lease8 ack1, and consumer. Those for which
+  -- the call has no time have no answer.
   local function pop(at)
     local count = tonumber(ARGV[at])
     local names, remembered, answers, wanted = {}, {}, {}, 0
@@ -173,12 +182,15 @@ parts.pop = function()
     local leased = limits.in_flight > 0 and call('ZCARD', L) or 0
     pool = { ids = {}, next = 1 }
     local answered, once, kept = {}, {}, {}
-    if keys then answered, once = need('once').known() end
+    if keys then once = need('once').names() end
     for n = 1, count do
+      if n > 1 and work >= WORK_MAX then break end
+      work = work + MOVED / 2
       local most, lease, at_once = unpackb('>I4I8I1', ARGV[at + n * 3 - 1])
       local before = remembered[names[n]]
-      if answered[once[n]] then
-        answers[n] = cmsgpack.unpack(answered[once[n]])
+      local known = once[n] and (answered[once[n]] or need('once').known({ once[n] })[once[n]])
+      if known then
+        answers[n], work = cmsgpack.unpack(known), work + #known * 2
       elseif before and unpackb('>I8', before) > now then
         answers[n] = again(names[n], before)
       elseif paused then

@@ -2,27 +2,38 @@
 
 parts.push = function()
   -- Where a job is whose id is in `b`.
-  local function state_of(id, record)
+  local function state_of(id)
     if call('HEXISTS', W, id) == 1 then return 'l' end
-    if call('ZSCORE', Z, member_of(record, id)) then return 'z' end
-    return 'r'
+    if call('EXISTS', Z) == 0 then return 'r' end
+    local record = call('HGET', B, id)
+    work = work + HANDLED + #record
+    return call('ZSCORE', Z, member_of(record, id)) and 'z' or 'r'
+  end
+
+  -- Takes the first job off that list, which may be one of this run.
+  local function take_first(priority)
+    local list = base .. 'r' .. priority
+    local id = bit.band(s.lists, bit.lshift(1, priority)) ~= 0 and call('LPOP', list)
+    if id or not later.tail[priority] then return id end
+    flush()
+    work = work + MOVED
+    return call('LPOP', list)
   end
 
   -- Sends the next job of the lowest priority to the dead letters; its id, or nil if none is ready, or too many
   -- entries without a job stand before it.
   local function drop_oldest()
     if s.lists >= UNTRIMMED then return end
-    flush()
     for priority = 0, 9 do
-      local id = call('LPOP', base .. 'r' .. priority)
+      local id = take_first(priority)
       if id then
         need('dead').trim(priority)
-        local record = call('HGET', B, id)
+        local record, marks = call('HGET', B, id), call('HGET', M, id) or ''
         local _, _, ends = unpackb(HEAD, record)
-        if ends > 0 then call('ZREM', E, member_of(record, id)) end
-        local marks = call('HGET', M, id) or ''
+        if ends > 0 then add('unlive', member_of(record, id)) end
         local cause = 'dropped: the queue was full at ' .. integer(limits.jobs) .. ' jobs'
-        need('dead').bury({ { id = id, cause = cause, marks = marks } })
+        add('dead', { id = id, cause = cause, marks = marks, record = record })
+        work = work + MOVED + #record + #marks
         return id
       end
     end
@@ -45,44 +56,49 @@ parts.push = function()
   end
 
   -- `count`, then for each job `id delay4 HEAD-from-priority` and `id text, headers, payload`. Gives a
-  -- letter per job: created, where the duplicate is (r, z, l, x, o for done), full; and the limit.
+  -- letter per job: created, where the duplicate is (r, z, l, x, o for done), full; and the limit. It ends early only
+  -- if the jobs that are there make much work: those that are left have no letter.
   local function push(at)
     local count = tonumber(ARGV[at])
     if full then
       keys = nil
       return 'memory', at + 1 + count * 2
     end
-    local ids, answers = {}, {}
+    local ids, answers, bytes = {}, {}, 0
     for n = 1, count do ids[n] = sub(ARGV[at + n * 2 - 1], 1, 16) end
     local live = call('HLEN', B)
-    local known = live > 0 and fetch('HMGET', B, ids, RECORDS) or {}
-    local dead = call('EXISTS', D) == 1 and fetch('HMGET', D, ids, RECORDS) or {}
+    local any_live, any_dead = live > 0, call('EXISTS', D) == 1
     local done = #slices > 0 and need('window').done_of(ids) or {}
     -- What became, in this run, of ids that it created or dropped.
     local here = {}
     local answered, names, items = {}, {}, {}
-    if keys then answered, names, items = need('once').known() end
-    local command, first, kept = 0, 1, {}
+    if keys then
+      names, items = need('once').names()
+      answered = need('once').known(names)
+    end
+    local command, first, kept, skipped = 0, 1, {}, resumed or 0
+    resumed = nil
     for n = 1, count do
       -- The first job of the next command; one without jobs has nothing to remember.
       while items[command + 1] and first == n do
         command = command + 1
         first = n + items[command]
+        if command > 1 then skipped = 0 end
       end
       -- What was created when the same was asked before.
-      local before = answered[names[command]]
-      local place = n - first + (items[command] or 0) + 1
+      local before = answered[names[command]] or ''
+      local place = skipped + n - first + (items[command] or 0) + 1
       local id = ids[n]
-      local answer = here[id] or (dead[n] and 'x') or (known[n] and state_of(id, known[n]))
-        or (done[n] and 'o')
-      if before and sub(before, place, place) == 'c' then
+      local answer = here[id] or (any_dead and call('HEXISTS', D, id) == 1 and 'x')
+        or (any_live and call('HEXISTS', B, id) == 1 and state_of(id)) or (done[n] and 'o')
+      if before ~= '' and sub(before, place, place) == 'c' then
         answer = 'c'
       elseif answer then
         s.duplicates = s.duplicates + 1
       else
         local full = limits.jobs > 0 and live >= limits.jobs
         -- Two for one: a limit that was lowered is reached step by step. The first format drops one.
-        for _ = 1, sub(ARGV[3], -1) == '1' and 1 or 2 do
+        for _ = 1, first_format and 1 or 2 do
           local dropped = limits.jobs > 0 and live >= limits.jobs and limits.drop == 1 and drop_oldest()
           if dropped then here[dropped], live, full = 'x', live - 1, false end
         end
@@ -91,20 +107,24 @@ parts.push = function()
           answer = 'f'
         else
           here[id] = take_in(id, ARGV[at + n * 2 - 1], ARGV[at + n * 2])
-          live = live + 1
+          live, bytes = live + 1, bytes + #ARGV[at + n * 2]
           woken = true
           answer = 'c'
         end
       end
       answers[n] = answer
-      if names[command] and n + 1 == first then
-        local letters = concat(answers, '', first - items[command], n)
+      local stops = work >= WORK_MAX
+      if names[command] and (n + 1 == first or stops) then
+        local letters = sub(before .. string.rep('-', skipped), 1, skipped)
+          .. concat(answers, '', first - items[command], n) .. sub(before, place + 1)
         if letters ~= before and string.find(letters, 'c', 1, true) then
           answered[names[command]] = letters
           kept[#kept + 1], kept[#kept + 2] = names[command], letters
         end
       end
+      if stops then break end
     end
+    work = work + #answers * HANDLED + bytes
     flush()
     if #kept > 0 then need('once').keep(kept) end
     return { concat(answers), integer(limits.jobs) }, at + 1 + count * 2

@@ -6,12 +6,14 @@
 local PEEK_BYTES = 4096
 -- Bytes of records after which a page takes no further job: each is read whole.
 local READ_BYTES = 1048576
+-- What the counts of a queue cost beside that.
+local QUEUE_BYTES = 8192
 local looked = 0
 -- Entries of lists that one call looks at, where some stand for no job.
 local LOOKS = 2000
 
 local function load_of(queue)
-  return unpack(call('HMGET', queue .. 'c', 's', 'p', 'l'))
+  return unpack(call('HMGET', queue .. 'c', COUNTERS, 'p', 'l'))
 end
 
 -- When the first job of a priority was pushed, of all priorities the earliest.
@@ -41,10 +43,11 @@ end
 
 -- Queues of this partition from ARGV[3] to ARGV[4], at most ARGV[5]: name and counts of each.
 local function queues()
-  local found = call('ZRANGEBYLEX', KEYS[1], ARGV[3], ARGV[4], 'LIMIT', 0, ARGV[5])
+  local found = call('ZRANGEBYLEX', NAMES, ARGV[3], ARGV[4], 'LIMIT', 0, ARGV[5])
   local all = {}
   for n, name in ipairs(found) do
     local stats = stats_of(ARGV[6] .. name .. ':')
+    looked = looked + QUEUE_BYTES
     if stats then all[#all + 1] = { name, stats } end
     if looked >= READ_BYTES and n < #found then return { 1, all, '(' .. name } end
   end
@@ -62,10 +65,13 @@ end
 local function view(id, state, time)
   if state == 'x' then
     local since, cause, marks, record = open_dead(call('HGET', D, id))
+    -- It was copied once more.
+    looked = looked + #marks + #record
     return { id, state, shortened(record), marks ~= '' and marks, max(now - since, 0), false, cause }
   end
   local holder = state == 'l' and sub(call('HGET', W, id), 9 + HEAD_BYTES)
   local record, marks = call('HGET', B, id), call('HGET', M, id)
+  looked = looked + #(marks or '')
   return { id, state, shortened(record), marks, max(time - now, 0), holder, false }
 end
 

@@ -1,35 +1,25 @@
 -- Commands that set or move.
 
 parts.set = function()
-  local function ids_of(at, count)
-    local ids = {}
-    for n = 1, count do ids[n] = ARGV[at + n - 1] end
-    return ids
-  end
-
   -- Dead letters by id, or the oldest: ids and their values, each once, and not many more than a call may
   -- move. Whoever asked for more asks again.
   local function dead_letters(at)
     local most, count = min(tonumber(ARGV[at]), MOVED_JOBS), tonumber(ARGV[at + 1])
-    local ids, seen, chosen, letters = {}, {}, {}, {}
+    local ids, seen, chosen = {}, {}, {}
     if count > 0 then
-      for n, id in ipairs(ids_of(at + 2, count)) do
-        if call('HEXISTS', D, id) == 1 then ids[#ids + 1] = id end
+      for place = at + 2, at + 1 + count do
+        if #ids == most then break end
+        if call('HEXISTS', D, ARGV[place]) == 1 then ids[#ids + 1] = ARGV[place] end
       end
+      work = work + count * SEEN
     else
       for n, member in ipairs(call('ZRANGE', X, 0, most - 1)) do ids[n] = id_of(member) end
     end
-    local taken = 0
-    for n, letter in ipairs(records_within(D, ids, MOVED_BYTES)) do
-      if letter and taken < most then
-        taken = taken + 1
-        if not seen[ids[n]] then
-          seen[ids[n]] = true
-          chosen[#chosen + 1], letters[#letters + 1] = ids[n], letter
-        end
-      end
+    cut_to_fit(ids, D, WORK_MAX - work, MOVED)
+    for _, id in ipairs(ids) do
+      if not seen[id] then chosen[#chosen + 1], seen[id] = id, true end
     end
-    return chosen, letters, at + 2 + count
+    return chosen, fetch('HMGET', D, chosen), at + 2 + count
   end
 
   local function redrive(at)

@@ -29,6 +29,7 @@ local function ack(at)
       stale[#stale + 1], stale_at[#stale_at + 1] = id, place
     end
   end
+  work = work + count * HANDLED
   -- A place in flight is free.
   woken = woken or (later.gone and limits.in_flight > 0)
   later.unhold = later.gone
@@ -45,8 +46,13 @@ parts.settle = function()
   local SWEEP_MAX = 1000
   local ERRORS_KEPT = 5
   local NACKED, REJECTED, RELEASED = 1, 2, 3
-  -- Bytes of records that go to the dead letters.
+  -- Bytes of records that go to the dead letters, or are read there, and are not counted as work yet.
   local moving = 0
+
+  -- Counts the work of so many jobs whose leases end, and of what they have moved.
+  local function count_work(jobs)
+    work, moving = work + jobs * MOVED + moving, 0
+  end
 
   local function read_marks(marks)
     if not marks then return 0, 0, NO_TOKEN, '\0' end
@@ -55,6 +61,7 @@ parts.settle = function()
   end
 
   local function write_marks(attempts, how, token8, consumer, errors)
+    work = work + #errors
     return pack('>I4I1', attempts, how) .. token8 .. char(#consumer) .. consumer .. errors
   end
 
@@ -135,6 +142,7 @@ parts.settle = function()
     if not marks then
       local letter = call('HGET', D, id)
       if not letter then return 's' end
+      moving = moving + #letter
       local _
       _, _, marks = open_dead(letter)
       if marks == '' then return 's' end
@@ -160,23 +168,23 @@ parts.settle = function()
     end
     local after = step
     local held, marks, dead = {}, {}, {}
-    local all_held, all_marks = fetch('HMGET', W, ids), marks_of(ids)
-    for place, id in ipairs(ids) do held[id], marks[id] = all_held[place], all_marks[place] end
+    for place, value in ipairs(fetch('HMGET', W, ids)) do held[ids[place]] = value end
     local answers = {}
-    step, moving = at + 1, 0
+    step = at + 1
     for _ = 1, commands do
-      if moving >= MOVED_BYTES or #answers >= MOVED_JOBS then break end
+      if work >= WORK_MAX then break end
       local kind, ms, text = ARGV[step], tonumber(ARGV[step + 1]), ARGV[step + 2]
       local count = tonumber(ARGV[step + 3])
       -- A command whose jobs return in two parts would mix up their order.
-      if #answers > 0 and #answers + count > MOVED_JOBS then break end
-      local from = heads()
-      for place = step + 4, step + 3 + count do
-        if moving >= MOVED_BYTES or #answers >= MOVED_JOBS then break end
+      if #answers > 0 and kind ~= 'e' and work + count * MOVED > WORK_MAX then break end
+      local from, room, begun = heads(), WORK_MAX - work, #answers
+      for place = step + 4, step + 3 + min(count, MOVED_JOBS) do
+        if moving >= room then break end
         local receipt = ARGV[place]
         local id, token8 = sub(receipt, 9), sub(receipt, 1, 8)
         local value, answer = held[id], 's'
         local mine = value and sub(value, 1, 8) == token8
+        if kind ~= 'e' and marks[id] == nil then marks[id] = call('HGET', M, id) end
         if mine and kind == 'e' then
           add('lease', integer(now + ms), receipt)
           answer = 'd'
@@ -196,34 +204,46 @@ parts.settle = function()
         answers[#answers + 1] = answer
       end
       in_order(from)
+      if kind == 'e' then work = work + count * HANDLED else count_work(count) end
+      if #answers - begun < count then break end
       step = step + 4 + count
     end
     flush()
     return concat(answers), after
   end
 
+  -- The first of a set whose time has come: no more than are wanted, and than the call has time for at `each`.
+  local function over(key, most, each)
+    most = min(most, math.ceil((WORK_MAX - work) / each))
+    if most <= 0 then return {} end
+    if key == L then return call('ZRANGE', key, integer(now), '-inf', 'BYSCORE', 'REV', 'LIMIT', 0, most) end
+    return call('ZRANGE', key, '-inf', integer(now), 'BYSCORE', 'LIMIT', 0, most)
+  end
+
+  -- The latest first: each goes to the head, so they stand in their order however many calls it takes.
   local function end_leases(most)
-    local ended = call('ZRANGE', L, '-inf', integer(now), 'BYSCORE', 'LIMIT', 0, most)
-    local ids = {}
-    for at, member in ipairs(ended) do ids[at] = sub(member, 9) end
-    for at = #ids, fitting(ids, MOVED_BYTES) + 1, -1 do ids[at], ended[at] = nil, nil end
-    local held, marks = fetch('HMGET', W, ids), marks_of(ids)
-    for at, id in ipairs(ids) do
-      s.expired = s.expired + 1
-      fail(id, held[at], marks[at], 'the lease of ' .. sub(held[at], 50) .. ' ran out', 0, nil)
+    local count = 0
+    for at, receipt in ipairs(over(L, most, MOVED)) do
+      if work >= WORK_MAX then break end
+      local id = sub(receipt, 9)
+      local held = call('HGET', W, id)
+      s.expired, count = s.expired + 1, at
+      fail(id, held, call('HGET', M, id), 'the lease of ' .. sub(held, 50) .. ' ran out', 0, nil)
+      add('unlease', receipt)
+      add('unhold', id)
+      count_work(1)
     end
-    later.unlease, later.unhold = ended, ids
-    in_order({})
     flush()
-    return #ended
+    return count
   end
 
   local function end_lives(most)
-    local ended = call('ZRANGE', E, '-inf', integer(now), 'BYSCORE', 'LIMIT', 0, most)
+    local ended = over(E, most, MOVED)
     if #ended == 0 then return 0 end
     local ids, delayed, touched = {}, {}, {}
     for at, member in ipairs(ended) do ids[at] = id_of(member) end
-    for at = #ids, fitting(ids, MOVED_BYTES) + 1, -1 do ids[at], ended[at] = nil, nil end
+    cut_to_fit(ids, B, WORK_MAX - work, MOVED)
+    for at = #ended, #ids + 1, -1 do ended[at] = nil end
     local due, marks = fetch('ZMSCORE', Z, ended), marks_of(ids)
     for at, member in ipairs(ended) do
       if due[at] then
@@ -244,21 +264,22 @@ parts.settle = function()
   end
 
   local function end_delays(most)
-    local ended = call('ZRANGE', Z, '-inf', integer(now), 'BYSCORE', 'LIMIT', 0, most)
+    local ended = over(Z, most, HANDLED)
     if #ended == 0 then return end
-    local ids = {}
-    for at, member in ipairs(ended) do ids[at] = id_of(member) end
-    local marks = marks_of(ids)
-    for at, member in ipairs(ended) do
-      enqueue(marks[at] and 'head' or 'tail', priority_of(member), ids[at])
+    local marked = call('EXISTS', M) == 1
+    for _, member in ipairs(ended) do
+      local id = id_of(member)
+      local failed = marked and call('HEXISTS', M, id) == 1
+      enqueue(failed and 'head' or 'tail', priority_of(member), id)
     end
+    work = work + #ended * HANDLED
     many('ZREM', Z, ended)
     in_order({})
     flush()
     woken = true
   end
 
-  -- What ends by itself by now: leases, lives, delays, oldest first.
+  -- What ends by itself by now: leases, lives, delays.
   local function sweep()
     local left = SWEEP_MAX
     left = left - end_leases(left)
@@ -266,14 +287,16 @@ parts.settle = function()
     if left > 0 then end_delays(left) end
   end
 
-  -- `request` of a pop: what it took and nobody received goes back to the head, in its old order.
+  -- `request` of a pop: what it took and nobody received goes back to the head, in its old order. The last
+  -- ones first, if they are too many for one command.
   local function give_back(at)
     local name = base .. 'p' .. ARGV[at]
     local value = call('GET', name)
     if not value or unpackb('>I8', value) <= now or byte(value, 9) ~= 0 then return 0, at + 1 end
-    call('UNLINK', name)
+    local left = max(#value - MOVED_JOBS * 24, 9)
+    if left == 9 then call('UNLINK', name) else call('SET', name, sub(value, 1, left), 'KEEPTTL') end
     local receipts, ids = {}, {}
-    for from = #value - 23, 10, -24 do
+    for from = #value - 23, left + 1, -24 do
       receipts[#receipts + 1] = sub(value, from, from + 23)
       ids[#ids + 1] = sub(value, from + 8, from + 23)
     end
@@ -286,6 +309,7 @@ parts.settle = function()
         count = count + 1
       end
     end
+    count_work(#ids)
     flush()
     return count, at + 1
   end

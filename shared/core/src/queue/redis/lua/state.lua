@@ -7,10 +7,15 @@ local SPARE_MS = 10000
 -- A hash with a value of over 64 bytes is a table, not a list that is searched from its beginning.
 local PAD = '-----------------------------------------------------------------'
 
--- Bytes of records that one call moves from one hash to another: Redis does nothing else meanwhile.
-local MOVED_BYTES = 1048576
--- Jobs that one call takes from their consumers or out of the dead letters. Whoever asked for more asks again.
-local MOVED_JOBS = 250
+-- Redis does nothing else during a call. So a call counts its work, in bytes that it reads or writes, and begins
+-- nothing more when it has done this much: a few milliseconds. The caller asks again for what is left.
+local WORK_MAX = 524288
+-- What a job counts beside its bytes: one that is pushed, delivered or acknowledged; one whose delivery fails, or
+-- that goes to or from the dead letters; an entry of a list that is only looked at.
+local HANDLED, MOVED, SEEN = 512, 4096, 256
+local work = 0
+-- Jobs that one command takes from their consumers or out of the dead letters.
+local MOVED_JOBS = 125
 
 local NO_TOKEN = '\0\0\0\0\0\0\0\0'
 local LIVES = 1024
@@ -21,18 +26,20 @@ local STALE_MAX = 2000
 local met = 0
 local EXPIRED = 'expired: its time to live was over'
 
-local packed, paused, packed_limits, packed_slices = unpack(call('HMGET', C, 's', 'p', 'l', 'd'))
+local packed, paused, packed_limits, packed_slices = unpack(call('HMGET', C, COUNTERS, 'p', 'l', 'd'))
 local existed = packed and true or false
 load_state(packed or string.rep('\0', 160))
 
 -- At its limit of memory Redis refuses a script's first write if that needs memory, and none after it. So what
 -- brings jobs is refused, and all else goes on: consumers make room, and leases live on. Neither
 -- of these two writes anything.
--- ARGV[3]: P: it brings jobs. 1 at its end: nodes of the first format are about, which take the first entry of a
--- list for a job.
+-- ARGV[3]: P: it brings jobs. F: nodes of the first format are about, which take the first entry of a list for a
+-- job. A number: it goes on with what a call has left, of whose first push so many jobs are answered.
 local full = false
 local brings = sub(ARGV[3], 1, 1) == 'P'
-if sub(ARGV[3], -1) == '1' then STALE_MAX = math.huge end
+local first_format = not fenced and string.find(ARGV[3], 'F', 1, true)
+local resumed = tonumber(string.match(ARGV[3], '%d+'))
+if first_format then STALE_MAX = math.huge end
 if brings then
   local tried = redis.pcall('ZADD', base .. 'n', 'XX', 0, '')
   full = type(tried) == 'table' and tried.err ~= nil
@@ -146,31 +153,21 @@ local function remember_done(id, token8)
   add('done', id, token8 .. pack('>I8', now + limits.dedup))
 end
 
--- Reads the records of those ids, in parts that grow: no more than fit into so many bytes, and a part. What is
--- not read is not in the answer.
-local function records_within(key, ids, most)
-  local records, bytes, part = {}, 0, 2
-  while #records < #ids and bytes < most do
-    local from = #records
-    for n, record in ipairs(call('HMGET', key, unpack(ids, from + 1, min(from + part, #ids)))) do
-      records[from + n] = record
-      bytes = bytes + (record and #record or 0)
-    end
-    -- No more than fit if the next ones are as large as these.
-    part = max(1, min(part * 2, CHUNK, floor((most - bytes) * #records / max(bytes, 1))))
-  end
-  return records
-end
-
--- How many of those ids have records in `b` that are no more than so many bytes together; one at least.
-local function fitting(ids, most)
-  if s.bytes <= most then return #ids end
+-- Cuts the ids down to those whose values in that hash fit into so many bytes, with `each` more for each of them and
+-- with their marks; one at least. Counts that as work. Sizes are asked for: the next value may be half a megabyte,
+-- however small the others were.
+local function cut_to_fit(ids, key, room, each)
+  local marked = key == B and call('EXISTS', M) == 1
   local bytes = 0
   for n, id in ipairs(ids) do
-    bytes = bytes + call('HSTRLEN', B, id)
-    if bytes > most and n > 1 then return n - 1 end
+    local more = each + call('HSTRLEN', key, id) + (marked and call('HSTRLEN', M, id) or 0)
+    if n > 1 and bytes + more > room then
+      for at = #ids, n, -1 do ids[at] = nil end
+      break
+    end
+    bytes = bytes + more
   end
-  return #ids
+  work = work + bytes
 end
 
 local function write(name, key, list)

@@ -1,0 +1,100 @@
+//! The calls of the script that carry out one batch of commands.
+
+use dsync::api::Durability;
+use dsync_core::name::Name;
+use dsync_core::queue::redis::{Call, Calls, Done, Reply};
+use dsync_core::queue::{Command, Outcome};
+use dsync_core::{Code, Effect, Fault};
+
+use super::dispatch::Inner;
+use crate::store::redis::Written;
+
+/// The first and the last call of a batch that waits for a durability. Both are confirmed, for the
+/// connection may have been replaced in between.
+#[derive(Debug, Default)]
+pub(super) struct Confirmation {
+    first: Option<Written>,
+    last: Option<Written>,
+}
+
+impl Confirmation {
+    /// The durability that all calls have reached; `None`: none was waited for.
+    pub(super) async fn reached(self) -> Option<Durability> {
+        let first = self.first?.reached().await;
+        let Some(last) = self.last else { return Some(first) };
+        (last.reached().await == first).then_some(first)
+    }
+}
+
+/// Calls the script with these commands, again as long as it leaves some for the next call.
+pub(super) async fn carry_out(
+    inner: &Inner,
+    queue: &Name,
+    commands: &[Command],
+    wanted: Option<Durability>,
+) -> Result<(Done, Confirmation), Fault> {
+    let mut calls = Calls::new(inner.link.format(), queue, commands);
+    let mut confirmation = Confirmation::default();
+    loop {
+        let (reply, written) = match send(inner, &calls.call(None), wanted).await {
+            Ok(sent) => sent,
+            Err(fault) if calls.has_begun() => {
+                return Err(Fault { effect: Effect::Unknown, ..fault });
+            }
+            Err(fault) => return Err(fault),
+        };
+        if confirmation.first.is_none() {
+            confirmation.first = written;
+        } else {
+            confirmation.last = written;
+        }
+        let done = calls.read(reply).map_err(|why| nonsense(&why))?;
+        if !done.again {
+            return Ok((done, confirmation));
+        }
+        inner.metrics.happened(&done.happened);
+    }
+}
+
+async fn send(
+    inner: &Inner,
+    call: &Call,
+    wanted: Option<Durability>,
+) -> Result<(Reply, Option<Written>), Fault> {
+    if let Some(wanted) = wanted
+        && inner.link.can(wanted)?
+    {
+        let (reply, written) = inner.link.run_safely(&inner.script, call, wanted).await?;
+        return Ok((reply, Some(written)));
+    }
+    Ok((inner.link.run(&inner.script, call).await?, None))
+}
+
+/// Whether the answers that a call has stored may take much memory: they have jobs in them, or the
+/// queue is busy. Others are not worth a call to free them.
+pub(super) fn keeps_much(commands: &[Command], gave_jobs: bool) -> bool {
+    let once = |command: &Command| matches!(command, Command::Once { .. });
+    (gave_jobs || commands.len() > 1) && commands.iter().any(once)
+}
+
+/// Average size of the popped jobs, if any.
+pub(super) fn average(outcomes: &[Outcome]) -> Option<usize> {
+    let popped = outcomes.iter().filter_map(|outcome| match outcome {
+        Outcome::Popped(popped) => Some(&popped.jobs),
+        Outcome::Invalid(_)
+        | Outcome::LimitReached(_)
+        | Outcome::Pushed(_)
+        | Outcome::Settled(_)
+        | Outcome::Set
+        | Outcome::Moved(_) => None,
+    });
+    let sizes = popped.flatten().map(|job| job.payload.len());
+    let (count, bytes) = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));
+    bytes.checked_div(count)
+}
+
+fn nonsense(why: &str) -> Fault {
+    tracing::error!("{why}");
+    let text = format!("Redis sent an unexpected reply: {why}");
+    Fault { effect: Effect::Unknown, ..Fault::new(Code::Internal, text) }
+}

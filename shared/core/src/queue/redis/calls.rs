@@ -1,0 +1,129 @@
+//! Carries out commands in as many calls of the script as it takes.
+
+use std::borrow::Cow;
+
+use super::decode::{Done, decode, is_partial};
+use super::encode::encode_at;
+use crate::format::Format;
+use crate::name::Name;
+use crate::queue::answers::SLICE_MS;
+use crate::queue::{Command, Outcome, Pushed};
+use crate::redis::{Call, Reply};
+
+/// Commands in progress: send [`call`](Self::call), and [`read`](Self::read) its reply, as long as
+/// that says `again`.
+#[derive(Debug)]
+pub struct Calls<'a> {
+    format: Format,
+    queue: &'a Name,
+    left: Cow<'a, [Command]>,
+    outcomes: Vec<Outcome>,
+    /// What became of the jobs that were taken off the first command that is left. `None` before
+    /// the first reply.
+    begun: Option<Vec<Pushed>>,
+    woken: bool,
+    full: bool,
+}
+
+impl<'a> Calls<'a> {
+    /// Commands for a queue, while that format is active.
+    pub fn new(format: Format, queue: &'a Name, commands: &'a [Command]) -> Self {
+        let (left, outcomes) = (Cow::Borrowed(commands), Vec::new());
+        Self { format, queue, left, outcomes, begun: None, woken: false, full: false }
+    }
+
+    /// The next call of [`COMMANDS`](super::COMMANDS); `now_ms` is for tests with their own clock.
+    pub fn call(&self, now_ms: Option<u64>) -> Call {
+        let resumed = self.begun.as_ref().map(Vec::len);
+        encode_at(self.format, self.queue, (&self.left, resumed), now_ms)
+    }
+
+    /// Whether a part of the commands was carried out.
+    pub fn has_begun(&self) -> bool {
+        !self.outcomes.is_empty() || self.begun.as_ref().is_some_and(|jobs| !jobs.is_empty())
+    }
+
+    /// Reads the reply. The last one has the outcomes of all commands, the others have none.
+    ///
+    /// # Errors
+    /// Those of [`decode`].
+    pub fn read(&mut self, reply: Reply) -> Result<Done, String> {
+        let mut done = decode(&self.left, reply)?;
+        self.woken |= done.woken;
+        self.full |= done.full;
+        let mut begun = self.begun.take().unwrap_or_default();
+        let (mut finished, mut rest) = (0, None);
+        for (command, outcome) in self.left.iter().zip(std::mem::take(&mut done.outcomes)) {
+            match (is_partial(command, &outcome), outcome) {
+                (true, Outcome::Pushed(some)) => {
+                    rest = Some(without_jobs(command, some.len()));
+                    begun.extend(some);
+                }
+                (_, outcome) => {
+                    self.outcomes.push(joined(std::mem::take(&mut begun), command, outcome));
+                    finished += 1;
+                }
+            }
+        }
+        if !done.again {
+            let outcomes = std::mem::take(&mut self.outcomes);
+            return Ok(Done { outcomes, woken: self.woken, full: self.full, ..done });
+        }
+        let later = self.left.iter().skip(finished + usize::from(rest.is_some())).cloned();
+        self.left = rest.into_iter().chain(later).collect();
+        self.begun = Some(begun);
+        Ok(done)
+    }
+}
+
+/// A push without its first jobs. It keeps its key: the script remembers all pieces as one answer.
+fn without_jobs(command: &Command, count: usize) -> Command {
+    if let Command::Once { key, command } = command {
+        Command::Once { key: *key, command: Box::new(without_jobs(command, count)) }
+    } else if let Command::Push { jobs } = command {
+        Command::Push { jobs: jobs.iter().skip(count).cloned().collect() }
+    } else {
+        command.clone()
+    }
+}
+
+/// The outcome of a whole command, from that of its first jobs and that of the `rest`.
+fn joined(mut begun: Vec<Pushed>, rest: &Command, outcome: Outcome) -> Outcome {
+    if begun.is_empty() {
+        return outcome;
+    }
+    match outcome {
+        Outcome::Pushed(some) => begun.extend(some),
+        // These would say that nothing was changed.
+        Outcome::LimitReached(why) | Outcome::Invalid(why) => {
+            begun.extend(std::iter::repeat_n(Pushed::Refused(why), rest.items()));
+        }
+        Outcome::Popped(_) | Outcome::Settled(_) | Outcome::Set | Outcome::Moved(_) => {}
+    }
+    Outcome::Pushed(begun)
+}
+
+/// The answers that a queue has in Redis for repeated requests. A call without commands frees
+/// those that are over; Redis itself does so only much later.
+#[derive(Debug, Default)]
+pub struct StoredAnswers {
+    /// The first and the last slice of time that may have some.
+    slices: Option<(u64, u64)>,
+}
+
+impl StoredAnswers {
+    /// Notes a call, which had no commands (`checked`) or has `kept` answers. Returns the time until
+    /// a call without commands is due.
+    pub fn next_check_ms(&mut self, done: &Done, checked: bool, kept: bool) -> Option<u64> {
+        let present = done.now_ms / SLICE_MS;
+        if kept {
+            self.slices = Some((self.slices.map_or(present, |(first, _)| first), present));
+        }
+        let (mut first, last) = self.slices?;
+        if checked {
+            first = first.max(present.saturating_sub(1));
+            self.slices = (first <= last).then_some((first, last));
+        }
+        self.slices.map(|_| ((first + 2) * SLICE_MS).saturating_sub(done.now_ms))
+    }
+}

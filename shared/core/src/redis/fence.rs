@@ -1,0 +1,64 @@
+//! Keeps nodes of an earlier format from writing.
+//!
+//! A node that was frozen while the format was raised still has its connection, and runs its own
+//! scripts. So the data itself must refuse them. A script reaches the keys of one hash tag only, so
+//! each hash tag has its own `format` key, and is fenced in one step of its own:
+//!
+//! | keys | what scripts of formats 1 and 2 read before they write | since format 3 |
+//! |---|---|---|
+//! | a queue | its counters: `s` in the hash `c` | a text that is too short for them; they are in `S` |
+//! | a new queue | the size of the sorted set `queues` | a string; the names are in `names` |
+//! | queue nodes | the hash `dsync:members` | a string; the heartbeats are in `beats` |
+//! | the cache | the hashes `s` and `b` | strings; their contents are in `state` and `beats` |
+//!
+//! No job or value is moved. Our scripts begin with `lua/format.lua`: they work on both sides of
+//! the step, and refuse a later format, which therefore only has to set the `format` keys.
+
+use super::Call;
+use crate::format::Format;
+use crate::{cache, queue};
+
+/// The first format that is fenced.
+pub const WITH_FENCE: Format = Format(3);
+
+/// Has the format for which all of [`calls`] were made. It is lost together with their work, if
+/// the store is emptied or an earlier backup is restored.
+pub const FENCED: &str = "dsync:fenced";
+
+/// The script of [`calls`].
+pub const FENCE: &str = concat!(include_str!("lua/format.lua"), include_str!("lua/fence.lua"));
+
+/// The calls that fence all keys, in any order and as often as needed. Heartbeats come first.
+pub fn calls(format: Format) -> Vec<Call> {
+    let call = |moved: &[(&[u8], &str)]| {
+        let names = moved.iter().map(|(_, name)| name.as_bytes().to_vec());
+        Call {
+            keys: moved.iter().map(|(key, _)| key.to_vec()).collect(),
+            args: std::iter::once(format.to_string().into_bytes()).chain(names).collect(),
+        }
+    };
+    let (state, signs) = (cache::redis::KEY.as_bytes(), cache::redis::SIGNS.as_bytes());
+    let nodes = [
+        call(&[(queue::redis::SIGNS.as_bytes(), "beats")]),
+        call(&[(state, "state"), (signs, "beats")]),
+    ];
+    let partition = |number| call(&[(&queue::redis::names_key(number), "names")]);
+    nodes.into_iter().chain((0..queue::PARTITIONS).map(partition)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_script_begins_with_the_check_of_the_format() {
+        let check = include_str!("lua/format.lua");
+        assert!(check.contains(&format!("FORMAT_MAX = {}\n", Format::LATEST)));
+        assert!(check.contains(&format!("fenced = format >= {WITH_FENCE}\n")));
+        let (of_queue, of_cache) = (
+            [queue::redis::COMMANDS, queue::redis::READS, queue::redis::MEMBERS],
+            [cache::redis::COMMANDS, cache::redis::READS],
+        );
+        assert!(of_queue.iter().chain(&of_cache).all(|script| script.starts_with(check)));
+    }
+}

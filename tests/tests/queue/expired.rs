@@ -1,0 +1,66 @@
+//! No job is delivered after its time to live, however many are over at once.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use dsync_core::format::Format;
+use dsync_core::lock::At;
+use dsync_core::name::Name;
+use dsync_core::queue::redis::{COMMANDS, READS};
+use dsync_core::queue::{Batch, Command, NewJob, Outcome, QueueMachine, Request};
+use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::hand::{ids, job};
+use dsync_tests::process::{Redis, RedisPlan};
+use dsync_tests::queue::Scripts;
+
+const BEGIN_MS: u64 = 1_700_000_000_000;
+
+/// The first jobs that a consumer gets, after nothing has run for longer than all but one live.
+/// Those at the head end last, so that a sweep comes to them last.
+fn delivered(
+    count: u64,
+    bytes: usize,
+    mut run: impl FnMut(Command, u64) -> Outcome,
+) -> Vec<String> {
+    let short =
+        |n: u64| NewJob { ttl_ms: 9_000 - n, ..job(&format!("short-{n}"), vec![b'x'; bytes]) };
+    let all: Vec<NewJob> = (0..count).map(short).chain([job("lasting", "x")]).collect();
+    for some in all.chunks(if bytes > 100 { 5 } else { 1_000 }) {
+        run(Command::Push { jobs: some.to_vec() }, BEGIN_MS);
+    }
+    for request in 0..1_000 {
+        let pop = Hand::pop_command(request, 3, Duration::from_secs(30), false);
+        let Outcome::Popped(popped) = run(pop, BEGIN_MS + 9_000) else { panic!() };
+        if popped.next_ms != Some(0) {
+            return ids(&popped.jobs).into_iter().map(str::to_owned).collect();
+        }
+    }
+    panic!("the consumer is told to ask again for ever");
+}
+
+#[tokio::test]
+async fn not_by_redis() {
+    let server = Redis::start(RedisPlan::default()).await;
+    let mut scripts = Scripts::load_these(&server, COMMANDS, READS);
+    for (count, bytes) in [(5_000, 1), (100, 100_000)] {
+        let queue = Name::parse("queue", &format!("of-{count}")).unwrap();
+        let run =
+            |command, now| scripts.run(&queue, &[command], Some(now)).unwrap().outcomes.remove(0);
+        assert_eq!(delivered(count, bytes, run), ["lasting"]);
+    }
+}
+
+/// Nodes of format 2 apply the same log, so the rule waits for the end of the upgrade.
+#[test]
+fn not_by_the_machine_since_format_3() {
+    for (format, first) in [(Format(3), "lasting"), (Format(2), "short-0")] {
+        let mut machine = QueueMachine::new();
+        machine.set_format(format);
+        let run = |command, t_ms| {
+            let requests = vec![Request { queue: Name::parse("queue", "q").unwrap(), command }];
+            let at = At { index: machine.index() + 1, term: 1, t_ms };
+            machine.apply(at, &Batch { requests }).outcomes.remove(0)
+        };
+        assert_eq!(delivered(5_000, 1, run).first().unwrap(), first);
+    }
+}

@@ -1,0 +1,116 @@
+//! Format 3 in Redis: the keys are laid out anew under running nodes, and scripts leave a later format alone.
+//! `tests/upgraded` runs the scripts of the releases on them.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use dsync_core::format::Format;
+use dsync_core::name::Name;
+use dsync_core::node::Role;
+use dsync_core::queue::redis::{MEMBERS, encode_beat};
+use dsync_core::queue::{Command, Query};
+use dsync_core::redis::fence::FENCED;
+use dsync_core::redis::formats::{LAYOUT, layout};
+use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::hand::{ids, job, receipts};
+use dsync_tests::process::redis_sets::Shards;
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_tests::queue::Scripts;
+use dsync_tests::queue::scripts::{evalsha, fence_all};
+
+const LEASE: Duration = Duration::from_secs(60);
+
+/// Gives a command to each server: of a Redis Cluster, only the one that has the key answers.
+fn ask(servers: &[Redis], words: &[&str]) -> Option<String> {
+    let mut command = redis::Cmd::new();
+    command.arg(words);
+    servers.iter().find_map(|server| command.query(&mut server.connection()).ok())
+}
+
+/// Whether all keys that the scripts of the releases begin with are of another type.
+fn is_fenced(servers: &[Redis]) -> bool {
+    let partitions = (0..256).map(|partition| format!("dsync:{{p{partition:03}}}:queues"));
+    let others = ["dsync:members", "dsync:{dsync-cache}:s", "dsync:{dsync-cache}:b"];
+    let mut all = others.map(str::to_owned).into_iter().chain(partitions);
+    all.all(|key| ask(servers, &["TYPE", &key]).unwrap() == "string")
+}
+
+async fn an_upgrade_ends(servers: &[Redis], lines: String) -> Cluster {
+    ask(servers, &["SET", LAYOUT, &layout(Format(2))]).unwrap();
+    let mut cluster =
+        Cluster::prepare(Plan { role: Some(Role::Queue), size: 2, lines, ..Plan::default() });
+    cluster.spawn_all().await;
+    let succeeds = async |words: &[&str]| (cluster.dsctl(words).await.code == 0).then_some(());
+    cluster
+        .wait_until("the first push", async || {
+            succeeds(&["queue", "push", "mail", "x", "--id", "idle"]).await
+        })
+        .await;
+    let hands: Vec<Hand> =
+        (0..8).map(|n| Hand::new(cluster.client("hand"), &format!("q:{n}"))).collect();
+    let mut held = Vec::new();
+    for hand in &hands {
+        hand.create([job("leased", "x"), job("ready", "x")]).await;
+        held.push(receipts(&hand.pop(1, LEASE, Duration::ZERO).await));
+    }
+    assert!(!is_fenced(servers), "nodes of the release may still come back");
+    cluster
+        .wait_until("the end", async || succeeds(&["cluster", "upgrade", "--finish"]).await)
+        .await;
+    assert!(is_fenced(servers));
+    let counters = ask(servers, &["HGET", "dsync:{p063}:mail:c", "s"]);
+    assert_eq!(counters.unwrap(), "moved in format 3", "of a queue that nobody has touched");
+    for (hand, held) in hands.iter().zip(held) {
+        hand.ack(held).await;
+        assert_eq!(ids(&hand.pop(9, LEASE, Duration::ZERO).await), ["ready"]);
+        assert_eq!(hand.stats().await.totals.acked, 1);
+        hand.audit().await;
+    }
+    let listed = cluster.dsctl(&["queue", "list", "-o", "json"]).await.ok();
+    assert_eq!(listed["items"].as_array().unwrap().len(), 9, "{listed:#}");
+    let shown = cluster.dsctl(&["cluster", "upgrade", "-o", "json"]).await.ok();
+    assert_eq!(shown["items"][0]["nodes"].as_array().unwrap().len(), 2, "{shown:#}");
+    cluster
+}
+
+#[tokio::test]
+async fn the_end_of_an_upgrade_fences_all_keys_and_keeps_all_jobs() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
+    let servers = [redis];
+    let cluster = an_upgrade_ends(&servers, lines).await;
+    ask(&servers, &["FLUSHALL"]).unwrap();
+    cluster.wait_until("a new fence", async || ask(&servers, &["GET", FENCED])).await;
+    assert!(is_fenced(&servers));
+}
+
+#[tokio::test]
+async fn also_in_a_redis_cluster() {
+    let shards = Shards::start().await;
+    an_upgrade_ends(&shards.servers, shards.lines()).await;
+}
+
+#[tokio::test]
+async fn scripts_leave_a_later_format_alone() {
+    let server = Redis::start(RedisPlan::default()).await;
+    let mut scripts = Scripts::load(&server);
+    let queue = Name::parse("queue", "mail").unwrap();
+    scripts.run(&queue, &[Command::Push { jobs: vec![job("kept", "x")] }], None).unwrap();
+    fence_all(scripts.connection(), Format(Format::LATEST.0 + 1));
+    let changes = || {
+        let info: String = redis::cmd("INFO").query(&mut server.connection()).unwrap();
+        info.lines().find(|line| line.starts_with("rdb_changes")).unwrap().to_owned()
+    };
+    let before = changes();
+    let sha: String =
+        redis::cmd("SCRIPT").arg("LOAD").arg(MEMBERS).query(scripts.connection()).unwrap();
+    let beat = evalsha(&sha, &encode_beat(&queue, 1, "a:1", false)).exec(scripts.connection());
+    for refusal in [
+        beat.unwrap_err().to_string(),
+        scripts.run(&queue, &[Command::Purge], None).unwrap_err(),
+        scripts.ask(&[Query::Stats { queue }], None).unwrap_err(),
+    ] {
+        assert!(refusal.contains("this version of dsd supports formats up to"), "{refusal}");
+    }
+    assert_eq!(changes(), before);
+}

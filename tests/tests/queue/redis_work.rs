@@ -1,0 +1,319 @@
+//! Whatever a queue holds and is asked, one call of a script does only so much.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+use std::ops::Range;
+use std::time::Duration;
+
+use dsync_core::format::Format;
+use dsync_core::name::Name;
+use dsync_core::queue::redis::{COMMANDS, Calls, READS, SETTLED_TOGETHER};
+use dsync_core::queue::{
+    BATCH_BYTES_MAX, Command, DEAD_MS, Delivery, ERROR_MAX, Limits, NewJob, Outcome, Overflow,
+    PAYLOAD_MAX, Pushed, Query, Receipt, Seen, State, partition_of,
+};
+use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::hand::{ids, job, receipts};
+use dsync_tests::process::meter::{check, metered};
+use dsync_tests::process::{Redis, RedisPlan};
+use dsync_tests::queue::Scripts;
+use dsync_tests::queue::scripts::{evalsha, fence_all, reply};
+
+const LEASE_MS: u64 = 10_000;
+/// Large jobs in a test: together they are several times what a call may move.
+const LARGE: usize = 24;
+
+/// A queue with a clock of its own.
+struct Bench {
+    scripts: Scripts,
+    queue: Name,
+    now: u64,
+    requests: u128,
+    _server: Redis,
+}
+
+fn jobs(numbers: Range<usize>, bytes: usize, ttl_ms: u64) -> Vec<NewJob> {
+    let one =
+        |n| NewJob { ttl_ms, max_attempts: 0, ..job(&format!("{bytes}-{n}"), vec![b'x'; bytes]) };
+    numbers.map(one).collect()
+}
+
+impl Bench {
+    async fn start() -> Self {
+        let server = Redis::start(RedisPlan::default()).await;
+        let scripts = Scripts::load_these(&server, &metered(COMMANDS), &metered(READS));
+        let queue = Name::parse("queue", "work").unwrap();
+        let mut bench =
+            Self { scripts, queue, now: 1_700_000_000_000, requests: 0, _server: server };
+        fence_all(bench.scripts.connection(), Format::LATEST);
+        bench.run(&[]);
+        bench.check("nothing");
+        bench
+    }
+
+    fn run(&mut self, commands: &[Command]) -> Vec<Outcome> {
+        self.scripts.run(&self.queue, commands, Some(self.now)).unwrap().outcomes
+    }
+
+    fn named(&mut self, command: Command) -> Command {
+        self.requests += 1;
+        command.once(&self.queue, self.requests)
+    }
+
+    fn push(&mut self, jobs: &[NewJob]) {
+        let largest = jobs.iter().map(NewJob::size).max().unwrap();
+        for some in jobs.chunks((BATCH_BYTES_MAX / largest).clamp(1, 1_000)) {
+            let push = self.named(Command::Push { jobs: some.to_vec() });
+            let outcomes = self.run(&[push]);
+            assert!(matches!(&outcomes[..], [Outcome::Pushed(all)] if all.len() == some.len()));
+        }
+    }
+
+    fn pop_command(&mut self, max: u32, ack: bool) -> Command {
+        let lease = Duration::from_millis(LEASE_MS);
+        self.named(Hand::pop_command(self.requests, max, lease, ack))
+    }
+
+    /// Takes all that is ready.
+    fn take(&mut self) -> Vec<Delivery> {
+        let mut all = Vec::new();
+        loop {
+            let pop = self.pop_command(1_000, false);
+            let Some(Outcome::Popped(popped)) = self.run(&[pop]).pop() else { panic!() };
+            if popped.jobs.is_empty() && popped.next_ms != Some(0) {
+                return all;
+            }
+            all.extend(popped.jobs);
+        }
+    }
+
+    /// As a node does it: the last ones first, and again for those without an answer.
+    fn settle(&mut self, all: &[Receipt], command: impl Fn(Vec<Receipt>) -> Command) {
+        for mut left in all.chunks(SETTLED_TOGETHER).rev() {
+            while !left.is_empty() {
+                let Some(Outcome::Settled(some)) = self.run(&[command(left.to_vec())]).pop() else {
+                    panic!()
+                };
+                left = left.split_at(some.len()).1;
+            }
+        }
+    }
+
+    fn move_all(&mut self, command: &Command) {
+        while self.run(std::slice::from_ref(command)) != [Outcome::Moved(0)] {}
+    }
+
+    /// Lets time pass, and sweeps until nothing is due.
+    fn pass(&mut self, ms: u64) {
+        self.now += ms;
+        while self.scripts.run(&self.queue, &[], Some(self.now)).unwrap().next_due_ms == Some(0) {}
+    }
+
+    fn drop_above(&mut self, max_jobs: usize) {
+        let max_jobs = max_jobs.try_into().unwrap();
+        let limits = Limits { max_jobs, overflow: Overflow::DropOldest, ..Limits::default() };
+        self.run(&[Command::Limit { limits }]);
+    }
+
+    fn see(&mut self, query: Query) -> Seen {
+        self.scripts.ask(&[query], Some(self.now)).unwrap().pop().unwrap()
+    }
+
+    /// Ready jobs, and dead letters.
+    fn counts(&mut self) -> (u64, u64) {
+        let Seen::Stats(Some(stats)) = self.see(Query::Stats { queue: self.queue.clone() }) else {
+            panic!()
+        };
+        (stats.ready, stats.dead)
+    }
+
+    fn check(&mut self, what: &str) {
+        assert_eq!(
+            self.see(Query::Audit { queue: self.queue.clone() }),
+            Seen::Audit(Vec::new()),
+            "{what}"
+        );
+        check(self.scripts.connection(), what);
+    }
+
+    fn keys(&mut self, pattern: &str) -> usize {
+        redis::cmd("KEYS")
+            .arg(pattern)
+            .query::<Vec<String>>(self.scripts.connection())
+            .unwrap()
+            .len()
+    }
+}
+
+fn reject(receipts: Vec<Receipt>) -> Command {
+    Command::Reject { receipts, error: "no".to_owned() }
+}
+
+fn nack(receipts: Vec<Receipt>) -> Command {
+    Command::Nack { receipts, delay_ms: Some(5), error: "e".repeat(ERROR_MAX) }
+}
+
+#[tokio::test]
+async fn a_push_drops_large_and_many_jobs_in_pieces() {
+    for (count, bytes) in [(LARGE, PAYLOAD_MAX), (1_000, 1)] {
+        let mut bench = Bench::start().await;
+        bench.push(&jobs(0..count, bytes, 0));
+        bench.check("a push");
+        bench.drop_above(count);
+        let new = jobs(0..count, 2, 0);
+        let push = bench.named(Command::Push { jobs: new.clone() });
+        for _repetition in 0..2 {
+            let outcomes = bench.run(std::slice::from_ref(&push));
+            assert_eq!(outcomes, [Outcome::Pushed(vec![Pushed::Created; count])]);
+            let count = count.try_into().unwrap();
+            assert_eq!(bench.counts(), (count, count));
+        }
+        bench.check("a push that drops");
+        assert_eq!(ids(&bench.take()), new.iter().map(|job| job.id.as_str()).collect::<Vec<_>>());
+        // Those that came first are its own victims; and the old dead letters go.
+        bench.run(&[Command::Purge]);
+        bench.drop_above(1);
+        bench.pass(DEAD_MS);
+        bench.push(&jobs(0..1_000, 3, 0));
+        assert_eq!(bench.counts(), (1, 999));
+        bench.check("a push that drops its own jobs, and dead letters");
+    }
+}
+
+/// The node dies after the first call, and the client asks another one.
+#[tokio::test]
+async fn a_push_that_was_broken_off_is_completed_by_its_repetition() {
+    let mut bench = Bench::start().await;
+    bench.push(&jobs(0..1_000, 1, 0));
+    bench.drop_above(1_000);
+    let push = [bench.named(Command::Push { jobs: jobs(0..1_000, 2, 0) })];
+    let connection = bench.scripts.connection();
+    let sha: String = redis::cmd("SCRIPT").arg("LOAD").arg(COMMANDS).query(connection).unwrap();
+    let mut calls = Calls::new(Format::LATEST, &bench.queue, &push);
+    for _ in 0..2 {
+        let value = evalsha(&sha, &calls.call(Some(bench.now))).query(connection).unwrap();
+        assert!(calls.read(reply(value)).unwrap().again && calls.has_begun());
+    }
+    assert_eq!(bench.run(&push), [Outcome::Pushed(vec![Pushed::Created; 1_000])]);
+    assert_eq!(bench.counts(), (1_000, 1_000));
+}
+
+#[tokio::test]
+async fn large_jobs_behind_small_ones() {
+    let mut bench = Bench::start().await;
+    bench.push(&jobs(0..300, 1, 60_000));
+    bench.push(&jobs(0..LARGE, PAYLOAD_MAX, 60_000));
+    bench.push(&[NewJob { delay_ms: 50_000, ..job("later", "x") }]);
+    bench.push(&jobs(300..5_000, 1, 60_000));
+    let again =
+        jobs(0..LARGE, PAYLOAD_MAX, 0).into_iter().map(|job| NewJob { payload: Vec::new(), ..job });
+    let again: Vec<NewJob> = again.collect();
+    bench.push(&again);
+    bench.check("duplicates");
+    let taken = receipts(&bench.take());
+    bench.check("pops");
+    for _repetition in 0..2 {
+        bench.settle(&taken[..500], reject);
+    }
+    bench.push(&again);
+    bench.see(Query::Peek {
+        queue: bench.queue.clone(),
+        state: State::Dead,
+        skip: 300,
+        limit: 100,
+    });
+    bench.check("rejects, and dead duplicates");
+    bench.move_all(&Command::Redrive { ids: Vec::new(), max: 1_000 });
+    bench.check("a redrive");
+    bench.take();
+    bench.pass(60_000);
+    assert_eq!(bench.counts(), (1, 5_024));
+    bench.check("leases that end after the life");
+    bench.move_all(&Command::Redrive { ids: Vec::new(), max: 1_000 });
+    bench.pass(60_000);
+    assert_eq!(bench.counts(), (1, 5_024));
+    bench.check("lives that end");
+    bench.move_all(&Command::PurgeDead { ids: Vec::new(), max: 1_000 });
+    bench.check("a purge of dead letters");
+}
+
+#[tokio::test]
+async fn many_pops_of_large_jobs_in_one_call() {
+    for ack in [false, true] {
+        let mut bench = Bench::start().await;
+        bench.push(&jobs(0..LARGE * 2, BATCH_BYTES_MAX / 2, 0));
+        let pops: Vec<Command> = (0..200).map(|_| bench.pop_command(2, ack)).collect();
+        let first = bench.run(&pops);
+        let gave =
+            |one: &&Outcome| matches!(one, Outcome::Popped(popped) if popped.jobs.len() == 2);
+        assert_eq!((first.len(), first.iter().filter(gave).count()), (200, LARGE));
+        assert!(bench.run(&pops) == first);
+        bench.check("pops of large jobs, and their repetitions");
+    }
+}
+
+#[tokio::test]
+async fn many_jobs_with_long_errors() {
+    let mut bench = Bench::start().await;
+    let all = jobs(0..1_000, 700, 600_000);
+    bench.push(&all);
+    bench.check("the largest push");
+    let pop = [bench.pop_command(1_000, false)];
+    assert!(bench.run(&pop) == bench.run(&pop));
+    bench.check("the largest pop, and its repetition");
+    bench.pass(LEASE_MS);
+    bench.check("leases that end");
+    let pop = bench.pop_command(1_000, false);
+    let Command::Pop { request, .. } = pop else { panic!() };
+    bench.run(&[pop]);
+    bench.move_all(&Command::GiveBack { request });
+    bench.check("jobs that are given back");
+    let mut taken = bench.take();
+    assert_eq!(ids(&taken), all.iter().map(|job| job.id.as_str()).collect::<Vec<_>>());
+    for _ in 0..5 {
+        bench.settle(&receipts(&taken), nack);
+        bench.pass(5);
+        taken = bench.take();
+    }
+    bench.check("nacks with long errors");
+    bench.pass(LEASE_MS);
+    let taken = receipts(&bench.take());
+    bench.check("leases that end, with long errors");
+    let ack = [Command::Ack { receipts: taken }];
+    assert_eq!(bench.run(&ack), bench.run(&ack));
+    bench.check("the largest ack");
+    bench.push(&jobs(0..1_000, 701, 0));
+    let pop = [bench.pop_command(1_000, true)];
+    assert!(bench.run(&pop) == bench.run(&pop));
+    bench.check("the largest pop with ack");
+}
+
+#[tokio::test]
+async fn counts_of_many_queues_with_large_jobs() {
+    let mut bench = Bench::start().await;
+    let names = (0..).map(|n| Name::parse("queue", &format!("queue-{n}")).unwrap());
+    for queue in names.filter(|queue| partition_of(queue) == 0).take(256) {
+        bench.queue = queue;
+        bench.push(&jobs(0..1, 1, 0));
+    }
+    let all = || Query::Queues { prefix: String::new(), after: None, limit: 1_000 };
+    assert!(matches!(bench.see(all()), Seen::Queues { items, .. } if items.len() == 256));
+    bench.check("a list of queues");
+    for (priority, job) in (1..).zip(jobs(0..7, PAYLOAD_MAX, 0)) {
+        bench.push(&[NewJob { priority, ..job }]);
+    }
+    bench.counts();
+    bench.check("the counts of a queue with large jobs");
+}
+
+/// They have the payloads in them.
+#[tokio::test]
+async fn answers_to_pops_are_freed_when_they_are_over() {
+    let mut bench = Bench::start().await;
+    bench.push(&jobs(0..1, 100_000, 0));
+    let pop = bench.pop_command(1, true);
+    bench.run(&[pop]);
+    bench.pass(8_192);
+    assert_eq!(bench.keys("*:work:a*"), 1);
+    bench.pass(8_192);
+    assert_eq!(bench.keys("*:work:a*"), 0);
+}
