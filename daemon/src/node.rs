@@ -28,6 +28,7 @@ use crate::roles::lock::LockRole;
 use crate::roles::queue::QueueRole;
 use crate::security::Security;
 use crate::server::{Call, Counters};
+use crate::store::redis::RedisLink;
 use crate::surroundings::{self, Looks};
 use crate::telemetry::{Telemetry, Wanted};
 
@@ -148,7 +149,7 @@ impl NodeService {
             address: me.config.advertise.clone(),
             incarnation: me.incarnation,
             version: crate::version::get().to_owned(),
-            raft_id: me.raft_id,
+            raft_id: parts.raft.redis().map_or(me.raft_id, RedisLink::data_id),
             fingerprint: formation::fingerprint(&members),
             members,
             initialized: parts.raft.initialized().await,
@@ -333,7 +334,9 @@ impl NodeService {
                 Ok(AdminReply::Dial(self.dial_check(&address).await))
             }
             AdminRequest::Surroundings { writes } => {
-                let seen = surroundings::look(&parts.me.config, writes, &parts.looks).await;
+                let servers = parts.raft.redis().map(RedisLink::servers).unwrap_or_default();
+                let seen =
+                    surroundings::look(&parts.me.config, &servers, writes, &parts.looks).await;
                 Ok(AdminReply::Surroundings(Box::new(seen)))
             }
             AdminRequest::Logs { after, level, events_only, limit, wait_ms } => {

@@ -25,7 +25,7 @@ pub struct Looks(tokio::sync::Mutex<Option<(Instant, bool, RedisSeen)>>);
 
 impl Looks {
     /// One examination at a time.
-    async fn redis(&self, redis: &Redis, writes: bool) -> RedisSeen {
+    async fn redis(&self, redis: &Redis, servers: &[String], writes: bool) -> RedisSeen {
         let mut last = self.0.lock().await;
         if let Some((at, wrote, seen)) = &*last
             && at.elapsed() < FRESH
@@ -33,19 +33,25 @@ impl Looks {
         {
             return seen.clone();
         }
-        let seen = inspect(redis, writes, REDIS).await;
+        let seen = inspect(redis, servers, writes, REDIS).await;
         *last = Some((Instant::now(), writes, seen.clone()));
         seen
     }
 }
 
-/// Examines the environment. `writes`: whether a write to Redis may be tested.
+/// Examines the environment. `writes`: whether a write to Redis may be tested. `servers`: those of a
+/// Redis Cluster that the node has learned of.
 ///
 /// # Cancel safety
 /// Cancel safe: the test key expires by itself.
-pub async fn look(config: &NodeConfig, writes: bool, looks: &Looks) -> Surroundings {
+pub async fn look(
+    config: &NodeConfig,
+    servers: &[String],
+    writes: bool,
+    looks: &Looks,
+) -> Surroundings {
     let redis = match (&config.redis, config.store) {
-        (Some(redis), Store::Redis) => Some(looks.redis(redis, writes).await),
+        (Some(redis), Store::Redis) => Some(looks.redis(redis, servers, writes).await),
         _ => None,
     };
     Surroundings {

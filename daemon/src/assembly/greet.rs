@@ -10,14 +10,24 @@ use crate::node::NodeService;
 const FORMING: Duration = Duration::from_millis(250);
 /// Interval of greetings afterwards.
 const STEADY: Duration = Duration::from_secs(2);
+/// The shortest interval, while nodes may be connected to different servers of Redis.
+const IN_DOUBT: Duration = Duration::from_millis(150);
 
 pub(super) async fn keep_greeting(service: NodeService, stop: CancellationToken) {
     while !stop.is_cancelled() {
+        let redis = service.parts().raft.redis().map(|link| (link, link.data_id()));
         service.greet_round().await;
+        // A node at another server than its peers must know that before a lease of the cache has run out.
+        let in_doubt = async {
+            let Some((link, compared)) = redis else { return std::future::pending().await };
+            tokio::time::sleep(IN_DOUBT).await;
+            link.needs_comparing(compared).await;
+        };
         let formed = service.parts().raft.initialized().await;
         let pause = if formed { STEADY } else { FORMING };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
+            () = in_doubt => {}
             () = stop.cancelled() => {}
         }
     }

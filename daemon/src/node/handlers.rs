@@ -104,7 +104,13 @@ impl PeerHandler for NodeService {
         from.check()?;
         vouch(&call, from.node.as_str(), from.role)?;
         self.parts.greeter.heard(&from);
-        Ok(self.hello_of_mine().await)
+        let me = self.hello_of_mine().await;
+        if let Some(link) = self.parts.raft.redis()
+            && me.other_store(&from, "").is_some()
+        {
+            link.peer_differs();
+        }
+        Ok(me)
     }
 
     async fn ends(&self, call: Call, words: LastWords) -> Result<(), Fault> {

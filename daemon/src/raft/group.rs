@@ -27,6 +27,7 @@ use super::service::RaftService;
 use super::status;
 use super::types::RaftNode;
 use crate::greeting::Greeter;
+use crate::store::redis::RedisLink;
 
 /// Timeout for closing the log during a stop.
 const CLOSED_WITHIN: Duration = Duration::from_secs(3);
@@ -47,6 +48,10 @@ pub trait Group: fmt::Debug + Send + Sync {
     /// The state name of a node that does not serve requests.
     fn idle_state(&self) -> &'static str {
         "no-leader"
+    }
+    /// The connection to Redis, if that stands in for the group.
+    fn redis(&self) -> Option<&RedisLink> {
+        None
     }
     /// Watches the leadership.
     fn leadership(&self) -> watch::Receiver<Leadership>;

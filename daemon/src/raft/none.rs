@@ -16,6 +16,7 @@ use dsync_core::vec_map::VecMap;
 use dsync_core::{Code, Fault};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::backup::Upload;
 use super::figures::{Figures, RedisFigures};
@@ -25,6 +26,9 @@ use super::types::RaftNode;
 use crate::greeting::Greeter;
 use crate::store::redis::RedisLink;
 use crate::telemetry::RaftState;
+
+/// How long nodes may be at different servers before that is reported: they follow a failover one by one.
+const SETTLE: Duration = Duration::from_millis(1_500);
 
 /// Returns the reasons why a node does not serve; empty if it does.
 pub type Problems = Box<dyn Fn() -> Vec<String> + Send + Sync>;
@@ -41,6 +45,8 @@ pub struct NoGroup {
     role: Role,
     /// Peers with different stores; they do not prevent this node from serving.
     others: Mutex<Vec<String>>,
+    /// Since when there are such peers.
+    differs_since: Mutex<Option<Instant>>,
     /// Set while more peers have a different store than the same one.
     apart: Arc<AtomicBool>,
     /// Nodes of this store that answer, but do not support its format: they have no heartbeat.
@@ -56,8 +62,19 @@ impl NoGroup {
         role: Role,
     ) -> Self {
         let (leadership, others) = (watch::Sender::default(), Mutex::default());
-        let (apart, behind) = (Arc::default(), Mutex::default());
-        Self { cluster, leadership, problems, store, link, role, others, apart, behind }
+        let (differs_since, apart, behind) = (Mutex::default(), Arc::default(), Mutex::default());
+        Self {
+            cluster,
+            leadership,
+            problems,
+            store,
+            link,
+            role,
+            others,
+            differs_since,
+            apart,
+            behind,
+        }
     }
 
     /// Uses this flag to report that more peers have a different store than the same one.
@@ -94,6 +111,10 @@ impl Group for NoGroup {
 
     fn idle_state(&self) -> &'static str {
         "no-store"
+    }
+
+    fn redis(&self) -> Option<&RedisLink> {
+        Some(&self.link)
     }
 
     fn leadership(&self) -> watch::Receiver<Leadership> {
@@ -135,7 +156,16 @@ impl Group for NoGroup {
         let all = peers.clone().filter(|peer| peer.role == me.role && peer.node != me.node).count();
         let found: Vec<String> =
             peers.filter_map(|peer| me.other_store(peer, &self.store)).collect();
-        self.apart.store(found.len() > all.saturating_sub(found.len()), Ordering::Relaxed);
+        let is_apart = found.len() > all.saturating_sub(found.len());
+        self.apart.store(is_apart, Ordering::Relaxed);
+        if is_apart {
+            self.link.leave_if_emptied();
+        }
+        let mut since = self.differs_since.lock();
+        *since = (!found.is_empty()).then(|| since.unwrap_or_else(Instant::now));
+        if since.is_some_and(|since| since.elapsed() < SETTLE) {
+            return;
+        }
         let mut known = self.others.lock();
         for new in found.iter().filter(|one| !known.contains(one)) {
             tracing::error!("{new}");
@@ -151,6 +181,7 @@ impl Group for NoGroup {
         let mut all = (self.problems)();
         all.extend(self.others.lock().iter().cloned());
         all.extend(self.link.emptied());
+        all.extend(self.link.outages());
         all
     }
 

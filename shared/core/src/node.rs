@@ -11,6 +11,8 @@ use crate::name::{NAME_MAX, Name};
 mod directory;
 mod stores;
 
+pub use self::stores::data_id;
+
 pub use directory::{DIRECTORY_MAX, Directory, FORGET_MS};
 
 /// Maximum length of an address in bytes: a host name, a colon and a port.
@@ -104,7 +106,8 @@ pub struct Hello {
     pub incarnation: u64,
     /// Version of the program.
     pub version: String,
-    /// Its raft id.
+    /// Its raft id. A node that stores in Redis has none, and sends its [`data_id`] here; 0 while it is not
+    /// connected, and from released nodes.
     pub raft_id: RaftId,
     /// Fingerprint of the sorted member list in its configuration (including itself).
     pub fingerprint: u64,

@@ -101,6 +101,11 @@ fn connect(port: u16) -> Option<redis::Connection> {
     client.get_connection_with_timeout(Duration::from_secs(1)).ok()
 }
 
+fn ask(port: u16, command: &str, words: &[&str]) -> redis::RedisResult<redis::Value> {
+    let mut connection = connect(port).ok_or(std::io::Error::other("it does not answer"))?;
+    redis::cmd(command).arg(words).query(&mut connection)
+}
+
 async fn until(what: &str, mut there: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !there() {
@@ -138,6 +143,32 @@ impl Watched {
         self.servers.iter().position(|one| one.pid().is_some() && role(one))
     }
 
+    /// The line of a node's `.env` file that names only the first sentinel.
+    pub fn lines_of_one(&self) -> String {
+        lines_of(&self.sentinels.iter().take(1).collect::<Vec<_>>())
+    }
+
+    /// Has the sentinel of that place replace the master, as an operator does, and waits until all servers follow
+    /// the new one. `options`: more words of the command.
+    pub async fn fail_over(&self, sentinel: usize, options: &[&str]) {
+        let old = self.master();
+        for one in &self.sentinels {
+            // By default they need ten seconds to turn the old master into a replica, and as many to see that.
+            let words = ["DEBUG", "info-period", "500", "publish-period", "400"];
+            ask(one.port, "SENTINEL", &words).expect("Redis 7 or later");
+        }
+        let port = self.sentinels.get(sentinel).expect("a sentinel of that place").port;
+        let words = [&["FAILOVER", MASTER], options].concat();
+        until("the sentinel to begin", || ask(port, "SENTINEL", &words).is_ok()).await;
+        until("all to follow a new master", || {
+            let master = self.master().filter(|new| Some(*new) != old);
+            master
+                .and_then(|new| self.servers.get(new))
+                .is_some_and(|new| replicas(new.port()) == 2)
+        })
+        .await;
+    }
+
     /// Kills the server of that place as `kill -9` does.
     pub fn kill9(&mut self, at: usize) {
         self.servers.get_mut(at).expect("a server of that place").kill9();
@@ -165,7 +196,7 @@ pub fn replicas(port: u16) -> usize {
     info(port, "replication").matches("state=online").count()
 }
 
-/// Three masters that share the slots.
+/// Three masters that share the slots, and perhaps a replica of each.
 #[derive(Debug)]
 pub struct Shards {
     /// The servers.
@@ -177,11 +208,17 @@ pub struct Shards {
 impl Shards {
     /// Starts them and waits until the slots are served.
     pub async fn start() -> Self {
+        Self::start_with(0, &["--cluster-node-timeout", "2000"]).await
+    }
+
+    /// The same with so many replicas of each master, and these arguments of all servers.
+    pub async fn start_with(each: usize, more: &[&str]) -> Self {
         let (mut servers, mut buses) = (Vec::new(), Ports::claim());
-        for _ in 0..3 {
+        for _ in 0..3 * (1 + each) {
             let bus = buses.take();
-            let words = ["--cluster-enabled", "yes", "--cluster-node-timeout", "2000"];
-            let mut args: Vec<String> = words.map(str::to_owned).to_vec();
+            let words = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"];
+            let mut args: Vec<String> =
+                words.iter().chain(more).map(|word| (*word).to_owned()).collect();
             args.extend(["--cluster-port".to_owned(), bus.to_string()]);
             let plan = RedisPlan { append_only: true, args, ..RedisPlan::default() };
             servers.push(Redis::start(plan).await);
@@ -190,7 +227,7 @@ impl Shards {
         let made = Command::new("redis-cli")
             .args(["--cluster", "create"])
             .args(addresses)
-            .arg("--cluster-yes")
+            .args(["--cluster-yes", "--cluster-replicas", &each.to_string()])
             .output();
         let made = made.unwrap_or_else(|error| {
             panic!("redis-cli cannot be started: {error}; `apt-get install redis-tools`")
@@ -204,14 +241,52 @@ impl Shards {
 
     /// Waits until all of them serve all slots.
     pub async fn wait(&self) {
+        let known = format!("cluster_known_nodes:{}", self.servers.len());
         let serves = |one: &Redis| {
             let Some(mut connection) = connect(one.port()) else { return false };
             let said = redis::cmd("CLUSTER").arg("INFO").query::<String>(&mut connection);
-            said.is_ok_and(|text| {
-                text.contains("cluster_state:ok") && text.contains("cluster_known_nodes:3")
-            })
+            said.is_ok_and(|text| text.contains("cluster_state:ok") && text.contains(&known))
         };
         until("the cluster to serve", || self.servers.iter().all(serves)).await;
+        let following = || self.servers.iter().map(|one| replicas(one.port())).sum::<usize>();
+        until("the replicas to follow", || following() == self.servers.len() - 3).await;
+    }
+
+    /// Place of the running master that has the slot of a key.
+    pub fn master_of(&self, key: &str) -> Option<usize> {
+        self.servers.iter().position(|one| ask(one.port(), "EXISTS", &[key]).is_ok())
+    }
+
+    /// Has a replica take over the slot of a key, as an operator does, and waits until its master follows it.
+    pub async fn fail_over(&self, key: &str) {
+        let old = self.master_of(key).and_then(|at| self.servers.get(at)).expect("a master");
+        let of_old = format!("master_port:{}\r", old.port());
+        let replica =
+            self.servers.iter().find(|one| info(one.port(), "replication").contains(&of_old));
+        let replica = replica.expect("it has a replica").port();
+        until("the replica to take over", || {
+            // It is asked again if the others did not vote for it in time.
+            drop(ask(replica, "CLUSTER", &["FAILOVER"]));
+            std::thread::sleep(Duration::from_millis(400));
+            info(replica, "replication").contains("role:master")
+        })
+        .await;
+        until("its master to follow", || replicas(replica) == 1).await;
+        self.wait().await;
+    }
+
+    /// Begins to move the slot of a key to the next server, and leaves it at that.
+    pub fn begin_to_move(&self, key: &str) {
+        let from = self.master_of(key).expect("one of them has the slot");
+        let port = |at: usize| self.servers.get(at % 3).map_or(0, Redis::port);
+        let text = |port, words: &[&str]| -> String {
+            let answer = ask(port, "CLUSTER", words).expect("it answers");
+            redis::from_redis_value(answer).expect("a text or a number")
+        };
+        let (from, to) = (port(from), port(from + 1));
+        let slot = text(from, &["KEYSLOT", key]);
+        text(to, &["SETSLOT", &slot, "IMPORTING", &text(from, &["MYID"])]);
+        text(from, &["SETSLOT", &slot, "MIGRATING", &text(to, &["MYID"])]);
     }
 
     /// Moves the slot of a key to the next server, one key after the other, as `redis-cli --cluster reshard`
@@ -227,12 +302,10 @@ impl Shards {
             redis::from_redis_value(value.expect("it answers")).expect("a text or a number")
         };
         let slot = text(ask(0, &["CLUSTER", "KEYSLOT", key]));
-        let owner = (0..self.servers.len()).find(|at| ask(*at, &["EXISTS", key]).is_ok());
-        let from = owner.expect("one of them has the slot");
+        let from = self.master_of(key).expect("one of them has the slot");
+        self.begin_to_move(key);
         let to = (from + 1) % self.servers.len();
-        let [from_id, to_id] = [from, to].map(|at| text(ask(at, &["CLUSTER", "MYID"])));
-        text(ask(to, &["CLUSTER", "SETSLOT", &slot, "IMPORTING", &from_id]));
-        text(ask(from, &["CLUSTER", "SETSLOT", &slot, "MIGRATING", &to_id]));
+        let to_id = text(ask(to, &["CLUSTER", "MYID"]));
         let port = self.servers.get(to).map_or(0, Redis::port).to_string();
         loop {
             let keys = ask(from, &["CLUSTER", "GETKEYSINSLOT", &slot, "1"]).expect("it answers");

@@ -3,6 +3,7 @@
 
 mod chaos;
 mod errors;
+mod histories;
 mod losses;
 mod nodes;
 mod raft_backing;

@@ -138,8 +138,12 @@ async fn a_server_that_is_restarted_is_another_memory() {
     assert!(second.run != first.run, "{second:?}");
     assert_eq!((second.view.epoch, second.serving), (1, 1), "its file has all of it");
     refused(ask(&backing, set(1, 3, "lost")).await, "have not formed a new view since");
-    begin(&backing, 1, &second.run).await;
+    let view = View { epoch: 2, run: second.run, members: vec![me()], ..View::default() };
+    assert!(is(&backing, Command::Replace { epoch: 1, view }).await);
     assert_eq!(ask(&backing, set(1, 4, "lost")).await, Ok(Told::Done(Done::Fenced)));
+    let repeated = ask(&backing, set(1, 1, "old")).await;
+    assert!(matches!(repeated, Ok(Told::Done(Done::Written { .. }))), "{repeated:?}");
+    assert!(is(&backing, Command::TakeOver { epoch: 2, skip: 0 }).await);
     let told = ask(&backing, get()).await.unwrap();
     let Told::Found(Found::Item { item, .. }) = told else { panic!("{told:?}") };
     assert_eq!(item.value.unwrap().bytes.as_slice(), b"old");

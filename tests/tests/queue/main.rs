@@ -7,6 +7,7 @@ mod raft_state;
 mod redis;
 mod redis_durability;
 mod redis_errors;
+mod redis_failovers;
 mod redis_fence;
 mod redis_format;
 mod redis_hosted;

@@ -3,8 +3,9 @@
 use std::fs;
 
 use dsync_tests::jobs::hand::job;
+use dsync_tests::jobs::wait_for_ring;
 use dsync_tests::process::redis_sets::Shards;
-use dsync_tests::process::{Cluster, Redis, RedisPlan};
+use dsync_tests::process::{Cluster, Node, Redis, RedisPlan};
 use dsync_tests::source::root;
 use tempfile::TempDir;
 
@@ -52,6 +53,38 @@ async fn nodes_that_were_down_know_an_emptied_redis_again() {
             (user.show("kept").await.is_some() && !status.contains(LOST)).then_some(())
         })
         .await;
+}
+
+/// The nodes were started on an empty Redis, with empty folders, before the backup was put in.
+#[tokio::test]
+async fn a_backup_of_another_store_is_no_loss() {
+    let mut redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+    let before = start(1, at(&redis)).await;
+    hand(&before, "q").create([job("kept", "")]).await;
+    drop(before);
+    let backup = redis.restart_in(TempDir::new().unwrap()).await;
+    let cluster = start(2, at(&redis)).await;
+    redis.restart_in(backup).await;
+    let connected = |node: &Node| node.logged().matches("connected to Redis").count() > 1;
+    let all = async || cluster.nodes.iter().all(connected).then_some(());
+    cluster.wait_until("the nodes to connect again", all).await;
+    wait_for_ring(&cluster, 2).await;
+    assert!(hand(&cluster, "q").show("kept").await.is_some());
+    assert!(!status(&cluster).await.contains(LOST));
+}
+
+/// A node that knew nothing has numbered the empty server; one that knows better comes later.
+#[tokio::test]
+async fn an_emptied_redis_is_missed_under_a_new_number_too() {
+    let mut redis = Redis::start(RedisPlan::default()).await;
+    let mut cluster = start(1, at(&redis)).await;
+    cluster.kill_all();
+    redis.restart().await;
+    let fresh = start(1, at(&redis)).await;
+    drop(fresh);
+    cluster.spawn_all().await;
+    let missed = async || status(&cluster).await.contains(LOST).then_some(());
+    cluster.wait_until("the node to miss the data", missed).await;
 }
 
 /// With the rights that the page has for their user, and an address where no server is any more.

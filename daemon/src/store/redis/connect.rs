@@ -8,17 +8,16 @@ use dsync_core::config::Redis;
 use dsync_core::format::Format;
 use dsync_core::redis::formats;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
-use redis::cluster::ClusterClient;
-use redis::cluster_async::ClusterConnection;
-use redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo};
 use redis::io::tcp::{TcpSettings, socket2};
 use redis::{
-    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, IntoConnectionInfo as _,
-    Pipeline, RedisConnectionInfo, RedisFuture, RedisResult, TlsCertificates, TlsMode, Value,
+    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, IntoConnectionInfo as _, Pipeline,
+    RedisConnectionInfo, RedisFuture, RedisResult, TlsCertificates, Value,
 };
 
+use super::cluster::Cluster;
 use super::fault::{denied, judge, said};
 use super::format::{self, Standing};
+use super::history;
 use super::losses;
 use super::names::Names;
 use super::sentinel;
@@ -53,7 +52,17 @@ impl fmt::Display for CannotConnect {
 #[derive(Clone)]
 pub(super) enum Wire {
     One(MultiplexedConnection),
-    Cluster(ClusterConnection),
+    Cluster(Cluster),
+}
+
+impl Wire {
+    /// The same, whose commands without a key go to the server of this one.
+    pub(super) fn toward(&self, key: &[u8]) -> Self {
+        match self {
+            Self::One(_) => self.clone(),
+            Self::Cluster(all) => Self::Cluster(all.toward(key)),
+        }
+    }
 }
 
 impl ConnectionLike for Wire {
@@ -95,6 +104,8 @@ pub(super) struct CheckedConnection {
     pub(super) store: u64,
     /// The run of the server that has this number.
     pub(super) home: String,
+    /// See [`history::promotion`].
+    pub(super) promotion: String,
     pub(super) standing: Standing,
 }
 
@@ -170,6 +181,17 @@ pub(super) async fn one(
     Ok((connection.map_err(|error| not_now(&address, &error))?, address))
 }
 
+/// A connection to the server at `host:port`, with this response timeout.
+pub(super) async fn at(
+    redis: &Redis,
+    address: &str,
+    answer: Duration,
+) -> RedisResult<MultiplexedConnection> {
+    let (host, port) = sentinel::split(address).unwrap_or_default();
+    let config = options(redis, CONNECT, answer);
+    open(redis, host, port)?.get_multiplexed_async_connection_with_config(&config).await
+}
+
 /// How to connect to one server, with these timeouts.
 pub(super) fn options(redis: &Redis, connect: Duration, answer: Duration) -> AsyncConnectionConfig {
     AsyncConnectionConfig::new()
@@ -210,10 +232,12 @@ fn not_now(address: &str, error: &redis::RedisError) -> CannotConnect {
 }
 
 /// Connects to Redis, and refuses an unsafe server. `seed` becomes the number of a new store.
+/// `learned`: the servers that a Redis Cluster had when it was last seen.
 pub(super) async fn connect(
     redis: &Redis,
     seed: u64,
     known: Known,
+    learned: &[String],
 ) -> Result<CheckedConnection, CannotConnect> {
     if let Some(file) = &redis.tls_ca {
         crate::security::certificates("REDIS_TLS_CA", file).map_err(CannotConnect::Refused)?;
@@ -223,7 +247,8 @@ pub(super) async fn connect(
         (Wire::One(connection), address)
     } else {
         let address = format!("cluster {}", redis.cluster.join(","));
-        (Wire::Cluster(cluster(redis, &address).await?), address)
+        let cluster = Cluster::open(redis, learned).await;
+        (Wire::Cluster(cluster.map_err(|error| not_now(&address, &error))?), address)
     };
     let server = look(&mut wire).await.map_err(|error| not_now(&address, &error))?;
     if !server.master {
@@ -240,9 +265,9 @@ pub(super) async fn connect(
     }
     let identify = async {
         let store = losses::number(&mut wire, known.number, seed | 1).await?;
-        RedisResult::Ok((store, losses::home(&wire).await?))
+        RedisResult::Ok((store, losses::home(&wire).await?, history::promotion(&mut wire).await?))
     };
-    let (store, home) = identify.await.map_err(|error| not_now(&address, &error))?;
+    let (store, home, promotion) = identify.await.map_err(|error| not_now(&address, &error))?;
     let store = store.parse().map_err(|_| {
         CannotConnect::Refused(format!(
             "dsync:store in Redis at {address} is {store:?}: it was not written by dsync"
@@ -253,38 +278,7 @@ pub(super) async fn connect(
     let standing = format::standing(&mut wire, before).await;
     let standing = standing.map_err(|error| not_now(&address, &error))?;
     let standing = standing.map_err(|layout| unknown_layout(&address, &layout))?;
-    Ok(CheckedConnection { wire, address, server, store, home, standing })
-}
-
-async fn cluster(redis: &Redis, address: &str) -> Result<ClusterConnection, CannotConnect> {
-    let opened = tokio::time::timeout(CONNECT * 3, open_cluster(redis)).await;
-    let opened = opened.map_err(|_| {
-        CannotConnect::NotNow(Fault::unavailable(format!("Redis {address} did not answer in time")))
-    })?;
-    opened.map_err(|error| not_now(address, &error))
-}
-
-/// A connection to all servers of a Redis Cluster.
-pub(super) async fn open_cluster(redis: &Redis) -> RedisResult<ClusterConnection> {
-    let seeds = redis.cluster.iter().filter_map(|seed| sentinel::split(seed));
-    let infos: RedisResult<Vec<ConnectionInfo>> =
-        seeds.map(|(host, port)| place(redis, host, port).into_connection_info()).collect();
-    let mut builder = ClusterClient::builder(infos?)
-        .connection_timeout(CONNECT)
-        .response_timeout(ANSWER)
-        .retries(3)
-        .async_dns_resolver(Names::of(redis))
-        .tcp_settings(tcp());
-    if redis.tls {
-        builder = builder.tls(TlsMode::Secure).certs(certificates(redis)?);
-    }
-    if let Some(username) = &redis.username {
-        builder = builder.username(username);
-    }
-    if let Some(password) = &redis.password {
-        builder = builder.password(password.expose());
-    }
-    builder.build()?.get_async_connection().await
+    Ok(CheckedConnection { wire, address, server, store, home, promotion, standing })
 }
 
 /// Information about the server; for several servers, the weakest values.
@@ -306,8 +300,9 @@ async fn each(wire: &mut Wire) -> RedisResult<Vec<Server>> {
         }
         Wire::Cluster(all) => {
             let infos = infos(all).await?;
-            let policies = all.route_command(fsync, to_masters()).await.unwrap_or(Value::Nil);
-            let texts_of_all = texts(&policies);
+            let policies = all.ask_all(&fsync).await;
+            let policies = policies.iter().filter_map(|(_, policy)| policy.as_ref().ok());
+            let texts_of_all: Vec<String> = policies.flat_map(texts).collect();
             let pairs = || texts_of_all.iter().zip(texts_of_all.iter().skip(1));
             let with = |name: &str, value: &str| {
                 pairs().filter(|(a, b)| *a == name && *b == value).count()
@@ -325,19 +320,23 @@ async fn each(wire: &mut Wire) -> RedisResult<Vec<Server>> {
     }
 }
 
-fn to_masters() -> RoutingInfo {
-    RoutingInfo::MultiNode((MultipleNodeRoutingInfo::AllMasters, None))
-}
-
-/// The address and the output of `INFO` of each master of a Redis Cluster.
-pub(super) async fn infos(all: &mut ClusterConnection) -> RedisResult<Vec<(String, String)>> {
+/// The address and the output of `INFO` of each master of a Redis Cluster that answers; an error if none does.
+pub(super) async fn infos(all: &mut Cluster) -> RedisResult<Vec<(String, String)>> {
     let mut info = redis::cmd("INFO");
     info.arg("everything");
-    let infos = all.route_command(info, to_masters()).await?;
-    let pairs = if let Value::Map(pairs) = infos { pairs } else { Vec::new() };
-    let texts = pairs.iter().map(|(address, info)| (texts(address).concat(), texts(info).concat()));
-    // A server that does not answer has an error instead.
-    Ok(texts.filter(|(_, info)| info.contains("redis_version")).collect())
+    let (mut infos, mut failure) = (Vec::new(), None);
+    for (address, answer) in all.ask_all(&info).await {
+        match answer.map(|info| texts(&info).concat()) {
+            // Its replica has just taken over.
+            Ok(info) if info.contains("role:slave") => {}
+            Ok(info) => infos.push((address, info)),
+            Err(error) => failure = Some(error),
+        }
+    }
+    if infos.is_empty() {
+        return Err(failure.unwrap_or_else(|| all.silence()));
+    }
+    Ok(infos)
 }
 
 /// All strings in a value, at any depth.

@@ -9,12 +9,12 @@ use dsync_core::vec_map::VecMap;
 use futures::future::select_ok;
 use redis::RedisError;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
-use redis::cluster_async::ClusterConnection;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::connect::{client, find, infos, open_cluster, options};
+use super::cluster::Cluster;
+use super::connect::{client, find, infos, options};
 use super::fault::said;
 use super::losses::store;
 use super::names::Names;
@@ -29,13 +29,19 @@ const SCRATCH: &str = "dsync:doctor";
 const DISK: [&str; 3] =
     ["aof_last_write_status", "aof_last_bgrewrite_status", "rdb_last_bgsave_status"];
 
-/// Examines Redis within this time. `writes`: also test a write.
+/// Examines Redis within this time. `writes`: also test a write. `servers`: those of a Redis Cluster that
+/// are known beside its seeds.
 ///
 /// # Cancel safety
 /// Cancel safe.
-pub async fn inspect(redis: &Redis, writes: bool, limit: Duration) -> RedisSeen {
+pub async fn inspect(
+    redis: &Redis,
+    servers: &[String],
+    writes: bool,
+    limit: Duration,
+) -> RedisSeen {
     let named = name(redis);
-    match timeout(limit, look(redis, writes, limit)).await {
+    match timeout(limit, look(redis, servers, writes, limit)).await {
         Ok(look) => look,
         Err(_) => RedisSeen {
             address: named,
@@ -59,14 +65,14 @@ fn name(redis: &Redis) -> String {
     format!("{}:{}", redis.host, redis.port)
 }
 
-async fn look(redis: &Redis, writes: bool, limit: Duration) -> RedisSeen {
+async fn look(redis: &Redis, servers: &[String], writes: bool, limit: Duration) -> RedisSeen {
     let mut seen = RedisSeen { address: name(redis), ..RedisSeen::default() };
     let mut end = |class: RedisClass, detail: String| {
         seen.class = class;
         seen.detail = detail;
     };
     let is_cluster = !redis.cluster.is_empty();
-    let found = if is_cluster { seed(redis).await } else { place(redis).await };
+    let found = if is_cluster { seed(redis, servers).await } else { place(redis).await };
     let one = match found {
         Ok(one) => one,
         Err((class, why)) => {
@@ -89,7 +95,7 @@ async fn look(redis: &Redis, writes: bool, limit: Duration) -> RedisSeen {
         let mut to = client.get_multiplexed_async_connection_with_config(&config).await?;
         ask(&mut to, &mut seen).await?;
         if is_cluster {
-            let mut all = open_cluster(redis).await?;
+            let mut all = Cluster::open(redis, servers).await?;
             ask_all(&mut all, &mut seen).await?;
             return if writes { write(&mut all, &mut seen).await } else { Ok(()) };
         }
@@ -119,8 +125,8 @@ async fn place(redis: &Redis) -> Result<Redis, Unreached> {
 }
 
 /// The same for the first server of a Redis Cluster that answers: the others may be down.
-async fn seed(redis: &Redis) -> Result<Redis, Unreached> {
-    let servers = redis.cluster.iter().filter_map(|server| split(server));
+async fn seed(redis: &Redis, learned: &[String]) -> Result<Redis, Unreached> {
+    let servers = redis.cluster.iter().chain(learned).filter_map(|server| split(server));
     let one = |(host, port)| Redis { host, port, cluster: Vec::new(), ..redis.clone() };
     let servers: Vec<Redis> = servers.map(one).collect();
     if servers.is_empty() {
@@ -210,7 +216,10 @@ async fn ask(to: &mut MultiplexedConnection, seen: &mut RedisSeen) -> Result<(),
 
 /// Examines all masters of a Redis Cluster. The weakest values count, because each has some of the
 /// keys.
-async fn ask_all(all: &mut ClusterConnection, seen: &mut RedisSeen) -> Result<(), RedisError> {
+async fn ask_all(all: &mut Cluster, seen: &mut RedisSeen) -> Result<(), RedisError> {
+    if !all.outages().is_empty() {
+        return Err(all.silence());
+    }
     let servers = infos(all).await?;
     let servers = servers.iter().map(|(_, info)| {
         let mut one = RedisSeen::default();

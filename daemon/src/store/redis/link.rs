@@ -4,30 +4,33 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use dsync_core::config::Redis;
+use dsync_core::format::Format;
 use dsync_core::logs::NodeEvent;
-use dsync_core::node::ClusterId;
+use dsync_core::node::{ClusterId, data_id};
 use dsync_core::redis::formats::Announcement;
 use dsync_core::redis::{Call, Reply};
 use dsync_core::{Code, Fault};
 use parking_lot::Mutex;
-use redis::{Cmd, Value};
-use tokio::sync::watch;
+use redis::{Cmd, RedisError, Value};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::connect::{self, CannotConnect, CheckedConnection, Known, Wire};
-use super::fault::{judge, out_of_memory};
-use super::losses;
+use super::failover::Failovers;
+use super::fault::{Judged, judge, out_of_memory};
 use super::reply::reply;
 use super::script::Script;
+use super::sentinel;
 use super::server::Server;
 use crate::task::spawn;
 
 mod absent;
 mod emptied;
 mod format;
+mod keep;
 mod safely;
 
 use self::absent::with_absent;
@@ -35,10 +38,11 @@ pub use self::emptied::LastUsed;
 use self::safely::Durable;
 pub use self::safely::{CONFIRM, Written};
 
-/// Pause between two connection attempts.
-const AGAIN: Duration = Duration::from_millis(200);
-/// Interval at which the server's settings and replicas are checked, because they can change.
-const LOOK: Duration = Duration::from_secs(2);
+/// The format from which a promotion begins a new run. Released nodes know only the run id, and all nodes
+/// must agree.
+const WITH_PROMOTIONS: Format = Format(3);
+/// How long replicas have to confirm what was written as a failover began.
+const REPLICATED_MS: u64 = 200;
 
 /// A connection that is restored whenever it breaks. Cheap to clone.
 #[derive(Clone)]
@@ -51,6 +55,11 @@ struct Shared {
     seed: u64,
     state: watch::Sender<State>,
     known: Mutex<Known>,
+    /// The servers that a Redis Cluster had when it was last seen.
+    servers: Mutex<Vec<String>>,
+    failovers: Failovers,
+    /// Notified when a peer has another [`data_id`].
+    peer_differs: Notify,
     /// The announcement of this node in the store.
     me: Mutex<Option<Announcement>>,
     last_used: Option<LastUsed>,
@@ -77,6 +86,11 @@ struct Up {
     /// The connections that wait for a disk or a replica: a wait blocks all later commands.
     durable: tokio::sync::Mutex<Option<Durable>>,
     broken: CancellationToken,
+    /// How many failovers had begun before it was made.
+    failovers: u64,
+    /// This node knew another store at this address.
+    replaces: bool,
+    since: Instant,
 }
 
 impl fmt::Debug for RedisLink {
@@ -86,16 +100,10 @@ impl fmt::Debug for RedisLink {
 }
 
 impl Up {
-    /// Updates the information about the server, and warns if its settings became unsafe, because
-    /// the next connection would be refused.
-    fn note(&self, server: Server) {
-        let server = server.after(&self.server.lock());
-        self.full.store(server.is_full(self.full.load(Ordering::Relaxed)), Ordering::Relaxed);
-        let found = server.warnings();
-        let known = std::mem::replace(&mut *self.server.lock(), server).warnings();
-        for warning in found.iter().filter(|one| !known.contains(one)) {
-            tracing::warn!("the settings of Redis at {} were changed: {warning}", self.met.address);
-        }
+    /// Classifies an error. A Redis Cluster restores the connections to its masters by itself.
+    fn judge(&self, error: &RedisError) -> Judged {
+        let judged = judge(&self.met.address, error);
+        Judged { broken: judged.broken && matches!(self.met.wire, Wire::One(_)), ..judged }
     }
 }
 
@@ -111,110 +119,36 @@ impl RedisLink {
         last_used: Option<LastUsed>,
         stop: CancellationToken,
     ) -> Result<Self, CannotConnect> {
-        let number = last_used.as_ref().and_then(|last| last.number(&redis.in_words()));
-        let known = Known { number, standing: None };
-        let first = connect::connect(&redis, seed, known).await;
+        let place = redis.in_words();
+        let known = Known {
+            number: last_used.as_ref().and_then(|last| last.number(&place)),
+            standing: None,
+        };
+        let servers = last_used.as_ref().map(|last| last.servers(&place)).unwrap_or_default();
+        let first = connect::connect(&redis, seed, known, &servers).await;
         if let Err(refused @ CannotConnect::Refused(_)) = first {
             return Err(refused);
         }
         let state = watch::Sender::new(State::Down(CannotConnect::NotNow(Fault::unavailable(
             "Redis has not been reached yet",
         ))));
-        let (known, me, losses) = (Mutex::new(known), Mutex::default(), Mutex::default());
-        let shared = Shared { redis, seed, state, known, me, last_used, losses, stop };
-        let link = Self { shared: Arc::new(shared) };
-        link.enter(first);
-        spawn(link.clone().keep());
-        Ok(link)
-    }
-
-    fn enter(&self, outcome: Result<CheckedConnection, CannotConnect>) {
-        let state = match outcome {
-            Ok(met) => {
-                report(&met);
-                *self.shared.known.lock() =
-                    Known { number: Some(met.store), standing: Some(met.standing) };
-                self.compare(&met);
-                let full = AtomicBool::new(met.server.is_full(false));
-                let (server, durable) =
-                    (Mutex::new(met.server.clone()), tokio::sync::Mutex::default());
-                let broken = CancellationToken::new();
-                State::Up(Arc::new(Up { met, server, full, durable, broken }))
-            }
-            Err(why) => {
-                if self.problem() != Some(why.to_string()) {
-                    tracing::warn!(event = %NodeEvent::RedisLost, "{why}");
-                }
-                State::Down(why)
-            }
+        let shared = Shared {
+            failovers: Failovers::follow(&redis, &stop),
+            redis,
+            seed,
+            state,
+            known: Mutex::new(known),
+            servers: Mutex::new(servers),
+            peer_differs: Notify::new(),
+            me: Mutex::default(),
+            last_used,
+            losses: Mutex::default(),
+            stop: stop.clone(),
         };
-        self.shared.state.send_replace(state);
-    }
-
-    async fn keep(self) {
-        let stop = self.shared.stop.clone();
-        stop.run_until_cancelled(async {
-            loop {
-                let up = match &*self.shared.state.borrow() {
-                    State::Up(up) => Some(Arc::clone(up)),
-                    State::Down(_) => None,
-                };
-                if let Some(up) = up {
-                    self.watch(&up).await;
-                    let text = format!("the connection to Redis at {} broke", up.met.address);
-                    self.enter(Err(CannotConnect::NotNow(Fault::unavailable(text))));
-                } else {
-                    tokio::time::sleep(AGAIN).await;
-                }
-                let known = *self.shared.known.lock();
-                let outcome = connect::connect(&self.shared.redis, self.shared.seed, known).await;
-                if let Ok(met) = &outcome {
-                    self.introduce(&met.wire).await;
-                }
-                self.enter(outcome);
-            }
-        })
-        .await;
-    }
-
-    /// Checks the server periodically, until the connection is no longer usable.
-    async fn watch(&self, up: &Up) {
-        let mut count = 0_u16;
-        self.find_losses(up, &up.met.server, count).await;
-        while up.broken.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
-            if self.is_deposed(up).await {
-                up.broken.cancel();
-                return;
-            }
-            let mut wire = up.met.wire.clone();
-            let number = losses::number(&mut wire, Some(up.met.store), up.met.store).await;
-            let other = number.is_ok_and(|number| number != up.met.store.to_string());
-            if other || !self.follow(up).await {
-                up.broken.cancel();
-                return;
-            }
-            count = count.wrapping_add(1);
-            match connect::look(&mut wire).await {
-                Ok(server) if server.master => {
-                    self.find_losses(up, &server, count).await;
-                    up.note(server);
-                }
-                Ok(_) => up.broken.cancel(),
-                Err(error) if judge(&up.met.address, &error).broken => up.broken.cancel(),
-                Err(_) => {}
-            }
-        }
-    }
-
-    /// True if the Sentinels report another master. A disconnected old master still accepts writes,
-    /// but they will be lost.
-    async fn is_deposed(&self, up: &Up) -> bool {
-        let redis = &self.shared.redis;
-        if redis.sentinels.is_empty() {
-            return false;
-        }
-        let found = connect::find(redis).await;
-        found.is_ok_and(|(host, port)| format!("{host}:{port}") != up.met.address)
+        let link = Self { shared: Arc::new(shared) };
+        link.enter(first, 0);
+        spawn(stop.run_until_cancelled_owned(link.clone().keep()));
+        Ok(link)
     }
 
     fn up(&self) -> Result<Arc<Up>, Fault> {
@@ -243,6 +177,42 @@ impl RedisLink {
     /// Number of the store, while it is connected.
     pub fn store(&self) -> Option<u64> {
         self.up().ok().map(|up| up.met.store)
+    }
+
+    /// Identifies the server and database in use, for comparison with other nodes; 0: there is none, or there
+    /// are several.
+    pub fn data_id(&self) -> u64 {
+        let up = self.up().ok().filter(|up| !self.is_cluster() && !up.met.home.is_empty());
+        up.map_or(0, |up| data_id(&up.met.home, self.shared.redis.db))
+    }
+
+    /// Notes that a peer has greeted from another store.
+    pub fn peer_differs(&self) {
+        self.shared.peer_differs.notify_one();
+    }
+
+    /// Waits until a peer has greeted from another store, or this node's [`data_id`](Self::data_id) is no longer
+    /// the `compared` one.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn needs_comparing(&self, compared: u64) {
+        let mut state = self.shared.state.subscribe();
+        while self.data_id() == compared {
+            tokio::select! {
+                _ = state.changed() => {}
+                () = self.shared.peer_differs.notified() => return,
+            }
+        }
+    }
+
+    /// The address of a master that answers, and a token that is cancelled when it no longer does.
+    pub(super) fn any_master(&self) -> Option<(String, CancellationToken)> {
+        let up = self.up().ok()?;
+        match &up.met.wire {
+            Wire::One(_) => Some((up.met.address.clone(), up.broken.clone())),
+            Wire::Cluster(all) => all.any_master(),
+        }
     }
 
     /// The number of the store, if it is known: clients use it as the id of the cluster.
@@ -308,8 +278,8 @@ impl RedisLink {
         self.call((&up, &up.broken), &mut wire, script, call).await.map(reply)
     }
 
-    /// Calls a script at one run of the server: `wanted`, or the current one. Returns the run; a
-    /// connection always leads to the same one.
+    /// Calls a [guarded](Script::guarded) script at one run of the server: `wanted`, or the current one.
+    /// Returns the run, which ends when the server is restarted or becomes a replica.
     ///
     /// # Errors
     /// See [`run`](Self::run). `Unavailable` with effect `None`: it is a different run, or one of
@@ -324,15 +294,19 @@ impl RedisLink {
         call: &Call,
     ) -> Result<(Reply, String), Fault> {
         let up = self.up()?;
-        let run = &up.met.home;
-        if self.is_cluster() || run.is_empty() || wanted.is_some_and(|wanted| wanted != run) {
+        let CheckedConnection { home, promotion, .. } = &up.met;
+        let run =
+            format!("{home}{}", if self.format() >= WITH_PROMOTIONS { promotion } else { "" });
+        if self.is_cluster() || home.is_empty() || wanted.is_some_and(|wanted| wanted != run) {
             let address = &up.met.address;
             let text = format!("Redis at {address} was restarted, or is a different server");
             return Err(Fault::unavailable(text));
         }
         let mut wire = up.met.wire.clone();
-        let value = self.call((&up, &up.broken), &mut wire, script, call).await?;
-        Ok((reply(value), run.clone()))
+        let mut command = script.call(&call.keys, &call.args);
+        command.arg(promotion);
+        let value = self.execute((&up, &up.broken), &mut wire, script, &command).await?;
+        Ok((reply(value), run))
     }
 
     /// True if the keys are distributed over several servers.
@@ -348,14 +322,44 @@ impl RedisLink {
         call: &Call,
     ) -> Result<Value, Fault> {
         let keys = if self.is_cluster() { with_absent(&call.keys) } else { call.keys.clone() };
-        let command = script.call(&keys, &call.args);
-        match self.send(up, wire, &command).await {
-            Err((_, true)) => {
-                self.send(up, wire, &script.load()).await.map_err(|(fault, _)| fault)?;
-                self.send(up, wire, &command).await.map_err(|(fault, _)| fault)
-            }
-            other => other.map_err(|(fault, _)| fault),
+        let mut wire = wire.toward(keys.first().map_or(&[], Vec::as_slice));
+        self.execute(up, &mut wire, script, &script.call(&keys, &call.args)).await
+    }
+
+    /// Sends the `command` that calls this script, and the script itself if the server lacks it.
+    async fn execute(
+        &self,
+        way: Way<'_>,
+        wire: &mut Wire,
+        script: &Script,
+        command: &Cmd,
+    ) -> Result<Value, Fault> {
+        let (up, _) = way;
+        let is_deposed = || self.shared.failovers.begun() != up.failovers;
+        if is_deposed() {
+            return Err(Fault::unavailable(sentinel::replacing(&up.met.address)));
         }
+        let answer = match self.send(way, wire, command).await {
+            Err((_, true)) => {
+                self.send(way, wire, &script.load()).await.map_err(|(fault, _)| fault)?;
+                self.send(way, wire, command).await
+            }
+            other => other,
+        };
+        let value = answer.map_err(|(fault, _)| fault)?;
+        if is_deposed() && !self.is_replicated(way, wire).await {
+            let fault = Fault::unknown(sentinel::replacing(&up.met.address));
+            return Err(Fault { code: Code::Unavailable, ..fault });
+        }
+        Ok(value)
+    }
+
+    /// Whether all replicas have what this connection has written, and so the one that will be promoted.
+    async fn is_replicated(&self, way: Way<'_>, wire: &mut Wire) -> bool {
+        let replicas = way.0.server.lock().replicas.max(1);
+        let mut wait = redis::cmd("WAIT");
+        let answer = self.send(way, wire, wait.arg(replicas).arg(REPLICATED_MS)).await;
+        matches!(answer, Ok(Value::Int(count)) if count >= replicas.into())
     }
 
     /// Sends a command; an error includes whether the server no longer has the script.
@@ -366,7 +370,7 @@ impl RedisLink {
         command: &Cmd,
     ) -> Result<Value, (Fault, bool)> {
         command.query_async::<Value>(wire).await.map_err(|error| {
-            let judged = judge(&up.met.address, &error);
+            let judged = up.judge(&error);
             if judged.broken {
                 broken.cancel();
                 // An error code from the server itself applies to all its connections.

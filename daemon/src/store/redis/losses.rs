@@ -4,6 +4,7 @@
 //! | key | type | content |
 //! |---|---|---|
 //! | `dsync:store` | string | the number of the store, by which nodes and clients identify it |
+//! | `dsync:created` | string | the run of the server in which that number was drawn |
 //! | `dsync:lost` | set | the runs in which servers were found without their data |
 //! | `dsync:{pNNN}:mark` | string | only in a Redis Cluster: exists in each partition of the queues, so that each server with jobs has some |
 //! | `dsync:marked:{dsync:store}` | string | all marks were written; it is on the server that has the number |
@@ -12,15 +13,15 @@ use std::collections::BTreeSet;
 
 use dsync_core::queue::PARTITIONS;
 use dsync_core::queue::redis::mark_key;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use redis::aio::ConnectionLike;
-use redis::cluster_routing::{Route, RoutingInfo, SingleNodeRoutingInfo, SlotAddr};
 use redis::{RedisResult, Value};
 
 use super::connect::Wire;
 use super::server::Server;
 
 const STORE: &str = "dsync:store";
+const CREATED: &str = "dsync:created";
 const LOST: &str = "dsync:lost";
 const MARKED: &str = "dsync:marked:{dsync:store}";
 /// Number of checks in which every mark is read once. One check reads marks in all parts of the
@@ -45,12 +46,27 @@ pub(super) async fn number(wire: &mut Wire, known: Option<u64>, new: u64) -> Red
         if matches!(wire, Wire::Cluster(_)) {
             renew_marks(wire, true).await?;
         }
+    } else {
+        let mut set = redis::cmd("SET");
+        set.arg(CREATED).arg(home(wire).await?).query_async::<Value>(&mut *wire).await?;
     }
     let mut set = redis::cmd("SET");
     set.arg(STORE).arg(known.unwrap_or(new)).arg("NX");
     set.query_async::<Value>(&mut *wire).await?;
     // It was written just now: if it is missing again, this fails, and is repeated.
     redis::cmd("GET").arg(STORE).query_async(wire).await
+}
+
+/// To be called if the store has another number than the one that was there before. If that was drawn in
+/// this run of the server, the server was found empty, and all nodes are told. Otherwise it came with data:
+/// a backup was restored.
+pub(super) async fn report_if_new(wire: &mut Wire) -> RedisResult<()> {
+    let mut get = redis::cmd("GET");
+    let created: Option<String> = get.arg(CREATED).query_async(&mut *wire).await?;
+    if created == Some(home(wire).await?) {
+        report(wire, &[STORE.to_owned()]).await?;
+    }
+    Ok(())
 }
 
 /// Checks some of the marks in a Redis Cluster: other ones with each `count`.
@@ -67,7 +83,7 @@ pub(super) async fn check_marks(wire: &mut Wire, count: u16) -> RedisResult<()> 
     }
     let marked = marked.is_some();
     let some = (count % CHECKS..PARTITIONS).step_by(CHECKS.into());
-    if marked && missing(wire, some).await?.is_empty() {
+    if marked && missing(wire, some).await.0.is_empty() {
         return Ok(());
     }
     renew_marks(wire, marked).await
@@ -75,56 +91,57 @@ pub(super) async fn check_marks(wire: &mut Wire, count: u16) -> RedisResult<()> 
 
 /// Writes all marks that are missing. If they were `marked`, their servers have lost their data.
 async fn renew_marks(wire: &mut Wire, marked: bool) -> RedisResult<()> {
-    let missing = missing(wire, 0..PARTITIONS).await?;
+    let (missing, all_answered) = missing(wire, 0..PARTITIONS).await;
     if !missing.is_empty() {
         if marked {
             report(wire, &missing).await?;
         }
-        let mut set = redis::cmd("MSET");
-        for key in &missing {
-            set.arg(key).arg(1);
-        }
-        set.query_async::<Value>(&mut *wire).await?;
+        try_join_all(missing.iter().map(|key| mark(wire.clone(), key))).await?;
     }
-    let mut set = redis::cmd("SET");
-    set.arg(MARKED).arg(1).query_async::<Value>(wire).await.map(drop)
+    all_answered?;
+    mark(wire.clone(), MARKED).await
 }
 
-/// The missing marks of these partitions.
+async fn mark(mut wire: Wire, key: &str) -> RedisResult<()> {
+    let mut set = redis::cmd("SET");
+    set.arg(key).arg(1).exec_async(&mut wire).await
+}
+
+/// The missing marks of these partitions, and the error of a server that did not tell.
 async fn missing(
-    wire: &mut Wire,
+    wire: &Wire,
     partitions: impl Iterator<Item = u16>,
-) -> RedisResult<Vec<String>> {
-    let keys: Vec<String> = partitions.map(mark_key).collect();
-    let mut get = redis::cmd("MGET");
-    let there: Vec<Option<String>> = get.arg(&keys).query_async(wire).await?;
-    let missing = keys.into_iter().zip(there).filter(|(_, there)| there.is_none());
-    Ok(missing.map(|(key, _)| key).collect())
+) -> (Vec<String>, RedisResult<()>) {
+    let answers = partitions.map(mark_key).map(|key| async move {
+        let mut exists = redis::cmd("EXISTS");
+        (exists.arg(&key).query_async::<bool>(&mut wire.clone()).await, key)
+    });
+    let (mut missing, mut all_answered) = (Vec::new(), Ok(()));
+    for (answer, key) in join_all(answers).await {
+        match answer {
+            Ok(true) => {}
+            Ok(false) => missing.push(key),
+            Err(error) => all_answered = Err(error),
+        }
+    }
+    (missing, all_answered)
 }
 
 /// Tells all nodes that the servers of these keys have lost their data.
 async fn report(wire: &mut Wire, keys: &[String]) -> RedisResult<()> {
-    let runs = try_join_all(keys.iter().map(|key| run_of(wire.clone(), key))).await?;
+    let runs = try_join_all(keys.iter().map(|key| run_of(wire, key))).await?;
     let mut add = redis::cmd("SADD");
     add.arg(LOST).arg(runs).query_async::<Value>(wire).await.map(drop)
 }
 
 /// The run of the server that has the number of the store.
 pub(super) async fn home(wire: &Wire) -> RedisResult<String> {
-    run_of(wire.clone(), STORE).await
+    run_of(wire, STORE).await
 }
 
-async fn run_of(mut wire: Wire, key: &str) -> RedisResult<String> {
+async fn run_of(wire: &Wire, key: &str) -> RedisResult<String> {
     let mut info = redis::cmd("INFO");
-    info.arg("server");
-    let info = match &mut wire {
-        Wire::One(one) => info.query_async::<String>(one).await?,
-        Wire::Cluster(all) => {
-            let route = Route::with_key(key, SlotAddr::Master);
-            let to = RoutingInfo::SingleNode(SingleNodeRoutingInfo::SpecificNode(route));
-            redis::from_redis_value(all.route_command(info, to).await?)?
-        }
-    };
+    let info: String = info.arg("server").query_async(&mut wire.toward(key.as_bytes())).await?;
     Ok(Server::read(&info, &[]).runs.into_keys().next().unwrap_or_default())
 }
 

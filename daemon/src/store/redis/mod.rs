@@ -8,11 +8,15 @@
 //! - R3 A server that may lose acknowledged data is refused
 //!   ([`Refused`](connect::CannotConnect::Refused)), unless the operator explicitly allows it.
 //! - R4 The connection is retried forever, whatever the reason was; until then, requests fail
-//!   immediately with that reason.
+//!   immediately with that reason. In a Redis Cluster, R2 and R4 hold for each master by itself.
+//! - R5 Nothing is written to a master that Sentinel is about to replace.
 
+mod cluster;
 mod connect;
+mod failover;
 mod fault;
 mod format;
+mod history;
 mod inspect;
 mod link;
 mod losses;

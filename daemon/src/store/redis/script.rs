@@ -3,19 +3,28 @@
 //! Redis Functions are not used because a server has only one version of them, and nodes of two
 //! versions may share a Redis.
 
+use std::sync::Arc;
+
 use redis::Cmd;
+
+use super::history::GUARD;
 
 /// A Lua script, called by its hash.
 #[derive(Debug, Clone)]
 pub struct Script {
-    text: &'static str,
+    text: Arc<str>,
     hash: String,
 }
 
 impl Script {
     /// Creates a script.
-    pub fn new(text: &'static str) -> Self {
-        Self { text, hash: redis::Script::new(text).get_hash().to_owned() }
+    pub fn new(text: &str) -> Self {
+        Self { text: text.into(), hash: redis::Script::new(text).get_hash().to_owned() }
+    }
+
+    /// A script for [`run_at`](super::RedisLink::run_at), which fails if the server has other data by now.
+    pub fn guarded(text: &str) -> Self {
+        Self::new(&format!("{GUARD}{text}"))
     }
 
     /// The command that calls it.
@@ -31,7 +40,7 @@ impl Script {
     /// The command that loads it into the server.
     pub(super) fn load(&self) -> Cmd {
         let mut load = redis::cmd("SCRIPT");
-        load.arg("LOAD").arg(self.text);
+        load.arg("LOAD").arg(&*self.text);
         load
     }
 }

@@ -1,9 +1,13 @@
-//! Asks Sentinel for the master.
+//! Talks to Sentinels: asks for the master, and subscribes to its failovers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use redis::aio::MultiplexedConnection;
 use redis::{ErrorKind, RedisError, RedisResult};
 
 use super::connect;
@@ -15,8 +19,10 @@ const PATIENCE: Duration = Duration::from_millis(500);
 
 /// What a Sentinel knows about the master.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Known {
-    master: (String, u16),
+pub(super) struct Known {
+    pub(super) master: (String, u16),
+    /// It is about to promote a replica, or may have done so.
+    pub(super) promotes: bool,
     /// It cannot reach this master, so it may have missed a failover.
     blind: bool,
     /// Number of the last failover that it knows of.
@@ -29,8 +35,44 @@ impl Known {
         let get = |name: &str| fields.get(name).map(String::as_str).unwrap_or_default();
         let blind = |flag| matches!(flag, "s_down" | "o_down" | "disconnected");
         let epoch = get("config-epoch").parse().unwrap_or(0);
-        Self { master, blind: get("flags").split(',').any(blind), epoch }
+        let has = |flag| get("flags").split(',').any(|one| one == flag);
+        // One that waits for the votes of the others may never get them, and the later states have a result.
+        let promotes = match get("failover-state") {
+            "wait_start" => has("force_failover"),
+            "select_slave" | "send_slaveof_noone" | "wait_promotion" => true,
+            _ => false,
+        };
+        Self { master, promotes, blind: get("flags").split(',').any(blind), epoch }
     }
+}
+
+/// What a Sentinel announces about the master.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Event {
+    /// It begins to replace this master.
+    Begins((String, u16)),
+    /// It names another master.
+    Switched,
+}
+
+impl Event {
+    const CHANNELS: [&str; 3] = ["+try-failover", "+elected-leader", "+switch-master"];
+
+    /// `None`: it is about another master than that of this `name`.
+    fn read(channel: &str, text: &str, name: &str) -> Option<Self> {
+        match (channel, text.split(' ').collect::<Vec<_>>().as_slice()) {
+            ("+switch-master", [of, ..]) => (*of == name).then_some(Self::Switched),
+            (_, ["master", of, host, port, ..]) if *of == name => {
+                Some(Self::Begins(((*host).to_owned(), port.parse().ok()?)))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Why the master at that address gets no writes.
+pub(super) fn replacing(address: &str) -> String {
+    format!("Sentinel is replacing the master at {address}: writes wait for the new one")
 }
 
 /// The address of the master. One Sentinel is not enough: if it is cut off from the others, or has
@@ -46,6 +88,9 @@ pub(super) async fn master(redis: &Redis) -> Result<(String, u16), String> {
             Err(why) => failures.push(why),
         }
     }
+    if let Some(Known { master: (host, port), .. }) = known.iter().find(|one| one.promotes) {
+        return Err(replacing(&format!("{host}:{port}")));
+    }
     latest(known).ok_or_else(|| {
         format!("no sentinel knows the master {:?}: {}", redis.sentinel_master, failures.join("; "))
     })
@@ -58,32 +103,76 @@ fn latest(known: Vec<Known>) -> Option<(String, u16)> {
     latest.map(|one| one.master)
 }
 
+/// What the Sentinel at that address knows about the master.
+pub(super) async fn ask(sentinel: &str, redis: &Redis) -> Result<Known, String> {
+    let found = logged_in(sentinel, redis, ask_as).await?;
+    found.ok_or_else(|| "it does not know a master of that name".to_owned())
+}
+
+/// The addresses of the Sentinels that the configured ones know; `None`: none of them has answered.
+pub(super) async fn others(redis: &Redis) -> Option<BTreeSet<String>> {
+    let ask = async |place, redis: Redis| -> RedisResult<Vec<BTreeMap<String, String>>> {
+        let mut question = redis::cmd("SENTINEL");
+        question.arg("sentinels").arg(&redis.sentinel_master);
+        question.query_async(&mut connection(place, &redis).await?).await
+    };
+    let answers = redis.sentinels.iter().map(|sentinel| logged_in(sentinel, redis, ask));
+    let lists: Vec<_> = join_few(answers).await.into_iter().flatten().collect();
+    let address = |one: &BTreeMap<_, _>| Some(format!("{}:{}", one.get("ip")?, one.get("port")?));
+    (!lists.is_empty()).then(|| lists.iter().flatten().filter_map(address).collect())
+}
+
+/// What the Sentinel at that address announces from now on, until the connection ends.
+pub(super) async fn events(
+    sentinel: &str,
+    redis: &Redis,
+) -> Result<BoxStream<'static, Event>, String> {
+    let subscribe = async |(host, port), redis: Redis| {
+        let subscribed = async {
+            let mut pubsub = connect::open(&redis, host, port)?.get_async_pubsub().await?;
+            pubsub.subscribe(&Event::CHANNELS).await.map(|()| pubsub)
+        };
+        let subscribed = tokio::time::timeout(PATIENCE * 2, subscribed).await;
+        subscribed.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    };
+    let messages = logged_in(sentinel, redis, subscribe).await?.into_on_message();
+    let name = redis.sentinel_master.clone();
+    let events = messages.filter_map(move |message| {
+        let text: String = message.get_payload().unwrap_or_default();
+        std::future::ready(Event::read(message.get_channel_name(), &text, &name))
+    });
+    Ok(events.boxed())
+}
+
 /// Tries without a password first, because most Sentinels need none; then with the user of the
 /// servers, and then with only the password, because a Sentinel with `requirepass` has no other
 /// users.
-async fn ask(sentinel: &str, redis: &Redis) -> Result<Known, String> {
+async fn logged_in<T, F: Future<Output = RedisResult<T>>>(
+    sentinel: &str,
+    redis: &Redis,
+    attempt: impl Fn((String, u16), Redis) -> F,
+) -> Result<T, String> {
     let place = split(sentinel).ok_or("it is not HOST:PORT")?;
     // Sentinels have no databases.
     let of_servers = Redis { db: 0, ..redis.clone() };
     let by_password = Redis { username: None, ..of_servers.clone() };
     let nobody = Redis { password: None, ..by_password.clone() };
-    let mut found = ask_as(&place, &nobody).await;
+    let mut found = attempt(place.clone(), nobody).await;
     let known = [Some(of_servers), redis.username.as_ref().map(|_| by_password)];
     for caller in known.into_iter().flatten().filter(|caller| caller.password.is_some()) {
         if !found.as_ref().is_err_and(is_shut) {
             break;
         }
-        found = ask_as(&place, &caller).await;
+        found = attempt(place.clone(), caller).await;
     }
-    let found = found.map_err(|error| {
+    found.map_err(|error| {
         let more = if is_shut(&error) {
             "; a sentinel must have no password, or the same one as Redis (REDIS_PASSWORD)"
         } else {
             ""
         };
         format!("{}{more}", said(&error))
-    });
-    found?.ok_or_else(|| "it does not know a master of that name".to_owned())
+    })
 }
 
 /// True if it requires a password, or a different one.
@@ -92,20 +181,28 @@ fn is_shut(error: &RedisError) -> bool {
         || error.kind() == ErrorKind::AuthenticationFailed
 }
 
-async fn ask_as((host, port): &(String, u16), redis: &Redis) -> RedisResult<Option<Known>> {
-    let client = connect::open(redis, host.clone(), *port)?;
+async fn connection(
+    (host, port): (String, u16),
+    redis: &Redis,
+) -> RedisResult<MultiplexedConnection> {
     let config = connect::options(redis, PATIENCE, PATIENCE);
-    let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
-    let mut question = redis::cmd("SENTINEL");
-    question.arg("get-master-addr-by-name").arg(&redis.sentinel_master);
-    let Some(master) = question.query_async::<Option<_>>(&mut connection).await? else {
-        return Ok(None);
-    };
-    // Its fields have another address while a failover is in progress, so only the rest is used.
+    connect::open(redis, host, port)?.get_multiplexed_async_connection_with_config(&config).await
+}
+
+async fn ask_as(place: (String, u16), redis: Redis) -> RedisResult<Option<Known>> {
+    let mut connection = connection(place, &redis).await?;
+    // Its fields have another address while a failover is in progress, so only the rest is used. They are
+    // read first: if they say that a failover has its result, the address is the new one.
     let mut question = redis::cmd("SENTINEL");
     question.arg("master").arg(&redis.sentinel_master);
-    let fields = question.query_async(&mut connection).await.unwrap_or_default();
-    Ok(Some(Known::read(master, &fields)))
+    let fields = match question.query_async(&mut connection).await {
+        Err(error) if error.code().is_none() => return Err(error),
+        fields => fields.unwrap_or_default(),
+    };
+    let mut question = redis::cmd("SENTINEL");
+    question.arg("get-master-addr-by-name").arg(&redis.sentinel_master);
+    let master = question.query_async::<Option<_>>(&mut connection).await?;
+    Ok(master.map(|master| Known::read(master, &fields)))
 }
 
 /// Splits `host:port`, with IPv6 in brackets.
@@ -137,5 +234,28 @@ mod tests {
         let silent = Known::read(("r".to_owned(), 3), &BTreeMap::new());
         assert_eq!(port(&[silent, late]), Some(3), "the first of equal ones");
         assert_eq!(port(&[]), None);
+    }
+
+    #[test]
+    fn a_failover_is_pending_from_its_election_to_its_promotion() {
+        let promotes = |state: &str, flags: &str| {
+            let fields = [("failover-state", state), ("flags", flags)];
+            let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            Known::read(("r".to_owned(), 1), &fields.into()).promotes
+        };
+        assert!(promotes("wait_start", "master,failover_in_progress,force_failover"));
+        assert!(!promotes("wait_start", "master,o_down,failover_in_progress"), "it may be cut off");
+        assert!(promotes("wait_promotion", "master,failover_in_progress"));
+        assert!(!promotes("reconf_slaves", "master,failover_in_progress"));
+    }
+
+    #[test]
+    fn events_of_other_masters_are_ignored() {
+        let read = |channel, text| Event::read(channel, text, "jobs");
+        let begins = Event::Begins(("r".to_owned(), 1));
+        assert_eq!(read("+try-failover", "master jobs r 1"), Some(begins));
+        assert_eq!(read("+try-failover", "master other r 1"), None);
+        assert_eq!(read("+switch-master", "jobs r 1 s 2"), Some(Event::Switched));
+        assert_eq!(read("+switch-master", "master jobs 1 s 2"), None);
     }
 }

@@ -6,6 +6,7 @@ use futures::StreamExt as _;
 use redis::aio::PubSub;
 use redis::{Client, RedisResult};
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 use super::connect;
 use super::link::RedisLink;
@@ -44,7 +45,7 @@ impl RedisLink {
     }
 
     async fn listen(&self, sender: &mpsc::Sender<String>) -> Option<()> {
-        let mut pubsub = self.subscribe().await?;
+        let (mut pubsub, closed) = self.subscribe().await?;
         let mut messages = pubsub.on_message();
         loop {
             let message = tokio::select! {
@@ -52,6 +53,7 @@ impl RedisLink {
                 // After a failover, this connection may still lead to the old master, which sends
                 // nothing.
                 () = self.changed() => return None,
+                () = closed.cancelled() => return None,
             };
             if let Ok(queue) = message.get_payload::<String>() {
                 // If it is full, the receiver checks all queues anyway.
@@ -60,20 +62,12 @@ impl RedisLink {
         }
     }
 
-    async fn subscribe(&self) -> Option<PubSub> {
-        let redis = self.redis();
-        if redis.cluster.is_empty() {
-            return subscribed(connect::client(redis).await.ok()?.0).await;
-        }
-        // A cluster forwards messages to all its servers, so any of them will do.
-        for (host, port) in redis.cluster.iter().filter_map(|seed| sentinel::split(seed)) {
-            if let Ok(client) = connect::open(redis, host, port)
-                && let Some(pubsub) = subscribed(client).await
-            {
-                return Some(pubsub);
-            }
-        }
-        None
+    /// The token is cancelled when the server no longer answers.
+    async fn subscribe(&self) -> Option<(PubSub, CancellationToken)> {
+        // A Redis Cluster forwards messages to all its servers, so any of them will do.
+        let (address, closed) = self.any_master()?;
+        let (host, port) = sentinel::split(&address)?;
+        Some((subscribed(connect::open(self.redis(), host, port).ok()?).await?, closed))
     }
 }
 

@@ -119,10 +119,11 @@ impl Redis {
         if !self.cluster.is_empty() {
             return format!("Redis Cluster {}", self.cluster.join(","));
         }
+        let db = if self.db == 0 { String::new() } else { format!(", database {}", self.db) };
         if !self.sentinels.is_empty() {
-            return format!("Redis {} of {}", self.sentinel_master, self.sentinels.join(","));
+            return format!("Redis {} of {}{db}", self.sentinel_master, self.sentinels.join(","));
         }
-        format!("Redis at {}:{}", self.host, self.port)
+        format!("Redis at {}:{}{db}", self.host, self.port)
     }
 }
 

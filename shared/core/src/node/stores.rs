@@ -2,14 +2,31 @@
 
 use super::Hello;
 
+/// Identifies a database in one run of a Redis server; never 0. The number of a store is not enough: a copy
+/// has the same, and so has an empty server that a node took for its own.
+pub fn data_id(run: &str, database: u16) -> u64 {
+    xxhash_rust::xxh3::xxh3_64_with_seed(run.as_bytes(), database.into()) | 1
+}
+
 impl Hello {
     /// Describes the problem if this node and another one of its role store their state in
     /// different places, so that data written at one is missing at the other. `mine` describes this
     /// node's store. `None` if one of them has not reached its store.
     pub fn other_store(&self, peer: &Self, mine: &str) -> Option<String> {
         let (ours, theirs) = (self.cluster?, peer.cluster?);
-        if ours == theirs || self.role != peer.role {
+        if self.role != peer.role {
             return None;
+        }
+        if ours == theirs {
+            let differs = self.raft_id != peer.raft_id && self.raft_id != 0 && peer.raft_id != 0;
+            return differs.then(|| {
+                format!(
+                    "{} at {} uses another store: it is connected to another server or database \
+                     than this node ({mine}), and data written at one is missing at the other; \
+                     REDIS_HOST must lead all nodes to the same server, with the same REDIS_DB",
+                    peer.node, peer.address
+                )
+            });
         }
         Some(format!(
             "{} at {} uses another store, {theirs}; this node's is {ours} ({mine}): data written \
@@ -50,6 +67,14 @@ mod tests {
         for part in ["b at b:9001", "0000000000000022", "0000000000000011 (Redis at r:1)"] {
             assert!(said.contains(part), "{part}: {said}");
         }
+    }
+
+    #[test]
+    fn one_number_in_two_places_is_two_stores() {
+        let at = |node, raft_id| Hello { raft_id, ..hello(node, Role::Cache, Some(1)) };
+        let differs = |id| at("a", data_id("run", 0)).other_store(&at("b", id), "").is_some();
+        let ids = [data_id("run", 0), data_id("run", 3), data_id("other", 0), 0];
+        assert_eq!(ids.map(differs), [false, true, true, false]);
     }
 
     #[test]

@@ -1,15 +1,18 @@
 //! The backing store in Redis.
 //!
 //! # Rules
-//! - A Redis that was restarted, or that took over from another one, may have lost acknowledged
+//! - A Redis that was restarted, or that was a replica before, may have lost acknowledged
 //!   writes. So each request goes to one run of the server, that of the last answered `Live`.
 //!   Writes and reads also need a view that belongs to this run. Nodes learn of a new run by the
 //!   next `Live`, and have no lease until then.
+//! - A write of an epoch before that view is fenced at once, and not only when the view takes over: until
+//!   then, it would get a version that the earlier run may have given.
 
 use std::sync::Arc;
 
-use dsync_core::cache::command::{Ask, Command, Done, Told};
+use dsync_core::cache::command::{Ask, By, Command, Done, Told, Written};
 use dsync_core::cache::redis::{COMMANDS, READS, decode, encode, go_on};
+use dsync_core::cache::view::View;
 use dsync_core::format::Format;
 use dsync_core::numbers::CountFrom;
 use dsync_core::{Code, Effect, Fault};
@@ -35,8 +38,19 @@ struct Known {
     run: String,
     /// The run that the view belongs to.
     view_of: String,
+    /// The first epoch that is known to belong to that run.
+    since: u64,
     /// Why the last `Live` failed although Redis is reachable.
     refused: Option<String>,
+}
+
+impl Known {
+    fn sees(&mut self, view: &View) {
+        if view.run != self.view_of {
+            self.view_of.clone_from(&view.run);
+            self.since = view.epoch;
+        }
+    }
 }
 
 impl RedisBacking {
@@ -51,7 +65,7 @@ impl RedisBacking {
             return Err(Fault::new(Code::InvalidArgument, text)
                 .hint("set REDIS_HOST, or REDIS_SENTINELS for failover, or STORE=raft"));
         }
-        let (commands, reads) = (Script::new(COMMANDS), Script::new(READS));
+        let (commands, reads) = (Script::guarded(COMMANDS), Script::guarded(READS));
         Ok(Self { link, commands, reads, known: Arc::default(), count_from: CountFrom::default() })
     }
 
@@ -90,13 +104,30 @@ impl RedisBacking {
             Ask::Do(command) => Some(self.wanted(matches!(command, Command::Write { .. }))?),
             Ask::Look(_) => Some(self.wanted(true)?),
         };
-        let told = self.told(wanted.as_deref(), ask, until).await.map_err(|fault| match ask {
+        let fenced = self.fenced(ask);
+        let told = self.told(wanted.as_deref(), fenced.as_ref().unwrap_or(ask), until).await;
+        let told = told.map_err(|fault| match ask {
             Ask::Do(_) => fault,
             // These change nothing important, whatever their outcome is.
             Ask::Look(_) | Ask::Live(_) => Fault { effect: Effect::None, ..fault },
         });
         self.note(ask, &told);
         told.map(|(told, _)| told)
+    }
+
+    /// The same write in an epoch that never serves, if its own belongs to an earlier run. It is still sent,
+    /// because the store may know it by its id. A dirty line has its version already, and is written.
+    fn fenced(&self, ask: &Ask) -> Option<Ask> {
+        let Ask::Do(Command::Write { key, by, id, write: write @ Written::Apply(_) }) = ask else {
+            return None;
+        };
+        let epoch = match by {
+            By::Holder(_, session) => session.epoch,
+            By::Home(epoch) => *epoch,
+        };
+        let same =
+            || Command::Write { key: key.clone(), by: By::Home(0), id: *id, write: write.clone() };
+        (epoch < self.known.lock().since).then(|| Ask::Do(same()))
     }
 
     /// The run of the server that may get requests.
@@ -149,14 +180,16 @@ impl RedisBacking {
         let mut known = self.known.lock();
         match (ask, told) {
             (_, Ok((Told::Seen(seen), run))) => {
-                *known = Known { run: run.clone(), view_of: seen.view.run.clone(), refused: None };
+                known.run.clone_from(run);
+                known.refused = None;
+                known.sees(&seen.view);
             }
             (Ask::Live(_), Err(fault)) => known.refused = Some(fault.message.clone()),
             // This node has activated the view itself.
             (Ask::Do(Command::Replace { view, .. }), Ok((Told::Done(Done::Is(true)), run)))
                 if *run == known.run =>
             {
-                known.view_of.clone_from(&view.run);
+                known.sees(view);
             }
             _ => {}
         }

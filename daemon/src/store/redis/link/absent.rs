@@ -1,22 +1,14 @@
 //! Protects scripts while a slot of a Redis Cluster is moved.
 
+use crate::store::redis::cluster::hash_tag;
+
 /// The keys of a call, with an additional key of the same slot that never exists. While a slot
 /// moves to another server key by key, some keys of a script may be on the other server, and
 /// undeclared ones would seem to be missing. Because one declared key does not exist, Redis returns
 /// TRYAGAIN before it executes anything, until the whole slot has moved.
 pub(super) fn with_absent(keys: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let mut keys = keys.to_vec();
-    if let Some(first) = keys.first() {
-        let tagged = |key: &[u8]| {
-            let open = key.iter().position(|byte| *byte == b'{')?;
-            let tag = key.get(open + 1..)?;
-            let tag = tag.get(..tag.iter().position(|byte| *byte == b'}')?)?;
-            (!tag.is_empty()).then(|| tag.to_vec())
-        };
-        let tag = tagged(first).unwrap_or_else(|| first.clone());
-        keys.push([b"dsync:none:{".as_slice(), &tag, b"}"].concat());
-    }
-    keys
+    let absent = keys.first().map(|first| [b"dsync:none:{", hash_tag(first), b"}"].concat());
+    keys.iter().cloned().chain(absent).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dsync_core::Fault;
 use dsync_core::logs::NodeEvent;
@@ -16,6 +17,8 @@ use crate::store::redis::server::Server;
 
 /// Maximum number of remembered stores.
 const REMEMBERED: usize = 16;
+/// How long a node stays with an empty server that its peers do not use.
+const STAY: Duration = Duration::from_secs(5);
 
 /// The store that a node used last, saved on its own disk, so that a restarted node knows an emptied
 /// store again. If it cannot be saved, such a store counts as a new one.
@@ -28,6 +31,9 @@ pub struct LastUsed {
 impl LastUsed {
     /// File in `DATA_DIR` with one line for each remembered store: its number and its address.
     pub const FILE: &str = "store";
+    /// File in `DATA_DIR` with one line for each server of a Redis Cluster: its address, and that of the
+    /// cluster.
+    const SERVERS: &str = "redis-servers";
 
     /// Saved in that folder.
     pub fn new(fs: Arc<dyn Fs>, dir: impl Into<PathBuf>) -> Self {
@@ -41,10 +47,34 @@ impl LastUsed {
 
     /// The numbers of the stores at `place`, the last one first, followed by those that it replaced.
     fn numbers(&self, place: &str) -> Vec<u64> {
-        let bytes = read_all(&*self.fs, &self.dir.join(Self::FILE)).unwrap_or_default();
+        self.read(Self::FILE, place).iter().filter_map(|number| number.parse().ok()).collect()
+    }
+
+    /// The servers that the Redis Cluster at `place` had.
+    pub(super) fn servers(&self, place: &str) -> Vec<String> {
+        self.read(Self::SERVERS, place)
+    }
+
+    fn save_servers(&self, place: &str, servers: &[String]) {
+        self.save(Self::SERVERS, place, servers);
+    }
+
+    /// The first word of each line of a file that is about `place`.
+    fn read(&self, file: &str, place: &str) -> Vec<String> {
+        let bytes = read_all(&*self.fs, &self.dir.join(file)).unwrap_or_default();
         let text = String::from_utf8(bytes).unwrap_or_default();
         let lines = text.lines().filter_map(|line| line.split_once(' '));
-        lines.filter(|(_, of)| *of == place).filter_map(|(number, _)| number.parse().ok()).collect()
+        lines.filter(|(_, of)| *of == place).map(|(word, _)| word.to_owned()).collect()
+    }
+
+    fn save(&self, file: &str, place: &str, words: &[impl std::fmt::Display]) {
+        let text =
+            words.iter().map(|word| format!("{word} {place}\n")).collect::<Vec<_>>().concat();
+        let made = self.fs.create_dir_all(&self.dir);
+        if let Err(error) = made.and_then(|()| replace(&*self.fs, &self.dir, file, text.as_bytes()))
+        {
+            tracing::debug!(%error, "cannot save in DATA_DIR which Redis is used");
+        }
     }
 
     /// Remembers the store that is used now. Returns whether it replaces another one, whose data is
@@ -60,24 +90,55 @@ impl LastUsed {
         if before.is_none() {
             numbers.insert(0, number);
         }
-        let lines = numbers.iter().take(REMEMBERED).map(|number| format!("{number} {place}\n"));
-        let text: String = lines.collect();
-        let made = self.fs.create_dir_all(&self.dir);
-        let kept = made.and_then(|()| replace(&*self.fs, &self.dir, Self::FILE, text.as_bytes()));
-        if let Err(error) = kept {
-            tracing::debug!(%error, "cannot save in DATA_DIR which Redis is used");
-        }
+        numbers.truncate(REMEMBERED);
+        self.save(Self::FILE, place, &numbers);
         replaces
     }
 }
 
 impl RedisLink {
-    /// Remembers the store, and reports it if other data was there when this node used it last.
-    pub(super) fn compare(&self, met: &CheckedConnection) {
-        let place = self.shared.redis.in_words();
+    /// Remembers the store. True if another one was there when this node used it last.
+    pub(super) fn replaces_another(&self, met: &CheckedConnection) -> bool {
         let last_used = self.shared.last_used.as_ref();
-        if last_used.is_some_and(|last| last.replaces(&place, met.store)) {
-            self.report_losses(&met.address, &met.server, &[met.home.clone()].into());
+        last_used.is_some_and(|last| last.replaces(&self.shared.redis.in_words(), met.store))
+    }
+
+    /// Says so if the store replaces another one, and tells all nodes if it was found empty.
+    pub(super) async fn report_replaced(&self, up: &Up) {
+        if !up.replaces {
+            return;
+        }
+        let redis = &up.met.address;
+        tracing::info!(%redis, "Redis has another store than before, as after a restore");
+        if let Err(error) = losses::report_if_new(&mut up.met.wire.clone()).await {
+            tracing::debug!(%error, "cannot check whether Redis has lost its data");
+        }
+    }
+
+    /// Connects again if this server was found empty: the other nodes still use the one with the data, to
+    /// which the address may lead again by now.
+    pub fn leave_if_emptied(&self) {
+        if let Ok(up) = self.up()
+            && up.since.elapsed() >= STAY
+            && !self.shared.losses.lock().is_empty()
+        {
+            up.broken.cancel();
+        }
+    }
+
+    /// The servers that a Redis Cluster had when it was last seen.
+    pub fn servers(&self) -> Vec<String> {
+        self.shared.servers.lock().clone()
+    }
+
+    /// Remembers the servers of a Redis Cluster, also for the next start.
+    pub(super) fn learn(&self, servers: Vec<String>) {
+        let mut known = self.shared.servers.lock();
+        if *known != servers {
+            if let Some(last_used) = &self.shared.last_used {
+                last_used.save_servers(&self.shared.redis.in_words(), &servers);
+            }
+            *known = servers;
         }
     }
 
@@ -94,10 +155,10 @@ impl RedisLink {
         }
     }
 
-    /// Reports each loss once, until its server is restarted: operators do that to restore a backup.
+    /// Reports each loss once, until its server is restarted or has other data: a backup was restored.
     fn report_losses(&self, address: &str, server: &Server, lost: &BTreeSet<String>) {
         let mut losses = self.shared.losses.lock();
-        losses.retain(|run, _| server.runs.contains_key(run));
+        losses.retain(|run, _| server.runs.contains_key(run) && lost.contains(run));
         for (run, at) in server.runs.iter().filter(|(run, _)| lost.contains(*run)) {
             losses.entry(run.clone()).or_insert_with(|| {
                 let words = format!(

@@ -75,7 +75,7 @@ impl RedisLink {
             }
             // The next connection is refused with the reason.
             Ok(Err(_)) => false,
-            Err(error) => !judge(&up.met.address, &error).broken,
+            Err(error) => !up.judge(&error).broken,
         }
     }
 

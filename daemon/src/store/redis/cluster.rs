@@ -1,0 +1,321 @@
+//! Connections to the masters of a Redis Cluster.
+//!
+//! The cluster client of the `redis` crate does not fit: while it asks a frozen server for the slots, all
+//! requests wait, and it sends a command again without telling that the first one may have been executed.
+//!
+//! # Rules
+//! - Each master has its own connection. While one does not answer, commands for its slots fail at once
+//!   and without effect, and the others do not notice.
+//! - A command is sent again only after a redirection, which says that it was not executed.
+//! - The servers that the cluster has named are asked for the slots, whatever became of the seeds.
+
+mod topology;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use redis::aio::{ConnectionLike, MultiplexedConnection};
+use redis::{Cmd, Pipeline, RedisError, RedisFuture, RedisResult, Value};
+use tokio::sync::Notify;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use dsync_core::config::Redis;
+
+pub(super) use self::topology::hash_tag;
+use self::topology::{Topology, slot_of, slot_of_command};
+use super::connect::{self, ANSWER};
+use super::fault::said;
+use crate::task::{join_few, spawn};
+
+/// Interval at which the slots are read, so that new servers are known before they are needed.
+const REFRESH: Duration = Duration::from_secs(2);
+/// The shortest such interval, which is used after a redirection and while a master is down.
+const REFRESH_MIN: Duration = Duration::from_millis(100);
+/// Maximum number of redirections of one command.
+const REDIRECTIONS: usize = 3;
+
+/// A Redis Cluster. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Cluster {
+    shared: Arc<Shared>,
+    /// Where commands without a key go; `None`: to any master.
+    slot: Option<u16>,
+    /// Ends the refreshing with the last clone.
+    _refreshing: Arc<DropGuard>,
+}
+
+struct Shared {
+    redis: Redis,
+    topology: Mutex<Topology>,
+    /// The connection to each master, or why there is none.
+    masters: Mutex<BTreeMap<String, Result<Master, String>>>,
+    outdated: Notify,
+}
+
+/// The connection to a master.
+#[derive(Clone)]
+struct Master {
+    connection: MultiplexedConnection,
+    /// Cancelled when it is no longer used.
+    closed: CancellationToken,
+}
+
+impl Cluster {
+    /// Connects to all masters that answer. `learned`: servers to ask for the slots if no seed knows them.
+    pub(super) async fn open(redis: &Redis, learned: &[String]) -> RedisResult<Self> {
+        let topology = match discover(redis, &redis.cluster).await {
+            Ok(topology) => topology,
+            Err(of_seeds) => discover(redis, learned).await.map_err(|_| of_seeds)?,
+        };
+        let (redis, topology) = (redis.clone(), Mutex::new(topology));
+        let shared = Shared { redis, topology, masters: Mutex::default(), outdated: Notify::new() };
+        let shared = Arc::new(shared);
+        shared.connect_all().await;
+        let dropped = CancellationToken::new();
+        spawn(dropped.clone().run_until_cancelled_owned(Arc::clone(&shared).keep_fresh()));
+        Ok(Self { shared, slot: None, _refreshing: Arc::new(dropped.drop_guard()) })
+    }
+
+    /// The same cluster, whose commands without a key go to the master of this one.
+    pub(super) fn toward(&self, key: &[u8]) -> Self {
+        Self { slot: Some(slot_of(key)), ..self.clone() }
+    }
+
+    /// The addresses of all masters and replicas.
+    pub(super) fn servers(&self) -> Vec<String> {
+        self.shared.topology.lock().servers()
+    }
+
+    /// Describes each master that does not answer.
+    pub(super) fn outages(&self) -> Vec<String> {
+        let masters = self.shared.masters.lock();
+        let down = masters.iter().filter_map(|(at, master)| Some((at, master.as_ref().err()?)));
+        down.map(|(address, why)| outage(address, why)).collect()
+    }
+
+    /// The error if no master answers.
+    pub(super) fn silence(&self) -> RedisError {
+        not_sent(self.outages().into_iter().next().unwrap_or_else(|| "it has no master".to_owned()))
+    }
+
+    /// A master that answers, and a token that is cancelled when it no longer does.
+    pub(super) fn any_master(&self) -> Option<(String, CancellationToken)> {
+        self.shared.connected().into_iter().next().map(|(address, one)| (address, one.closed))
+    }
+
+    /// Sends a command to all masters that are connected, and returns each answer by address.
+    pub(super) async fn ask_all(&self, command: &Cmd) -> Vec<(String, RedisResult<Value>)> {
+        let answers = self.shared.connected().into_iter().map(|(address, _)| async move {
+            let answer = self.shared.send(&address, command, false).await;
+            (address, answer.and_then(Value::extract_error))
+        });
+        join_few(answers).await
+    }
+
+    fn master_for(&self, command: Option<&Cmd>) -> RedisResult<String> {
+        let Some(slot) = command.and_then(slot_of_command).or(self.slot) else {
+            let any = self.any_master().map(|(address, _)| address);
+            return any.ok_or_else(|| self.silence());
+        };
+        let master = self.shared.topology.lock().master_of(slot).cloned();
+        master.ok_or_else(|| not_sent(format!("no master has slot {slot}")))
+    }
+
+    async fn route(&self, command: &Cmd) -> RedisResult<Value> {
+        let mut address = self.master_for(Some(command))?;
+        let mut answer = self.shared.send(&address, command, false).await?;
+        for _ in 0..REDIRECTIONS {
+            let Some((is_for_good, slot, to)) = redirection(&answer, &address) else { break };
+            if is_for_good {
+                self.shared.topology.lock().moved(slot, to.clone());
+                self.shared.outdated.notify_one();
+            }
+            address = to;
+            answer = self.shared.send(&address, command, !is_for_good).await?;
+        }
+        Ok(answer)
+    }
+}
+
+impl ConnectionLike for Cluster {
+    fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
+        Box::pin(self.route(command))
+    }
+
+    /// Goes to the master of the first command, and follows no redirection.
+    fn req_packed_commands<'a>(
+        &'a mut self,
+        commands: &'a Pipeline,
+        offset: usize,
+        count: usize,
+    ) -> RedisFuture<'a, Vec<Value>> {
+        Box::pin(async move {
+            let address = self.master_for(commands.cmd_iter().next())?;
+            let mut master = self.shared.master(&address).await?;
+            let answers = master.connection.send_packed_commands(commands, offset, count).await;
+            answers.inspect_err(|error| self.shared.close(&address, &master, said(error)))
+        })
+    }
+
+    fn get_db(&self) -> i64 {
+        0
+    }
+}
+
+impl Shared {
+    fn connected(&self) -> Vec<(String, Master)> {
+        let masters = self.masters.lock();
+        masters.iter().filter_map(|(at, one)| Some((at.clone(), one.clone().ok()?))).collect()
+    }
+
+    /// The connection to a master. One that is new is connected here; one that is down, in the background.
+    async fn master(&self, address: &str) -> RedisResult<Master> {
+        let known = self.masters.lock().get(address).cloned();
+        let master = match known {
+            Some(master) => master,
+            None => self.connect(address).await,
+        };
+        master.map_err(|why| not_sent(outage(address, &why)))
+    }
+
+    async fn connect(&self, address: &str) -> Result<Master, String> {
+        let connection = connect::at(&self.redis, address, ANSWER).await;
+        let new =
+            connection.map(|connection| Master { connection, closed: CancellationToken::new() });
+        let mut masters = self.masters.lock();
+        let there = masters.entry(address.to_owned()).or_insert(Err(String::new()));
+        if there.is_err() {
+            *there = new.map_err(|error| said(&error));
+        }
+        there.clone()
+    }
+
+    /// `asking`: the slot is on its way to this server.
+    async fn send(&self, address: &str, command: &Cmd, asking: bool) -> RedisResult<Value> {
+        let mut master = self.master(address).await?;
+        let answer = if asking {
+            let mut both = redis::pipe();
+            both.cmd("ASKING").add_command(command.clone());
+            let answers = master.connection.send_packed_commands(&both, 1, 1).await;
+            answers.map(|mut answers| answers.pop().unwrap_or(Value::Nil))
+        } else {
+            master.connection.send_packed_command(command).await
+        };
+        match &answer {
+            Err(error) => self.close(address, &master, said(error)),
+            Ok(Value::ServerError(error)) if error.code() == "NOAUTH" => {
+                self.close(address, &master, error.to_string());
+            }
+            Ok(_) => {}
+        }
+        answer
+    }
+
+    /// Gives up a connection that has failed, unless that was done before.
+    fn close(&self, address: &str, master: &Master, why: String) {
+        let mut masters = self.masters.lock();
+        if !master.closed.is_cancelled() {
+            master.closed.cancel();
+            masters.insert(address.to_owned(), Err(why));
+            self.outdated.notify_one();
+        }
+    }
+
+    /// Connects to the masters of the topology, and to no others.
+    async fn connect_all(&self) {
+        let mut wanted = self.topology.lock().masters();
+        self.masters.lock().retain(|address, master| {
+            let stays = wanted.contains(address);
+            match master {
+                Ok(_) if stays => drop(wanted.remove(address)),
+                Ok(master) => master.closed.cancel(),
+                Err(_) => {}
+            }
+            stays
+        });
+        join_few(wanted.iter().map(|address| self.connect(address))).await;
+    }
+
+    async fn keep_fresh(self: Arc<Self>) {
+        loop {
+            if self.masters.lock().values().all(Result::is_ok) {
+                // With or without a notification, it is time.
+                drop(tokio::time::timeout(REFRESH, self.outdated.notified()).await);
+            }
+            if let Ok(topology) = self.read_topology().await {
+                *self.topology.lock() = topology;
+            }
+            self.connect_all().await;
+            tokio::time::sleep(REFRESH_MIN).await;
+        }
+    }
+
+    /// Asks the connected masters first: a master that was replaced while it was down may not know that yet.
+    async fn read_topology(&self) -> RedisResult<Topology> {
+        let connected = self.connected().into_iter();
+        let answers = connected.map(|(at, one)| async move { slots(one.connection, &at).await });
+        if let Ok(topology) = first_answer(answers.collect()).await {
+            return Ok(topology);
+        }
+        let mut servers = self.topology.lock().servers();
+        servers.extend(self.redis.cluster.iter().cloned());
+        discover(&self.redis, &servers).await
+    }
+}
+
+/// The topology as the first of these servers tells it that does.
+async fn discover(redis: &Redis, servers: &[String]) -> RedisResult<Topology> {
+    let answers = servers.iter().map(|address| async move {
+        slots(connect::at(redis, address, ANSWER).await?, address).await
+    });
+    first_answer(answers.collect()).await
+}
+
+/// Of several errors, what a server has said tells more than the silence of another.
+async fn first_answer(
+    mut answers: FuturesUnordered<impl Future<Output = RedisResult<Topology>>>,
+) -> RedisResult<Topology> {
+    let mut failure = not_sent("it has no servers".to_owned());
+    while let Some(answer) = answers.next().await {
+        match answer {
+            Ok(topology) => return Ok(topology),
+            Err(error) if failure.is_io_error() => failure = error,
+            Err(_) => {}
+        }
+    }
+    Err(failure)
+}
+
+async fn slots(mut connection: MultiplexedConnection, address: &str) -> RedisResult<Topology> {
+    let mut slots = redis::cmd("CLUSTER");
+    let answer: Vec<Vec<Value>> = slots.arg("SLOTS").query_async(&mut connection).await?;
+    Topology::read(&answer, address)
+        .ok_or_else(|| not_sent(format!("{address} knows of no slots: it is in no cluster yet")))
+}
+
+/// Whether the slot has moved for good, the slot, and its server.
+fn redirection(answer: &Value, asked: &str) -> Option<(bool, u16, String)> {
+    let Value::ServerError(error) = answer else { return None };
+    let is_for_good = match error.code() {
+        "MOVED" => true,
+        "ASK" => false,
+        _ => return None,
+    };
+    let (slot, to) = error.details()?.split_once(' ')?;
+    let (host, port) = to.rsplit_once(':')?;
+    Some((is_for_good, slot.parse().ok()?, topology::address(host, port, asked)))
+}
+
+fn outage(address: &str, why: &str) -> String {
+    format!("the master {address} of the Redis Cluster does not answer, and its queues wait: {why}")
+}
+
+/// The error of a command that no server has seen, like that of a refused connection.
+fn not_sent(why: String) -> RedisError {
+    io::Error::new(io::ErrorKind::ConnectionRefused, why).into()
+}

@@ -1,0 +1,121 @@
+//! Nodes that see other data than their peers, or than a moment ago: none of them serves a stale value, and no
+//! version is given twice.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use dsync_core::cache::op::{Condition, Outcome};
+use dsync_core::format::Format;
+use dsync_core::redis::formats::layout;
+use dsync_tests::cache::hand::set_if;
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::redis_sets::{replica_of, replicas};
+use dsync_tests::process::{Redis, RedisPlan};
+use tokio::net::{TcpListener, TcpStream};
+
+fn query(redis: &Redis, words: &str) -> String {
+    let mut command = redis::Cmd::new();
+    command.arg(words.split(' ').collect::<Vec<_>>()).query(&mut redis.connection()).unwrap()
+}
+
+/// A port whose new connections lead to `target`, as a name does that can be pointed elsewhere.
+async fn name_for(target: Arc<AtomicU16>) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        while let Ok((mut near, _)) = listener.accept().await {
+            let far = TcpStream::connect(("127.0.0.1", target.load(Ordering::Relaxed))).await;
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far?).await });
+        }
+    });
+    port
+}
+
+/// The first node says that it is apart, and does not answer with what the others have changed since.
+async fn serves_nothing_stale(nodes: &Nodes) {
+    let told =
+        async || nodes.cluster.nodes[0].logged().contains("uses another store").then_some(());
+    nodes.cluster.wait_until("the node to notice", told).await;
+    // The others need a view without it; by then it would have one of its own.
+    let alone = async || {
+        nodes.at(1).view().await.ok().filter(|view| view.serving && view.members.len() == 2)
+    };
+    nodes.cluster.wait_until("the others to serve", alone).await;
+    let (odd, other) = (nodes.at(0), nodes.at(1));
+    other.set("k", "two").await.unwrap();
+    let (set, got) = tokio::join!(odd.set("other", "one"), odd.get("k"));
+    assert!(set.is_err() && got.is_err(), "{set:?}, {got:?}");
+}
+
+#[tokio::test]
+async fn a_node_with_another_database_serves_nothing() {
+    let mut nodes = Nodes::start(true, false, "").await;
+    let node = nodes.cluster.node(0);
+    node.kill();
+    node.edit("REDIS_HOST=", "REDIS_DB=3\nREDIS_HOST=");
+    node.spawn();
+    serves_nothing_stale(&nodes).await;
+    assert!(!nodes.cluster.nodes[0].logged().contains("has lost all its data"));
+}
+
+#[tokio::test]
+async fn a_node_whose_address_leads_to_an_empty_server_serves_nothing() {
+    let mut nodes = Nodes::start(true, false, "").await;
+    let (real, empty) =
+        (nodes.redis.as_ref().unwrap().port(), Redis::start(RedisPlan::default()).await);
+    let target = Arc::new(AtomicU16::new(real));
+    let name = name_for(Arc::clone(&target)).await;
+    nodes.cluster.node(0).edit(&format!("REDIS_PORT={real}"), &format!("REDIS_PORT={name}"));
+    for port in [real, empty.port()] {
+        nodes.all_serve(3).await;
+        target.store(port, Ordering::Relaxed);
+        nodes.cluster.node(0).kill();
+        nodes.cluster.node(0).spawn();
+    }
+    serves_nothing_stale(&nodes).await;
+    target.store(real, Ordering::Relaxed);
+    nodes.all_serve(3).await;
+    assert_eq!(
+        nodes.at(0).get("k").await.unwrap().as_deref(),
+        Some("two"),
+        "it came back by itself"
+    );
+}
+
+/// The server takes the data of a copy without a restart. The nodes are frozen meanwhile, so that they cannot
+/// have seen it as a replica.
+#[tokio::test]
+async fn data_that_is_replaced_in_a_running_server_gives_no_version_again() {
+    let args = ["--repl-diskless-sync-delay", "0"].map(str::to_owned).to_vec();
+    let plan = RedisPlan { append_only: true, args, ..RedisPlan::default() };
+    let nodes = Nodes::start_on(Some(Redis::start(plan).await), false, "").await;
+    let redis = nodes.redis.as_ref().unwrap();
+    let is_upgraded =
+        async || (query(redis, "GET dsync:layout") == layout(Format::LATEST)).then_some(());
+    nodes.cluster.wait_until("the store to have its format", is_upgraded).await;
+    let epoch = async || nodes.at(0).view().await.unwrap().epoch;
+    nodes.at(0).set("k", "old").await.unwrap();
+    let before = epoch().await;
+    let copy = Redis::start(replica_of(redis.port())).await;
+    let is_in_step = |one: &Redis| query(one, "INFO replication").contains("master_link_status:up");
+    nodes.cluster.wait_until("the copy", async || is_in_step(&copy).then_some(())).await;
+    query(&copy, "REPLICAOF NO ONE");
+    query(&copy, "CONFIG SET repl-diskless-sync-delay 0");
+    let lost = nodes.at(0).set("k", "new").await.unwrap();
+    assert_eq!(nodes.at(1).get("k").await.unwrap().as_deref(), Some("new"));
+    assert_eq!(epoch().await, before, "a replica that connects changes no data");
+
+    nodes.cluster.nodes.iter().for_each(|node| node.signal(rustix::process::Signal::STOP));
+    query(redis, &format!("REPLICAOF 127.0.0.1 {}", copy.port()));
+    let follows = async || (replicas(copy.port()) == 1 && is_in_step(redis)).then_some(());
+    nodes.cluster.wait_until("the server to have the copy", follows).await;
+    query(redis, "REPLICAOF NO ONE");
+    nodes.cluster.nodes.iter().for_each(|node| node.signal(rustix::process::Signal::CONT));
+
+    let set = async || nodes.at(0).set("k", "third").await.ok();
+    let next = nodes.cluster.wait_until("a write", set).await;
+    assert!(next > lost, "{next} after {lost}");
+    let stale = nodes.at(1).act("k", set_if("x", Condition::Version(lost))).await.unwrap();
+    assert_eq!(stale.outcome, Outcome::Unmet(Some(next)));
+}

@@ -1,0 +1,210 @@
+//! Maintenance and failures of a Redis with Sentinel and of a Redis Cluster, while nodes work.
+#![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeSet;
+use std::process::Command as Program;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dsync_core::Effect;
+use dsync_core::node::Role;
+use dsync_core::queue::{Command, Outcome, Settled, partition_of};
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::hand::{ids, job};
+use dsync_tests::process::redis_sets::{Shards, Watched};
+use dsync_tests::process::{Cluster, Plan};
+use tokio::time::sleep;
+
+use super::redis_places::{LONG, NONE, hand, start};
+
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// How many failovers in a row; `DSYNC_FAILOVERS` asks for more.
+fn failovers() -> usize {
+    std::env::var("DSYNC_FAILOVERS").map_or(2, |count| count.parse().unwrap())
+}
+
+/// A key in the slot of a queue.
+fn key_of(hand: &Hand) -> String {
+    format!("dsync:{{p{:03}}}:mark", partition_of(hand.queue()))
+}
+
+/// A queue for which `wanted` is true.
+fn queue(cluster: &Cluster, wanted: impl Fn(&str) -> bool) -> Hand {
+    let mut all = (0..).map(|number| hand(cluster, &format!("q-{number}")));
+    all.find(|hand| wanted(&key_of(hand))).unwrap()
+}
+
+/// Pushes and takes jobs until `done`. Every push that was acknowledged must be delivered, and only once,
+/// because no lease ends.
+async fn work(hand: &Hand, done: &AtomicBool) {
+    let (mut pushed, mut taken) = (BTreeSet::new(), Vec::new());
+    for round in (0_u32..).take_while(|_| !done.load(Ordering::Relaxed)) {
+        let jobs = ["a", "b"].map(|part| job(&format!("{round}{part}"), ""));
+        let names = jobs.clone().map(|job| job.id.to_string());
+        if hand.try_do(Command::Push { jobs: jobs.into() }, NONE, None).await.is_ok() {
+            pushed.extend(names);
+        }
+        // Under one request until it is answered, so that no job is left with nobody.
+        let pop = Hand::pop_command(rand::random(), 1, LONG, false);
+        loop {
+            if let Ok((Outcome::Popped(popped), _)) = hand.try_do(pop.clone(), NONE, None).await {
+                taken.extend(popped.jobs);
+                break;
+            }
+        }
+        sleep(PAUSE).await;
+    }
+    loop {
+        let rest = hand.pop(1_000, LONG, NONE).await;
+        if rest.is_empty() {
+            break;
+        }
+        taken.extend(rest);
+    }
+    let different: BTreeSet<&str> = ids(&taken).into_iter().collect();
+    let lost: Vec<_> = pushed.iter().filter(|id| !different.contains(id.as_str())).collect();
+    println!("{} jobs pushed, {} delivered", pushed.len(), taken.len());
+    assert!(!pushed.is_empty() && lost.is_empty(), "lost of {}: {lost:?}", pushed.len());
+    assert_eq!(taken.len(), different.len(), "jobs were delivered twice");
+}
+
+/// Sets new keys until `done`. Every one that was acknowledged must be there.
+async fn fill(nodes: &Nodes, done: &AtomicBool) {
+    let (hand, mut set) = (nodes.any(), Vec::new());
+    for key in (0_u32..).take_while(|_| !done.load(Ordering::Relaxed)) {
+        if hand.set(&key.to_string(), "v").await.is_ok() {
+            set.push(key.to_string());
+        }
+        sleep(PAUSE * 2).await;
+    }
+    nodes.all_serve(1).await;
+    println!("{} keys set", set.len());
+    assert!(!set.is_empty());
+    for key in &set {
+        assert_eq!(hand.get(key).await.unwrap().as_deref(), Some("v"), "{key} of {}", set.len());
+    }
+}
+
+/// The nodes know one sentinel of three, and each sentinel leads in turn. Valkey gets one more failover, of the
+/// kind that only it has.
+#[tokio::test]
+async fn planned_failovers_by_sentinel_lose_nothing() {
+    let version = Program::new("redis-server").arg("--version").output().unwrap().stdout;
+    let watched = Watched::start().await;
+    let cluster = start(2, watched.lines_of_one()).await;
+    let plan = Plan { role: Some(Role::Cache), size: 1, lines: watched.lines(), ..Plan::default() };
+    let mut cache = Nodes { cluster: Cluster::prepare(plan), redis: None };
+    cache.cluster.spawn_all().await;
+    let done = AtomicBool::new(false);
+    let operate = async {
+        for round in 0..failovers() {
+            cache.all_serve(1).await;
+            watched.fail_over((round + 1) % 3, &[]).await;
+        }
+        if version.starts_with(b"Valkey") {
+            watched.fail_over(0, &["COORDINATED"]).await;
+        }
+        done.store(true, Ordering::Relaxed);
+    };
+    let hand = hand(&cluster, "q");
+    tokio::join!(operate, work(&hand, &done), fill(&cache, &done));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn planned_failovers_in_a_cluster_lose_nothing() {
+    let shards = Shards::start_with(1, &["--cluster-node-timeout", "2000"]).await;
+    let cluster = start(2, shards.lines()).await;
+    let hand = hand(&cluster, "q");
+    let (key, done) = (key_of(&hand), Arc::new(AtomicBool::new(false)));
+    let ended = Arc::clone(&done);
+    let working = tokio::spawn(async move { work(&hand, &ended).await });
+    for _ in 0..failovers() {
+        sleep(Duration::from_millis(500)).await;
+        shards.fail_over(&key).await;
+    }
+    done.store(true, Ordering::Relaxed);
+    working.await.unwrap();
+}
+
+/// Also by a node that is started afterwards, and by the doctor.
+#[tokio::test]
+async fn a_cluster_is_found_when_its_only_seed_is_dead() {
+    let mut shards = Shards::start_with(1, &["--cluster-node-timeout", "1500"]).await;
+    let seed = shards.master_of("dsync:store").unwrap();
+    let mut cluster =
+        start(1, format!("REDIS_CLUSTER=127.0.0.1:{}\n", shards.servers[seed].port())).await;
+    let user = queue(&cluster, |key| shards.master_of(key) == Some(seed));
+    user.create([job("before", "")]).await;
+    let mut wait = redis::cmd("SET");
+    let mut connection = shards.servers[seed].connection();
+    wait.arg(key_of(&user)).arg(1).exec(&mut connection).unwrap();
+    redis::cmd("WAIT").arg(1).arg(0).exec(&mut connection).unwrap();
+    shards.servers[seed].kill9();
+    for id in ["after", "restarted"] {
+        let push =
+            async || user.try_do(Command::Push { jobs: vec![job(id, "")] }, NONE, None).await.ok();
+        cluster.wait_until("the replica to take a job", push).await;
+        cluster.kill_all();
+        cluster.spawn_all().await;
+    }
+    assert_eq!(ids(&user.pop(9, LONG, NONE).await), ["before", "after", "restarted"]);
+    let seen = cluster.dsctl(&["doctor", "cluster", "redis"]).await;
+    assert_eq!(seen.code, 0, "{seen:?}");
+}
+
+/// The masters with the keys that all nodes need are frozen in turn; the cluster gives them a minute.
+#[tokio::test]
+async fn a_frozen_master_holds_up_its_own_queues_only() {
+    let shards = Shards::start_with(0, &["--cluster-node-timeout", "60000"]).await;
+    let cluster = start(2, shards.lines()).await;
+    let keys = ["dsync:store", "dsync:layout", "dsync:members"];
+    let masters: BTreeSet<usize> = keys.iter().filter_map(|key| shards.master_of(key)).collect();
+    for frozen in masters {
+        let its = queue(&cluster, |key| shards.master_of(key) == Some(frozen));
+        let other = queue(&cluster, |key| shards.master_of(key) != Some(frozen));
+        let name = format!("the master 127.0.0.1:{}", shards.servers[frozen].port());
+        shards.servers[frozen].stop();
+        let told = || cluster.nodes.iter().all(|node| node.logged().contains(&name));
+        // Every request must succeed, until the nodes have given the master up and a while longer.
+        let mut rounds_after = 0;
+        for round in 0..600 {
+            other.create([job(&format!("{frozen}-{round}"), "")]).await;
+            assert_eq!(
+                other.ack(vec![other.take(LONG, NONE).await.receipt]).await,
+                [Settled::Done]
+            );
+            rounds_after += u32::from(told());
+            if rounds_after == 10 {
+                break;
+            }
+            sleep(PAUSE * 10).await;
+        }
+        assert_eq!(rounds_after, 10, "the nodes name {name}");
+        let status = cluster.dsctl(&["cluster", "status", "-o", "json"]).await.json().to_string();
+        assert!(status.contains(&name), "{status}");
+        shards.servers[frozen].cont();
+        its.create([job(&frozen.to_string(), "")]).await;
+        its.take(LONG, NONE).await;
+    }
+    assert!(cluster.nodes.iter().all(|node| !node.logged().contains("broke")));
+}
+
+#[tokio::test]
+async fn a_slot_that_is_left_migrating_refuses_without_doubt() {
+    let shards = Shards::start().await;
+    let cluster = start(1, shards.lines()).await;
+    let user = hand(&cluster, "q");
+    user.create([job("a", "")]).await;
+    shards.begin_to_move(&key_of(&user));
+    let pushed = cluster.dsctl(&["queue", "push", "q", "x", "--timeout", "4s", "-o", "json"]).await;
+    let said = format!("{pushed:?}");
+    assert!(pushed.code != 0 && said.contains("TRYAGAIN"), "{said}");
+    let fault = user.refused(Command::Push { jobs: vec![job("b", "")] }).await;
+    assert_eq!(fault.effect, Effect::None, "{fault:?}");
+    assert!(!cluster.nodes[0].logged().contains("broke"));
+    shards.move_slot(&key_of(&user)).await;
+    assert_eq!(ids(&user.pop(9, LONG, NONE).await), ["a"]);
+}
