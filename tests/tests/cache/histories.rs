@@ -92,7 +92,7 @@ async fn data_that_is_replaced_in_a_running_server_gives_no_version_again() {
     let nodes = Nodes::start_on(Some(Redis::start(plan).await), false, "").await;
     let redis = nodes.redis.as_ref().unwrap();
     let is_upgraded =
-        async || (query(redis, "GET dsync:layout") == layout(Format::LATEST)).then_some(());
+        async || (query(redis, "GET dsync:layout") != layout(Format::FIRST)).then_some(());
     nodes.cluster.wait_until("the store to have its format", is_upgraded).await;
     let epoch = async || nodes.at(0).view().await.unwrap().epoch;
     nodes.at(0).set("k", "old").await.unwrap();
