@@ -231,6 +231,11 @@ impl RunningNode {
         self.stop.cancel();
         self.server.wait().await;
         self.background.cancel();
+        let parts = self.service.parts();
+        // A member of a Raft group is missed until it is back.
+        if let (Some(farewell), 0) = (&self.farewell, parts.me.raft_id) {
+            farewell.leave(parts.nodes.list()).await;
+        }
         self.service.parts().raft.shutdown().await;
         tracing::info!("stopped");
     }
@@ -259,6 +264,13 @@ impl RaftBase {
         identity.check_log().map_err(|error| data(&error, error.kind()))?;
         let raft_id = identity.raft_id();
         let cluster = identity.cluster();
+        if cluster.is_none() {
+            tracing::info!(
+                "DATA_DIR {} is new: this node joins the cluster of its peers, or starts a new one \
+                 with them",
+                config.data_dir
+            );
+        }
         let identity = Arc::new(Mutex::new(identity));
         let keeper: Arc<dyn EndKeeper> = Arc::<Mutex<Identity>>::clone(&identity);
         let (fs, folder) = (Arc::clone(&host.fs), dir.join("log"));

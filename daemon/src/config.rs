@@ -97,6 +97,7 @@ fn check_inputs(inputs: Inputs) -> Result<Loaded, Refused> {
 pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refused> {
     let mut resolved = config::resolve(gather(files, flags))?;
     check_secrets(&resolved)?;
+    anchor_data_dir(&mut resolved);
     if resolved.needs_name() {
         let dir = &resolved.config.data_dir;
         if kept_name(dir)?.is_none() {
@@ -106,6 +107,17 @@ pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refu
         take_name(&mut resolved, &name)?;
     }
     Ok(loaded(resolved))
+}
+
+/// Makes DATA_DIR absolute. A relative one names other data in another working directory, which nobody
+/// who reads of it in the log or at the doctor can know.
+fn anchor_data_dir(resolved: &mut Resolved) {
+    let Ok(path) = std::path::absolute(&resolved.config.data_dir) else { return };
+    let Some(path) = path.to_str() else { return };
+    path.clone_into(&mut resolved.config.data_dir);
+    if let Some(setting) = resolved.settings.iter_mut().find(|one| one.key == Key::DataDir.name()) {
+        path.clone_into(&mut setting.value);
+    }
 }
 
 fn loaded(resolved: Resolved) -> Loaded {

@@ -39,6 +39,16 @@ impl Nodes {
         self.directory.lock().keep(self.now_ms(), names_and_addresses);
     }
 
+    /// Forgets a node that has stopped in order, unless it is one to keep.
+    pub fn leave(&self, node: &str, address: &str) {
+        self.directory.lock().leave(self.now_ms(), node, address);
+    }
+
+    /// Whether the last node at that address has stopped in order.
+    pub fn has_left(&self, address: &str) -> bool {
+        self.directory.lock().has_left(address)
+    }
+
     /// All known nodes.
     pub fn list(&self) -> Vec<DirectoryEntry> {
         self.directory.lock().list(self.now_ms())

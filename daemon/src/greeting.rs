@@ -8,7 +8,7 @@ use std::time::Duration;
 use dsync::PeerConnection;
 use dsync::api::PeerView;
 use dsync::net::Net;
-use dsync::peer::LastWords;
+use dsync::peer::{LEFT, LastWords};
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
 use dsync_core::doctor::ENDED;
@@ -229,6 +229,10 @@ impl Greeter {
     /// Handles the notice of a known or configured node that it has stopped, with the reason.
     pub fn ended(&self, words: &LastWords) {
         let (node, inner) = (words.node.as_str(), &self.inner);
+        if words.why == LEFT {
+            inner.nodes.leave(node, &words.address);
+            return;
+        }
         let mut listed = inner.peers.iter().chain(&inner.others);
         if inner.nodes.address_of(node).is_some() || listed.any(|one| *one == words.address) {
             // The node was started twice by mistake: the first process has the port and the files,
@@ -344,7 +348,8 @@ impl Greeter {
                 }),
             }
         };
-        self.inner.peers.iter().chain(&self.inner.others).chain(&*moved).map(view).collect()
+        let moved = moved.iter().filter(|address| !self.inner.nodes.has_left(address));
+        self.inner.peers.iter().chain(&self.inner.others).chain(moved).map(view).collect()
     }
 }
 

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::net::Net;
-use dsync::peer::LastWords;
+use dsync::peer::{LEFT, LastWords, WITH_LEFT};
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
+use dsync_core::format::Format;
 use dsync_core::name::Name;
-use dsync_core::node::Role;
+use dsync_core::node::{DirectoryEntry, Role};
 
 use crate::assembly::CannotStart;
 use crate::directory::OwnGreeting;
@@ -42,12 +43,28 @@ impl ShutdownNotice {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn tell(&self, why: &str) {
+        self.send(&self.to, why, Format::FIRST).await;
+    }
+
+    /// Tells the `known` nodes that this one has stopped in order, so that they take it off their lists.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn leave(&self, known: Vec<DirectoryEntry>) {
+        let others = known.into_iter().filter(|entry| entry.node != self.node);
+        let to: Vec<String> = others.map(|entry| entry.address).collect();
+        self.send(&to, LEFT, WITH_LEFT).await;
+    }
+
+    async fn send(&self, to: &[String], why: &str, since: Format) {
         let hail = OwnGreeting::new(self.node.as_str()).hail(Plane::Peer);
         let (node, address) = (self.node.clone(), self.address.clone());
         let words = LastWords { node, role: self.role, address, why: why.to_owned() };
-        let telling = self.to.iter().map(|address| async {
+        let telling = to.iter().map(|address| async {
             // Unreachable nodes are skipped.
-            if let Ok(peer) = PeerConnection::open(&self.net, address, &hail, WITHIN).await {
+            if let Ok(peer) = PeerConnection::open(&self.net, address, &hail, WITHIN).await
+                && peer.format() >= since
+            {
                 drop(peer.ends(words.clone(), WITHIN).await);
             }
         });

@@ -18,6 +18,9 @@ use super::{Ctx, survey, verdict, view};
 /// Time between two checks.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// A check that ends with less time left may have been cut short by the time limit.
+const CUT: Duration = Duration::from_millis(300);
+
 /// Waits for the goal. Exit code 75 if the time limit is reached first.
 pub(super) async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
     let given = ctx.settings.timeout;
@@ -31,6 +34,8 @@ pub(super) async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
                 ctx.out.show(&view::waited(args.goal, &met, human::millis(waited)))?;
                 return Ok(Exit::Done);
             }
+            // It blames nodes that had no time to answer.
+            Err(_) if ctx.left() <= CUT && !last.is_empty() => {}
             Err(missing) if missing != last => {
                 spinner.set_message(missing.clone());
                 ctx.out.detail(&missing);

@@ -251,6 +251,11 @@ impl Identity {
         self.stored.cluster
     }
 
+    /// The directory.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     /// Number of starts with this directory, including this one.
     pub fn starts(&self) -> u64 {
         self.stored.starts

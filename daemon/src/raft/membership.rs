@@ -2,6 +2,7 @@
 //! [`dsync_core::raft::formation`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,7 +79,10 @@ impl Members {
         match formation::decide(me, peers) {
             Decision::Wait(why) => self.say(why),
             Decision::LeaveTo(first) => self.say(format!("{first} forms the cluster")),
-            Decision::Join(member) => self.say(join_text(me, peers, &member)),
+            Decision::Join(member) => {
+                let text = join_text(me, peers, &member, self.identity.lock().dir());
+                self.say(text);
+            }
             Decision::Initialize => self.initialize(me, peers).await,
         }
     }
@@ -106,7 +110,7 @@ impl Members {
             return;
         }
         self.engine.transport().set_cluster(cluster);
-        announce(cluster, &members);
+        announce(cluster, &members, self.identity.lock().dir());
         self.say(String::new());
         // NotAllowed means that the cluster is already formed, which is fine.
         if let Err(error) = self.engine.raft().initialize(members).await {
@@ -370,15 +374,16 @@ impl Members {
     }
 }
 
-fn announce(cluster: ClusterId, members: &BTreeMap<RaftId, RaftNode>) {
+fn announce(cluster: ClusterId, members: &BTreeMap<RaftId, RaftNode>, dir: &Path) {
     let names: Vec<&str> = members.values().map(|n| n.node.as_str()).collect();
     let members = names.join(", ");
-    let event = NodeEvent::ClusterFormed;
+    let (event, dir) = (NodeEvent::ClusterFormed, dir.display());
     if names.len() == 1 {
         let why = "PEER_ADDRESSES is empty: forming a cluster of one node";
-        tracing::warn!(%event, %cluster, members, "{why}");
+        tracing::warn!(%event, %cluster, members, "{why}, new and empty, in DATA_DIR {dir}");
     } else {
-        tracing::info!(%event, %cluster, members, "all members agree: forming the cluster");
+        let why = "all members agree: forming the cluster";
+        tracing::info!(%event, %cluster, members, "{why}, new and empty, in DATA_DIR {dir}");
     }
 }
 
@@ -393,7 +398,7 @@ pub(super) fn members_of(engine: &Core) -> formation::Members {
 }
 
 /// Describes the situation of a node that meets a cluster of which it is not a member.
-fn join_text(me: &Hello, peers: &[PeerAnswer], member: &str) -> String {
+fn join_text(me: &Hello, peers: &[PeerAnswer], member: &str, dir: &Path) -> String {
     let voters = peers
         .iter()
         .filter_map(|p| p.hello.as_ref().ok())
@@ -408,7 +413,8 @@ fn join_text(me: &Hello, peers: &[PeerAnswer], member: &str) -> String {
         }
         Some((_, id)) => format!(
             "the cluster of {member} knows this node by raft id {id:016x}, whose data is no \
-             longer here: waiting to be admitted again"
+             longer here, in DATA_DIR {}: waiting to be admitted again",
+            dir.display()
         ),
         None => {
             let names: Vec<&str> = voters.iter().map(|(name, _)| name.as_str()).collect();

@@ -56,6 +56,11 @@ pub struct LastWords {
     pub why: String,
 }
 
+/// The reason of a node that has stopped in order, and is not to be waited for.
+pub const LEFT: &str = "it was stopped";
+/// Nodes of earlier formats would report [`LEFT`] as a failure.
+pub const WITH_LEFT: Format = Format(3);
+
 /// The receiver of a call. Other nodes refuse it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {

@@ -1,5 +1,6 @@
 //! `dsctl doctor` on clusters and files that are broken on purpose.
 
+mod comings;
 mod compose;
 mod files;
 mod lock;

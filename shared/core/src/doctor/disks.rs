@@ -102,7 +102,13 @@ fn troubles(node: &NodeSeen, raft: &RaftSeen) -> Vec<Check> {
 pub(super) fn wiped(group: &Group<'_>, led: bool) -> Option<Check> {
     let first = group.wiped.first()?;
     let names = list(&group.wiped);
-    let said = format!("{names}: the data of its old raft id is missing");
+    let lacks = |(node, _): &(&NodeSeen, &RaftSeen)| {
+        let dir = node.settings.get("DATA_DIR").map_or(String::new(), |dir| format!(" {dir}"));
+        let said =
+            format!("{}: DATA_DIR{dir} is new, without the data of its old raft id", node.node);
+        group.wiped.contains(&node.node).then_some(said)
+    };
+    let said = group.nodes.iter().filter_map(lacks).collect::<Vec<_>>().join("; ");
     let text =
         format!("{names} lost {} data", if group.wiped.len() == 1 { "its" } else { "their" });
     let check = if led {
@@ -110,7 +116,8 @@ pub(super) fn wiped(group: &Group<'_>, led: bool) -> Option<Check> {
             .fix("wait until it votes again: dsctl raft peers")
     } else {
         Check::fail("DS-RAFT-013", format!("{text}, and there is no leader to copy it from")).fix(
-            "restore the data that was moved away, or start the voters that are down; if neither \
+            "if DATA_DIR is relative, start them in the folder in which they ran before; else \
+             restore the data that was moved away, or start the voters that are down; if neither \
              is possible, save the data of the other nodes (dsctl raft snapshot save --from \
              DATA_DIR FILE) and restore it into a new cluster: docs/operations.md, \"A \
              majority is gone\"",

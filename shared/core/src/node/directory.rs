@@ -19,11 +19,13 @@ const BEFORE: u64 = 1 << 48;
 ///
 /// Nodes marked by [`Directory::keep`] are never forgotten; others are forgotten if nobody has
 /// heard from them for [`FORGET_MS`], and are not learned again from nodes that still remember
-/// them.
+/// them. One that stops in order is forgotten at once.
 #[derive(Debug, Clone, Default)]
 pub struct Directory {
     entries: VecMap<Name, (DirectoryEntry, u64)>,
     kept: BTreeSet<String>,
+    /// Processes that have stopped in order, and when: other nodes may still tell of them.
+    left: VecMap<Name, (DirectoryEntry, u64)>,
 }
 
 impl Directory {
@@ -36,7 +38,8 @@ impl Directory {
     /// Entries that are too large are ignored, and so are new ones if there are already
     /// [`DIRECTORY_MAX`].
     pub fn merge(&mut self, now_ms: u64, entry: DirectoryEntry) {
-        if !entry.fits() {
+        let is_it = |(gone, _): &(DirectoryEntry, u64)| gone.incarnation == entry.incarnation;
+        if !entry.fits() || self.left.get(&entry.node).is_some_and(is_it) {
             return;
         }
         if entry.heard_ms_ago > FORGET_MS && !self.keeps(&entry) {
@@ -71,6 +74,25 @@ impl Directory {
         self.entries.retain(|_, (entry, heard)| {
             moment(now_ms).saturating_sub(*heard) <= FORGET_MS || is_among(kept, entry)
         });
+        // By then, nodes that were not told have forgotten them too.
+        self.left.retain(|_, (_, at)| now_ms.saturating_sub(*at) <= 2 * FORGET_MS);
+    }
+
+    /// Forgets the process of that name and address, which has stopped in order, unless it is kept.
+    pub fn leave(&mut self, now_ms: u64, node: &str, address: &str) {
+        let leaves = self.get(node).is_some_and(|one| one.address == address && !self.keeps(one));
+        if leaves
+            && self.left.len() < DIRECTORY_MAX
+            && let Some((entry, _)) = self.entries.remove(node)
+        {
+            self.left.insert(entry.node.clone(), (entry, now_ms));
+        }
+    }
+
+    /// Whether the last node at that address has stopped in order.
+    pub fn has_left(&self, address: &str) -> bool {
+        let is_there = |(entry, _): &(DirectoryEntry, u64)| entry.address == address;
+        self.left.values().any(is_there) && !self.entries.values().any(is_there)
     }
 
     fn keeps(&self, entry: &DirectoryEntry) -> bool {
@@ -173,6 +195,21 @@ mod tests {
             b.keep(now, kept());
         }
         assert!(a.list(70_000).is_empty() && b.list(70_000).is_empty());
+    }
+
+    #[test]
+    fn who_stops_in_order_is_forgotten_at_once_until_it_starts_again() {
+        let mut directory = Directory::default();
+        directory.keep(0, kept());
+        for node in ["member", "peer", "stranger", "twin"] {
+            directory.merge(0, entry(node, 0));
+            directory.leave(0, node, &format!("{}:8001", node.replace("twin", "elsewhere")));
+        }
+        directory.merge(1_000, entry("stranger", 0));
+        assert_eq!(names(&directory, 1_000).len(), 3, "others still tell of it");
+        assert!(directory.has_left("stranger:8001") && !directory.has_left("peer:8001"));
+        directory.merge(2_000, DirectoryEntry { incarnation: 2, ..entry("stranger", 0) });
+        assert!(directory.get("stranger").is_some() && !directory.has_left("stranger:8001"));
     }
 
     #[test]

@@ -1,0 +1,94 @@
+//! What an operator is told when nodes come without their data, or go for good.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use dsync_core::node::Role;
+use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan, binaries};
+use rustix::process::Signal;
+
+/// A node that was started in a folder of its choice. It ends when this is dropped.
+struct Started(Child);
+
+impl Started {
+    fn of(node: &Node, folder: &Path) -> Self {
+        let log = std::fs::File::create(&node.log).unwrap();
+        let mut command = Command::new(binaries::dsd());
+        command.args(["--node-type", "lock", "--data-dir", &node.name, "--env-file"]);
+        command.arg(&node.env_file).current_dir(folder).env_clear().stdin(Stdio::null());
+        Self(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap())
+    }
+}
+
+impl Drop for Started {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+#[tokio::test]
+async fn nodes_that_are_started_in_another_folder_say_where_they_look_for_their_data() {
+    let cluster = Cluster::prepare(Plan::default());
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [first, second] = folders.each_ref().map(|folder| folder.path().canonicalize().unwrap());
+    let dir =
+        |folder: &Path, node: &Node| format!("DATA_DIR {}", folder.join(&node.name).display());
+    let is_new = |folder: &Path, node: &Node| format!("{} is new", dir(folder, node));
+    let running: Vec<_> = cluster.nodes.iter().map(|node| Started::of(node, &first)).collect();
+    cluster.dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "30s"]).await.expect(0);
+    let forms =
+        |node: &Node| node.logged().contains(&format!("new and empty, in {}", dir(&first, node)));
+    assert!(cluster.nodes.iter().any(forms));
+    assert!(cluster.nodes.iter().all(|node| node.logged().contains(&is_new(&first, node))));
+    drop(running);
+
+    let places = cluster.nodes.iter().zip([&first, &second, &second]);
+    let _running: Vec<_> = places.map(|(node, folder)| Started::of(node, folder)).collect();
+    let (kept, moved) = cluster.nodes.split_first().unwrap();
+    let is_told = async || {
+        let said = cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await.stdout;
+        let names = |node| said.contains(&is_new(&second, node));
+        (said.contains("DS-RAFT-013") && moved.iter().all(names)).then_some(())
+    };
+    cluster.wait_until("the doctor to name both folders", is_told).await;
+    assert!(!kept.logged().contains(" is new"), "{}", kept.logged());
+}
+
+#[tokio::test]
+async fn a_node_that_is_in_no_list_and_stops_in_order_is_not_waited_for() {
+    let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+    let mut cluster = Cluster::start_plan(Plan { size: 1, ..Plan::default() }).await;
+    let port = redis.port();
+    let lines = format!(
+        "REDIS_HOST=127.0.0.1\nREDIS_PORT={port}\nCLUSTER_ADDRESSES={}\n",
+        cluster.endpoints()
+    );
+    let [_stays, mut stops, mut dies] = ["stays", "stops", "dies"].map(|name| {
+        let (port, metrics) = (cluster.spare_port(), cluster.spare_port());
+        let mut node = Node::prepare(cluster.folder(), name, port, metrics, &lines);
+        node.role = Role::Queue;
+        node.spawn();
+        node
+    });
+    let wait = async |goal, time| {
+        cluster.dsctl(&["cluster", "wait", "--for", goal, "--timeout", time]).await
+    };
+    wait("nodes=4", "30s").await.expect(0);
+    stops.signal(Signal::TERM);
+    assert_eq!(stops.exit_code(std::time::Duration::from_secs(30)).await, 0);
+    // Silence would take a minute.
+    let left = wait("all-up", "20s").await;
+    assert!(left.expect(0).stdout.contains("3 of 3"), "{left:?}");
+    stops.spawn();
+    wait("nodes=4", "30s").await.expect(0);
+
+    // One that does not answer takes the whole time of a check, so the time limit cuts the last one short.
+    dies.signal(Signal::STOP);
+    for time in ["1400ms", "2600ms"] {
+        let said = wait("all-up", time).await;
+        assert!(said.expect(75).stderr.contains("3 of 4 nodes serve; dies:"), "{said:?}");
+    }
+    dies.kill();
+}
