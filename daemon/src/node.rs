@@ -375,6 +375,10 @@ impl NodeService {
                 "queue requests always go to the node in charge: leave the target out",
             )));
         }
+        // The first node names such a request itself, for the repetitions of the nodes.
+        let named = (head.hops == 0 && request.may_share_its_id())
+            .then(|| Head { request_id: rand::random(), ..Head::default() });
+        let head = named.as_ref().unwrap_or(head);
         if let RunningRole::Queue(role) = &self.parts.role {
             return role.call(head, request, call.time_left()).await;
         }

@@ -38,6 +38,9 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// Holds locks while a command runs, and returns its exit code.
 pub(super) async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
     let mut signals = Signals::forwarded(args.foreground)?;
+    if ctx.settings.request_id.is_some() {
+        ctx.out.note("`lock run` does not use the request id: each time it runs its command");
+    }
     loop {
         let ended = once(&args, ctx, &mut signals).await;
         let Err(failure) = &ended else { return ended };

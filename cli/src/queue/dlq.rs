@@ -1,16 +1,17 @@
 //! `dsctl queue dlq list|show|redrive|purge`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{BATCH_MAX, Command, JobId, Outcome, State};
+use dsync_core::queue::{BATCH_MAX, Command, JobId, Outcome, State, Stats};
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 
 use super::args::{Dlq, DlqIds};
-use super::{Ctx, change, get, peek, refused, stats_view, view};
+use super::{Ctx, How, change_how, get, peek, refused, stats_view, view};
 
 /// Maximum number of dead letters in one request.
 const BATCH: u32 = 1_000;
@@ -61,20 +62,14 @@ async fn move_all(
         let failure = Failure::usage("no dead letter was given");
         return Err(failure.hint("give the ids that `queue dlq list` shows, or --all"));
     }
-    let dead = get(ctx, &args.queue).await?.stats.dead;
+    let before = get(ctx, &args.queue).await?.stats;
     let (mut moved, mut missed) = (0, Vec::new());
     if args.all {
-        while moved < dead {
-            let max = u32::try_from(dead - moved).unwrap_or(u32::MAX).min(BATCH);
-            match step(ctx, &args.queue, command(Vec::new(), max)).await? {
-                0 => break,
-                some => moved += some,
-            }
-        }
+        moved = move_oldest(ctx, &before, |max| command(Vec::new(), max)).await?;
     } else {
         let single = args.ids.len() <= BY_HAND;
         for ids in args.ids.chunks(if single { 1 } else { BATCH_MAX }) {
-            let some = step(ctx, &args.queue, command(ids.to_vec(), BATCH)).await?;
+            let some = step(ctx, &args.queue, command(ids.to_vec(), BATCH), 0).await?;
             moved += some;
             if single && some == 0 {
                 missed.extend(ids.first());
@@ -89,9 +84,40 @@ async fn move_all(
     Ok(Exit::Done)
 }
 
-async fn step(ctx: &Ctx, queue: &Name, command: Command) -> Result<u64> {
+/// Moves as many of the oldest dead letters as there were `before`. Under an id of the user the commands
+/// must not depend on that number, or a repetition would be another request: then the last one may also
+/// move letters that have come since.
+async fn move_oldest(ctx: &Ctx, before: &Stats, command: impl Fn(u32) -> Command) -> Result<u64> {
+    let is_named = ctx.settings.request_id.is_some();
+    let gone = |stats: &Stats| stats.totals.redriven + stats.totals.purged;
+    let mut moved = 0;
+    for number in 0..u128::MAX {
+        let left = u32::try_from(before.dead.saturating_sub(moved)).unwrap_or(u32::MAX);
+        let max = if is_named { BATCH } else { left.min(BATCH) };
+        if max == 0 {
+            break;
+        }
+        let some = step(ctx, &before.queue, command(max), number).await?;
+        moved += some;
+        if some == 0 || is_named && some < u64::from(max) {
+            break;
+        }
+        // The answers to a repetition count letters that were gone before.
+        if is_named
+            && gone(&get(ctx, &before.queue).await?.stats) >= gone(before) + before.dead.max(1)
+        {
+            break;
+        }
+    }
+    Ok(moved)
+}
+
+/// Sends one command. Equal commands of a run have different numbers.
+async fn step(ctx: &Ctx, queue: &Name, command: Command, number: u128) -> Result<u64> {
     ctx.renew_time();
-    let done = change(ctx, queue, command).await?;
+    let id = ctx.request_id ^ (number << 96);
+    let how = How { id, wait: Duration::ZERO, durability: None };
+    let done = change_how(ctx, queue, command, how).await?;
     match done.outcome {
         Outcome::Moved(jobs) => Ok(jobs),
         other => Err(refused(&other, &done.served_by)),

@@ -75,6 +75,9 @@ async fn steer(verb: Queue, ctx: &Ctx) -> Result<Exit> {
     }
 }
 
+/// An error offers its request id for a repetition only if the nodes know it for this long.
+const BY_HAND: Duration = Duration::from_secs(60);
+
 /// Options of a request.
 #[derive(Debug, Clone, Copy)]
 struct How {
@@ -102,7 +105,7 @@ async fn change(ctx: &Ctx, queue: &Name, command: Command) -> Result<Done> {
 /// Sends a change. Rules that can be checked without a node are checked first.
 async fn change_how(ctx: &Ctx, queue: &Name, command: Command, how: How) -> Result<Done> {
     check(&command).map_err(too_much)?;
-    let may_repeat = command.may_repeat();
+    let may_repeat = command.known_for() >= BY_HAND;
     let request = QueueRequest::Do {
         queue: queue.clone(),
         command,

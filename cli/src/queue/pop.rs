@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use dsync::api::POP_WAIT_MAX_MS;
-use dsync_core::queue::{Command, Outcome, Popped, Receipt};
+use dsync::api::{ACK_WAIT, POP_WAIT_MAX_MS};
+use dsync_core::doubt::Doubt;
+use dsync_core::queue::{Command, Outcome, POP_MEMORY_MS, Popped, Receipt};
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
-use crate::ctx::random_id;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{human, progress};
@@ -42,26 +42,32 @@ pub(super) async fn run(args: Pop, ctx: &Ctx) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Waits with several requests, each with its own id: a repeated id would return the same jobs.
+/// Waits with several requests. They have one id, for an empty answer is not kept.
 async fn wait(args: &Pop, ctx: &Ctx) -> Result<Popped> {
-    let until = Instant::now() + args.wait;
-    let (mut id, mut heard) = (ctx.request_id, None);
+    let start = Instant::now();
+    let until = start + args.wait;
+    let certain = || Doubt::new(Duration::from_millis(POP_MEMORY_MS));
+    let (mut doubt, mut heard) = (certain(), None);
     loop {
         let left = until.saturating_duration_since(Instant::now());
-        let slice = left.min(LONGEST);
+        let slice = left.min(if args.ack { ACK_WAIT } else { LONGEST });
         let begun = Instant::now();
-        let popped = match pop(args, ctx, id, slice).await {
+        let popped = match pop(args, ctx, slice).await {
             Ok(popped) => popped,
-            // A node that is briefly unreachable does not end the wait; the same request is
-            // repeated.
-            Err(failure) if goes_on(args, ctx, &failure, heard) && !left.is_zero() => {
+            Err(failure) => {
+                doubt.add(begun - start, &failure.fault);
+                // A node that is briefly unreachable does not end the wait; the same request is
+                // repeated, if it is still known when its timeout ends.
+                let is_known = doubt.may_repeat(start.elapsed() + PAUSE + ctx.settings.timeout);
+                if !is_known || !goes_on(args, ctx, &failure, heard) || left.is_zero() {
+                    return Err(Failure { fault: doubt.worst(failure.fault), ..failure });
+                }
                 ctx.out.detail(&format!("still waiting: {}", failure.fault.message));
                 tokio::time::sleep(PAUSE.min(left)).await;
                 continue;
             }
-            Err(failure) => return Err(failure),
         };
-        heard = Some(Instant::now());
+        (doubt, heard) = (certain(), Some(Instant::now()));
         let left = until.saturating_duration_since(Instant::now());
         if !popped.jobs.is_empty() || left.is_zero() {
             return Ok(popped);
@@ -69,7 +75,6 @@ async fn wait(args: &Pop, ctx: &Ctx) -> Result<Popped> {
         if begun.elapsed() < slice / 2 {
             tokio::time::sleep(PAUSE.min(left)).await;
         }
-        id = random_id();
     }
 }
 
@@ -82,7 +87,8 @@ fn goes_on(args: &Pop, ctx: &Ctx, failure: &Failure, heard: Option<Instant>) -> 
 }
 
 /// One request.
-async fn pop(args: &Pop, ctx: &Ctx, id: u128, slice: Duration) -> Result<Popped> {
+async fn pop(args: &Pop, ctx: &Ctx, slice: Duration) -> Result<Popped> {
+    let id = ctx.request_id;
     let command = Command::Pop {
         request: id,
         max: args.max,
@@ -91,9 +97,7 @@ async fn pop(args: &Pop, ctx: &Ctx, id: u128, slice: Duration) -> Result<Popped>
         consumer: ctx.settings.owner(None)?,
     };
     let how = How { id, wait: slice, durability: None };
-    let done = change_how(ctx, &args.queue, command, how).await;
-    // With --ack, nodes do not store the jobs for a repeated request.
-    let done = done.map_err(|failure| if args.ack { failure.once_only() } else { failure })?;
+    let done = change_how(ctx, &args.queue, command, how).await?;
     match done.outcome {
         Outcome::Popped(popped) => Ok(popped),
         other => Err(refused(&other, &done.served_by).of_request(id)),

@@ -36,7 +36,7 @@ pub trait LeaderCall: Sync {
     /// Whether another node forwarded it. That node looks for the leader itself.
     fn was_handed_on(&self) -> bool;
 
-    /// How long after its possible execution it can be repeated without a second effect.
+    /// How long after its execution it can be repeated without a second effect.
     fn known_for(&self) -> Duration {
         Duration::MAX
     }
@@ -141,7 +141,7 @@ impl<M: Machine> LeaderClient<M> {
         }
     }
 
-    async fn serve<C: LeaderCall>(&self, call: &C, until: Instant) -> Answer<C::Reply> {
+    async fn serve<C: LeaderCall>(&self, call: &C, mut until: Instant) -> Answer<C::Reply> {
         let mut last = None;
         let or_no_leader = |last: Option<Fault>| last.unwrap_or_else(|| no_leader(self.role));
         let mut leadership = self.leadership.clone();
@@ -189,7 +189,8 @@ impl<M: Machine> LeaderClient<M> {
                 }
                 Err(None) => {}
             }
-            if !doubt.may_repeat(begun.elapsed()) || Instant::now() + RETRY >= until {
+            until = begun + doubt.deadline(until.saturating_duration_since(begun));
+            if Instant::now() + RETRY >= until {
                 return self.forwarder.answer(Err(doubt.worst(or_no_leader(last))));
             }
             // A new leader ends the pause immediately. Temporary errors are retried soon.

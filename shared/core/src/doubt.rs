@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use crate::fault::{Effect, Fault};
 
+/// A repetition must be answered this long before the first answer is forgotten: it may be on its way
+/// for a moment after its sender has given up.
+const MARGIN: Duration = Duration::from_secs(2);
+
 /// What is unknown about a command. Times are relative to its first attempt.
 #[derive(Debug)]
 pub struct Doubt {
@@ -13,10 +17,9 @@ pub struct Doubt {
 }
 
 impl Doubt {
-    /// For a command that may be repeated for this long after an attempt that may have been
-    /// executed.
+    /// For a command whose answer is kept for at least this long after it was executed.
     pub const fn new(known_for: Duration) -> Self {
-        Self { known_for, first: None }
+        Self { known_for: known_for.saturating_sub(MARGIN), first: None }
     }
 
     /// Records a failed attempt.
@@ -26,9 +29,21 @@ impl Doubt {
         }
     }
 
+    /// True if an attempt may have been executed.
+    pub const fn is_there(&self) -> bool {
+        self.first.is_some()
+    }
+
+    /// The deadline for further attempts, at most `wanted`. It is not enough that a repetition begins
+    /// in time: whoever gets it may wait for a leader or a store for as long as it is allowed to.
+    pub fn deadline(&self, wanted: Duration) -> Duration {
+        let forgotten = self.first.as_ref().map(|(sent, _)| sent.saturating_add(self.known_for));
+        forgotten.map_or(wanted, |forgotten| forgotten.min(wanted))
+    }
+
     /// True while a repetition takes effect at most once.
     pub fn may_repeat(&self, now: Duration) -> bool {
-        self.first.as_ref().is_none_or(|(sent, _)| now.saturating_sub(*sent) < self.known_for)
+        now < self.deadline(Duration::MAX)
     }
 
     /// Of the last error and the first uncertain one, returns the one that says more about the
@@ -49,12 +64,13 @@ mod tests {
     fn what_may_have_been_done_is_repeated_while_its_answer_is_known() {
         let (unknown, away) = (Fault::unknown("no answer"), Fault::unavailable("it is away"));
         let at = Duration::from_secs;
-        let mut doubt = Doubt::new(at(5));
+        let mut doubt = Doubt::new(at(5) + MARGIN);
         doubt.add(at(1), &away);
         assert!(doubt.may_repeat(at(100)), "nothing was done");
         doubt.add(at(100), &unknown);
         doubt.add(at(102), &unknown);
         assert!(doubt.may_repeat(at(104)) && !doubt.may_repeat(at(105)));
+        assert_eq!([103, 200].map(|wanted| doubt.deadline(at(wanted))), [at(103), at(105)]);
         assert_eq!(doubt.worst(away), unknown, "it may have been done");
         let mut never = Doubt::new(Duration::ZERO);
         never.add(at(1), &unknown);

@@ -47,6 +47,33 @@ class Hands(socketserver.BaseRequestHandler):
         self.server.ended.set()
 
 
+class Swallows(socketserver.BaseRequestHandler):
+    """Hands a request on, and its answer to nobody."""
+
+    def handle(self) -> None:
+        host, port = NODES[0].rsplit(":", 1)
+        with socket.create_connection((host, int(port))) as node:
+            node.sendall(self.request.recv(1 << 16))
+            node.recv(1 << 16)
+
+
+class LostAnswers(unittest.TestCase):
+    def test_a_request_is_repeated_only_while_the_nodes_know_it(self) -> None:
+        between = Between()
+        between.RequestHandlerClass = Swallows
+        self.addCleanup(between.server_close)
+        self.addCleanup(between.shutdown)
+        with Client(*NODES) as client, Client(between.address) as deaf:
+            for named in (True, False):
+                queue = client.queue(name())
+                for text in "abc":
+                    queue.push(text)
+                with self.assertRaises(Unavailable) as failed:
+                    deaf.ask("POST", f"/v1/queue/pop/{queue.name}", {"ack": "true"}, within=20, named=named)
+                self.assertEqual(failed.exception.outcome, "unknown")
+                self.assertEqual([job.text for job in queue.pop(3)], ["b", "c"])
+
+
 class Locks(unittest.TestCase):
     def setUp(self) -> None:
         self.client, self.lock = Client(*NODES), name()

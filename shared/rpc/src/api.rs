@@ -21,11 +21,13 @@ mod rights;
 
 pub use around::Surroundings;
 pub use cache::{
-    CacheReply, CacheRequest, CacheStats, Changed, Got, Inspected, KEYS_MAX, LineView, LostKey,
-    Source, ViewMember, ViewReport,
+    CacheReply, CacheRequest, CacheStats, Changed, Got, INVALIDATION_KNOWN, Inspected, KEYS_MAX,
+    LineView, LostKey, Source, ViewMember, ViewReport,
 };
 pub use logs::{LOGS_MAX, LOGS_WAIT_MAX_MS, LogLevel, LogLine, LogPage};
-pub use queue::{Durability, POP_WAIT_MAX_MS, QueueReply, QueueRequest, Ring, RingMember};
+pub use queue::{
+    ACK_WAIT, Durability, POP_WAIT_MAX_MS, QueueReply, QueueRequest, Ring, RingMember,
+};
 pub use request::{Affinity, Repetition, Rules, ServiceRequest};
 
 /// Requests of clients.

@@ -6,7 +6,7 @@
 //! - A call goes directly to the node that last answered as the one in charge, if its address is
 //!   reachable from here; otherwise to the last endpoint that worked, which forwards it.
 //! - A call is retried within its timeout if it was not executed, or if a repetition is harmless:
-//!   it has the same request id, so that the node recognises it.
+//!   it has the same request id, and comes while the cluster still knows that id.
 //! - The client belongs to the cluster of the first node that it meets (per role). It refuses nodes
 //!   of other clusters, so that locks never come from two clusters, and nodes that have no cluster
 //!   yet, because they may form another one.
@@ -192,7 +192,7 @@ impl Client {
         request: QueueRequest,
         options: CallOptions,
     ) -> Result<Answer<QueueReply>, Fault> {
-        self.hand_on_queue(head(&options), request, options.timeout).await
+        self.hand_on_queue(head(&options), request.with_own_id(), options.timeout).await
     }
 
     /// Calls the cache service.

@@ -11,5 +11,6 @@ mod golden_peer;
 mod golden_queue;
 mod http;
 mod lock;
+mod once;
 mod released;
 mod rights;

@@ -74,6 +74,9 @@ struct Worker<'a> {
 
 /// Runs a command for each job, until it is stopped or no job is left.
 pub(super) async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
+    if ctx.settings.request_id.is_some() {
+        ctx.out.note("`queue work` does not use the request id: each time it takes jobs");
+    }
     // Reports a wrong endpoint immediately.
     find(ctx, &args.queue).await?;
     let owner = ctx.settings.owner(args.owner.as_ref())?;

@@ -8,6 +8,7 @@ use dsync::api::{
     AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
     QueueReply, QueueRequest, ServiceRequest,
 };
+use dsync_core::doubt::Doubt;
 use dsync_core::name::Name;
 use dsync_core::{Code, Effect, Fault};
 use futures::future::BoxFuture;
@@ -142,22 +143,22 @@ impl Node {
         &self,
         request: R,
         head: &Head,
-        until: Instant,
+        mut until: Instant,
     ) -> Result<Said<R::Reply>> {
-        let may_repeat = request.rules().may_repeat();
-        let mut doubt = false;
+        let (begun, mut doubt) = (Instant::now(), Doubt::new(request.rules().known_for()));
         loop {
+            let sent = begun.elapsed();
             let answer = request.clone().ask(&*self.access, until, head.clone()).await;
             let mut fault = match answer.result {
                 Ok(reply) => return Ok(Said { reply, by: answer.served_by }),
                 Err(fault) => fault,
             };
-            doubt |= fault.effect == Effect::Unknown;
-            let harmless = may_repeat || !doubt;
-            let again = fault.retryable && harmless && fault.effect != Effect::Done;
+            doubt.add(sent, &fault);
+            until = begun + doubt.deadline(until.saturating_duration_since(begun));
+            let again = fault.retryable && fault.effect != Effect::Done;
             let is_late = Instant::now() + PAUSE + LAST_ATTEMPT > until;
             if !again || is_late || self.stop.is_cancelled() {
-                if doubt && fault.effect == Effect::None {
+                if doubt.is_there() && fault.effect == Effect::None {
                     fault.effect = Effect::Unknown;
                 }
                 return Err(fault.into());

@@ -6,9 +6,8 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-use dsync::api::{Answer, CacheReply, CacheRequest, Head};
+use dsync::api::{Answer, CacheReply, CacheRequest, Head, INVALIDATION_KNOWN};
 use dsync_core::cache::command::{KeyView, PAGE_MAX, Selector};
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
 use dsync_core::cache::view::Member;
@@ -24,10 +23,8 @@ use crate::task::spawn;
 const TOGETHER: usize = 64;
 /// How often a key is checked if it changes while its tag is invalidated.
 const LOOKS: usize = 8;
-/// Maximum number of stored answers, and how long they are stored: until then, clients have
-/// repeated the request or given up.
+/// Maximum number of stored answers.
 const KNOWN: usize = 256;
-const KNOWN_FOR: Duration = Duration::from_secs(30);
 
 /// The result of a request and its time, once it is known.
 type Told = Option<(Instant, Result<u64, Fault>)>;
@@ -96,7 +93,8 @@ impl CacheRole {
     /// one stopped.
     fn begin_or_join(&self, request: u128, of: Selector, until: Instant) -> watch::Receiver<Told> {
         let mut known = self.cache.shared.invalidations.lock();
-        let is_over = |told: &Told| told.as_ref().is_some_and(|(at, _)| at.elapsed() >= KNOWN_FOR);
+        let is_over =
+            |told: &Told| told.as_ref().is_some_and(|(at, _)| at.elapsed() >= INVALIDATION_KNOWN);
         known.retain(|one| !is_over(&one.told.borrow()));
         let before = known.iter().position(|one| one.request == request && one.of == of);
         let before = before.and_then(|at| known.remove(at));

@@ -9,7 +9,10 @@ mod waiting;
 
 use std::time::Duration;
 
-use dsync::api::{Answer, Head, POP_WAIT_MAX_MS, QueueReply, QueueRequest};
+use dsync::api::{
+    ACK_WAIT, Answer, Head, POP_WAIT_MAX_MS, QueueReply, QueueRequest, ServiceRequest as _,
+};
+use dsync_core::doubt::Doubt;
 use dsync_core::queue::{Batch, Command, Outcome, check};
 use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
@@ -25,9 +28,6 @@ const BUDGET: Duration = Duration::from_secs(10);
 
 /// How long a pop may still be answered when the node stops.
 const LAST_ANSWER: Duration = Duration::from_secs(1);
-
-/// How long a store certainly remembers an answer, counted from when the command was sent.
-const SURELY_KNOWN: Duration = Duration::from_secs(5);
 
 /// An empty entry.
 pub fn noop() -> Batch {
@@ -47,8 +47,8 @@ impl QueueRole {
     /// Answers a request here or at the node in charge.
     ///
     /// # Errors
-    /// See [`Fault`]: after effect `Unknown` the same command may be repeated if
-    /// [`may_repeat`](dsync_core::queue::Command::may_repeat) is true.
+    /// See [`Fault`]: after effect `Unknown` the same command may be repeated under its id, for
+    /// as long as it is [known](dsync_core::queue::Command::known_for).
     ///
     /// # Cancel safety
     /// A command that reached the store is executed nevertheless. The jobs of a dropped pop return
@@ -59,21 +59,34 @@ impl QueueRole {
         request: QueueRequest,
         within: Duration,
     ) -> Answer<QueueReply> {
-        // Commands that clients do not repeat get a new key here, because `dsctl` sends several
-        // commands with the request id of its run. Nodes use this key for their retries.
-        let named = match &request {
-            QueueRequest::Do { command, .. } if head.hops == 0 && !command.may_repeat() => {
-                Some(Head { request_id: rand::random(), ..head.clone() })
-            }
-            QueueRequest::Do { .. } | QueueRequest::Read(_) | QueueRequest::Ring { .. } => None,
-        };
-        let head = named.as_ref().unwrap_or(head);
-        let Some(at_once) = without_wait(&request) else {
+        let Some(wait) = wait_of(&request) else {
             return self.ask(head, request, within).await;
         };
+        // A stopping node does not wait for it.
+        let at_once = with_wait(&request, Duration::ZERO);
         tokio::select! {
-            answer = self.ask(head, request, within) => answer,
+            answer = self.wait(head, (request, wait), within) => answer,
             () = self.stopping().cancelled() => self.ask_last(head, at_once, within).await,
+        }
+    }
+
+    /// Answers a pop that waits. One that acknowledges does so in parts, see [`ACK_WAIT`]; an empty
+    /// answer is not kept, so they all have its id.
+    async fn wait(
+        &self,
+        head: &Head,
+        (request, wait): (QueueRequest, Duration),
+        within: Duration,
+    ) -> Answer<QueueReply> {
+        let begun = Instant::now();
+        loop {
+            let [wait, within] = [wait, within].map(|time| time.saturating_sub(begun.elapsed()));
+            let is_last = !acknowledges(&request) || wait <= ACK_WAIT || within <= ACK_WAIT * 2;
+            let part = with_wait(&request, if is_last { wait } else { ACK_WAIT });
+            let answer = self.ask(head, part, within).await;
+            if is_last || !is_empty(&answer) {
+                return answer;
+            }
         }
     }
 
@@ -83,10 +96,18 @@ impl QueueRole {
         request: QueueRequest,
         within: Duration,
     ) -> Answer<QueueReply> {
-        match self {
+        let (begun, mut doubt) = (Instant::now(), Doubt::new(request.rules().known_for()));
+        let acknowledges = acknowledges(&request);
+        let mut answer = match self {
             Self::Raft(queues) => queues.call(head, request, within).await,
             Self::Redis(queues) => queues.call(head, request, within).await,
+        };
+        if acknowledges && let Err(fault) = &mut answer.result {
+            // Clients of earlier versions repeat it for as long as they are told that they may.
+            doubt.add(Duration::ZERO, fault);
+            fault.retryable &= doubt.may_repeat(begun.elapsed() + LAST_ANSWER);
         }
+        answer
     }
 
     /// Answers a pop that was waiting when the node began to stop. It may have been given jobs at
@@ -99,14 +120,10 @@ impl QueueRole {
         within: Duration,
     ) -> Answer<QueueReply> {
         let mut answer = self.ask(head, at_once, within.min(LAST_ANSWER)).await;
-        match &mut answer.result {
-            Ok(QueueReply::Outcome { outcome: Outcome::Popped(popped), .. })
-                if popped.jobs.is_empty() =>
-            {
-                answer.result = Err(stopping());
-            }
-            Ok(_) => {}
-            Err(fault) => fault.effect = Effect::Unknown,
+        if is_empty(&answer) {
+            answer.result = Err(stopping());
+        } else if let Err(fault) = &mut answer.result {
+            fault.effect = Effect::Unknown;
         }
         answer
     }
@@ -170,30 +187,45 @@ fn admit(request: &QueueRequest, within: Duration) -> Result<Instant, Fault> {
     Ok(Instant::now() + within.min(budget))
 }
 
-/// How long after its possible execution a command can be sent again: the store may remember the
-/// answers of commands that it executes once.
+/// How long after its execution a node can send a command again. Before format 2, stores keep no
+/// answers: then only those are repeated that take no jobs away.
 fn known_for(command: &Command, knows_once: bool) -> Duration {
-    match (command.may_repeat(), knows_once) {
-        (true, _) => Duration::MAX,
-        (false, true) => SURELY_KNOWN,
-        (false, false) => Duration::ZERO,
+    let takes_jobs = !command.may_repeat() || matches!(command, Command::Pop { ack: true, .. });
+    if takes_jobs && !knows_once { Duration::ZERO } else { command.known_for() }
+}
+
+/// The wait of a pop, if it has one that is allowed.
+const fn wait_of(request: &QueueRequest) -> Option<Duration> {
+    match request {
+        QueueRequest::Do {
+            command: Command::Pop { .. },
+            wait_ms: ms @ 1..=POP_WAIT_MAX_MS,
+            ..
+        } => Some(Duration::from_millis(*ms)),
+        QueueRequest::Do { .. } | QueueRequest::Read(_) | QueueRequest::Ring { .. } => None,
     }
 }
 
-/// The same request without its wait, if it is a waiting pop: a stopping node does not wait for it.
-fn without_wait(request: &QueueRequest) -> Option<QueueRequest> {
-    match request {
-        QueueRequest::Do {
-            queue,
-            command: pop @ Command::Pop { .. },
-            wait_ms: 1..,
-            durability,
-        } => {
-            let (queue, command) = (queue.clone(), pop.clone());
-            Some(QueueRequest::Do { queue, command, wait_ms: 0, durability: *durability })
-        }
-        QueueRequest::Do { .. } | QueueRequest::Read(_) | QueueRequest::Ring { .. } => None,
+/// The same request with another wait.
+fn with_wait(request: &QueueRequest, wait: Duration) -> QueueRequest {
+    let mut request = request.clone();
+    if let QueueRequest::Do { wait_ms, .. } = &mut request {
+        *wait_ms = u64::try_from(wait.as_micros().div_ceil(1_000)).unwrap_or(POP_WAIT_MAX_MS);
     }
+    request
+}
+
+/// Whether it is a pop whose jobs are gone with its answer.
+const fn acknowledges(request: &QueueRequest) -> bool {
+    matches!(request, QueueRequest::Do { command: Command::Pop { ack: true, .. }, .. })
+}
+
+/// Whether it is the answer to a pop that found no job.
+fn is_empty(answer: &Answer<QueueReply>) -> bool {
+    matches!(
+        &answer.result,
+        Ok(QueueReply::Outcome { outcome: Outcome::Popped(popped), .. }) if popped.jobs.is_empty()
+    )
 }
 
 /// The fault for an unsuccessful outcome.

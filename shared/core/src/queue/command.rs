@@ -4,14 +4,18 @@
 //! Append only: the position of a variant is its number on disk and on the wire (golden-byte
 //! tests).
 
+mod query;
+
 use std::ops::Range;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
+pub use self::query::{JobView, Query, Seen};
+use super::POP_MEMORY_MS;
+use super::answers::SLICE_MS;
 use super::id::{JobId, Receipt};
-use super::limits::Limits;
-use super::view::Stats;
+use super::limits::{DEDUP_MS, Limits, Overflow};
 use crate::format::Format;
 use crate::name::Name;
 
@@ -53,9 +57,9 @@ impl Default for Backoff {
     }
 }
 
-/// Commands that change a queue. After a lost answer most can be repeated: a push has its ids, a
-/// pop its request id, a receipt remembers the last command, and some commands set a state. A
-/// repeated `Purge`, `Delete`, `Redrive` or `PurgeDead` may affect more jobs than the first one.
+/// Commands that change a queue. After a lost answer they can be repeated for a while: a push has
+/// its ids, a pop its request id, a receipt remembers the last command, and the answers to the others
+/// are kept under the id of their request for 8 s.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Adds jobs, in order.
@@ -213,15 +217,26 @@ impl Command {
             Self::Purge => part(b"purge"),
             Self::Delete => part(b"delete"),
             Self::Pop { max, ack: true, .. } => part(&max.to_be_bytes()),
+            // A late repetition of these would undo what somebody has set since.
+            Self::Pause { reason } => [&b"pause"[..], reason.as_bytes()].into_iter().for_each(part),
+            Self::Resume => part(b"resume"),
+            Self::Limit { limits } => {
+                let Limits { max_jobs, overflow, max_in_flight, rate_per_s, burst, dedup_ms } =
+                    limits;
+                part(&[u8::from(*overflow == Overflow::Reject)]);
+                for number in [max_jobs, dedup_ms] {
+                    part(&number.to_be_bytes());
+                }
+                for number in [max_in_flight, rate_per_s, burst] {
+                    part(&number.to_be_bytes());
+                }
+            }
             Self::Pop { .. }
             | Self::Ack { .. }
             | Self::Nack { .. }
             | Self::Reject { .. }
             | Self::Release { .. }
             | Self::Extend { .. }
-            | Self::Pause { .. }
-            | Self::Resume
-            | Self::Limit { .. }
             | Self::GiveBack { .. }
             | Self::Once { .. } => return false,
         }
@@ -234,7 +249,35 @@ impl Command {
         if let Self::Once { command, .. } = self { command } else { self }
     }
 
-    /// Whether repeating it after a lost answer has no second effect.
+    /// How long after its execution a repetition has no second effect.
+    #[doc(hidden)]
+    pub const fn known_for(&self) -> Duration {
+        Duration::from_millis(match self {
+            // By the ids of its jobs. A queue can give that up, with a shorter dedup window.
+            Self::Push { .. } => DEDUP_MS,
+            // With a shorter lease it is forgotten earlier, but then its jobs have returned.
+            Self::Pop { ack: false, .. } => POP_MEMORY_MS,
+            Self::Pop { ack: true, .. }
+            | Self::Pause { .. }
+            | Self::Resume
+            | Self::Limit { .. }
+            | Self::Purge
+            | Self::Delete
+            | Self::Redrive { .. }
+            | Self::PurgeDead { .. }
+            | Self::Once { .. } => SLICE_MS,
+            // They name a delivery, which never comes again.
+            Self::Ack { .. }
+            | Self::Nack { .. }
+            | Self::Reject { .. }
+            | Self::Release { .. }
+            | Self::Extend { .. }
+            | Self::GiveBack { .. } => return Duration::MAX,
+        })
+    }
+
+    /// Whether a client may repeat it by itself after a lost answer. Not those that remove or move many
+    /// jobs: nodes of earlier versions ignore their ids.
     pub const fn may_repeat(&self) -> bool {
         !matches!(self, Self::Purge | Self::Redrive { .. } | Self::PurgeDead { .. } | Self::Delete)
     }
@@ -342,117 +385,4 @@ impl NewJob {
         let headers: usize = self.headers.iter().map(|(n, v)| n.len() + v.len() + 4).sum();
         self.payload.len() + headers + self.id.as_str().len() + 64
     }
-}
-
-/// A query.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Query {
-    /// Counts of the queues whose names begin with `prefix`, sorted by name.
-    Queues {
-        /// Prefix of the names.
-        prefix: String,
-        /// Names after this one.
-        after: Option<Name>,
-        /// Maximum number (up to 1 000).
-        limit: u32,
-    },
-    /// One queue.
-    Stats {
-        /// Its name.
-        queue: Name,
-    },
-    /// Jobs in one state, sorted by when they are due.
-    Peek {
-        /// The queue.
-        queue: Name,
-        /// The state.
-        state: State,
-        /// Number of jobs to skip.
-        skip: u32,
-        /// Maximum number (up to 100).
-        limit: u32,
-    },
-    /// One job.
-    Job {
-        /// The queue.
-        queue: Name,
-        /// Its id.
-        id: JobId,
-    },
-    /// Checks that the counts match the jobs.
-    Audit {
-        /// The queue.
-        queue: Name,
-    },
-}
-
-impl Query {
-    /// The queue that the query is about, if it is only one.
-    pub const fn queue(&self) -> Option<&Name> {
-        match self {
-            Self::Queues { .. } => None,
-            Self::Stats { queue }
-            | Self::Peek { queue, .. }
-            | Self::Job { queue, .. }
-            | Self::Audit { queue } => Some(queue),
-        }
-    }
-}
-
-/// The result of a query.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Seen {
-    /// Result of `Queues`.
-    Queues {
-        /// One page.
-        items: Vec<Stats>,
-        /// More follow.
-        more: bool,
-    },
-    /// Result of `Stats`; `None`: the queue does not exist.
-    Stats(Option<Stats>),
-    /// Result of `Jobs`.
-    Jobs {
-        /// One page.
-        items: Vec<JobView>,
-        /// More follow.
-        more: bool,
-    },
-    /// Result of `Job`; `None`: the job does not exist.
-    Job(Option<JobView>),
-    /// Result of `Audit`: the differences as text; empty if there are none.
-    Audit(Vec<String>),
-}
-
-/// The public view of a job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobView {
-    /// Its id.
-    pub id: JobId,
-    /// Its state.
-    pub state: State,
-    /// Its priority.
-    pub priority: u8,
-    /// Number of deliveries so far.
-    pub attempts: u32,
-    /// Maximum number of deliveries; 0: no limit.
-    pub max_attempts: u32,
-    /// Time since the push.
-    pub age_ms: u64,
-    /// Delayed: time until it is due; leased: time until the lease ends; dead: time since it moved
-    /// to the dead letters.
-    pub time_ms: u64,
-    /// The current or last consumer.
-    pub consumer: Option<Name>,
-    /// The last error messages, oldest first.
-    pub errors: Vec<String>,
-    /// Why it is in the dead letters.
-    pub cause: Option<String>,
-    /// Its headers.
-    pub headers: Vec<(String, String)>,
-    /// The start of its payload, at most [`PEEK_BYTES`](super::PEEK_BYTES) bytes.
-    #[serde(with = "super::bytes")]
-    pub payload: Vec<u8>,
-    /// Size of the whole payload.
-    pub payload_bytes: u32,
 }

@@ -1,5 +1,7 @@
 //! The messages of the cache service.
 
+use std::time::Duration;
+
 use dsync_core::cache::command::{KeyView, Selector, Size};
 use dsync_core::cache::op::{Action, Key, Outcome, Value};
 pub use dsync_core::promised::cache::LostKey;
@@ -7,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of keys in one request.
 pub const KEYS_MAX: usize = 256;
+
+/// How long a node keeps the answer to an invalidation.
+pub const INVALIDATION_KNOWN: Duration = Duration::from_secs(30);
 
 /// Requests of the cache service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,11 +1,17 @@
 //! The messages of the queue service.
 
+use std::time::Duration;
+
 use dsync_core::name::Name;
 use dsync_core::queue;
 use serde::{Deserialize, Serialize};
 
-/// Maximum wait of one pop in milliseconds. To wait longer, repeat the pop with a new request id.
+/// Maximum wait of one pop in milliseconds. To wait longer, repeat the pop.
 pub const POP_WAIT_MAX_MS: u64 = 20_000;
+
+/// A pop that acknowledges waits in parts of this length. If its answer is lost, it may have taken jobs
+/// at the start of its wait, and it can be repeated only while the store still knows them.
+pub const ACK_WAIT: Duration = Duration::from_secs(2);
 
 /// Requests of the queue service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +35,31 @@ pub enum QueueRequest {
         /// Also return the node in charge of this queue.
         queue: Option<Name>,
     },
+}
+
+impl QueueRequest {
+    /// Whether its id may be that of an equal request which was meant as another one. `dsctl` of earlier
+    /// versions moves all dead letters by several equal commands, under one id.
+    #[doc(hidden)]
+    pub fn may_share_its_id(&self) -> bool {
+        use queue::Command::{PurgeDead, Redrive};
+        matches!(
+            self,
+            Self::Do { command: Redrive { ids, .. } | PurgeDead { ids, .. }, wait_ms: 0, .. }
+                if ids.is_empty()
+        )
+    }
+
+    /// Marks it as the only request with its id: by a wait, which means nothing else for such a command
+    /// in any version.
+    pub(crate) fn with_own_id(mut self) -> Self {
+        if self.may_share_its_id()
+            && let Self::Do { wait_ms, .. } = &mut self
+        {
+            *wait_ms = 1;
+        }
+        self
+    }
 }
 
 /// The durability of an acknowledged command.

@@ -66,8 +66,10 @@ pub enum Affinity {
 pub enum Repetition {
     /// Nothing, as the first time: it only reads.
     Read,
-    /// Nothing more: the cluster knows it again, or is as it was asked to be.
+    /// Nothing more, however late: it renews a lease, or names what never comes again.
     Harmless,
+    /// Nothing more for this long after it was executed: then the cluster has forgotten it.
+    Known(Duration),
     /// Perhaps the same once more.
     Harmful,
 }
@@ -101,6 +103,11 @@ impl Rules {
         Self::new(needs, Repetition::Harmless)
     }
 
+    /// It changes something, once, as long as the cluster knows it again.
+    pub(super) const fn known(needs: Right, known_for: Duration) -> Self {
+        Self::new(needs, Repetition::Known(known_for))
+    }
+
     /// It changes something each time. Nobody else may be asked for that, so the node gets all the time there
     /// is.
     pub(super) const fn once(needs: Right) -> Self {
@@ -122,9 +129,13 @@ impl Rules {
         self.repetition == Repetition::Read
     }
 
-    /// A repetition has no second effect.
-    pub fn may_repeat(self) -> bool {
-        self.repetition != Repetition::Harmful
+    /// How long after its execution a repetition has no second effect.
+    pub const fn known_for(self) -> Duration {
+        match self.repetition {
+            Repetition::Read | Repetition::Harmless => Duration::MAX,
+            Repetition::Known(known_for) => known_for,
+            Repetition::Harmful => Duration::ZERO,
+        }
     }
 
     /// It waits at the node. Such requests have connections of their own: thousands of them must not keep a

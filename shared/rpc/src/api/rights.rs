@@ -1,5 +1,7 @@
 //! Every request: who may send it, how long it may wait, and how often it may be sent.
 
+use std::time::Duration;
+
 use dsync_core::access::Right;
 use dsync_core::cache::command::Selector;
 use dsync_core::format::Format;
@@ -7,8 +9,8 @@ use dsync_core::{lock, queue};
 
 use super::request::{Affinity, Rules, ServiceRequest};
 use super::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
-    NodeRequest, NodeResponse, QueueReply, QueueRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, INVALIDATION_KNOWN,
+    LockReply, LockRequest, NodeRequest, NodeResponse, QueueReply, QueueRequest,
 };
 
 impl ServiceRequest for LockRequest {
@@ -17,24 +19,33 @@ impl ServiceRequest for LockRequest {
     /// Commands carry a key that the state machine remembers.
     fn rules(&self) -> Rules {
         match self {
-            Self::Do(request) => match &request.command {
-                lock::Command::OpenSession { .. }
-                | lock::Command::CloseSession
-                | lock::Command::Acquire { .. }
-                | lock::Command::Cancel { .. }
-                | lock::Command::Release { .. }
-                | lock::Command::Renew { .. }
-                | lock::Command::Convert { .. }
-                | lock::Command::Acknowledge { .. }
-                | lock::Command::Take { .. }
-                | lock::Command::TakeAndKeep { .. }
-                | lock::Command::ReleaseLevel { .. }
-                | lock::Command::RenewLevel { .. }
-                | lock::Command::CloseLater { .. } => Rules::change(Right::Writer),
-                lock::Command::ForceRelease { .. } | lock::Command::RaiseToken { .. } => {
-                    Rules::change(Right::Admin)
+            Self::Do(request) => {
+                let needs = match &request.command {
+                    lock::Command::OpenSession { .. }
+                    | lock::Command::CloseSession
+                    | lock::Command::Acquire { .. }
+                    | lock::Command::Cancel { .. }
+                    | lock::Command::Release { .. }
+                    | lock::Command::Renew { .. }
+                    | lock::Command::Convert { .. }
+                    | lock::Command::Acknowledge { .. }
+                    | lock::Command::Take { .. }
+                    | lock::Command::TakeAndKeep { .. }
+                    | lock::Command::ReleaseLevel { .. }
+                    | lock::Command::RenewLevel { .. }
+                    | lock::Command::CloseLater { .. } => Right::Writer,
+                    lock::Command::ForceRelease { .. } | lock::Command::RaiseToken { .. } => {
+                        Right::Admin
+                    }
+                };
+                match request.key {
+                    // A session refuses a number whose answer it has forgotten.
+                    lock::RequestKey::Session { .. } => Rules::change(needs),
+                    lock::RequestKey::Detached(_) => {
+                        Rules::known(needs, Duration::from_millis(lock::REMEMBER_MS))
+                    }
                 }
-            },
+            }
             Self::KeepAlive { .. } => Rules::change(Right::Writer),
             Self::Await { wait_ms, .. } => Rules::read(Right::Writer).waits(*wait_ms),
             Self::Events { wait_ms, .. } | Self::Holding { wait_ms, .. } => {
@@ -172,7 +183,9 @@ impl ServiceRequest for QueueRequest {
             Self::Read(_) | Self::Ring { .. } => return Rules::read(Right::Reader),
         };
         let needs = match command {
-            queue::Command::Pop { .. } => return Rules::change(Right::Writer).waits(*wait_ms),
+            queue::Command::Pop { .. } => {
+                return Rules::known(Right::Writer, command.known_for()).waits(*wait_ms);
+            }
             queue::Command::Push { .. }
             | queue::Command::Ack { .. }
             | queue::Command::Nack { .. }
@@ -189,7 +202,11 @@ impl ServiceRequest for QueueRequest {
             | queue::Command::Delete
             | queue::Command::Once { .. } => Right::Admin,
         };
-        if command.may_repeat() { Rules::change(needs) } else { Rules::once(needs) }
+        match command.known_for() {
+            _ if !command.may_repeat() => Rules::once(needs),
+            Duration::MAX => Rules::change(needs),
+            known_for => Rules::known(needs, known_for),
+        }
     }
 
     fn audit(&self) -> Option<String> {
@@ -242,11 +259,14 @@ impl ServiceRequest for CacheRequest {
             // made is not repeated: another one may have come between.
             Self::Do { .. } => Rules::once(Right::Writer),
             // One key is deleted after the other.
-            Self::Invalidate { of } => match of {
-                // All keys.
-                Selector::Prefix(prefix) if prefix.is_empty() => Rules::change(Right::Admin).slow(),
-                Selector::Prefix(_) | Selector::Tag(_) => Rules::change(Right::Writer).slow(),
-            },
+            Self::Invalidate { of } => {
+                let needs = match of {
+                    // All keys.
+                    Selector::Prefix(prefix) if prefix.is_empty() => Right::Admin,
+                    Selector::Prefix(_) | Selector::Tag(_) => Right::Writer,
+                };
+                Rules::known(needs, INVALIDATION_KNOWN).slow()
+            }
             Self::Get { .. }
             | Self::Inspect { .. }
             | Self::Line { .. }

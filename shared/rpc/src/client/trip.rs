@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync_core::doubt::Doubt;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
@@ -49,7 +50,11 @@ pub(super) struct CallInProgress<'a> {
     pub(super) affinity: Option<Affinity>,
     head: Head,
     timeout: Duration,
-    deadline: Instant,
+    begun: Instant,
+    /// When the last attempt was sent, counted from `begun`.
+    sent: Duration,
+    /// Shortens the timeout, once an attempt may have been executed.
+    doubt: Doubt,
     /// Selects the next link: the number of failures so far.
     pub(super) turn: usize,
     /// The pause before the next attempt after every link was tried.
@@ -80,8 +85,9 @@ impl<'a> CallInProgress<'a> {
             affinity: request.affinity(),
             head,
             timeout,
-            // Longer timeouts have the same effect as a day.
-            deadline: Instant::now() + timeout.min(DAY),
+            begun: Instant::now(),
+            sent: Duration::ZERO,
+            doubt: Doubt::new(rules.known_for()),
             turn: 0,
             pause: PAUSE_MIN,
             failures: Vec::new(),
@@ -92,7 +98,14 @@ impl<'a> CallInProgress<'a> {
     }
 
     fn left(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now())
+        // Longer timeouts have the same effect as a day.
+        self.doubt.deadline(self.timeout.min(DAY)).saturating_sub(self.begun.elapsed())
+    }
+
+    /// The last attempt may have been executed.
+    fn suspect(&mut self, why: String) {
+        self.doubt.add(self.sent, &Fault::unknown(why.as_str()));
+        self.in_doubt = Some(why);
     }
 
     /// Finds an endpoint that answers, if there is no connection yet. Otherwise returns the error
@@ -103,7 +116,7 @@ impl<'a> CallInProgress<'a> {
     }
 
     pub(super) async fn attempt<R: ServiceRequest>(
-        &self,
+        &mut self,
         link: &Arc<Link>,
         request: &R,
     ) -> Result<Answer<R::Reply>, Failed> {
@@ -115,6 +128,11 @@ impl<'a> CallInProgress<'a> {
         };
         let lane = lane.map_err(Failed::Connect)?;
         let left = self.left();
+        if left.is_zero() && self.in_doubt.is_some() {
+            // This program was paused, or the connection came late.
+            return Err(Failed::Call(CallError::NotSent));
+        }
+        self.sent = self.begun.elapsed();
         // If there are other nodes, one that does not answer gets only a part of the time.
         let hurries = !self.rules.is_slow && routes.has_choice(self.affinity);
         let limit = if hurries { left.min(self.rules.wait + PATIENCE) } else { left };
@@ -183,15 +201,11 @@ impl<'a> CallInProgress<'a> {
 
     pub(super) fn judge<T>(&mut self, answer: Answer<T>) -> Verdict<T> {
         let Err(fault) = &answer.result else { return Verdict::Final(answer) };
-        let settled = fault.effect == Effect::Done;
-        if !fault.retryable
-            || settled
-            || (fault.effect == Effect::Unknown && !self.rules.may_repeat())
-        {
+        if !fault.retryable || fault.effect == Effect::Done {
             return Verdict::Final(answer);
         }
         if fault.effect == Effect::Unknown {
-            self.in_doubt = Some(format!("{}: {fault}", answer.served_by));
+            self.suspect(format!("{}: {fault}", answer.served_by));
         }
         self.refusal = Some(fault.clone());
         Verdict::Again(answer)
@@ -225,7 +239,7 @@ impl<'a> CallInProgress<'a> {
     pub(super) fn no_reply(&mut self, link: &Link, error: &CallError) {
         let address = link.address().to_owned();
         if !self.rules.is_read() {
-            self.in_doubt = Some(format!("{address}: {error}"));
+            self.suspect(format!("{address}: {error}"));
             return;
         }
         let lost = matches!(error, CallError::Lost(_));
@@ -234,15 +248,12 @@ impl<'a> CallInProgress<'a> {
             return;
         }
         let (class, detail) = (if lost { Class::Reset } else { Class::Timeout }, error.to_string());
-        let elapsed = self.timeout.saturating_sub(self.left());
+        let elapsed = self.begun.elapsed();
         self.note(ConnectError { address, class, detail, node: None, elapsed });
     }
 
     /// Whether retrying is useless.
     pub(super) fn is_over(&self) -> bool {
-        if self.in_doubt.is_some() && !self.rules.may_repeat() {
-            return true;
-        }
         let all_failed = self.failures.len() >= self.client.routes.config.endpoints.len();
         let hopeless = self.failures.iter().all(|error| error.class.is_wrong());
         all_failed && self.in_doubt.is_none() && (hopeless || self.client.fail_fast)
@@ -270,8 +281,13 @@ impl<'a> CallInProgress<'a> {
     pub(super) fn give_up(self) -> Fault {
         if let Some(doubt) = self.in_doubt {
             let id = self.head.request_id;
+            let hint = if self.doubt.may_repeat(self.begun.elapsed() + PATIENCE) {
+                "repeat it with the same request id to learn its outcome"
+            } else {
+                "check whether it has, before you repeat it: the cluster may not know its id"
+            };
             return Fault::unknown(format!("request {id:032x} may have taken effect ({doubt})"))
-                .hint("repeat it with the same request id to learn its outcome");
+                .hint(hint);
         }
         match self.refusal {
             Some(refusal) => refused_fault(refusal, &self.failures),

@@ -1,0 +1,119 @@
+//! Queries, and their results.
+
+use serde::{Deserialize, Serialize};
+
+use crate::name::Name;
+use crate::queue::{JobId, State, Stats};
+
+/// A query.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Query {
+    /// Counts of the queues whose names begin with `prefix`, sorted by name.
+    Queues {
+        /// Prefix of the names.
+        prefix: String,
+        /// Names after this one.
+        after: Option<Name>,
+        /// Maximum number (up to 1 000).
+        limit: u32,
+    },
+    /// One queue.
+    Stats {
+        /// Its name.
+        queue: Name,
+    },
+    /// Jobs in one state, sorted by when they are due.
+    Peek {
+        /// The queue.
+        queue: Name,
+        /// The state.
+        state: State,
+        /// Number of jobs to skip.
+        skip: u32,
+        /// Maximum number (up to 100).
+        limit: u32,
+    },
+    /// One job.
+    Job {
+        /// The queue.
+        queue: Name,
+        /// Its id.
+        id: JobId,
+    },
+    /// Checks that the counts match the jobs.
+    Audit {
+        /// The queue.
+        queue: Name,
+    },
+}
+
+impl Query {
+    /// The queue that the query is about, if it is only one.
+    pub const fn queue(&self) -> Option<&Name> {
+        match self {
+            Self::Queues { .. } => None,
+            Self::Stats { queue }
+            | Self::Peek { queue, .. }
+            | Self::Job { queue, .. }
+            | Self::Audit { queue } => Some(queue),
+        }
+    }
+}
+
+/// The result of a query.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Seen {
+    /// Result of `Queues`.
+    Queues {
+        /// One page.
+        items: Vec<Stats>,
+        /// More follow.
+        more: bool,
+    },
+    /// Result of `Stats`; `None`: the queue does not exist.
+    Stats(Option<Stats>),
+    /// Result of `Jobs`.
+    Jobs {
+        /// One page.
+        items: Vec<JobView>,
+        /// More follow.
+        more: bool,
+    },
+    /// Result of `Job`; `None`: the job does not exist.
+    Job(Option<JobView>),
+    /// Result of `Audit`: the differences as text; empty if there are none.
+    Audit(Vec<String>),
+}
+
+/// The public view of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobView {
+    /// Its id.
+    pub id: JobId,
+    /// Its state.
+    pub state: State,
+    /// Its priority.
+    pub priority: u8,
+    /// Number of deliveries so far.
+    pub attempts: u32,
+    /// Maximum number of deliveries; 0: no limit.
+    pub max_attempts: u32,
+    /// Time since the push.
+    pub age_ms: u64,
+    /// Delayed: time until it is due; leased: time until the lease ends; dead: time since it moved
+    /// to the dead letters.
+    pub time_ms: u64,
+    /// The current or last consumer.
+    pub consumer: Option<Name>,
+    /// The last error messages, oldest first.
+    pub errors: Vec<String>,
+    /// Why it is in the dead letters.
+    pub cause: Option<String>,
+    /// Its headers.
+    pub headers: Vec<(String, String)>,
+    /// The start of its payload, at most [`PEEK_BYTES`](crate::queue::PEEK_BYTES) bytes.
+    #[serde(with = "crate::queue::bytes")]
+    pub payload: Vec<u8>,
+    /// Size of the whole payload.
+    pub payload_bytes: u32,
+}

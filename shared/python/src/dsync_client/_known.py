@@ -1,0 +1,33 @@
+"""How long the nodes know a request again, so that a repetition has no second effect."""
+
+from __future__ import annotations
+
+import math
+from typing import Any, Mapping
+
+#: A repetition must be answered this long before the first answer is forgotten.
+MARGIN = 2.0
+
+#: Seconds, by verb.
+_QUEUE = {"push": 120.0, "push-batch": 120.0, "pop": 60.0, "pause": 8.0, "resume": 8.0, "limit": 8.0}
+#: They name a delivery, which never comes again.
+_RECEIPTS = ("ack", "nack", "reject", "release", "extend")
+
+
+def known_for(method: str, path: str, given: Mapping[str, Any], named: bool) -> float:
+    """For how long after an attempt that may have had an effect the request can be sent again; 0 if never."""
+    noun, verb = (path.split("/") + [""] * 4)[2:4]
+    if method in ("GET", "HEAD") or (noun, verb) == ("cache", "mget") or (noun == "queue" and verb in _RECEIPTS):
+        return math.inf
+    # Without a name it is a new request, and the node takes back the lock or the jobs that nobody heard of.
+    if noun == "lock":
+        return 600.0 - MARGIN
+    if (noun, verb) == ("queue", "pop"):
+        if str(given.get("ack", "false")).lower() in ("false", "0"):
+            return _QUEUE[verb] - MARGIN
+        return 8.0 - MARGIN if named else 0.0
+    if not named:
+        return 0.0
+    if (noun, verb) == ("cache", "invalidate"):
+        return 30.0 - MARGIN
+    return _QUEUE[verb] - MARGIN if noun == "queue" and verb in _QUEUE else 0.0
