@@ -2,6 +2,9 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dsync_core::name::Name;
@@ -92,7 +95,8 @@ async fn jobs_taken_at_once_are_seen_by_somebody_though_leaders_die() {
     for some in (0..JOBS).collect::<Vec<_>>().chunks(400) {
         hand.create(some.iter().map(|number| job(&format!("job-{number}"), "x"))).await;
     }
-    let takers = (0..6).map(|number| {
+    let counts = [(); 6].map(|()| Arc::new(AtomicUsize::new(0)));
+    let takers = counts.iter().cloned().enumerate().map(|(number, count)| {
         let hand = Hand::new(cluster.client(&format!("taker-{number}")), "orders");
         tokio::spawn(async move {
             let mut seen = Vec::new();
@@ -101,13 +105,20 @@ async fn jobs_taken_at_once_are_seen_by_somebody_though_leaders_die() {
                 let popped = hand.popped(pop, Duration::ZERO).await;
                 let Some(one) = popped.jobs.first() else { return seen };
                 seen.push(one.receipt.id.to_string());
+                count.fetch_add(1, Relaxed);
                 sleep(Duration::from_millis(15)).await;
             }
         })
     });
     let takers: Vec<_> = takers.collect();
     while takers.iter().any(|taker| !taker.is_finished()) {
-        sleep(Duration::from_millis(700)).await;
+        // Each one is answered between two deaths: a pop in doubt is repeated for some seconds only.
+        let before = counts.each_ref().map(|count| count.load(Relaxed));
+        for ((taker, count), before) in takers.iter().zip(&counts).zip(before) {
+            while !taker.is_finished() && count.load(Relaxed) < before + 25 {
+                sleep(Duration::from_millis(10)).await;
+            }
+        }
         let at = cluster.wait_for_leader().await.at;
         cluster.node(at).kill();
         cluster.spawn_all().await;
