@@ -5,7 +5,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Outcome, Pushed};
+use crate::format::Format;
 use crate::tree::Tree;
+
+/// From this format on, a command that found no job to move is known too: its repetition would move those
+/// that have come since.
+const WITH_NONE_MOVED: Format = Format(3);
 
 /// An answer is stored until the end of the following time slice: for 8 to 16 s. After that,
 /// clients have given up, or were told that the outcome is unknown.
@@ -38,11 +43,11 @@ impl Answers {
     }
 
     /// Stores an answer if the command had an effect. Otherwise executing it again does no harm.
-    pub(super) fn keep(&mut self, now: u64, key: u128, outcome: &Outcome) {
+    pub(super) fn keep(&mut self, now: u64, key: u128, outcome: &Outcome, format: Format) {
         let has_effect = match outcome {
             Outcome::Pushed(jobs) => jobs.contains(&Pushed::Created),
             Outcome::Popped(popped) => !popped.jobs.is_empty(),
-            Outcome::Moved(count) => *count > 0,
+            Outcome::Moved(count) => *count > 0 || format >= WITH_NONE_MOVED,
             Outcome::Settled(_) | Outcome::Set => true,
             Outcome::Invalid(_) | Outcome::LimitReached(_) => false,
         };

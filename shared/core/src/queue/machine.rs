@@ -188,7 +188,7 @@ impl QueueMachine {
             (Some(known), _) => return known,
             (None, command) => self.carry_out(queue, command, applied),
         };
-        self.answers.keep(self.now_ms, *key, &outcome);
+        self.answers.keep(self.now_ms, *key, &outcome, self.format);
         outcome
     }
 

@@ -27,9 +27,9 @@
 //!   the client has disconnected before the answer, the node returns the jobs by the request id.
 //!   That does nothing if the client has meanwhile repeated the request, at any node, and so has
 //!   the jobs.
-//! - **Once**: the answers to a push, to a pop with `ack`, and to commands that remove or move many
-//!   jobs are stored for 8 to 16 s. A repetition with the same key changes nothing and returns the
-//!   same answer.
+//! - **Once**: the answers to a push, to a pop with `ack`, and to commands that set a state, or remove
+//!   or move many jobs, are stored for 8 to 16 s. A repetition with the same key changes nothing and
+//!   returns the same answer.
 //! - **Receipts**: `ack`, `nack`, `reject`, `release` and `extend` work only on a job that is
 //!   leased with the receipt's token; other receipts are stale. The last command that ended a lease
 //!   is stored with the job (after an ack with its id, for the dedup window): repeating the same

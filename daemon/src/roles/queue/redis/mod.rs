@@ -211,7 +211,7 @@ impl RedisQueues {
 
     /// Executes a command at the node in charge, or here if that node does not answer. Retries as
     /// long as this is useful and harmless.
-    async fn carry_out(&self, head: &Head, todo: &Todo, until: Instant) -> Answer<QueueReply> {
+    async fn carry_out(&self, head: &Head, todo: &Todo, mut until: Instant) -> Answer<QueueReply> {
         let partition = partition_of(&todo.queue);
         // A request from another node is served here. Otherwise two nodes that disagree would
         // forward it to each other.
@@ -225,14 +225,16 @@ impl RedisQueues {
                 Some((owner, address)) => {
                     let handing_on = self.hand_on((&owner, &address), head, todo, until);
                     let sent = Box::pin(handing_on).await;
-                    match sent {
-                        Some(answer) => answer,
-                        // The ring has changed: another node is in charge now.
-                        None => continue,
-                    }
+                    let silent = || Fault::unknown(format!("{owner} is no longer in charge"));
+                    // If the node in charge cannot serve it, this one may; unless the ring has changed.
+                    elsewhere = sent.is_none();
+                    sent.unwrap_or_else(|| self.forwarder.answer(Err(silent())))
                 }
                 None => match self.here(todo, until).await {
-                    Some(result) => self.forwarder.answer(result),
+                    Some(result) => {
+                        elsewhere = false;
+                        self.forwarder.answer(result)
+                    }
                     None => continue,
                 },
             };
@@ -241,12 +243,10 @@ impl RedisQueues {
                 _ => return answer,
             };
             doubt.add(sent, &fault);
-            let may_repeat = doubt.may_repeat(begun.elapsed());
-            if !may_repeat || Instant::now() + RETRY + ATTEMPT >= until {
+            until = begun + doubt.deadline(until.saturating_duration_since(begun));
+            if Instant::now() + RETRY + ATTEMPT >= until {
                 return self.forwarder.answer(Err(doubt.worst(fault)));
             }
-            // The node in charge cannot serve it, but this one may.
-            elsewhere = false;
             tokio::time::sleep(RETRY).await;
         }
     }

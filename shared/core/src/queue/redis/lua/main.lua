@@ -39,7 +39,7 @@ local function single(letter, at)
   if before then return tonumber(before), after end
   local count
   count, after = need('set')[letter](at)
-  if count > 0 then once.keep({ names[1], integer(count) }) end
+  once.keep({ names[1], integer(count) })
   return count, after
 end
 
