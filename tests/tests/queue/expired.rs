@@ -1,5 +1,5 @@
 //! No job is delivered after its time to live, however many are over at once.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+#![expect(clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

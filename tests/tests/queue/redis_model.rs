@@ -247,8 +247,8 @@ const FAULTS: [(&str, &str, &str); 14] = [
     ("a dead letter is there twice", "many('HDEL', B, ids)", ""),
     (
         "dead letters are trimmed",
-        "call('ZADD', X, unpack(places))",
-        "call('ZADD', X, unpack(places)) call('ZREMRANGEBYRANK', X, 0, -3)",
+        "many('ZADD', X, places)",
+        "many('ZADD', X, places) call('ZREMRANGEBYRANK', X, 0, -3)",
     ),
     (
         "the window is ignored",
