@@ -23,6 +23,7 @@ pub(super) fn judge(server: &str, error: &RedisError) -> Judged {
     let (fault, broken) = match code {
         "READONLY" => (unavailable(server, "is now a replica: it accepts no writes", &said), true),
         "REPLACED" => (unavailable(server, "may have other data now", &said), true),
+        "DSYNCFORMAT" => (unavailable(server, "has data of a later format", &said), true),
         "LOADING" => (unavailable(server, "is still loading its data", &said), false),
         "MASTERDOWN" | "CLUSTERDOWN" | "TRYAGAIN" | "MOVED" | "ASK" => {
             (unavailable(server, "cannot serve this request now", &said), code != "TRYAGAIN")

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use dsync_core::queue::PARTITIONS;
 use dsync_core::queue::redis::mark_key;
+use dsync_core::redis::fence::FENCED;
 use futures::future::{join_all, try_join_all};
 use redis::aio::ConnectionLike;
 use redis::{RedisResult, Value};
@@ -95,6 +96,9 @@ async fn renew_marks(wire: &mut Wire, marked: bool) -> RedisResult<()> {
     if !missing.is_empty() {
         if marked {
             report(wire, &missing).await?;
+            // They have lost their fences too.
+            let mut del = redis::cmd("DEL");
+            del.arg(FENCED).exec_async(&mut *wire).await?;
         }
         try_join_all(missing.iter().map(|key| mark(wire.clone(), key))).await?;
     }
