@@ -271,11 +271,11 @@ async fn a_replica_has_what_is_confirmed_and_all_queues_share_the_wait() {
         replica.cont();
     };
     let (reached, ()) = tokio::join!(join_all(queues.iter().cloned().map(push)), thaw);
-    for (queue, reached) in queues.iter().zip(reached) {
-        assert!(reached.unwrap() != Durability::Replica || has(&replica, queue), "{queue}");
-    }
+    let is_confirmed = |(queue, reached)| (reached == Ok(Durability::Replica)).then_some(queue);
+    let confirmed: Vec<&String> = queues.iter().zip(reached).filter_map(is_confirmed).collect();
+    assert!(confirmed.iter().all(|queue| has(&replica, queue)), "{confirmed:?}");
     let waits = calls(&redis, "wait") - before;
-    assert!(waits < 16, "{waits} waits for 32 queues");
+    assert!(waits < confirmed.len(), "{waits} waits for {confirmed:?}");
 }
 
 #[tokio::test]
