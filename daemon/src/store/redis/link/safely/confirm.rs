@@ -30,9 +30,9 @@ const MARK: &str = "dsync:wait";
 const HOLD: Duration = Duration::from_millis(1_010);
 /// Writes that are held for this much longer share a round.
 const GATHER: Duration = Duration::from_millis(20);
-/// The server begins no sync for a second after the last one, so this pause costs nothing. Writes
-/// that come during a round would miss that sync.
-const BETWEEN_SYNCS: Duration = Duration::from_millis(700);
+/// The server begins no sync for a second after the last one, so this pause costs nothing unless
+/// a sync takes half of that. Writes that come during a round would miss the next sync.
+const BETWEEN_SYNCS: Duration = Duration::from_millis(500);
 /// Interval at which a running sync is looked at.
 const POLL: Duration = Duration::from_millis(10);
 /// Interval at which a server that is not believed is tried again: it may have been too busy to tell.
