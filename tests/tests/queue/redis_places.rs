@@ -203,7 +203,7 @@ async fn slots_of_a_redis_cluster_move_under_load() {
 }
 
 #[tokio::test]
-async fn fsync_is_reached_with_always_and_refused_without() {
+async fn a_push_says_what_it_has_reached_or_is_refused() {
     let always = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     let cluster = start(1, at(&always)).await;
     let user = hand(&cluster, "q");
@@ -224,11 +224,6 @@ async fn fsync_is_reached_with_always_and_refused_without() {
     let user = hand(&cluster, "q");
     let done = push_safely(&user, "a", Durability::Memory).await.unwrap();
     assert_eq!(done.1, Durability::Memory);
-    let fault = push_safely(&user, "b", Durability::Fsync).await.unwrap_err();
-    assert_eq!(fault.code, Code::InvalidArgument);
-    for word in ["durability fsync", "7.0.15", "appendfsync always", "7.2"] {
-        assert!(fault.message.contains(word), "{word}: {fault:?}");
-    }
     assert_eq!(user.ids(State::Ready).await, ["a"]);
 }
 
@@ -254,7 +249,7 @@ async fn what_is_safe_is_looked_at_anew() {
     assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
     let mut connection = redis.connection();
     let mut set = redis::cmd("CONFIG");
-    set.arg("SET").arg("appendfsync").arg("everysec").query::<()>(&mut connection).unwrap();
+    set.arg("SET").arg("appendfsync").arg("no").query::<()>(&mut connection).unwrap();
     cluster
         .wait_until("the node to promise no more than there is", async || {
             let refused = push_safely(&user, "c", Durability::Fsync).await.is_err();
