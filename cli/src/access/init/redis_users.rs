@@ -10,9 +10,14 @@ use crate::settings::files::{Audience, create, read, replace};
 use super::of_another;
 
 const REDIS_USER: &str = ClusterSecret::REDIS_USER;
+/// The rights that every version has given to dsync's user.
+const FIRST_RIGHTS: &str = "+@all -@admin -@dangerous +info +config|get";
+/// The commands that later versions allow too. `sync`, `psync` and `replconf` are for backups:
+/// `redis-cli --rdb` fetches a snapshot as a replica does.
+const LATER_COMMANDS: [&str; 3] = ["sync", "psync", "replconf"];
 
 /// Creates the file if it does not exist. `all`: the caller knows every valid secret, so other
-/// passwords are removed. Returns true if the file had others.
+/// passwords are removed. Returns true if the file had others, or lacked rights.
 pub(crate) fn write(file: &Path, hashes: &[String], all: bool) -> Result<bool> {
     create(file, &users(hashes), Audience::Everyone)?;
     let there = read(file)?.unwrap_or_default();
@@ -20,6 +25,7 @@ pub(crate) fn write(file: &Path, hashes: &[String], all: bool) -> Result<bool> {
         return Err(of_another(file));
     }
     let wanted = if all { with_passwords(&there, hashes) } else { there.clone() };
+    let wanted = with_later_rights(&wanted);
     if wanted == there {
         return Ok(false);
     }
@@ -32,24 +38,42 @@ pub(crate) fn write(file: &Path, hashes: &[String], all: bool) -> Result<bool> {
 /// rights, because Redis replays its append-only file as this user, and would skip the commands
 /// that the user may not run. Redis 6.2 gives a new user all channels, and refuses to start if one
 /// is added to them.
-///
-/// `sync`, `psync` and `replconf` are for backups: `redis-cli --rdb` fetches a snapshot as a replica
-/// does.
 fn users(hashes: &[String]) -> String {
     let passwords: Vec<String> = hashes.iter().map(|hash| format!("#{hash}")).collect();
     let passwords = passwords.join(" ");
-    format!(
+    with_later_rights(&format!(
         "user default off ~* &* +@all\n\
-         user {REDIS_USER} on {passwords} ~dsync:* resetchannels &dsync:* +@all -@admin \
-         -@dangerous +info +config|get +sync +psync +replconf\n"
-    )
+         user {REDIS_USER} on {passwords} ~dsync:* resetchannels &dsync:* {FIRST_RIGHTS}\n"
+    ))
+}
+
+fn is_ours(line: &str) -> bool {
+    line.split_whitespace().take(2).eq(["user", REDIS_USER])
+}
+
+/// The same users, but dsync's has the rights that its line lacks because an earlier version wrote
+/// it. An operator's choice stays: other rights, or a command that is forbidden by its name.
+fn with_later_rights(users: &str) -> String {
+    let line = |line: &str| {
+        let is_named = |command: &str| {
+            line.split_whitespace().any(|word| word.strip_prefix(['+', '-']) == Some(command))
+        };
+        let missing: Vec<&str> = LATER_COMMANDS.into_iter().filter(|one| !is_named(one)).collect();
+        let rest = line.split_once(FIRST_RIGHTS).map(|(_, rest)| rest);
+        let is_as_written = rest.is_some_and(|rest| !rest.contains("-@"));
+        if is_ours(line) && is_as_written && !missing.is_empty() {
+            format!("{} +{}\n", line.trim_end(), missing.join(" +"))
+        } else {
+            line.to_owned()
+        }
+    };
+    users.split_inclusive('\n').map(line).collect()
 }
 
 /// The same users and rights, but dsync's user has exactly these passwords.
 fn with_passwords(users: &str, hashes: &[String]) -> String {
     let line = |line: &str| {
         let mut words: Vec<&str> = line.split_whitespace().collect();
-        let is_ours = matches!(words.get(..2), Some(["user", name]) if *name == REDIS_USER);
         let is_password = |word: &&str| word.starts_with(['#', '>']);
         let mut has: Vec<String> = words
             .iter()
@@ -59,7 +83,7 @@ fn with_passwords(users: &str, hashes: &[String]) -> String {
         let mut wants = hashes.to_vec();
         has.sort();
         wants.sort();
-        if !is_ours || has == wants {
+        if !is_ours(line) || has == wants {
             return format!("{line}\n");
         }
         words.retain(|word| !is_password(word));
@@ -76,6 +100,22 @@ fn with_passwords(users: &str, hashes: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rights_are_added_unless_somebody_chose_otherwise() {
+        let first = format!("user dsync on #aa ~dsync:* {FIRST_RIGHTS}");
+        let all = with_later_rights(&format!("{first}\n"));
+        assert!(all.starts_with(&format!("{first} +sync +psync +replconf")), "{all}");
+        assert_eq!(with_later_rights(&all), all);
+        assert!(!with_later_rights(&format!("{first} -sync")).contains("+sync"));
+        for own in [
+            "user dsync on #aa ~dsync:* +@read +@write".to_owned(),
+            format!("{first} -@slow\n"),
+            format!("user other on #aa ~* {FIRST_RIGHTS}\n"),
+        ] {
+            assert_eq!(with_later_rights(&own), own);
+        }
+    }
 
     #[test]
     fn passwords_change_and_nothing_else_does() {
