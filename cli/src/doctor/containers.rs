@@ -9,6 +9,8 @@ use super::docker::{DockerOutput, said};
 
 /// A label of node images, because containers of other programs may use the same ports.
 const NODE: &str = "label=dsync.stage=node";
+/// A label of the containers of services. How a command of `run` has ended says nothing of them.
+const SERVICE: &str = "label=com.docker.compose.oneoff=False";
 /// The output format: one container per line, with fields separated by tabs. The first and the last
 /// field are never empty.
 const FIELDS: &str = "{{index .Config.Labels \"com.docker.compose.project\"}}\t\
@@ -34,7 +36,7 @@ pub(super) async fn look(within: Duration) -> Vec<ContainerSeen> {
 
 /// All containers that match the filter.
 pub(super) async fn all(filter: Option<&str>) -> Vec<ContainerInfo> {
-    let mut list = vec!["ps", "-aq", "--no-trunc", "--filter", "label=com.docker.compose.service"];
+    let mut list = vec!["ps", "-aq", "--no-trunc", "--filter", SERVICE];
     list.extend(filter.into_iter().flat_map(|filter| ["--filter", filter]));
     let DockerOutput::Well(ids) = said(&list).await else { return Vec::new() };
     if ids.is_empty() {

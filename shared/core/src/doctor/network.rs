@@ -91,7 +91,16 @@ fn anybody(seen: &Observations) -> Option<Check> {
     let tried = seen.reach.iter().map(|one| format!("{}: {}", one.address, one.dial.detail));
     let behind = |one: &&ContainerSeen| seen.reach.iter().any(|dialed| one.is_at(&dialed.address));
     let behind: Vec<_> = seen.containers.iter().filter(behind).collect();
-    let ended: Vec<_> = behind.iter().filter_map(|one| one.trouble()).collect();
+    // After a failed init, Compose 1 does not even create the containers of nodes.
+    let is_local = seen.reach.iter().any(|one| is_loopback(&one.address));
+    let is_meant = |init: &&ContainerSeen| {
+        behind.iter().all(|one| one.project == init.project && one.state == "created")
+    };
+    let mut inits = seen.containers.iter().filter(|one| is_local && one.is_failed_init());
+    let ended: Vec<_> = match inits.find(is_meant) {
+        Some(init) => vec![init.init_trouble()],
+        None => behind.iter().filter_map(|one| one.trouble(&seen.containers)).collect(),
+    };
     let down: Vec<&str> =
         behind.iter().filter(|one| one.state == "exited").map(|one| one.name.as_str()).collect();
     let all =
@@ -302,7 +311,7 @@ fn heard<'a>(seen: &'a Observations, address: &str, dial: &'a Dial) -> &'a Dial 
 /// Adds the state of the container at that address, which is closer to the cause.
 fn explained(seen: &Observations, address: &str, mut check: Check) -> Check {
     let behind = seen.containers.iter().filter(|one| one.is_at(address));
-    for (said, fix) in behind.filter_map(ContainerSeen::trouble) {
+    for (said, fix) in behind.filter_map(|one| one.trouble(&seen.containers)) {
         check = check.because(said).fix(fix);
     }
     check

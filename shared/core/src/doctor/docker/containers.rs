@@ -9,6 +9,8 @@ use super::compose::NETWORK;
 const RESTARTS: u64 = 3;
 /// Exit code of a killed process, for example by the OOM killer.
 const KILLED: i64 = 137;
+/// The service that prepares the secret, and that all others wait for.
+const INIT: &str = "init";
 
 /// A container created by Compose.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -43,8 +45,33 @@ impl ContainerSeen {
             || is_loopback(address) && self.published.iter().any(|one| one == port)
     }
 
+    /// True if it is an `init` that has failed, so that Compose has not started the others.
+    pub(in super::super) fn is_failed_init(&self) -> bool {
+        self.service == INIT && self.state == "exited" && self.exit_code != 0
+    }
+
+    /// True if it was never started because of that container.
+    fn waits_for(&self, init: &Self) -> bool {
+        self.state == "created" && self.project == init.project && init.is_failed_init()
+    }
+
+    /// What a failed `init` means, and the fix. Starting the others by hand would bypass it.
+    pub(in super::super) fn init_trouble(&self) -> (String, String) {
+        let Self { name, exit_code, .. } = self;
+        (
+            format!("container {name} exited with code {exit_code}, and the others wait for it"),
+            format!(
+                "docker logs --tail 20 {name} shows why it failed; correct that, and run `up -d \
+                 --build` of Compose, which also replaces an image of an earlier version"
+            ),
+        )
+    }
+
     /// Why others cannot reach it, and a fix; `None`: it is running on the right network.
-    pub(in super::super) fn trouble(&self) -> Option<(String, String)> {
+    pub(in super::super) fn trouble(&self, all: &[Self]) -> Option<(String, String)> {
+        if let Some(init) = all.iter().find(|init| self.waits_for(init)) {
+            return Some(init.init_trouble());
+        }
         let Self { name, exit_code, restarts, .. } = self;
         let again =
             format!("docker start {name}; docker logs --tail 20 {name} shows why it stopped");
@@ -93,7 +120,12 @@ fn is_project(before: &str) -> bool {
 /// Checks the containers of a Compose file.
 pub(super) fn checks(seen: &DockerSeen) -> Vec<Check> {
     let staying = seen.containers.iter().filter(|one| !is_done(seen, one));
-    let mut found: Vec<Check> = staying.clone().filter_map(ended).collect();
+    let waits = |one: &&ContainerSeen| seen.containers.iter().any(|init| one.waits_for(init));
+    let (inits, others): (Vec<_>, Vec<_>) =
+        staying.clone().filter(|one| !waits(one)).partition(|one| one.is_failed_init());
+    // The first is the root cause.
+    let mut found: Vec<Check> =
+        inits.into_iter().map(failed_init).chain(others.into_iter().filter_map(ended)).collect();
     if found.is_empty() && !seen.containers.is_empty() {
         found.push(Check::pass(
             "DS-DOCK-050",
@@ -126,6 +158,14 @@ fn is_done(seen: &DockerSeen, one: &ContainerSeen) -> bool {
         && waits.any(|(service, condition)| {
             *service == one.service && condition == "service_completed_successfully"
         })
+}
+
+fn failed_init(init: &ContainerSeen) -> Check {
+    let (said, fix) = init.init_trouble();
+    Check::fail("DS-DOCK-050", format!("{INIT} has failed, so Compose starts no other service"))
+        .at(INIT)
+        .because(said)
+        .fix(fix)
 }
 
 fn ended(one: &ContainerSeen) -> Option<Check> {

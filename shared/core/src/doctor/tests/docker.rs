@@ -393,6 +393,35 @@ fn what_the_machine_lacks_and_how_containers_end() {
 }
 
 #[test]
+fn a_failed_init_explains_the_containers_that_wait_for_it() {
+    let container = |service: &str, state: &str, exit_code| ContainerSeen {
+        project: "docker".to_owned(),
+        service: service.to_owned(),
+        name: format!("docker-{service}-1"),
+        state: state.to_owned(),
+        exit_code,
+        published: vec!["8001".to_owned(); usize::from(service == "node_1")],
+        ..ContainerSeen::default()
+    };
+    let (node, init) = (container("node_1", "created", 0), container("init", "exited", 64));
+    let fix = "docker logs --tail 20 docker-init-1";
+    // As Compose 2 leaves them, and as Compose 1 does.
+    for containers in [vec![node, init.clone()], vec![init]] {
+        let report = check_docker(&DockerSeen { containers: containers.clone(), ..good() });
+        let root = report.root_cause.unwrap();
+        assert_eq!(root.summary, "init has failed, so Compose starts no other service");
+        assert!(root.fix.starts_with(fix), "{root:?}");
+
+        let mut seen = healthy();
+        (seen.nodes, seen.write, seen.containers) = (Vec::new(), None, containers);
+        let (address, dial) = ("127.0.0.1:8001".to_owned(), not(DialClass::Refused));
+        seen.reach = vec![Reach { address, dial, ..reach(1, Listed::Default) }];
+        let root = root_is(&seen, Verdict::Failed, "DS-NET-001", None).root_cause.unwrap();
+        assert!(root.fix.starts_with(fix), "{root:?}");
+    }
+}
+
+#[test]
 fn a_machine() {
     let ports = vec![
         ("127.0.0.1:8001".to_owned(), Some("a".to_owned()), Occupied::Node("a".to_owned())),
