@@ -8,8 +8,11 @@ x-logs: &logs
   driver: json-file
   options: {max-size: 10m, max-file: "5"}
 
+# Each version has its own tag, so that `up` builds the image anew instead of running an older one with this file.
+x-image: &image dsync-node:0.1.1
+
 x-node: &node
-  image: dsync-node
+  image: *image
   logging: *logs
   pull_policy: never
   restart: unless-stopped
@@ -31,7 +34,7 @@ x-secret: &secret
 services:
   # Creates the secret, unless the volume has one, and the files derived from it. Then it exits.
   init:
-    image: dsync-node
+    image: *image
     # Otherwise Compose 2 tries to pull the image before it builds it.
     pull_policy: never
     build:
@@ -47,6 +50,8 @@ services:
       - --reader-token=/etc/dsync/reader.token
     networks: [dist_sys_net]
     volumes: ["secrets:/etc/dsync"]
+    # In place of an anonymous volume, which `down` would leave behind.
+    tmpfs: [/var/lib/dsync]
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]

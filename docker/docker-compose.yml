@@ -1,10 +1,11 @@
 # The whole system: three lock nodes, three queue nodes (or more), three cache nodes, and the Redis that
-# stores jobs and cached values. Tested with docker-compose 1.29, and written to work with docker compose 2 too.
+# stores jobs and cached values. Tested with docker-compose 1.29 and with Compose 2.
 #
 #   docker-compose -f docker/docker-compose.yml up -d
 #   docker-compose -f docker/docker-compose.yml up -d --scale node_queue_scalable=3
 #   docker-compose -f docker/docker-compose.yml down             keeps all locks, jobs and cached values
 #   docker-compose -f docker/docker-compose.yml down --volumes   deletes them
+#   docker/upgrade                                               replaces the nodes of an earlier version, one by one
 #
 # Clients need a token: `init` creates the secret, which is stored in a volume. The ports are published only on
 # this machine (127.0.0.1). This command gives the dsctl of this machine access:
@@ -15,8 +16,11 @@ x-logs: &logs
   driver: json-file
   options: {max-size: 10m, max-file: "5"}
 
+# Each version has its own tag, so that `up` builds the image anew instead of running an older one with this file.
+x-image: &image dsync-node:0.1.1
+
 x-node: &node
-  image: dsync-node
+  image: *image
   logging: *logs
   # The first service below builds the image; it is never pulled.
   pull_policy: never
@@ -58,7 +62,7 @@ x-redis: &redis
 services:
   # Creates the secret, unless the volume has one, and the files derived from it. Then it exits.
   init:
-    image: dsync-node
+    image: *image
     # Otherwise Compose 2 tries to pull the image before it builds it.
     pull_policy: never
     build:
@@ -74,6 +78,8 @@ services:
       - --reader-token=/etc/dsync/reader.token
     networks: [dist_sys_net]
     volumes: ["secrets:/etc/dsync"]
+    # In place of an anonymous volume, which `down` would leave behind.
+    tmpfs: [/var/lib/dsync]
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
@@ -249,7 +255,12 @@ services:
       CLUSTER_ADDRESSES: node_lock_1:8001,node_cache_1:7001
       # For dsctl inside the container: by default it would use the ports of the other nodes.
       DSCTL_ENDPOINTS: 127.0.0.1:9004
+      # Its jobs are in Redis. Its name is kept in the container: it outlasts a restart, and is removed by `down`.
+      DATA_DIR: /var/tmp/dsync
+    read_only: false
     volumes: ["secrets:/etc/dsync:ro"]
+    # In place of an anonymous volume. With options, Compose 1.29 could not replace a container that has one.
+    tmpfs: [/var/lib/dsync]
 
 networks:
   dist_sys_net:

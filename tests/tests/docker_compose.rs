@@ -3,10 +3,9 @@
 #![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::time::Duration;
 
-use dsync_tests::process::compose::{Compose, docker};
+use dsync_tests::process::compose::{Compose, IMAGE, docker};
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::dsctl;
 use dsync_tests::source::root;
@@ -47,7 +46,7 @@ async fn ok(arguments: &[&str]) -> serde_json::Value {
 #[tokio::test]
 async fn up_and_down_and_up_again() {
     let compose = up().await;
-    let added = size_of("dsync-node").saturating_sub(size_of("debian:bookworm-slim"));
+    let added = size_of(IMAGE).saturating_sub(size_of("debian:bookworm-slim"));
     println!(
         "the image adds {:.1} MB to its base",
         f64::from(u32::try_from(added / 1_000).unwrap_or(0)) / 1_000.0
@@ -151,7 +150,7 @@ fn nothing_secret_is_shown(compose: &Compose) {
         let token = compose.exec("node_lock_1", &show);
         secrets.push(token.trim().to_owned());
     }
-    let history = ["history", "--no-trunc", "dsync-node"];
+    let history = ["history", "--no-trunc", IMAGE];
     let mut shown = compose.run(&["logs"]) + &String::from_utf8_lossy(&docker(&history).stdout);
     for id in &compose.containers(None) {
         shown += &String::from_utf8_lossy(&docker(&["inspect", id]).stdout);
@@ -186,6 +185,11 @@ async fn scaled_up_and_down_under_load() {
     assert_eq!(names.len(), 6, "each has a name of its own: {ring}");
     let idle = members.iter().any(|member| member["partitions"].as_u64() == Some(0));
     assert!(!idle, "all of them have partitions: {ring}");
+    // Under another name it would be missed for a minute, and a change of the secret would stop there.
+    let name = || compose.exec("node_queue_scalable", &["sh", "-c", "cat $DATA_DIR/node_id"]);
+    let before = name();
+    assert!(docker(&["restart", &compose.container("node_queue_scalable")]).status.success());
+    assert_eq!(name(), before);
     compose.run(&["up", "-d", "--no-build", "--scale", "node_queue_scalable=1"]);
     pushing.await.expect("all jobs are pushed");
     let mut seen = BTreeSet::new();
@@ -278,7 +282,7 @@ async fn a_redis_at_localhost_of_a_container() {
         "REDIS_PORT=6379",
     ];
     arguments.extend(environment.iter().flat_map(|one| ["--env", one]));
-    arguments.push("dsync-node");
+    arguments.push(IMAGE);
     let started = docker(&arguments);
     let _container = Container(name.clone());
     assert!(started.status.success(), "{}", String::from_utf8_lossy(&started.stderr));
@@ -288,22 +292,4 @@ async fn a_redis_at_localhost_of_a_container() {
         sleep(Duration::from_millis(100)).await;
     }
     Diagnosis::of(&published).await.expect("failed", "DS-REDIS-002", "node-queue-1");
-}
-
-/// As docs/operations.md has it, although Redis answers nobody without the password.
-#[tokio::test]
-async fn redis_is_backed_up() {
-    let page = fs::read_to_string(root().join("docs/operations.md")).expect("the page is there");
-    let begins = "<!-- test: Redis is backed up in Compose -->\n```sh\n";
-    let commands = page.split_once(begins).and_then(|(_, rest)| rest.split_once("```"));
-    let (commands, _) = commands.expect("a block of commands");
-    let compose = Compose::of("docker-compose.yml");
-    compose.run(&["up", "-d", "--no-build", "redis"]);
-    compose.wait_healthy(1).await;
-    let home = tempfile::TempDir::new().expect("a home");
-    let commands = commands.replace("> redis.rdb", "> \"$HOME/redis.rdb\"");
-    let output = compose.shell(home.path(), &commands).output().expect("there is a shell");
-    let said = String::from_utf8_lossy(&output.stderr);
-    let saved = fs::read(home.path().join("redis.rdb")).expect("a file");
-    assert!(output.status.success() && saved.starts_with(b"REDIS"), "{said}");
 }

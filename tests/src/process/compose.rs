@@ -9,6 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{Access, binaries};
 
+/// The image that the compose files name.
+pub const IMAGE: &str = concat!("dsync-node:", env!("CARGO_PKG_VERSION"));
+
 /// Time for all services to become healthy before a test gives up.
 const HEALTHY: Duration = Duration::from_secs(120);
 
@@ -35,7 +38,7 @@ impl Compose {
             "no Docker engine answers: start dockerd\n{}",
             shown(&engine)
         );
-        let image = docker(&["image", "inspect", "dsync-node"]);
+        let image = docker(&["image", "inspect", IMAGE]);
         assert!(
             image.status.success(),
             "there is no image: docker-compose -f docker/docker-compose.yml build (tests/run --docker does it)"
@@ -50,16 +53,26 @@ impl Compose {
     /// # Panics
     /// If it does not.
     pub fn run(&self, arguments: &[&str]) -> String {
-        let output =
-            self.command().args(arguments).output().expect("docker-compose can be started");
+        let output = self.output(arguments);
         assert!(output.status.success(), "docker-compose {arguments:?}\n{}", shown(&output));
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Stops everything, with these arguments of `down`. Volumes without a name would be left over.
+    /// Runs compose with these arguments, however that ends.
     ///
     /// # Panics
-    /// If it fails.
+    /// If there is none.
+    pub fn output(&self, arguments: &[&str]) -> Output {
+        let mut words = program().split(' ');
+        let mut command = Command::new(words.next().expect("a program"));
+        command.args(words).arg("-f").arg(&self.file).arg("-p").arg(&self.project);
+        command.env(HEALTH.0, HEALTH.1).args(arguments).output().expect("Compose can be started")
+    }
+
+    /// Stops everything, with these arguments of `down`.
+    ///
+    /// # Panics
+    /// If it fails, or a container had a volume without a name: `down` leaves those behind.
     pub fn down(&self, arguments: &[&str]) {
         const NAMES: &str = "{{range .Mounts}}{{if eq .Type \"volume\"}}{{.Name}} {{end}}{{end}}";
         let mut nameless = Vec::new();
@@ -70,12 +83,12 @@ impl Compose {
                 |name: &&str| name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit());
             nameless.extend(names.split_whitespace().filter(drawn).map(str::to_owned));
         }
-        let down = self.command().arg("down").args(arguments).output();
-        let down = down.expect("docker-compose can be started");
+        let down = self.output(&[&["down"], arguments].concat());
         assert!(down.status.success() || std::thread::panicking(), "down\n{}", shown(&down));
-        for volume in nameless {
-            docker(&["volume", "rm", &volume]);
+        for volume in &nameless {
+            docker(&["volume", "rm", volume]);
         }
+        assert!(nameless.is_empty() || std::thread::panicking(), "anonymous: {nameless:?}");
     }
 
     /// A shell at the top of the repository, in which compose files mean this project. `dsctl` is the one under
@@ -86,25 +99,14 @@ impl Compose {
             .args(["-euc", commands])
             .current_dir(crate::source::root())
             .env("COMPOSE_PROJECT_NAME", &self.project)
+            .env("COMPOSE_FILE", &self.file)
+            .env("COMPOSE", program())
             .env(HEALTH.0, HEALTH.1)
             .env("PATH", binaries::path())
             .env("HOME", home)
             .env_remove("XDG_CONFIG_HOME")
             .stdin(Stdio::null());
         shell
-    }
-
-    fn command(&self) -> Command {
-        // Version 2 is a part of docker, version 1 a program of its own.
-        let mut command = if docker(&["compose", "version"]).status.success() {
-            let mut command = Command::new("docker");
-            command.arg("compose");
-            command
-        } else {
-            Command::new("docker-compose")
-        };
-        command.arg("-f").arg(&self.file).arg("-p").arg(&self.project).env(HEALTH.0, HEALTH.1);
-        command
     }
 
     /// Ids of the containers, of one service or of all. The engine is asked, as compose 1 takes a second to start.
@@ -180,6 +182,13 @@ impl Drop for Compose {
     fn drop(&mut self) {
         self.down(&["--volumes", "--remove-orphans", "-t", "5"]);
     }
+}
+
+/// The first `docker-compose` on the PATH, which may be of either version; else the one that is a part of docker.
+fn program() -> &'static str {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_there = std::env::split_paths(&path).any(|one| one.join("docker-compose").is_file());
+    if is_there { "docker-compose" } else { "docker compose" }
 }
 
 /// Runs docker.

@@ -4,8 +4,10 @@
 use std::fs;
 use std::path::Path;
 
+use dsync_tests::process::compose::IMAGE;
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::dsctl;
+use dsync_tests::source::root;
 use tempfile::TempDir;
 
 /// Three lock nodes in as few lines as there can be.
@@ -46,6 +48,16 @@ async fn of(bytes: &[u8]) -> Diagnosis {
 fn with(from: &str, to: &str) -> Vec<u8> {
     assert!(GOOD.contains(from), "{from}");
     GOOD.replacen(from, to, 1).into_bytes()
+}
+
+/// With the tag of an earlier version, `up` would run its programs with the settings of this one.
+#[test]
+fn the_image_of_our_files_has_the_version_as_its_tag() {
+    for file in ["docker-compose.yml", "docker-compose.single.yml"] {
+        let text = fs::read_to_string(root().join("docker").join(file)).expect("it is there");
+        let named: Vec<&str> = text.lines().filter(|line| line.contains("dsync-node")).collect();
+        assert_eq!(named, [format!("x-image: &image {IMAGE}")], "{file}");
+    }
 }
 
 #[tokio::test]

@@ -39,6 +39,7 @@ mod queue_cli;
 mod queue_lines;
 mod queue_work;
 mod readme;
+mod redis_backups;
 mod released;
 mod replicas;
 mod restart;

@@ -1,7 +1,7 @@
 //! The procedures of `docs/operations.md`, followed as they stand after the damage was done.
 //!
 //! What cannot be run here has an equivalent: `systemctl` stops and starts the test's own processes; the folders
-//! of the units, of Redis and `/backup` are the test's; `redis-server` and `redis-cli` are told the port of the
+//! of the units and of Redis are the test's; `redis-cli` and `docker/redis-data` are told the port of the
 //! test's server; `copytruncate` of logrotate is `cp` and `truncate`.
 #![expect(
     clippy::unwrap_used,
@@ -30,8 +30,9 @@ const MAJORITY: &str = "a majority is gone";
 const FORMED: &str = "a new cluster is formed";
 const RAISED: &str = "versions are raised";
 const REDIS_SAVED: &str = "Redis is backed up";
-/// Followed in `tests/tests/docker_compose.rs`.
-const COMPOSE_SAVED: &str = "Redis is backed up in Compose";
+/// Followed in `tests/tests/docker_recipes.rs` and `tests/upgraded-in-compose`.
+const IN_COMPOSE: [&str; 3] =
+    ["Redis is backed up in Compose", "Redis is restored in Compose", "Compose is upgraded"];
 const REDIS_RESTORED: &str = "Redis is restored";
 const REDIS_MOVED: &str = "Redis is moved";
 
@@ -54,7 +55,7 @@ fn steps(name: &str) -> String {
 fn every_procedure_is_followed() {
     let (blocks, _) = blocks(&page());
     let names: Vec<String> = blocks.iter().filter_map(name_of).collect();
-    let redis = [REDIS_SAVED, COMPOSE_SAVED, REDIS_RESTORED];
+    let redis = [&[REDIS_SAVED, REDIS_RESTORED][..], &IN_COMPOSE].concat();
     assert_eq!(names, [&redis[..], &[REPLACED, REDIS_MOVED, MAJORITY, FORMED, RAISED]].concat());
 }
 
@@ -238,27 +239,20 @@ async fn all_disks_of_the_cache_nodes_are_gone() {
     assert!(version().await > before + 1);
 }
 
-/// Follows a procedure in the directory of Redis.
-fn follow_redis(redis: &Redis, backup: &Path, name: &str) {
-    /// A server that a failed procedure leaves behind.
-    struct Left(u16);
-    impl Drop for Left {
-        fn drop(&mut self) {
-            let port = self.0.to_string();
-            let mut end = Command::new("redis-cli");
-            drop(end.args(["-p", &port, "SHUTDOWN", "NOSAVE"]).stderr(Stdio::null()).output());
+/// Follows a procedure in the folder of the backup.
+async fn follow_redis(redis: &mut Redis, backup: &Path, name: &str) {
+    let script = root().join("docker/redis-data").display().to_string();
+    let steps = steps(name)
+        .replace("docker/redis-data", &script)
+        .replace("--user dsync", &format!("--user dsync -p {}", redis.port()))
+        .replace("/var/lib/redis", &redis.folder().display().to_string());
+    for step in steps.lines() {
+        match step {
+            "systemctl stop redis-server" => redis.kill9(),
+            "systemctl start redis-server" => redis.restart().await,
+            _ => shell(backup, "", step),
         }
     }
-    let port = redis.port();
-    let commands = steps(name)
-        .replace("redis-cli ", &format!("redis-cli -p {port} "))
-        .replace("redis-server ", &format!("redis-server --port {port} "))
-        .replace("/backup", &backup.display().to_string());
-    let (folder, _left) = match redis.pid() {
-        Some(_) => (backup, None),
-        None => (redis.folder(), Some(Left(port))),
-    };
-    shell(folder, "", &commands);
 }
 
 #[tokio::test]
@@ -286,7 +280,7 @@ async fn the_disk_of_redis_is_gone() {
     put(&cache, Role::Cache).await;
     let backup = queue.folder().to_owned();
     fs::copy(password, backup.join("redis.password")).unwrap();
-    follow_redis(&redis, &backup, REDIS_SAVED);
+    follow_redis(&mut redis, &backup, REDIS_SAVED).await;
 
     // All is gone, and the snapshot alone does not bring it back.
     redis.kill9();
@@ -309,9 +303,7 @@ async fn the_disk_of_redis_is_gone() {
     };
     assert!(problems().await, "it is told to who asks");
 
-    redis.kill9();
-    follow_redis(&redis, &backup, REDIS_RESTORED);
-    redis.restart().await;
+    follow_redis(&mut redis, &backup, REDIS_RESTORED).await;
     queue.wait_until("the job", async || is_there(&queue, Role::Queue).await).await;
     cache.wait_until("the value", async || is_there(&cache, Role::Cache).await).await;
     queue.wait_until("nobody to miss it", async || (!problems().await).then_some(())).await;

@@ -1,0 +1,87 @@
+//! What the manual has an operator of the Compose stack do, and what goes wrong meanwhile.
+#![expect(clippy::expect_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::path::Path;
+
+use dsync_tests::process::compose::Compose;
+use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::dsctl;
+use dsync_tests::source::root;
+use tempfile::TempDir;
+
+/// The published ports, as `dsctl` has them by default.
+const ANY: &str = "";
+
+/// Follows a block of docs/operations.md, with the backup in `home`. Returns whether it succeeded, and what it said.
+fn follow(compose: &Compose, home: &Path, name: &str) -> (bool, String) {
+    let page = fs::read_to_string(root().join("docs/operations.md")).expect("the page is there");
+    let begins = format!("<!-- test: {name} -->\n```sh\n");
+    let commands = page.split_once(&begins).and_then(|(_, rest)| rest.split_once("```"));
+    let (commands, _) = commands.expect("a block of commands");
+    let commands = commands.replace(" redis.rdb", " \"$HOME/redis.rdb\"");
+    let output = compose.shell(home, &commands).output().expect("there is a shell");
+    (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+/// One node of each type, and Redis.
+async fn up(compose: &Compose) {
+    compose.run(&["up", "-d", "--no-build"]);
+    compose.wait_healthy(4).await;
+    compose.enter();
+}
+
+async fn shows(command: &[&str], what: &str) {
+    let run = dsctl::run(ANY, &[command, &["-o", "json", "--timeout", "30s"]].concat()).await;
+    assert!(run.expect(0).stdout.contains(what), "{run}");
+}
+
+#[tokio::test]
+async fn all_volumes_are_lost_and_redis_is_restored() {
+    const SAVE: &str = "Redis is backed up in Compose";
+    const RESTORE: &str = "Redis is restored in Compose";
+    let compose = Compose::of("docker-compose.single.yml");
+    let home = TempDir::new().expect("a home");
+    let backup = home.path().join("redis.rdb");
+    let ends = |name: &str, well: bool| {
+        let (succeeded, said) = follow(&compose, home.path(), name);
+        assert_eq!(succeeded, well, "{name}\n{said}");
+    };
+    up(&compose).await;
+    shows(&["queue", "push", "q", "kept", "--id", "kept"], "kept").await;
+    shows(&["cache", "set", "k", "kept"], "version").await;
+    fs::write(&backup, "REDIS0010").expect("it is writable");
+    ends(RESTORE, false);
+    shows(&["queue", "peek", "q"], "kept").await;
+    ends(SAVE, true);
+    let saved = fs::read(&backup).expect("a backup");
+    compose.run(&["stop", "redis"]);
+    ends(SAVE, false);
+    assert_eq!(fs::read(&backup).expect("a backup"), saved);
+
+    compose.down(&["--volumes"]);
+    up(&compose).await;
+    ends(RESTORE, true);
+    shows(&["queue", "peek", "q"], "kept").await;
+    shows(&["cache", "get", "k"], "kept").await;
+    // Whoever is told now that all data is lost restores it again, and loses what came since.
+    let status = dsctl::run(ANY, &["cluster", "status", "-o", "json"]).await;
+    assert!(!status.stdout.contains("has lost"), "{status}");
+    assert!(!compose.run(&["logs"]).contains("redis-emptied"));
+}
+
+/// Compose 2 creates the other containers and does not start them; version 1 does not create them.
+#[tokio::test]
+async fn an_init_that_fails_is_the_root_cause() {
+    let compose = Compose::of("docker-compose.yml");
+    compose.run(&["run", "--rm", "-T", "init", "sh", "-c", "echo no > /etc/dsync/cluster.secret"]);
+    assert!(!compose.output(&["up", "-d", "--no-build"]).status.success());
+    for doctor in [&["doctor", "docker"][..], &["doctor", "cluster", "health"]] {
+        let mut command = dsctl::command(ANY, &[doctor, &["-o", "json"]].concat());
+        command.current_dir(root());
+        let report = Diagnosis::from(dsctl::run_command(command).await);
+        let fix = report.document["root_cause"]["fix"].as_str().expect("a root cause");
+        let names_init = fix.starts_with("docker logs") && fix.contains("init");
+        assert!(names_init && !fix.contains("docker start"), "{}", report.run);
+    }
+}
