@@ -1,4 +1,5 @@
 //! Counts what each call of a script makes Redis do.
+#![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use redis::Connection;
 

@@ -264,10 +264,13 @@ impl Shards {
         let replica =
             self.servers.iter().find(|one| info(one.port(), "replication").contains(&of_old));
         let replica = replica.expect("it has a replica").port();
+        let mut polls = 0_u32;
         until("the replica to take over", || {
             // It is asked again if the others did not vote for it in time.
-            drop(ask(replica, "CLUSTER", &["FAILOVER"]));
-            std::thread::sleep(Duration::from_millis(400));
+            if polls.is_multiple_of(60) {
+                drop(ask(replica, "CLUSTER", &["FAILOVER"]));
+            }
+            polls += 1;
             info(replica, "replication").contains("role:master")
         })
         .await;

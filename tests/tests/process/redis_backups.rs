@@ -100,7 +100,7 @@ async fn a_restore_that_fails_changes_nothing() {
     let good = fs::read(here.join("redis.rdb")).unwrap();
     let mut turned = good.clone();
     let value = good.windows(5).position(|bytes| bytes == b"saved").unwrap();
-    *turned.get_mut(value).unwrap() ^= 1;
+    turned[value] ^= 1;
     for (bytes, says) in [
         (&[][..], "missing or empty"),
         (good.split_at(value).0, "damaged"),

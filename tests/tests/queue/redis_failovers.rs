@@ -1,9 +1,9 @@
 //! Maintenance and failures of a Redis with Sentinel and of a Redis Cluster, while nodes work.
-#![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use std::collections::BTreeSet;
 use std::process::Command as Program;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -113,20 +113,20 @@ async fn planned_failovers_by_sentinel_lose_nothing() {
     tokio::join!(operate, work(&hand, &done), fill(&cache, &done));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[tokio::test]
 async fn planned_failovers_in_a_cluster_lose_nothing() {
     let shards = Shards::start_with(1, &["--cluster-node-timeout", "2000"]).await;
     let cluster = start(2, shards.lines()).await;
     let hand = hand(&cluster, "q");
-    let (key, done) = (key_of(&hand), Arc::new(AtomicBool::new(false)));
-    let ended = Arc::clone(&done);
-    let working = tokio::spawn(async move { work(&hand, &ended).await });
-    for _ in 0..failovers() {
-        sleep(Duration::from_millis(500)).await;
-        shards.fail_over(&key).await;
-    }
-    done.store(true, Ordering::Relaxed);
-    working.await.unwrap();
+    let done = AtomicBool::new(false);
+    let operate = async {
+        for _ in 0..failovers() {
+            sleep(Duration::from_millis(500)).await;
+            shards.fail_over(&key_of(&hand)).await;
+        }
+        done.store(true, Ordering::Relaxed);
+    };
+    tokio::join!(operate, work(&hand, &done));
 }
 
 /// Also by a node that is started afterwards, and by the doctor.

@@ -1,6 +1,6 @@
 //! Format 3 in Redis: the keys are laid out anew under running nodes, and scripts leave a later format alone.
 //! `tests/upgraded` runs the scripts of the releases on them.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 
@@ -35,6 +35,7 @@ fn is_fenced(servers: &[Redis]) -> bool {
     all.all(|key| ask(servers, &["TYPE", &key]).unwrap() == "string")
 }
 
+#[expect(clippy::cognitive_complexity, reason = "a story of many steps")]
 async fn an_upgrade_ends(servers: &[Redis], lines: String) -> Cluster {
     ask(servers, &["SET", LAYOUT, &layout(Format(2))]).unwrap();
     let mut cluster =

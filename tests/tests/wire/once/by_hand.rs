@@ -27,6 +27,7 @@ async fn bury(cluster: &Cluster, letters: usize) {
     }
 }
 
+#[expect(clippy::cognitive_complexity, reason = "a story of many steps")]
 async fn twice(cluster: &Cluster) {
     for verb in ["purge", "delete"] {
         let words = format!("{verb} q --confirm q --request-id 77");

@@ -169,6 +169,7 @@ fn queue_rows(
     }
 }
 
+#[expect(clippy::cognitive_complexity, reason = "a story of many steps")]
 async fn queues(mut place: Queues) {
     for (number, kind) in golden_queue::commands_all().iter().enumerate() {
         let (queue, taking) = (name(&format!("q{number}")), pop(1, false));
@@ -343,6 +344,7 @@ fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Repetition,
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "all other replies are compared whole")]
 async fn cache(client: &Client) {
     let key = name("key");
     let run = async |request: &CacheRequest, id| match client
