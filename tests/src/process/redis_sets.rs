@@ -148,6 +148,12 @@ impl Watched {
         lines_of(&self.sentinels.iter().take(1).collect::<Vec<_>>())
     }
 
+    /// Applies a rule of ACL to everybody who asks the sentinel of that place.
+    pub fn restrict(&self, sentinel: usize, rule: &str) {
+        let port = self.sentinels.get(sentinel).expect("a sentinel of that place").port;
+        ask(port, "ACL", &["SETUSER", "default", rule]).expect("Redis 7 or later");
+    }
+
     /// Has the sentinel of that place replace the master, as an operator does, and waits until all servers follow
     /// the new one. `options`: more words of the command.
     pub async fn fail_over(&self, sentinel: usize, options: &[&str]) {

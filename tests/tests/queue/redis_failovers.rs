@@ -111,6 +111,32 @@ async fn planned_failovers_by_sentinel_lose_nothing() {
     };
     let hand = hand(&cluster, "q");
     tokio::join!(operate, work(&hand, &done), fill(&cache, &done));
+    for node in &cluster.nodes {
+        let log = node.logged();
+        // Valkey ends the connections of its clients in its own kind of failover.
+        let broken = log.matches("broke").count();
+        assert!(broken <= usize::from(version.starts_with(b"Valkey")), "it went back:\n{log}");
+    }
+}
+
+/// Its failover is waited for all the same. One that lets nobody subscribe is a problem.
+#[tokio::test]
+async fn sentinels_that_do_not_permit_all() {
+    let watched = Watched::start().await;
+    watched.restrict(0, "-sentinel|master");
+    watched.restrict(1, "resetchannels");
+    let cluster = start(1, watched.lines()).await;
+    let told = async || {
+        let status = cluster.dsctl(&["cluster", "status", "-o", "json"]).await.json().to_string();
+        status.contains("cannot follow the Sentinel at").then_some(())
+    };
+    cluster.wait_until("the node to tell", told).await;
+    let (hand, done) = (hand(&cluster, "q"), AtomicBool::new(false));
+    let operate = async {
+        watched.fail_over(0, &[]).await;
+        done.store(true, Ordering::Relaxed);
+    };
+    tokio::join!(operate, work(&hand, &done));
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use dsync_tests::process::{Cluster, Node, Redis, RedisPlan};
 use dsync_tests::source::root;
 use tempfile::TempDir;
 
-use super::redis_places::{at, hand, start};
+use super::redis_places::{LONG, NONE, at, hand, start};
 
 const LOST: &str = "has lost all its data";
 
@@ -138,4 +138,20 @@ async fn each_server_of_a_redis_cluster_is_missed_by_all_nodes() {
     }
     let none = async || (!status(&cluster).await.contains(LOST)).then_some(());
     cluster.wait_until("nobody to miss anything", none).await;
+}
+
+/// The node knows a later format than the backup, and cannot write that down.
+#[tokio::test]
+async fn jobs_leave_a_full_redis_that_has_a_backup_of_an_earlier_format() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let cluster = start(1, at(&redis)).await;
+    let is_raised = async || query::<String>(&redis, "GET dsync:fenced").ok();
+    cluster.wait_until("the latest format", is_raised).await;
+    let user = hand(&cluster, "q");
+    user.create([job("a", "")]).await;
+    let mut restore = redis::pipe();
+    restore.atomic().cmd("SET").arg("dsync:layout").arg("2/256");
+    restore.cmd("CONFIG").arg(&["SET", "maxmemory", "1"]);
+    restore.cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut redis.connection()).unwrap();
+    assert_eq!(user.take(LONG, NONE).await.receipt.id.as_str(), "a");
 }

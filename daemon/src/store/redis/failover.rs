@@ -10,17 +10,22 @@ use std::time::Duration;
 
 use dsync_core::config::Redis;
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::sentinel::{self, Event};
+use super::sentinel::{self, Event, Known, SHUT};
 use crate::task::spawn;
 
 /// Interval at which a Sentinel is asked how its failover goes.
 const POLL: Duration = Duration::from_millis(100);
 /// Time without an answer after which the failover of a Sentinel counts as given up.
 const SILENCE: Duration = Duration::from_secs(5);
+/// How long a failover is waited for if its Sentinel does not say how it goes.
+const MUTE: Duration = Duration::from_secs(10);
+/// How long the word of the leading Sentinel counts: the others name the old master for seconds more.
+const TRUST: Duration = Duration::from_secs(10);
 /// Pause before subscribing again.
 const AGAIN: Duration = Duration::from_secs(1);
 /// Interval at which the Sentinels are asked for each other.
@@ -31,6 +36,8 @@ const DISCOVER: Duration = Duration::from_secs(5);
 pub(super) struct Failovers {
     state: watch::Sender<State>,
     switched: Arc<Notify>,
+    /// Why Sentinels that refuse this node cannot be followed, by address.
+    unheard: Arc<Mutex<BTreeMap<String, String>>>,
 }
 
 #[derive(Debug, Default)]
@@ -39,8 +46,8 @@ struct State {
     begun: u64,
     /// The Sentinels whose failover has no result yet.
     pending: BTreeSet<String>,
-    /// The new master, which the other Sentinels may not know yet.
-    promoted: Option<(String, u16)>,
+    /// The result of the last one, and when it came.
+    promoted: Option<(Known, Instant)>,
 }
 
 impl Failovers {
@@ -65,14 +72,22 @@ impl Failovers {
         drop(self.state.subscribe().wait_for(|state| state.begun > count).await);
     }
 
-    /// Waits until none is pending. Returns how many have begun, and the master that the last one promoted
-    /// unless that was returned before.
-    pub(super) async fn settled(&self) -> (u64, Option<(String, u16)>) {
+    /// Waits until none is pending. Returns how many have begun.
+    pub(super) async fn settled(&self) -> u64 {
         let mut state = self.state.subscribe();
-        let begun = state.wait_for(|state| state.pending.is_empty()).await.map_or(0, |s| s.begun);
-        let mut promoted = None;
-        self.state.send_modify(|state| promoted = state.promoted.take());
-        (begun, promoted)
+        state.wait_for(|state| state.pending.is_empty()).await.map_or(0, |state| state.begun)
+    }
+
+    /// The master that was promoted a moment ago. Until all Sentinels know it, none of them is asked.
+    pub(super) fn promoted(&self) -> Option<(String, u16)> {
+        let state = self.state.borrow();
+        let (known, _) = state.promoted.as_ref().filter(|(_, at)| at.elapsed() < TRUST)?;
+        Some(known.master.clone())
+    }
+
+    /// Describes each Sentinel that refuses this node.
+    pub(super) fn unheard(&self) -> Vec<String> {
+        self.unheard.lock().values().cloned().collect()
     }
 
     /// Waits until a Sentinel names a new master.
@@ -88,6 +103,7 @@ impl Failovers {
             // One that is in the middle of a failover is followed to its end.
             let pending = self.state.borrow().pending.clone();
             following.retain(|address, _| all.contains(address) || pending.contains(address));
+            self.unheard.lock().retain(|address, _| all.contains(address));
             for address in &all {
                 following.entry(address.clone()).or_insert_with(|| {
                     let stop = CancellationToken::new();
@@ -104,18 +120,11 @@ impl Failovers {
     }
 
     async fn follow_one(self, redis: Arc<Redis>, address: String) {
-        let mut warned = false;
         loop {
             let events = sentinel::events(&address, &redis).await;
             // It may have begun while nobody listened.
             let known = sentinel::ask(&address, &redis).await;
-            if let (Err(why), Ok(_), false) = (&events, &known, warned) {
-                warned = true;
-                tracing::warn!(
-                    "cannot subscribe to the Sentinel at {address}, so a failover can lose a \
-                     second of writes: {why}"
-                );
-            }
+            self.note(&address, events.as_ref().err().or(known.as_ref().err()));
             if let Some(known) = known.ok().filter(|known| known.promotes) {
                 self.hold(&redis, &address, &known.master).await;
             }
@@ -131,6 +140,22 @@ impl Failovers {
         }
     }
 
+    /// Remembers why a Sentinel refuses this node, or that it does not. One that is down leads no failover.
+    fn note(&self, address: &str, failure: Option<&String>) {
+        let mut unheard = self.unheard.lock();
+        let Some(why) = failure.filter(|why| why.ends_with(SHUT)) else {
+            unheard.remove(address);
+            return;
+        };
+        let text = format!(
+            "cannot follow the Sentinel at {address}, so a failover that it leads can lose 2 s of \
+             writes: {why}"
+        );
+        if unheard.insert(address.to_owned(), text.clone()).is_none() {
+            tracing::warn!("{text}");
+        }
+    }
+
     /// Counts as pending until that Sentinel has replaced the `old` master, or has given up.
     async fn hold(&self, redis: &Redis, address: &str, old: &(String, u16)) {
         self.state.send_modify(|state| {
@@ -141,7 +166,9 @@ impl Failovers {
         let promoted = loop {
             match sentinel::ask(address, redis).await {
                 Ok(known) if known.promotes => heard = Instant::now(),
-                Ok(known) => break Some(known.master).filter(|master| master != old),
+                Ok(known) if known.master != *old => break Some(known),
+                Ok(known) if known.is_mute && heard.elapsed() < MUTE => {}
+                Ok(_) => break None,
                 Err(_) if heard.elapsed() >= SILENCE => break None,
                 Err(_) => {}
             }
@@ -149,7 +176,12 @@ impl Failovers {
         };
         self.state.send_modify(|state| {
             state.pending.remove(address);
-            state.promoted = promoted.or(state.promoted.take());
+            let last = state.promoted.as_ref().filter(|(_, at)| at.elapsed() < TRUST);
+            let is_later =
+                |new: &Known| last.is_none_or(|(last, _)| new.is_mute || new.epoch >= last.epoch);
+            if let Some(new) = promoted.filter(is_later) {
+                state.promoted = Some((new, Instant::now()));
+            }
         });
     }
 }

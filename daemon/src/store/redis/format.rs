@@ -62,8 +62,11 @@ pub(super) async fn standing(
     // The format never falls: this may have been written by a node that did not know the higher one
     // yet.
     if let Some(before) = before.filter(|before| before.format > format) {
-        set(wire, LAYOUT, &formats::layout(before.format), false).await?;
-        return Ok(Ok(before));
+        return match set(wire, LAYOUT, &formats::layout(before.format), false).await {
+            // A full Redis must be usable, or no job could leave it. The next check writes it.
+            Err(error) if error.code() != Some("OOM") => Err(error),
+            Ok(()) | Err(_) => Ok(Ok(before)),
+        };
     }
     // A mark that a raise has left behind must not end a later upgrade.
     let young = format == Format::FIRST && get(wire, YOUNG).await?.is_some();
@@ -108,6 +111,12 @@ pub(super) async fn raise(wire: &mut Wire, format: Format) -> RedisResult<()> {
 /// Whether nodes of formats before this one are fenced out of all keys.
 pub(super) async fn is_fenced(wire: &mut Wire, format: Format) -> RedisResult<bool> {
     Ok(get(wire, FENCED).await? == Some(format.to_string()))
+}
+
+/// Has them fenced again, because a server may have other data than it had.
+pub(super) async fn forget_fenced(wire: &mut Wire) -> RedisResult<()> {
+    let mut del = redis::cmd("DEL");
+    del.arg(FENCED).exec_async(wire).await
 }
 
 /// Notes that they are.

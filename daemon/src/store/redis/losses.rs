@@ -13,12 +13,12 @@ use std::collections::BTreeSet;
 
 use dsync_core::queue::PARTITIONS;
 use dsync_core::queue::redis::mark_key;
-use dsync_core::redis::fence::FENCED;
 use futures::future::{join_all, try_join_all};
 use redis::aio::ConnectionLike;
 use redis::{RedisResult, Value};
 
 use super::connect::Wire;
+use super::format;
 use super::server::Server;
 
 const STORE: &str = "dsync:store";
@@ -97,8 +97,7 @@ async fn renew_marks(wire: &mut Wire, marked: bool) -> RedisResult<()> {
         if marked {
             report(wire, &missing).await?;
             // They have lost their fences too.
-            let mut del = redis::cmd("DEL");
-            del.arg(FENCED).exec_async(&mut *wire).await?;
+            format::forget_fenced(wire).await?;
         }
         try_join_all(missing.iter().map(|key| mark(wire.clone(), key))).await?;
     }

@@ -17,23 +17,28 @@ use crate::task::join_few;
 /// Timeout of one Sentinel.
 const PATIENCE: Duration = Duration::from_millis(500);
 
+/// Ends the error of a Sentinel that answers, but refuses this node.
+pub(super) const SHUT: &str = "; a sentinel must have no password, or the same one as Redis \
+    (REDIS_PASSWORD), and permit what \"Failovers of Redis\" in docs/operations.md lists";
+
 /// What a Sentinel knows about the master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Known {
     pub(super) master: (String, u16),
     /// It is about to promote a replica, or may have done so.
     pub(super) promotes: bool,
+    /// It does not permit the question whether it does.
+    pub(super) is_mute: bool,
     /// It cannot reach this master, so it may have missed a failover.
     blind: bool,
     /// Number of the last failover that it knows of.
-    epoch: u64,
+    pub(super) epoch: u64,
 }
 
 impl Known {
     /// Reads the answer to `SENTINEL master`, which is empty if this Sentinel does not permit it.
     fn read(master: (String, u16), fields: &BTreeMap<String, String>) -> Self {
         let get = |name: &str| fields.get(name).map(String::as_str).unwrap_or_default();
-        let blind = |flag| matches!(flag, "s_down" | "o_down" | "disconnected");
         let epoch = get("config-epoch").parse().unwrap_or(0);
         let has = |flag| get("flags").split(',').any(|one| one == flag);
         // One that waits for the votes of the others may never get them, and the later states have a result.
@@ -42,7 +47,9 @@ impl Known {
             "select_slave" | "send_slaveof_noone" | "wait_promotion" => true,
             _ => false,
         };
-        Self { master, promotes, blind: get("flags").split(',').any(blind), epoch }
+        // It is also "disconnected" for a moment from a master that it has just switched to.
+        let blind = has("s_down") || has("o_down");
+        Self { master, promotes, is_mute: fields.is_empty(), blind, epoch }
     }
 }
 
@@ -166,11 +173,7 @@ async fn logged_in<T, F: Future<Output = RedisResult<T>>>(
         found = attempt(place.clone(), caller).await;
     }
     found.map_err(|error| {
-        let more = if is_shut(&error) {
-            "; a sentinel must have no password, or the same one as Redis (REDIS_PASSWORD)"
-        } else {
-            ""
-        };
+        let more = if is_shut(&error) { SHUT } else { "" };
         format!("{}{more}", said(&error))
     })
 }
@@ -228,6 +231,8 @@ mod tests {
         let new = says(2, "master", "1");
         assert_eq!(port(&[blind.clone(), new.clone()]), Some(2), "it has missed the failover");
         assert_eq!(port(&[late.clone(), new.clone()]), Some(2), "it has not heard of it yet");
+        let switching = says(2, "master,disconnected", "1");
+        assert_eq!(port(&[late.clone(), switching]), Some(2), "it has only just switched");
         let old = says(1, "s_down,master,disconnected", "7");
         assert_eq!(port(&[old, new]), Some(2), "it watches servers of an earlier time");
         assert_eq!(port(&[blind]), Some(1), "there is no better answer");

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{RedisLink, State, Up, report};
 use crate::store::redis::connect::{self, CannotConnect, CheckedConnection, Known, Wire};
-use crate::store::redis::{Server, history, losses, sentinel};
+use crate::store::redis::{Server, format, history, losses, sentinel};
 
 /// Pause between two connection attempts.
 const AGAIN: Duration = Duration::from_millis(200);
@@ -60,9 +60,9 @@ impl RedisLink {
             } else {
                 tokio::time::sleep(AGAIN).await;
             }
-            let (begun, promoted) = failovers.settled().await;
+            let begun = failovers.settled().await;
             let redis = self.shared.redis.clone();
-            let redis = match promoted {
+            let redis = match failovers.promoted() {
                 Some((host, port)) => Redis { host, port, sentinels: Vec::new(), ..redis },
                 None => redis,
             };
@@ -111,6 +111,13 @@ impl RedisLink {
         match connect::look(&mut wire).await {
             Ok(server) if server.master => {
                 self.find_losses(up, &server, count).await;
+                // One master of a Redis Cluster may have been started with a backup of an earlier format.
+                let known = up.server.lock().runs.clone();
+                if server.runs.keys().any(|run| !known.contains_key(run))
+                    && let Err(error) = format::forget_fenced(&mut wire).await
+                {
+                    tracing::debug!(%error, "cannot have a restarted master fenced again");
+                }
                 up.note(server);
                 true
             }
@@ -124,7 +131,7 @@ impl RedisLink {
     /// but they will be lost.
     async fn is_deposed(&self, up: &Up) -> bool {
         let redis = &self.shared.redis;
-        if redis.sentinels.is_empty() {
+        if redis.sentinels.is_empty() || self.shared.failovers.promoted().is_some() {
             return false;
         }
         let found = connect::find(redis).await;
@@ -146,11 +153,12 @@ impl RedisLink {
         *outages = now;
     }
 
-    /// Describes each master of a Redis Cluster that does not answer, while others do.
+    /// Describes each master of a Redis Cluster that does not answer, while others do, and each Sentinel
+    /// that refuses this node.
     pub fn outages(&self) -> Vec<String> {
         match self.up().as_ref().map(|up| &up.met.wire) {
             Ok(Wire::Cluster(cluster)) => cluster.outages(),
-            Ok(Wire::One(_)) | Err(_) => Vec::new(),
+            Ok(Wire::One(_)) | Err(_) => self.shared.failovers.unheard(),
         }
     }
 }
