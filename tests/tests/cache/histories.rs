@@ -119,3 +119,22 @@ async fn data_that_is_replaced_in_a_running_server_gives_no_version_again() {
     let stale = nodes.at(1).act("k", set_if("x", Condition::Version(lost))).await.unwrap();
     assert_eq!(stale.outcome, Outcome::Unmet(Some(next)));
 }
+
+/// Nothing but the data changes: the server loads its own snapshot of a moment ago.
+#[tokio::test]
+async fn a_server_that_reloads_older_data_gives_no_version_again() {
+    let args = ["--enable-debug-command", "local"].map(str::to_owned).to_vec();
+    let redis = Redis::start(RedisPlan { args, ..RedisPlan::default() }).await;
+    let nodes = Nodes::start_on(Some(redis), false, "").await;
+    let redis = nodes.redis.as_ref().unwrap();
+    nodes.at(0).set("k", "old").await.unwrap();
+    query(redis, "SAVE");
+    let lost = nodes.at(0).set("k", "new").await.unwrap();
+    assert_eq!(nodes.at(1).get("k").await.unwrap().as_deref(), Some("new"));
+    query(redis, "DEBUG RELOAD NOSAVE");
+    let has_old = async || nodes.at(1).get("k").await.ok()?.filter(|value| value == "old");
+    nodes.cluster.wait_until("the copy to be dropped", has_old).await;
+    let set = async || nodes.at(0).set("k", "third").await.ok();
+    let next = nodes.cluster.wait_until("a write", set).await;
+    assert!(next > lost, "{next} after {lost}");
+}

@@ -297,8 +297,7 @@ impl RedisLink {
     ) -> Result<(Reply, String), Fault> {
         let up = self.up()?;
         let CheckedConnection { home, promotion, .. } = &up.met;
-        let run =
-            format!("{home}{}", if self.format() >= WITH_PROMOTIONS { promotion } else { "" });
+        let run = self.run_of(&up.met);
         if self.is_cluster() || home.is_empty() || wanted.is_some_and(|wanted| wanted != run) {
             let address = &up.met.address;
             let text = format!("Redis at {address} was restarted, or is a different server");
@@ -309,6 +308,16 @@ impl RedisLink {
         command.arg(promotion);
         let value = self.execute((&up, &up.broken), &mut wire, script, &command).await?;
         Ok((reply(value), run))
+    }
+
+    /// The run of the server that [`run_at`](Self::run_at) reaches now.
+    pub fn current_run(&self) -> Option<String> {
+        self.up().ok().map(|up| self.run_of(&up.met))
+    }
+
+    fn run_of(&self, met: &CheckedConnection) -> String {
+        let promotion = if self.format() >= WITH_PROMOTIONS { met.promotion.as_str() } else { "" };
+        format!("{}{promotion}", met.home)
     }
 
     /// True if the keys are distributed over several servers.

@@ -10,8 +10,8 @@
 
 use std::sync::Arc;
 
-use dsync_core::cache::command::{Ask, By, Command, Done, Told, Written};
-use dsync_core::cache::redis::{COMMANDS, READS, decode, encode, go_on};
+use dsync_core::cache::command::{Ask, By, Command, Done, Found, Told, Written};
+use dsync_core::cache::redis::{COMMANDS, READS, ROLLBACK, WENT_BACK, decode, encode, go_on};
 use dsync_core::cache::view::View;
 use dsync_core::format::Format;
 use dsync_core::numbers::CountFrom;
@@ -40,6 +40,8 @@ struct Known {
     view_of: String,
     /// The first epoch that is known to belong to that run.
     since: u64,
+    /// The highest version that this run has answered.
+    version: u64,
     /// Why the last `Live` failed although Redis is reachable.
     refused: Option<String>,
 }
@@ -65,7 +67,8 @@ impl RedisBacking {
             return Err(Fault::new(Code::InvalidArgument, text)
                 .hint("set REDIS_HOST, or REDIS_SENTINELS for failover, or STORE=raft"));
         }
-        let (commands, reads) = (Script::guarded(COMMANDS), Script::guarded(READS));
+        let commands = Script::guarded(&[ROLLBACK, COMMANDS].concat());
+        let reads = Script::guarded(READS);
         Ok(Self { link, commands, reads, known: Arc::default(), count_from: CountFrom::default() })
     }
 
@@ -160,6 +163,12 @@ impl RedisBacking {
             Fault { code: Code::Unavailable, ..Fault::unknown(text) }
         };
         let mut call = encode(ask);
+        if !matches!(ask, Ask::Look(_)) {
+            let run = self.link.current_run();
+            let known = self.known.lock();
+            let version = if run.as_ref() == Some(&known.run) { known.version } else { 0 };
+            call.args.push(version.to_string().into_bytes());
+        }
         let (reply, run) = loop {
             let asked = self.link.run_at(wanted, script, &call);
             let (reply, run) =
@@ -180,10 +189,23 @@ impl RedisBacking {
         let mut known = self.known.lock();
         match (ask, told) {
             (_, Ok((Told::Seen(seen), run))) => {
-                known.run.clone_from(run);
+                if known.run != *run {
+                    (known.run, known.version) = (run.clone(), 0);
+                }
                 known.refused = None;
                 known.sees(&seen.view);
             }
+            (
+                _,
+                Ok((
+                    Told::Done(Done::Written { item, .. }) | Told::Found(Found::Item { item, .. }),
+                    run,
+                )),
+            ) if *run == known.run => {
+                known.version = known.version.max(item.version);
+            }
+            // The script has removed the view, so the next one skips what was lost.
+            (_, Err(fault)) if fault.message.contains(WENT_BACK) => known.version = 0,
             (Ask::Live(_), Err(fault)) => known.refused = Some(fault.message.clone()),
             // This node has activated the view itself.
             (Ask::Do(Command::Replace { view, .. }), Ok((Told::Done(Done::Is(true)), run)))

@@ -33,6 +33,13 @@ pub const COMMANDS: &str = concat!(
     include_str!("lua/main.lua"),
 );
 
+/// Goes before [`COMMANDS`] and takes one more argument: fails with [`WENT_BACK`] if the store has older data
+/// than it had.
+pub const ROLLBACK: &str = include_str!("lua/rollback.lua");
+
+/// Part of the error of [`ROLLBACK`].
+pub const WENT_BACK: &str = "its versions went back";
+
 /// The script for reads. It writes nothing.
 pub const READS: &str = concat!(
     include_str!("../../redis/lua/format.lua"),
@@ -68,6 +75,7 @@ mod tests {
 
     #[test]
     fn a_script_says_what_the_constants_say() {
+        assert!(ROLLBACK.contains(WENT_BACK));
         assert!(COMMANDS.contains(&format!("GONE_MS = {GONE_MS}\n")));
     }
 }
