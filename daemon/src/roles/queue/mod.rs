@@ -96,14 +96,20 @@ impl QueueRole {
         request: QueueRequest,
         within: Duration,
     ) -> Answer<QueueReply> {
-        let (begun, mut doubt) = (Instant::now(), Doubt::new(request.rules().known_for()));
+        let knows_once = match self {
+            Self::Raft(queues) => queues.knows_once(),
+            Self::Redis(queues) => queues.knows_once(),
+        };
+        let known_for = if knows_once { request.rules().known_for() } else { Duration::ZERO };
+        let (begun, mut doubt) = (Instant::now(), Doubt::new(known_for));
         let acknowledges = acknowledges(&request);
         let mut answer = match self {
             Self::Raft(queues) => queues.call(head, request, within).await,
             Self::Redis(queues) => queues.call(head, request, within).await,
         };
         if acknowledges && let Err(fault) = &mut answer.result {
-            // Clients of earlier versions repeat it for as long as they are told that they may.
+            // Clients of earlier versions repeat it for as long as they are told that they may, and no client
+            // knows whether the store keeps answers yet.
             doubt.add(Duration::ZERO, fault);
             fault.retryable &= doubt.may_repeat(begun.elapsed() + LAST_ANSWER);
         }

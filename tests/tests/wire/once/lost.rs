@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Run, dsctl, web};
+use dsync_core::redis::formats::LAYOUT;
+use dsync_tests::process::{Cluster, Plan, Run, dsctl, web};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -135,6 +136,21 @@ async fn a_pop_that_acknowledges_takes_one_job_if_redis_is_away() {
         fill(&cluster).await;
         judge(&pop(&cluster.endpoints()).await, down, (&cluster, &relay)).await;
     }
+}
+
+/// Before format 2 no answer is kept, so even a short outage leaves the outcome unknown.
+#[tokio::test]
+async fn a_pop_that_acknowledges_is_not_repeated_at_the_first_format() {
+    let redis = redis().await;
+    ::redis::cmd("SET").arg(LAYOUT).arg("1/256").exec(&mut redis.connection()).unwrap();
+    let relay = Relay::before(format!("127.0.0.1:{}", redis.port()), BRIEF).await;
+    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", relay.port);
+    let mut cluster =
+        Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() });
+    cluster.spawn_all().await;
+    cluster.dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "30s"]).await.expect(0);
+    fill(&cluster).await;
+    judge(&pop(&cluster.endpoints()).await, LONG, (&cluster, &relay)).await;
 }
 
 #[tokio::test]

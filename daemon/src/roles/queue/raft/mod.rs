@@ -89,7 +89,7 @@ impl RaftQueues {
     }
 
     /// Whether every node can read commands that are executed once.
-    fn knows_once(&self) -> bool {
+    pub(super) fn knows_once(&self) -> bool {
         self.engine().format() >= WITH_ONCE
     }
 

@@ -20,9 +20,10 @@ pub(super) struct Confirmation {
 impl Confirmation {
     /// The durability that all calls have reached; `None`: none was waited for.
     pub(super) async fn reached(self) -> Option<Durability> {
-        let first = self.first?.reached().await;
-        let Some(last) = self.last else { return Some(first) };
-        (last.reached().await == first).then_some(first)
+        let first = self.first?.reached();
+        let Some(last) = self.last else { return Some(first.await) };
+        let (first, last) = tokio::join!(first, last.reached());
+        (last == first).then_some(first)
     }
 }
 

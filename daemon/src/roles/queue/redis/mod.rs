@@ -307,7 +307,7 @@ impl RedisQueues {
     }
 
     /// Whether all nodes that use this Redis support commands that are executed once.
-    fn knows_once(&self) -> bool {
+    pub(super) fn knows_once(&self) -> bool {
         self.link.format() >= WITH_ONCE
     }
 
