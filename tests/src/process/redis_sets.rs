@@ -170,7 +170,7 @@ impl Watched {
             let master = self.master().filter(|new| Some(*new) != old);
             master
                 .and_then(|new| self.servers.get(new))
-                .is_some_and(|new| replicas(new.port()) == 2)
+                .is_some_and(|new| in_step(new.port(), "probe", 2))
         })
         .await;
     }
@@ -197,7 +197,14 @@ fn info(port: u16, section: &str) -> String {
     redis::cmd("INFO").arg(section).query(&mut connection).unwrap_or_default()
 }
 
-/// Replicas that are in step with the server at that port.
+/// Whether so many replicas confirm a write of that key. A master calls one online before it has loaded its data.
+fn in_step(port: u16, key: &str, count: usize) -> bool {
+    let mut write = redis::pipe();
+    write.cmd("SET").arg(key).arg(1).ignore().cmd("WAIT").arg(count).arg(50);
+    connect(port).is_some_and(|mut to| write.query(&mut to).ok() == Some((count,)))
+}
+
+/// Replicas that are connected to the server at that port.
 pub fn replicas(port: u16) -> usize {
     info(port, "replication").matches("state=online").count()
 }
@@ -280,7 +287,15 @@ impl Shards {
             info(replica, "replication").contains("role:master")
         })
         .await;
-        until("its master to follow", || replicas(replica) == 1).await;
+        let probe = format!("{key}:probe");
+        until("its master to follow", || in_step(replica, &probe, 1)).await;
+        // A server that hears of two failovers in the wrong order may follow the wrong master.
+        let slots = |one: &Redis| ask(one.port(), "CLUSTER", &["SLOTS"]).ok();
+        until("all to know that", || {
+            let all: Vec<_> = self.servers.iter().map(slots).collect();
+            all.iter().all(|one| one.is_some() && Some(one) == all.first())
+        })
+        .await;
         self.wait().await;
     }
 

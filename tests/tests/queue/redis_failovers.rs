@@ -141,7 +141,11 @@ async fn sentinels_that_do_not_permit_all() {
 
 #[tokio::test]
 async fn planned_failovers_in_a_cluster_lose_nothing() {
-    let shards = Shards::start_with(1, &["--cluster-node-timeout", "2000"]).await;
+    let shards = Shards::start_with(
+        1,
+        &["--cluster-node-timeout", "2000", "--cluster-migration-barrier", "9"],
+    )
+    .await;
     let cluster = start(2, shards.lines()).await;
     let hand = hand(&cluster, "q");
     let done = AtomicBool::new(false);
