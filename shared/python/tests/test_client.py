@@ -57,6 +57,14 @@ class Swallows(socketserver.BaseRequestHandler):
             node.recv(1 << 16)
 
 
+class SwallowsOnce(Swallows):
+    """Later requests get their answers."""
+
+    def handle(self) -> None:
+        self.server.RequestHandlerClass = Hands
+        super().handle()
+
+
 class LostAnswers(unittest.TestCase):
     def test_a_request_is_repeated_only_while_the_nodes_know_it(self) -> None:
         between = Between()
@@ -72,6 +80,17 @@ class LostAnswers(unittest.TestCase):
                     deaf.ask("POST", f"/v1/queue/pop/{queue.name}", {"ack": "true"}, within=20, named=named)
                 self.assertEqual(failed.exception.outcome, "unknown")
                 self.assertEqual([job.text for job in queue.pop(3)], ["b", "c"])
+
+    def test_a_refusal_after_a_lost_answer_does_not_say_that_nothing_happened(self) -> None:
+        between = Between()
+        between.RequestHandlerClass = SwallowsOnce
+        self.addCleanup(between.server_close)
+        self.addCleanup(between.shutdown)
+        with Client(between.address) as client:
+            for outcome in ("unknown", "none"):
+                with self.assertRaises(Error) as failed:
+                    client.ask("POST", f"/v1/queue/pop/{name()}", {"max": "many"}, within=20)
+                self.assertEqual((failed.exception.retryable, failed.exception.outcome), (False, outcome))
 
 
 class Locks(unittest.TestCase):
