@@ -16,5 +16,6 @@ mod redis_model;
 mod redis_nodes;
 mod redis_pieces;
 mod redis_places;
+mod redis_rest;
 mod redis_store;
 mod redis_work;

@@ -6,6 +6,7 @@
 
 mod query;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ pub use self::query::{JobView, Query, Seen};
 use super::POP_MEMORY_MS;
 use super::answers::SLICE_MS;
 use super::id::{JobId, Receipt};
-use super::limits::{DEDUP_MS, Limits, Overflow};
+use super::limits::{DEDUP_MS, Limits};
 use crate::format::Format;
 use crate::name::Name;
 
@@ -220,17 +221,8 @@ impl Command {
             // A late repetition of these would undo what somebody has set since.
             Self::Pause { reason } => [&b"pause"[..], reason.as_bytes()].into_iter().for_each(part),
             Self::Resume => part(b"resume"),
-            Self::Limit { limits } => {
-                let Limits { max_jobs, overflow, max_in_flight, rate_per_s, burst, dedup_ms } =
-                    limits;
-                part(&[u8::from(*overflow == Overflow::Reject)]);
-                for number in [max_jobs, dedup_ms] {
-                    part(&number.to_be_bytes());
-                }
-                for number in [max_in_flight, rate_per_s, burst] {
-                    part(&number.to_be_bytes());
-                }
-            }
+            // Clients fill in the limits that they leave as they are, so a repetition may have others.
+            Self::Limit { .. } => part(b"limit"),
             Self::Pop { .. }
             | Self::Ack { .. }
             | Self::Nack { .. }
@@ -304,20 +296,22 @@ impl Command {
         }
     }
 
-    /// For a command that moves dead letters: the command for the remaining ones after `moved` were
-    /// moved, with a separate key for each `piece`. `None` for other commands, or if none remain.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn rest(&self, piece: u128, moved: u64) -> Option<Self> {
+    /// For a command that moves dead letters: the command for at most `max` more, without the ids that
+    /// were gone `through`, and with the next key. `None` for other commands, or if no id remains.
+    pub(super) fn rest(&self, through: usize, max: u32) -> Option<Self> {
         if let Self::Once { key, command } = self {
-            let command = Box::new(command.rest(piece, moved)?);
-            return Some(Self::Once { key: key.wrapping_add(piece), command });
+            let command = Box::new(command.rest(through, max)?);
+            return Some(Self::Once { key: key.wrapping_add(1), command });
         }
-        let (Self::Redrive { ids, max } | Self::PurgeDead { ids, max }) = self else { return None };
-        let named = u32::try_from(ids.len()).unwrap_or(u32::MAX);
-        let wanted = if ids.is_empty() { *max } else { named.min(*max) };
-        let left = u64::from(wanted).checked_sub(moved).filter(|left| *left > 0)?;
-        let (ids, max) = (ids.clone(), u32::try_from(left).ok()?);
+        let (Self::Redrive { ids: all, .. } | Self::PurgeDead { ids: all, .. }) = self else {
+            return None;
+        };
+        let gone: BTreeSet<&JobId> = all.iter().take(through).collect();
+        let ids: Vec<JobId> = all.iter().filter(|id| !gone.contains(id)).cloned().collect();
+        // Without ids it would be a command for the oldest.
+        if ids.is_empty() && !all.is_empty() {
+            return None;
+        }
         let redrives = matches!(self, Self::Redrive { .. });
         Some(if redrives { Self::Redrive { ids, max } } else { Self::PurgeDead { ids, max } })
     }

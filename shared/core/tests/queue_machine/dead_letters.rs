@@ -137,18 +137,3 @@ fn the_oldest_letters_go_when_there_are_too_many_or_they_are_too_old() {
         assert_eq!(bench.counts(), [1, 0, 0, u64::try_from(left).unwrap()]);
     }
 }
-
-/// A store that moves a few letters at a time asks for those that are left, under another name each time.
-#[test]
-fn what_is_left_of_a_command_that_moves_letters() {
-    let redrive = |max| Command::Redrive { ids: vec![id("a"), id("b"), id("c")], max };
-    assert_eq!(redrive(10).rest(0, 0), Some(redrive(3)));
-    assert_eq!(redrive(10).rest(1, 2), Some(redrive(1)));
-    assert_eq!(redrive(2).rest(1, 2), None);
-    let oldest = |key, max| {
-        let command = Box::new(Command::PurgeDead { ids: Vec::new(), max });
-        Command::Once { key, command }
-    };
-    assert_eq!(oldest(7, 1_000).rest(3, 400), Some(oldest(10, 600)));
-    assert_eq!(Command::Purge.rest(0, 0), None);
-}

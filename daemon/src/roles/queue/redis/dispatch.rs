@@ -50,6 +50,13 @@ struct Job {
     reply: oneshot::Sender<Given>,
 }
 
+impl Job {
+    /// Whether it may take hundreds of calls, which other commands shall not wait for.
+    fn is_long(&self) -> bool {
+        matches!(self.command.plain(), Command::Redrive { .. } | Command::PurgeDead { .. })
+    }
+}
+
 /// Requests to a dispatcher.
 enum Ask {
     Do(Job),
@@ -234,8 +241,9 @@ impl Task {
                 Some(()) = confirming.next(), if !confirming.is_empty() => {}
                 ask = self.asks.recv(), if in_flight.len() < IN_FLIGHT && !self.closed => match ask {
                     Some(ask) => {
-                        let jobs = self.collect(ask);
-                        if !jobs.is_empty() {
+                        let (long, short): (Vec<Job>, Vec<Job>) =
+                            self.collect(ask).into_iter().partition(Job::is_long);
+                        for jobs in [short, long].into_iter().filter(|jobs| !jobs.is_empty()) {
                             self.used = Instant::now();
                             let inner = Arc::clone(&self.inner);
                             in_flight.push(call(inner, self.queue.clone(), jobs));

@@ -17,19 +17,6 @@ impl Store for Dispatch {
         if matches!(command, Command::GiveBack { .. }) {
             return give_back(self, &queue, &command).await;
         }
-        let (mut moved, mut piece) = (0, 0);
-        while let Some(rest) = command.rest(piece, moved) {
-            match self.submit_safely(&queue, rest, None).await {
-                Ok((Outcome::Moved(0), _)) => return Ok(Outcome::Moved(moved)),
-                Ok((Outcome::Moved(some), _)) => (moved, piece) = (moved + some, piece + 1),
-                Ok((other, _)) => return Ok(other),
-                Err(fault) if moved > 0 => return Err(Fault { effect: Effect::Unknown, ..fault }),
-                Err(fault) => return Err(fault),
-            }
-        }
-        if piece > 0 {
-            return Ok(Outcome::Moved(moved));
-        }
         self.submit_safely(&queue, command, None).await.map(|(outcome, _)| outcome)
     }
 

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use super::decode::{Done, decode, is_partial};
+use super::decode::{Done, decode_piece, is_partial};
 use super::encode::encode_at;
 use crate::format::Format;
 use crate::name::Name;
 use crate::queue::answers::SLICE_MS;
-use crate::queue::{Command, Outcome, Pushed};
+use crate::queue::{Command, Outcome, Pushed, Settled};
 use crate::redis::{Call, Reply};
 
 /// Commands in progress: send [`call`](Self::call), and [`read`](Self::read) its reply, as long as
@@ -18,9 +18,8 @@ pub struct Calls<'a> {
     queue: &'a Name,
     left: Cow<'a, [Command]>,
     outcomes: Vec<Outcome>,
-    /// What became of the jobs that were taken off the first command that is left. `None` before
-    /// the first reply.
-    begun: Option<Vec<Pushed>>,
+    /// `None` before the first reply.
+    begun: Option<Begun>,
     woken: bool,
     full: bool,
 }
@@ -34,33 +33,41 @@ impl<'a> Calls<'a> {
 
     /// The next call of [`COMMANDS`](super::COMMANDS); `now_ms` is for tests with their own clock.
     pub fn call(&self, now_ms: Option<u64>) -> Call {
-        let resumed = self.begun.as_ref().map(Vec::len);
+        let resumed = self.begun.as_ref().map(|begun| begun.pushed.len());
         encode_at(self.format, self.queue, (&self.left, resumed), now_ms)
     }
 
     /// Whether a part of the commands was carried out.
     pub fn has_begun(&self) -> bool {
-        !self.outcomes.is_empty() || self.begun.as_ref().is_some_and(|jobs| !jobs.is_empty())
+        !self.outcomes.is_empty()
+            || self.begun.as_ref().is_some_and(|begun| *begun != Begun::default())
     }
 
     /// Reads the reply. The last one has the outcomes of all commands, the others have none.
     ///
     /// # Errors
-    /// Those of [`decode`].
+    /// Those of [`decode`](super::decode()).
     pub fn read(&mut self, reply: Reply) -> Result<Done, String> {
-        let mut done = decode(&self.left, reply)?;
+        let (mut done, mut rest) = decode_piece(&self.left, reply)?;
         self.woken |= done.woken;
         self.full |= done.full;
         let mut begun = self.begun.take().unwrap_or_default();
-        let (mut finished, mut rest) = (0, None);
+        let (mut finished, answered) = (0, done.outcomes.len());
         for (command, outcome) in self.left.iter().zip(std::mem::take(&mut done.outcomes)) {
             match (is_partial(command, &outcome), outcome) {
                 (true, Outcome::Pushed(some)) => {
                     rest = Some(without_jobs(command, some.len()));
-                    begun.extend(some);
+                    begun.pushed.extend(some);
+                }
+                (true, Outcome::Settled(some)) => {
+                    rest = Some(without_jobs(command, some.len()));
+                    begun.settled.extend(some);
+                }
+                (_, Outcome::Moved(some)) if rest.is_some() && finished + 1 == answered => {
+                    begun.moved += some;
                 }
                 (_, outcome) => {
-                    self.outcomes.push(joined(std::mem::take(&mut begun), command, outcome));
+                    self.outcomes.push(std::mem::take(&mut begun).joined(command, outcome));
                     finished += 1;
                 }
             }
@@ -76,31 +83,48 @@ impl<'a> Calls<'a> {
     }
 }
 
-/// A push without its first jobs. It keeps its key: the script remembers all pieces as one answer.
+/// A push or an ack without its first jobs. A push keeps its key: the script remembers all pieces as
+/// one answer.
 fn without_jobs(command: &Command, count: usize) -> Command {
     if let Command::Once { key, command } = command {
         Command::Once { key: *key, command: Box::new(without_jobs(command, count)) }
     } else if let Command::Push { jobs } = command {
         Command::Push { jobs: jobs.iter().skip(count).cloned().collect() }
+    } else if let Command::Ack { receipts } = command {
+        Command::Ack { receipts: receipts.iter().skip(count).cloned().collect() }
     } else {
         command.clone()
     }
 }
 
-/// The outcome of a whole command, from that of its first jobs and that of the `rest`.
-fn joined(mut begun: Vec<Pushed>, rest: &Command, outcome: Outcome) -> Outcome {
-    if begun.is_empty() {
-        return outcome;
-    }
-    match outcome {
-        Outcome::Pushed(some) => begun.extend(some),
-        // These would say that nothing was changed.
-        Outcome::LimitReached(why) | Outcome::Invalid(why) => {
-            begun.extend(std::iter::repeat_n(Pushed::Refused(why), rest.items()));
+/// What became of the jobs that were taken off the first command that is left.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Begun {
+    pushed: Vec<Pushed>,
+    settled: Vec<Settled>,
+    moved: u64,
+}
+
+impl Begun {
+    /// The outcome of the whole command, from that of the `rest`.
+    fn joined(mut self, rest: &Command, outcome: Outcome) -> Outcome {
+        if self == Self::default() {
+            return outcome;
         }
-        Outcome::Popped(_) | Outcome::Settled(_) | Outcome::Set | Outcome::Moved(_) => {}
+        match outcome {
+            Outcome::Pushed(some) => self.pushed.extend(some),
+            Outcome::Settled(some) => return Outcome::Settled([self.settled, some].concat()),
+            Outcome::Moved(some) => return Outcome::Moved(self.moved + some),
+            // These would say that nothing was changed.
+            Outcome::LimitReached(why) | Outcome::Invalid(why) if !self.pushed.is_empty() => {
+                self.pushed.extend(std::iter::repeat_n(Pushed::Refused(why), rest.items()));
+            }
+            Outcome::LimitReached(_) | Outcome::Invalid(_) | Outcome::Popped(_) | Outcome::Set => {
+                return outcome;
+            }
+        }
+        Outcome::Pushed(self.pushed)
     }
-    Outcome::Pushed(begun)
 }
 
 /// The answers that a queue has in Redis for repeated requests. A call without commands frees

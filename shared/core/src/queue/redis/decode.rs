@@ -9,6 +9,8 @@ use crate::queue::{
 };
 use crate::redis::reply::{Read, Reply};
 
+const NO_MEMORY: &str = "Redis is out of memory";
+
 /// The result of a call of the command script.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Done {
@@ -29,7 +31,7 @@ pub struct Done {
     /// executed.
     pub full: bool,
     /// The call has had enough to do, and left commands to the next one. They have no outcome; the
-    /// last outcome may be that of the first jobs of a push.
+    /// last outcome may be that of only the first jobs of its command.
     pub again: bool,
 }
 
@@ -38,6 +40,11 @@ pub struct Done {
 /// # Errors
 /// A reply that the script never sends; the text is for the log. It is unknown what the call did.
 pub fn decode(commands: &[Command], reply: Reply) -> Result<Done, String> {
+    decode_piece(commands, reply).map(|(done, _)| done)
+}
+
+/// The same, and the rest of the last command with an outcome, if it has left dead letters to move.
+pub(super) fn decode_piece(commands: &[Command], reply: Reply) -> Read<(Done, Option<Command>)> {
     let [now, woken, ready, due, answers, happened] = reply.array()?;
     let [acked, expired, died, outlived] = happened.array()?;
     let now_ms = now.count()?;
@@ -48,7 +55,7 @@ pub fn decode(commands: &[Command], reply: Reply) -> Result<Done, String> {
         }
     };
     let runs = runs(commands);
-    let mut full = false;
+    let (mut full, mut rest) = (false, None);
     // The number of outcomes, if commands are left.
     let mut ends = None;
     if answers == Reply::Bytes(b"full".to_vec()) {
@@ -63,20 +70,19 @@ pub fn decode(commands: &[Command], reply: Reply) -> Result<Done, String> {
         }
         ends = runs.get(answers.len()).and_then(|run| run.places.first().copied());
         for (run, answer) in runs.iter().zip(answers) {
-            if run.kind == Kind::Push && answer == Reply::Bytes(b"memory".to_vec()) {
-                full = true;
-                let refusal = || Outcome::LimitReached("Redis is out of memory".to_owned());
-                run.places.iter().for_each(|place| set(*place, refusal()));
-                continue;
-            }
+            let (answer, left) = piece(run, commands, answer)?;
             let of_run = outcomes_of(run, commands, answer, now_ms)?;
-            let cut = cut_at(run, commands, &of_run);
+            full |= of_run.iter().any(|outcome| matches!(outcome, Outcome::LimitReached(_)));
+            let mut cut = cut_at(run, commands, &of_run);
+            if left.is_some() {
+                (cut, rest) = (run.places.first().map(|place| place + 1), left);
+            }
             run.places.iter().zip(of_run).for_each(|(place, outcome)| set(*place, outcome));
             ends = cut.or(ends);
         }
     }
     outcomes.truncate(ends.unwrap_or(commands.len()));
-    Ok(Done {
+    let done = Done {
         outcomes,
         ready: ready.count()?,
         next_due_ms: due.count_or_none()?,
@@ -90,12 +96,26 @@ pub fn decode(commands: &[Command], reply: Reply) -> Result<Done, String> {
         },
         full,
         again: ends.is_some(),
-    })
+    };
+    Ok((done, rest))
 }
 
-/// Whether that is the outcome of only the first jobs of a push.
+/// The answer to a run, and the command that goes on if it has left dead letters to move.
+fn piece(run: &Run, commands: &[Command], answer: Reply) -> Read<(Reply, Option<Command>)> {
+    if run.kind != Kind::Single || !matches!(answer, Reply::List(_)) {
+        return Ok((answer, None));
+    }
+    let [moved, through, left] = answer.array()?;
+    let through = usize::try_from(through.count()?).unwrap_or(usize::MAX);
+    let left = u32::try_from(left.count()?).unwrap_or(u32::MAX);
+    let command = run.places.first().and_then(|place| commands.get(*place));
+    Ok((moved, command.and_then(|command| command.rest(through, left))))
+}
+
+/// Whether that is the outcome of only the first jobs of a push or an ack.
 pub(super) fn is_partial(command: &Command, outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Pushed(jobs) if jobs.len() < command.items())
+        || matches!((command, outcome), (Command::Ack { receipts }, Outcome::Settled(some)) if some.len() < receipts.len())
 }
 
 /// The number of commands that have an outcome, if the call has ended within this run.
@@ -120,10 +140,9 @@ fn outcomes_of(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read
             let mut letters = letters.iter();
             in_run
                 .map(|command| {
-                    let jobs = letters.by_ref().take(command.items());
-                    jobs.map(|letter| pushed(*letter, &limit)).collect::<Read<_>>()
+                    let jobs: Vec<u8> = letters.by_ref().take(command.items()).copied().collect();
+                    push(command, &jobs, &limit)
                 })
-                .map(|list| list.map(Outcome::Pushed))
                 .collect()
         }
         Kind::Ack | Kind::Settle => {
@@ -164,9 +183,18 @@ fn single(command: &Command, count: u64) -> Outcome {
     if moves { Outcome::Moved(count) } else { Outcome::Set }
 }
 
+/// A push that lacks memory is refused as a whole, unless an earlier attempt has added some of its jobs.
+fn push(command: &Command, letters: &[u8], limit: &str) -> Read<Outcome> {
+    if letters.len() == command.items() && letters.contains(&b'm') && !letters.contains(&b'c') {
+        return Ok(Outcome::LimitReached(NO_MEMORY.to_owned()));
+    }
+    letters.iter().map(|letter| pushed(*letter, limit)).collect::<Read<_>>().map(Outcome::Pushed)
+}
+
 fn pushed(letter: u8, limit: &str) -> Read<Pushed> {
     Ok(match letter {
         b'c' => Pushed::Created,
+        b'm' => Pushed::Refused(NO_MEMORY.to_owned()),
         b'f' => Pushed::Refused(full_text(limit)),
         other => Pushed::Duplicate { state: state(other)? },
     })

@@ -22,7 +22,8 @@
 --   x    ZSET    MEMBER -> died ms
 --   tW.N HASH    id -> token8, until8: acknowledged, with `until` in the N-th slice of W ms
 --   pHEX STRING  until8 claimed1, then token8 id of each job that the pop request HEX was given
---   aN   HASH    key16 -> what was answered to a command that is carried out once, in the N-th slice
+--   aN   HASH    key16 -> what was answered to a command that is carried out once, in the N-th slice;
+--                key16 and `+` -> what a command that moves dead letters has left
 --   n    nothing: a key that is named and never there
 --
 -- `w` and `t` have a field without a name and with a long value beside: a hash with one is a table,

@@ -32,18 +32,36 @@ end
 
 local PART = { P = 'push', T = 'pop', S = 'settle' }
 
--- A single command: its answer is a number.
+-- The answer to a single command: a number. If dead letters are left to move, the call ends, and says with the number
+-- where the next one goes on.
+local function answer_of(count, rest)
+  if not rest then return count end
+  local through, left = unpackb('>I4I4', rest)
+  if left == 0 then return count end
+  work = WORK_MAX
+  return { count, through, left }
+end
+
+-- What may be left after a piece that a node of an earlier version has moved: it keeps only the number.
+local function rest_after(count, at)
+  local wanted, named = tonumber(ARGV[at]), tonumber(ARGV[at + 1])
+  if named > 0 then wanted = min(wanted, named) end
+  return count > 0 and pack('>I4I4', 0, max(wanted - count, 0))
+end
+
 local function single(letter, at)
   work = work + MOVED
-  if not keys then return need('set')[letter](at) end
-  local once, after = need('once'), at - 1 + passed
-  local names = once.names()
-  local before = once.known(names)[names[1]]
-  if before then return tonumber(before), after end
-  local count
-  count, after = need('set')[letter](at)
-  once.keep({ names[1], integer(count) })
-  return count, after
+  local once = keys and need('once')
+  local name = once and once.names()[1]
+  local known = once and once.known({ name, name .. '+' })
+  if known and known[name] then
+    local count = tonumber(known[name])
+    local rest = (letter == 'D' or letter == 'X') and (known[name .. '+'] or rest_after(count, at))
+    return answer_of(count, rest), at - 1 + passed
+  end
+  local count, after, rest = need('set')[letter](at)
+  if once then once.keep({ name, integer(count), rest and name .. '+', rest }) end
+  return answer_of(count, rest), after
 end
 
 -- One run: its answer, and where the next one begins.
@@ -85,7 +103,7 @@ end
 if s.lists >= UNTRIMMED and (work >= WORK_MAX or not need('dead').trim_all()) then return close({}) end
 local answers, at = {}, 4
 -- A run may be as much work as a call, so it does not follow on much.
-while at <= #ARGV and work < WORK_MAX / 2 do
+while at <= #ARGV and work < WORK_MAX / 2 and s.lists < UNTRIMMED do
   answers[#answers + 1], at = run(ARGV[at], at + 1)
 end
 return close(answers)

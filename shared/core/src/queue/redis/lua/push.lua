@@ -56,14 +56,10 @@ parts.push = function()
   end
 
   -- `count`, then for each job `id delay4 HEAD-from-priority` and `id text, headers, payload`. Gives a
-  -- letter per job: created, where the duplicate is (r, z, l, x, o for done), full; and the limit. It ends early only
-  -- if the jobs that are there make much work: those that are left have no letter.
+  -- letter per job: created, where the duplicate is (r, z, l, x, o for done), full, no memory; and the limit. It ends
+  -- early only if the jobs that are there make much work: those that are left have no letter.
   local function push(at)
     local count = tonumber(ARGV[at])
-    if full then
-      keys = nil
-      return 'memory', at + 1 + count * 2
-    end
     local ids, answers, bytes = {}, {}, 0
     for n = 1, count do ids[n] = sub(ARGV[at + n * 2 - 1], 1, 16) end
     local live = call('HLEN', B)
@@ -94,7 +90,10 @@ parts.push = function()
       if before ~= '' and sub(before, place, place) == 'c' then
         answer = 'c'
       elseif answer then
-        s.duplicates = s.duplicates + 1
+        -- Without memory the push may be refused for its other jobs, and come again and again.
+        if not full then s.duplicates = s.duplicates + 1 end
+      elseif full then
+        answer = 'm'
       else
         local full = limits.jobs > 0 and live >= limits.jobs
         -- Two for one: a limit that was lowered is reached step by step. The first format drops one.
@@ -113,7 +112,8 @@ parts.push = function()
         end
       end
       answers[n] = answer
-      local stops = work >= WORK_MAX
+      -- Nothing can be dropped from lists that are not trimmed: the next call does that first.
+      local stops = work >= WORK_MAX or s.lists >= UNTRIMMED
       if names[command] and (n + 1 == first or stops) then
         local letters = sub(before .. string.rep('-', skipped), 1, skipped)
           .. concat(answers, '', first - items[command], n) .. sub(before, place + 1)

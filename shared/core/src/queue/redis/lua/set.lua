@@ -1,29 +1,36 @@
 -- Commands that set or move.
 
 parts.set = function()
-  -- Dead letters by id, or the oldest: ids and their values, each once, and not many more than a call may
-  -- move. Whoever asked for more asks again.
+  -- Dead letters by id, or the oldest: ids and their values, each once, and not many more than a call may move.
+  -- And what the next call goes on with: how many of the named ids are gone through, and how many letters are left
+  -- to move. A letter that has died again by then is not among them.
   local function dead_letters(at)
-    local most, count = min(tonumber(ARGV[at]), MOVED_JOBS), tonumber(ARGV[at + 1])
-    local ids, seen, chosen = {}, {}, {}
+    local wanted, count = tonumber(ARGV[at]), tonumber(ARGV[at + 1])
+    local most = min(wanted, MOVED_JOBS)
+    local ids, places, seen, chosen = {}, {}, {}, {}
     if count > 0 then
-      for place = at + 2, at + 1 + count do
-        if #ids == most then break end
-        if call('HEXISTS', D, ARGV[place]) == 1 then ids[#ids + 1] = ARGV[place] end
+      for n = 1, count do
+        -- One more than is moved tells that some are left.
+        if #ids == min(wanted, most + 1) then break end
+        local id = ARGV[at + 1 + n]
+        if call('HEXISTS', D, id) == 1 then ids[#ids + 1], places[#places + 1] = id, n end
       end
+      ids[most + 1] = nil
       work = work + count * SEEN
     else
+      wanted = min(wanted, call('ZCARD', X))
       for n, member in ipairs(call('ZRANGE', X, 0, most - 1)) do ids[n] = id_of(member) end
     end
     cut_to_fit(ids, D, WORK_MAX - work, MOVED)
     for _, id in ipairs(ids) do
       if not seen[id] then chosen[#chosen + 1], seen[id] = id, true end
     end
-    return chosen, fetch('HMGET', D, chosen), at + 2 + count
+    local left = (count == 0 or #places > #ids) and wanted - #ids or 0
+    return chosen, fetch('HMGET', D, chosen), at + 2 + count, pack('>I4I4', places[#ids] or 0, left)
   end
 
   local function redrive(at)
-    local ids, letters, after = dead_letters(at)
+    local ids, letters, after, rest = dead_letters(at)
     local records = {}
     for n, id in ipairs(ids) do
       local _, _, marks, record = open_dead(letters[n])
@@ -44,11 +51,11 @@ parts.set = function()
     flush()
     s.redriven = s.redriven + #ids
     woken = woken or #ids > 0
-    return #ids, after
+    return #ids, after, rest
   end
 
   local function purge_dead(at)
-    local ids, letters, after = dead_letters(at)
+    local ids, letters, after, rest = dead_letters(at)
     local records = {}
     for n in ipairs(ids) do
       local _
@@ -56,7 +63,7 @@ parts.set = function()
     end
     need('dead').unbury(ids, records)
     s.purged = s.purged + #ids
-    return #ids, after
+    return #ids, after, rest
   end
 
   local function purge(at)

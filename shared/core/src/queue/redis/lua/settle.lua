@@ -6,19 +6,24 @@ local function marks_of(ids)
   return fetch('HMGET', M, ids)
 end
 
--- ack: `count, receipts`. Letters as above.
+-- ack: `count, receipts`. Gives a letter per receipt: done, stale. Once enough is freed nothing is done with those
+-- that are left, which have no letter.
 local function ack(at)
   local count = tonumber(ARGV[at])
   local ids, answers = {}, {}
   for place = 1, count do ids[place] = sub(ARGV[at + place], 9) end
   local held, marked = fetch('HMGET', W, ids), count > 0 and call('EXISTS', M) == 1
   local gone, stale, stale_at = {}, {}, {}
+  local freed, handled = 0, 0
   for place = 1, count do
+    if freed >= WORK_MAX * FREED then break end
+    handled = place
     local receipt, id, value = ARGV[at + place], ids[place], held[place]
     local token8 = sub(receipt, 1, 8)
     if value and not gone[id] and sub(value, 1, 8) == token8 then
       gone[id] = token8
-      s.bytes, s.acked = s.bytes - unpackb('>I4', value, 28), s.acked + 1
+      local size, headers = unpackb('>I4I2', value, 28)
+      s.bytes, s.acked, freed = s.bytes - size, s.acked + 1, freed + size + headers
       add('unlease', receipt)
       add('gone', id)
       remember_done(id, token8)
@@ -29,7 +34,7 @@ local function ack(at)
       stale[#stale + 1], stale_at[#stale_at + 1] = id, place
     end
   end
-  work = work + count * HANDLED
+  work = work + handled * HANDLED + freed / FREED
   -- A place in flight is free.
   woken = woken or (later.gone and limits.in_flight > 0)
   later.unhold = later.gone

@@ -13,6 +13,8 @@ local WORK_MAX = 524288
 -- What a job counts beside its bytes: one that is pushed, delivered or acknowledged; one whose delivery fails, or
 -- that goes to or from the dead letters; an entry of a list that is only looked at.
 local HANDLED, MOVED, SEEN = 512, 4096, 256
+-- So many bytes are freed in the time in which one is read or written.
+local FREED = 16
 local work = 0
 -- Jobs that one command takes from their consumers or out of the dead letters.
 local MOVED_JOBS = 125
