@@ -104,6 +104,13 @@ async fn each_dead_letter_is_moved_once_though_it_dies_again() {
             assert_eq!(bench.run_against_a_worker(&redrive), (moved.clone(), all.clone()));
             assert_eq!(bench.run_against_a_worker(&redrive), (moved, Vec::new()), "repeated");
         }
+        // Nodes of earlier versions ask for one more piece, under the next key.
+        let oldest = |key| Command::Once {
+            key,
+            command: Box::new(Command::Redrive { ids: Vec::new(), max: 1 }),
+        };
+        assert_eq!(bench.run_against_a_worker(&oldest(0xffff)).0, [Outcome::Moved(1)]);
+        assert_eq!(bench.run(&[oldest(0x1_0000)]), [Outcome::Moved(0)]);
         let purge = |max| Command::PurgeDead { ids: Vec::new(), max };
         let outcomes = bench.run(&[Command::Resume, purge(20), purge(1_000), Command::Resume]);
         let (some, others) = (Outcome::Moved(20), Outcome::Moved(count - 20));
