@@ -1,7 +1,7 @@
 //! The procedures of `docs/operations.md`, followed as they stand after the damage was done.
 //!
 //! What cannot be run here has an equivalent: `systemctl` stops and starts the test's own processes; the folders
-//! of the units and of Redis are the test's; `redis-cli` and `docker/redis-data` are told the port of the
+//! of the units and of Redis are the test's; `docker/redis-data` is told the port of the
 //! test's server; `copytruncate` of logrotate is `cp` and `truncate`.
 #![expect(
     clippy::unwrap_used,
@@ -322,9 +322,9 @@ async fn redis_is_moved() {
     queue.spawn_all().await;
     put(&queue, Role::Queue).await;
     let commands = steps(REDIS_MOVED)
-        .replace("old-redis 6379", &format!("127.0.0.1 {}", old.port()))
-        .replace("-h old-redis", &format!("-p {}", old.port()))
-        .replace("-h new-redis", &format!("-p {}", new.port()));
+        .replace("docker/redis-data", &root().join("docker/redis-data").display().to_string())
+        .replace("old-redis:6379", &format!("localhost:{}", old.port()))
+        .replace("new-redis:6379", &format!("localhost:{}", new.port()));
     shell(queue.folder(), "", &commands);
     queue.node(0).kill();
     queue.node(0).edit(&from, &to);

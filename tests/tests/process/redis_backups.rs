@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use dsync_core::node::Role;
+use dsync_tests::process::redis_sets::{Shards, replica_of};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
 use dsync_tests::source::root;
 use tempfile::TempDir;
@@ -47,6 +48,22 @@ fn set(redis: &Redis, value: &str) {
 
 fn get(redis: &Redis) -> Option<String> {
     redis::cmd("GET").arg("dsync:k").query(&mut redis.connection()).unwrap()
+}
+
+async fn nodes(redis: &Redis) -> Cluster {
+    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
+    let role = Some(Role::Queue);
+    let mut nodes = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
+    nodes.spawn_all().await;
+    nodes
+}
+
+async fn has_done(nodes: &Cluster, command: &[&str], shows: &str) {
+    let done = async || {
+        let run = nodes.dsctl(command).await;
+        (run.code == 0 && run.stdout.contains(shows)).then_some(())
+    };
+    nodes.wait_until("Redis to serve", done).await;
 }
 
 /// All that is in a folder.
@@ -172,20 +189,6 @@ async fn init_adds_the_rights_for_a_backup_to_the_users_of_the_first_release() {
 /// that all data is lost restores it again, and loses what came since.
 #[tokio::test]
 async fn a_backup_that_is_restored_into_a_new_deployment_is_no_loss() {
-    async fn nodes(redis: &Redis) -> Cluster {
-        let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
-        let role = Some(Role::Queue);
-        let mut nodes = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
-        nodes.spawn_all().await;
-        nodes
-    }
-    async fn has_done(nodes: &Cluster, command: &[&str], shows: &str) {
-        let done = async || {
-            let run = nodes.dsctl(command).await;
-            (run.code == 0 && run.stdout.contains(shows)).then_some(())
-        };
-        nodes.wait_until("Redis to serve", done).await;
-    }
     let (lost, folder) = (server(&[]).await, TempDir::new().unwrap());
     has_done(&nodes(&lost).await, &["queue", "push", "q", "kept", "--id", "kept"], "").await;
     ends(&mut save(folder.path(), &lost), 0, "saved");
@@ -201,4 +204,112 @@ async fn a_backup_that_is_restored_into_a_new_deployment_is_no_loss() {
     assert!(!status.stdout.contains("has lost"), "{status}");
     let logged = new.nodes.first().unwrap().logged();
     assert!(!logged.contains("redis-emptied"), "{logged}");
+}
+
+/// Starts a node, and empties the server that `choose` returns. The backup of that server stays.
+async fn a_loss_is_not_saved<'a>(lines: String, choose: impl Fn() -> Option<&'a Redis>) {
+    let role = Some(Role::Queue);
+    let mut nodes = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
+    nodes.spawn_all().await;
+    has_done(&nodes, &["queue", "push", "q", "kept"], "").await;
+    let redis = nodes.wait_until("the keys of the node", async || choose()).await;
+    let folder = TempDir::new().unwrap();
+    let here = folder.path();
+    ends(&mut save(here, redis), 0, "saved");
+    let (before, good) = (contents(here), fs::read(here.join("redis.rdb")).unwrap());
+    run(redis, "FLUSHALL");
+    has_done(&nodes, &["cluster", "status", "-o", "json"], "has lost all its data").await;
+    ends(&mut save(here, redis), 1, "has lost all its data");
+    assert_eq!(contents(here), before);
+    ends(save(here, redis).env("FORCE", "1"), 0, "saved");
+    assert_eq!(fs::read(here.join("redis.rdb.previous")).unwrap(), good);
+    assert_ne!(fs::read(here.join("redis.rdb")).unwrap(), good);
+}
+
+#[tokio::test]
+async fn a_server_that_has_lost_its_data_is_not_saved() {
+    let redis = server(&[]).await;
+    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\nREDIS_DB=3\n", redis.port());
+    a_loss_is_not_saved(lines, || Some(&redis)).await;
+}
+
+/// Another master has the list of losses.
+#[tokio::test]
+async fn a_master_of_a_cluster_that_has_lost_its_data_is_not_saved() {
+    let shards = Shards::start().await;
+    let is_marked = |redis: &Redis| {
+        let mut exists = redis::cmd("EXISTS");
+        exists.arg("dsync:marked:{dsync:store}").query(&mut redis.connection()).unwrap_or(false)
+    };
+    let other = (shards.master_of("dsync:lost").unwrap() + 1) % 3;
+    let choose = || shards.servers.get(other).filter(|_| shards.servers.iter().any(is_marked));
+    a_loss_is_not_saved(shards.lines(), choose).await;
+}
+
+fn run(redis: &Redis, words: &str) {
+    let mut command = redis::Cmd::new();
+    command.arg(words.split(' ').collect::<Vec<_>>()).exec(&mut redis.connection()).unwrap();
+}
+
+fn is_master(redis: &Redis) -> bool {
+    let info: String = redis::cmd("INFO").query(&mut redis.connection()).unwrap();
+    info.contains("role:master")
+}
+
+fn step(verb: &str, old: &Redis, new: &Redis) -> Command {
+    let [old, new] = [old, new].map(|redis| format!("127.0.0.1:{}", redis.port()));
+    script(&root(), &[verb, &old, &new])
+}
+
+#[tokio::test]
+async fn a_move_whose_new_server_was_restarted_changes_nothing() {
+    let (old, mut new) = (server(&[]).await, server(&[]).await);
+    set(&old, "first");
+    ends(&mut step("follow", &new, &old), 1, "not a master with keys");
+    ends(step("follow", &old, &old).env("FORCE", "1"), 1, "are one server");
+    set(&new, "own");
+    ends(&mut step("follow", &old, &new), 1, "has keys");
+    ends(step("follow", &old, &new).env("FORCE", "1"), 0, "follows");
+    new.kill9();
+    new.restart().await;
+    set(&old, "last");
+    ends(&mut step("move", &old, &new), 1, "does not follow");
+    assert!(is_master(&old));
+
+    // The old server would prefer a replica that it has had for longer.
+    let other = Redis::start(replica_of(old.port())).await;
+    ends(&mut step("follow", &old, &other), 0, "follows");
+    ends(step("follow", &old, &new).env("FORCE", "1"), 0, "follows");
+    ends(&mut step("move", &old, &new), 0, "is shut down");
+    assert!(is_master(&new) && !is_master(&other));
+    assert_eq!(get(&new).as_deref(), Some("last"));
+}
+
+#[tokio::test]
+async fn a_move_without_the_rights_or_the_password_ends() {
+    let (old, new) = (server(&[]).await, server(&[]).await);
+    set(&old, "first");
+    for redis in [&old, &new] {
+        run(redis, "ACL SETUSER dsync on >word ~* +@all -@admin -@dangerous +info");
+        run(redis, "ACL SETUSER admin on >word ~* &* +@all");
+        run(redis, "CONFIG SET masteruser admin");
+        run(redis, "CONFIG SET masterauth wrong");
+    }
+    let step = |verb, user, timeout| {
+        let mut step = step(verb, &old, &new);
+        step.args(["--user", user]).env("REDISCLI_AUTH", "word").env("TIMEOUT", timeout);
+        step
+    };
+    ends(&mut step("follow", "dsync", "60"), 1, "needs +@admin");
+    ends(&mut step("follow", "admin", "1"), 1, "masterauth");
+    run(&new, "CONFIG SET masterauth word");
+    ends(&mut step("follow", "admin", "60"), 0, "follows");
+    ends(&mut step("move", "dsync", "60"), 1, "refuses FAILOVER");
+    ends(&mut step("move", "admin", "2"), 1, "was not shut down");
+    assert!(is_master(&old) && !is_master(&new));
+    set(&old, "last");
+    run(&old, "CONFIG SET masterauth word");
+    ends(&mut step("follow", "admin", "60"), 0, "follows");
+    ends(&mut step("move", "admin", "60"), 0, "is shut down");
+    assert_eq!(get(&new).as_deref(), Some("last"));
 }
