@@ -9,7 +9,7 @@ use super::{Ctx, survey, upgrade_view, view};
 pub(super) async fn run(ctx: &Ctx) -> Result<Exit> {
     let said = survey::node_infos(ctx).await?;
     let told = survey::upgrade::upgrades(ctx, &said, None).await;
-    let upgrades: Vec<_> = told.into_iter().map(|one| one.upgrade).collect();
+    let upgrades: Vec<_> = told.into_iter().flatten().map(|one| one.upgrade).collect();
     ctx.out.show(&upgrade_view::unfinished(view::status(&said), &upgrades))?;
     Ok(if said.iter().any(|one| one.answer.is_ok()) { Exit::Done } else { Exit::Unavailable })
 }

@@ -17,14 +17,19 @@ use super::{Ctx, survey, unexpected, upgrade_view};
 /// Shows which formats the nodes support, or activates the latest one.
 pub(super) async fn run(args: &Upgrade, ctx: &Ctx) -> Result<Exit> {
     let said = survey::node_infos(ctx).await?;
-    let mut told = upgrades(ctx, &said, args.role).await;
-    if told.is_empty() {
+    let (mut told, mut refused) = (Vec::new(), Vec::new());
+    for answer in upgrades(ctx, &said, args.role).await {
+        match answer {
+            Ok(one) => told.push(one),
+            Err(fault) => refused.push(Failure::from(fault)),
+        }
+    }
+    if told.is_empty() && refused.is_empty() {
         let whose = args.role.map_or_else(String::new, |role| format!("{role} "));
         let text = format!("no {whose}node that answered supports formats");
         return Err(Failure::new(Code::Unavailable, text)
             .hint("nodes of an earlier version do not: upgrade them one by one"));
     }
-    let mut refused = Vec::new();
     if args.finish {
         for one in &mut told {
             match finish(one, ctx).await {

@@ -3,6 +3,7 @@
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
+use dsync_core::{Code, Fault};
 use futures::future::join_all;
 
 use crate::ctx::Ctx;
@@ -21,26 +22,49 @@ pub(crate) struct Told {
 }
 
 /// Asks nodes of each role, or of one role, until one can tell the progress. Nodes of the first
-/// version cannot, so a role that has only such nodes is left out.
+/// version cannot, so a role that has only such nodes is left out. For a role whose other nodes fail,
+/// the result is the fault of the first.
 pub(crate) async fn upgrades(
     ctx: &Ctx,
     said: &[NodeReply<NodeInfo>],
     only: Option<Role>,
-) -> Vec<Told> {
+) -> Vec<Result<Told, Fault>> {
     let roles = [Role::Lock, Role::Queue, Role::Cache].into_iter();
     let roles = roles.filter(|role| only.is_none_or(|only| only == *role));
     let told = roles.map(async |role| {
         let its = said.iter().filter(|one| one.answer.as_ref().is_ok_and(|i| i.role == role));
+        let mut failed = None;
         for one in its {
-            let answer = ask(ctx, &one.known, AdminRequest::Formats).await;
-            if let Ok(AdminReply::Formats(upgrade)) = answer {
-                let latest = upgrade.goal();
-                let is_earlier = upgrade.latest < latest;
-                let upgrade = Upgrade { latest, ..*upgrade };
-                return Some(Told { by: one.known.clone(), upgrade, is_earlier });
+            match ask(ctx, &one.known, AdminRequest::Formats).await {
+                Ok(AdminReply::Formats(upgrade)) => {
+                    let latest = upgrade.goal();
+                    let is_earlier = upgrade.latest < latest;
+                    let upgrade = Upgrade { latest, ..*upgrade };
+                    return Some(Ok(Told { by: one.known.clone(), upgrade, is_earlier }));
+                }
+                Err(fault) if is_outage(&fault) => {
+                    failed.get_or_insert_with(|| explained(one, fault));
+                }
+                Ok(_) | Err(_) => {}
             }
         }
-        None
+        failed.map(Err)
     });
     join_all(told).await.into_iter().flatten().collect()
+}
+
+/// The node knows the request, but cannot answer it now.
+fn is_outage(fault: &Fault) -> bool {
+    matches!(fault.code, Code::Unavailable | Code::Timeout)
+        && !fault.message.contains("earlier version")
+}
+
+/// Adds the problems of the node, because a timeout does not tell what it waits for.
+fn explained(one: &NodeReply<NodeInfo>, fault: Fault) -> Fault {
+    let problems = one.answer.iter().flat_map(|info| &info.problems);
+    let more = problems.filter(|problem| !fault.message.contains(*problem));
+    let why: Vec<&str> = [&fault.message].into_iter().chain(more).map(String::as_str).collect();
+    let node = one.known.label();
+    let message = format!("{node} cannot report its formats: {}", why.join("; "));
+    Fault { code: Code::Unavailable, message, ..fault }
 }
