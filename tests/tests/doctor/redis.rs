@@ -200,3 +200,52 @@ async fn a_queue_that_counts_what_it_does_not_have() {
         Diagnosis::with(&endpoints, arguments).await.expect("degraded", "DS-QUEUE-001", "");
     }
 }
+
+/// Waits until the doctor has a finding, and no other, with that summary.
+async fn finds(cluster: &Cluster, id: &str, summary: &str) {
+    let found = async || {
+        let report = Diagnosis::with(&cluster.endpoints(), &["doctor", "cluster", "redis"]).await;
+        let root = report.document["root_cause"]["summary"] == summary;
+        (root && report.findings().len() == 1).then_some(report)
+    };
+    let report = cluster.wait_until(summary, found).await;
+    assert_eq!((report.verdict.as_str(), report.root().0.as_str()), ("failed", id));
+}
+
+#[tokio::test]
+async fn a_redis_that_has_lost_its_data() {
+    let mut redis = Redis::start(safe()).await;
+    let mut cluster = nodes(redis.port());
+    start(&mut cluster).await;
+    let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
+    Diagnosis::with(&cluster.endpoints(), &healthy).await.expect_healthy();
+    redis::cmd("FLUSHALL").exec(&mut redis.connection()).expect("it is emptied");
+    let summary = format!("the Redis at 127.0.0.1:{} has lost all its data", redis.port());
+    finds(&cluster, "DS-REDIS-016", &summary).await;
+    redis.kill9();
+    redis.restart().await;
+    Diagnosis::with(&cluster.endpoints(), &healthy).await.expect_healthy();
+}
+
+/// The server in the settings is healthy.
+#[tokio::test]
+async fn a_master_of_a_redis_cluster_that_stops() {
+    let mut shards = Shards::start_with(0, &["--cluster-node-timeout", "60000"]).await;
+    let at = shards.master_of("dsync:formats").expect("a master");
+    let lines = format!("REDIS_CLUSTER=127.0.0.1:{}\n", shards.servers[(at + 1) % 3].port());
+    let role = Some(Role::Queue);
+    let mut cluster = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
+    start(&mut cluster).await;
+    let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
+    Diagnosis::with(&cluster.endpoints(), &healthy).await.expect_healthy();
+    let master = &mut shards.servers[at];
+    let summary =
+        format!("the master 127.0.0.1:{} of the Redis Cluster does not answer", master.port());
+    master.stop();
+    finds(&cluster, "DS-REDIS-001", &summary).await;
+    let upgrade = cluster.dsctl(&["cluster", "upgrade"]).await;
+    assert!(upgrade.code == 69 && upgrade.stderr.contains(&summary), "{upgrade}");
+    master.kill9();
+    looks_are_old().await;
+    finds(&cluster, "DS-REDIS-001", &summary).await;
+}

@@ -28,6 +28,9 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
     let silent = seen.nodes.iter().filter(uses).filter(|node| node.redis.is_none());
     let silent: Vec<String> = silent.map(|node| node.node.clone()).collect();
     let mut found: Vec<Check> = Vec::new();
+    for check in seen.nodes.iter().flat_map(reported) {
+        merge(&mut found, check);
+    }
     if !silent.is_empty() {
         let text = format!("the Redis of {} was not checked: no answer in time", list(&silent));
         found.push(Check::unknown("DS-REDIS-001", text));
@@ -40,6 +43,12 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
     for (node, redis) in &users {
         let of_node = match redis.class {
             RedisClass::Ok => of_server(node, redis),
+            // The finding names the server that is at fault, which is not the one in the settings.
+            RedisClass::Refused | RedisClass::Timeout | RedisClass::Other
+                if is_explained(redis, &users) =>
+            {
+                Vec::new()
+            }
             RedisClass::Dns
             | RedisClass::Refused
             | RedisClass::Timeout
@@ -57,7 +66,7 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
     found.extend(several(&users));
     let good = users.iter().filter(|(_, redis)| redis.class == RedisClass::Ok);
     let (count, all) = (good.clone().count(), users.len());
-    if count == all && silent.is_empty() {
+    if count == all && found.iter().all(|check| check.id != "DS-REDIS-001") {
         let valkey =
             good.clone().find_map(|(_, redis)| redis.version.as_deref()?.strip_suffix(VALKEY));
         let valkey = valkey.map_or(String::new(), |version| format!(" (Valkey {version})"));
@@ -80,6 +89,60 @@ fn merge(found: &mut Vec<Check>, check: Check) {
         }
         None => found.push(check),
     }
+}
+
+/// What a node has found out by itself about single servers, while it used them.
+fn reported(node: &NodeSeen) -> Vec<Check> {
+    let detail = node.redis.iter().map(|redis| &redis.detail);
+    let mut found: Vec<Check> = Vec::new();
+    for said in node.problems.iter().chain(detail) {
+        let is_new = |new: &Check| found.iter().all(|old| old.summary != new.summary);
+        if let Some(check) = problem(said).filter(is_new) {
+            found.push(check.at(&node.node).because(format!("{}: {said}", node.node)));
+        }
+    }
+    found
+}
+
+/// The finding for a problem in the words of a node.
+fn problem(said: &str) -> Option<Check> {
+    let before = |words: &str| said.split_once(words)?.0.rsplit(' ').next();
+    let after = |words: &str| {
+        Some(said.split_once(words)?.1.split(' ').next()?.trim_end_matches([':', ',', ';']))
+    };
+    if let Some(at) = after("cannot follow the Sentinel at ") {
+        let text = format!("failovers of the Sentinel at {at} are not heard in time");
+        return Some(Check::warn("DS-REDIS-017", text).fix(format!(
+            "check that the Sentinel at {at} runs, that the nodes reach it, and that they may \
+             SUBSCRIBE there"
+        )));
+    }
+    if let Some(at) = before(" has lost all its data") {
+        let text = format!("the Redis at {at} has lost all its data");
+        return Some(Check::fail("DS-REDIS-016", text).fix(format!(
+            "restore a backup of {at} (\"Back up and restore\" in docs/operations.md); to go on \
+             without its data, restart it with its present files"
+        )));
+    }
+    if let Some(at) = before(" of the Redis Cluster does not answer") {
+        let text = format!("the master {at} of the Redis Cluster does not answer");
+        return Some(Check::fail("DS-REDIS-001", text).fix(format!(
+            "start the Redis at {at}, or check its log and the network to it; if it is gone, \
+             promote its replica"
+        )));
+    }
+    let at = after("Sentinel is replacing the master at ")?;
+    let text = format!("Sentinel has not finished replacing the master at {at}");
+    Some(Check::fail("DS-REDIS-001", text).fix(
+        "if it lasts, check the log of Sentinel, and the replica that it promotes; Sentinel gives \
+         up after its failover-timeout",
+    ))
+}
+
+/// A node that uses this Redis has reported which server keeps it from answering.
+fn is_explained(redis: &RedisSeen, users: &[(&NodeSeen, &RedisSeen)]) -> bool {
+    let same = users.iter().filter(|(_, other)| other.address == redis.address);
+    same.flat_map(|(node, _)| reported(node)).any(|check| check.id == "DS-REDIS-001")
 }
 
 fn host(address: &str) -> &str {

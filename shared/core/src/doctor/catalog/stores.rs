@@ -122,6 +122,23 @@ pub(super) const CHECKS: &[Entry] = &[
          take each other's jobs. Give each cluster its own REDIS_DB, or its own Redis.",
     ),
     check(
+        "DS-REDIS-016",
+        Redis,
+        29,
+        "Redis has its data",
+        "A node found nothing of what this server had: it was emptied, started without its files, \
+         or is a different server. Restore a backup. The finding ends when that server is \
+         restarted.",
+    ),
+    check(
+        "DS-REDIS-017",
+        Redis,
+        79,
+        "the nodes follow the Sentinels",
+        "A node cannot subscribe to a Sentinel, so it learns late of a failover that this one \
+         leads: writes that the old master acknowledges meanwhile are lost.",
+    ),
+    check(
         "DS-WRITE-001",
         Write,
         55,

@@ -227,3 +227,20 @@ fn a_redis_that_does_not_tell() {
     });
     assert_eq!(findings(&report(&seen)), []);
 }
+
+#[test]
+fn what_nodes_report_of_their_sentinels() {
+    let mut seen = with(|_| {});
+    seen.nodes[4].problems = vec!["cannot follow the Sentinel at s:26379: NOPERM".to_owned()];
+    let root = root_is(&seen, Verdict::Degraded, "DS-REDIS-017", Some("queue-2")).root_cause;
+    assert!(root.unwrap().fix.contains("Sentinel at s:26379 runs"));
+
+    let seen = with(|redis| {
+        redis.class = RedisClass::Other;
+        redis.detail = "Sentinel is replacing the master at m:1: writes wait".to_owned();
+    });
+    let report = root_is(&seen, Verdict::Failed, "DS-REDIS-001", Some("queue-1"));
+    assert_eq!(findings(&report).len(), 1, "{report:#?}");
+    let root = report.root_cause.unwrap();
+    assert!(root.summary.ends_with("at m:1") && root.fix.contains("log of Sentinel"), "{root:?}");
+}
