@@ -289,13 +289,6 @@ impl Shards {
         .await;
         let probe = format!("{key}:probe");
         until("its master to follow", || in_step(replica, &probe, 1)).await;
-        // A server that hears of two failovers in the wrong order may follow the wrong master.
-        let slots = |one: &Redis| ask(one.port(), "CLUSTER", &["SLOTS"]).ok();
-        until("all to know that", || {
-            let all: Vec<_> = self.servers.iter().map(slots).collect();
-            all.iter().all(|one| one.is_some() && Some(one) == all.first())
-        })
-        .await;
         self.wait().await;
     }
 

@@ -141,17 +141,15 @@ async fn sentinels_that_do_not_permit_all() {
 
 #[tokio::test]
 async fn planned_failovers_in_a_cluster_lose_nothing() {
-    let shards = Shards::start_with(
-        1,
-        &["--cluster-node-timeout", "2000", "--cluster-migration-barrier", "9"],
-    )
-    .await;
+    let shards = Shards::start_with(1, &["--cluster-node-timeout", "2000"]).await;
     let cluster = start(2, shards.lines()).await;
     let hand = hand(&cluster, "q");
     let done = AtomicBool::new(false);
     let operate = async {
-        for _ in 0..failovers() {
-            sleep(Duration::from_millis(500)).await;
+        for round in 0..failovers() {
+            // Within four node timeouts, a replica of Redis counts its last votes again, and is deposed.
+            sleep(Duration::from_millis(if round % 2 == 0 && round > 0 { 8_500 } else { 500 }))
+                .await;
             shards.fail_over(&key_of(&hand)).await;
         }
         done.store(true, Ordering::Relaxed);
