@@ -41,8 +41,14 @@ const OWNERS: [Owner; 9] = [
     Owner {
         what: "reads the environment or an .env file",
         words: &["env::var", "env::vars", "dotenvy::", "env::set_var"],
-        // The last one runs in the compiler.
-        owners: &["daemon/src/config", "cli/src/settings", "shared/commit"],
+        owners: &[
+            "daemon/src/config",
+            "cli/src/settings",
+            // Only for a program that calls `Client::from_env`.
+            "shared/rpc/src/client/connect.rs",
+            // It runs in the compiler.
+            "shared/commit",
+        ],
     },
     Owner {
         what: "prints",

@@ -10,6 +10,7 @@ use dsync_core::lock::Mode;
 use dsync_core::name::Name;
 
 pub(crate) use cache::{key_value, signed, ttl_of_key, version};
+pub(crate) use dsync::client::{endpoint, endpoints};
 pub(crate) use queue::{
     delay, error_text, header, job_id, lease, no_flag, point_in_time, receipt, some, ttl_of_job,
     whole,
@@ -112,33 +113,6 @@ pub(crate) fn request_id(text: &str) -> Result<u128, String> {
     }
 }
 
-/// `host:port` addresses, separated by commas, semicolons or spaces. A leading `http://` and a
-/// trailing slash are ignored.
-pub(crate) fn endpoints(text: &str) -> Result<Vec<String>, String> {
-    text.split(|c: char| matches!(c, ',' | ';') || c.is_whitespace())
-        .filter(|part| !part.is_empty())
-        .map(endpoint)
-        .collect()
-}
-
-/// One `host:port`.
-pub(crate) fn endpoint(text: &str) -> Result<String, String> {
-    let bare = text.trim();
-    let bare = bare.strip_prefix("http://").or_else(|| bare.strip_prefix("tcp://")).unwrap_or(bare);
-    let bare = bare.strip_suffix('/').unwrap_or(bare);
-    let bad = || format!("{text:?} is not an endpoint; write HOST:PORT, such as 127.0.0.1:8001");
-    let (host, port) = bare.rsplit_once(':').ok_or_else(bad)?;
-    let bracketed = host.starts_with('[') && host.ends_with(']');
-    let host_ok = !host.is_empty()
-        && (bracketed || !host.contains(':'))
-        && !host.contains('/')
-        && !host.chars().any(|c| c.is_control() || c.is_whitespace());
-    match port.parse::<u16>() {
-        Ok(number) if number > 0 && host_ok && !port.starts_with('+') => Ok(bare.to_owned()),
-        _ => Err(bad()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -198,19 +172,6 @@ mod tests {
         );
         for bad in ["", "0", "xyz", "+1", "123456789012345678901234567890123"] {
             assert!(request_id(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn endpoints_tolerate_what_people_paste() {
-        assert_eq!(
-            endpoints("a:1, http://b:2/ ,c:3 [::1]:4,"),
-            Ok(vec!["a:1".into(), "b:2".into(), "c:3".into(), "[::1]:4".into()])
-        );
-        for bad in
-            ["a", "a:", ":1", "a:0", "a:65536", "::1:8001", "https://a:1", "a:b:1", "a:+1", "a/b:1"]
-        {
-            assert!(endpoint(bad).is_err(), "{bad}");
         }
     }
 }

@@ -5,18 +5,18 @@
 //! ```
 #![expect(clippy::print_stdout, reason = "an example talks to its reader")]
 
-use std::sync::Arc;
+use std::error::Error;
 use std::time::Duration;
 
+use dsync::Client;
 use dsync::cache::{CacheClient, CacheError, Read, Set};
-use dsync::net::TcpNetwork;
-use dsync::{Client, ClientConfig};
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), CacheError> {
+async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
-    let here = cache_at(&args.next().unwrap_or_else(|| "127.0.0.1:7001".to_owned()));
-    let there = cache_at(&args.next().unwrap_or_else(|| "127.0.0.1:7002".to_owned()));
+    let mut node = |default: &str| Client::connect(args.next().as_deref().unwrap_or(default));
+    let here = CacheClient::new(&node("127.0.0.1:7001")?);
+    let there = CacheClient::new(&node("127.0.0.1:7002")?);
 
     let set = Set::new("ada").ttl(Duration::from_secs(60)).tag("examples")?;
     let changed = here.set("example/user", &set).await?;
@@ -30,7 +30,7 @@ async fn main() -> Result<(), CacheError> {
     match here.set("example/user", Set::new("bob").if_version(read.version)).await {
         Ok(changed) => println!("changed: version {}", changed.version),
         Err(CacheError::Unmet { version, .. }) => println!("somebody was faster: {version:?}"),
-        Err(other) => return Err(other),
+        Err(other) => return Err(other.into()),
     }
     tell(&there.get("example/user").await?);
 
@@ -54,13 +54,4 @@ async fn count(cache: &CacheClient, key: &str) -> Result<i64, CacheError> {
 fn tell(read: &Read) {
     let text = read.as_bytes().map(String::from_utf8_lossy);
     println!("{} has {text:?}, version {}, {:?}", read.served_by, read.version, read.source);
-}
-
-fn cache_at(endpoint: &str) -> CacheClient {
-    let config = ClientConfig {
-        endpoints: vec![endpoint.to_owned()],
-        connect_timeout: Duration::from_secs(1),
-        name: "example".to_owned(),
-    };
-    CacheClient::new(&Client::new(config, Arc::new(TcpNetwork)))
 }

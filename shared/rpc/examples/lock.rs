@@ -5,24 +5,18 @@
 //! ```
 #![expect(clippy::print_stdout, reason = "an example talks to its reader")]
 
-use std::sync::Arc;
+use std::error::Error;
 use std::time::Duration;
 
-use dsync::lock::{Acquire, FencingGuard, LockError, Session, SessionOptions};
-use dsync::net::TcpNetwork;
-use dsync::{Client, ClientConfig};
+use dsync::Client;
+use dsync::lock::{Acquire, FencingGuard, Session, SessionOptions};
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), LockError> {
+async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let endpoints = args.next().unwrap_or_else(|| "127.0.0.1:8001,127.0.0.1:8002".to_owned());
     let lock = args.next().unwrap_or_else(|| "deploy/prod".to_owned());
-    let config = ClientConfig {
-        endpoints: endpoints.split(',').map(str::to_owned).collect(),
-        connect_timeout: Duration::from_secs(1),
-        name: "example".to_owned(),
-    };
-    let client = Client::new(config, Arc::new(TcpNetwork));
+    let client = Client::connect(&endpoints)?;
 
     let session = Session::open(&client, SessionOptions::new("example")).await?;
     let how = Acquire::exclusive().wait(Duration::from_secs(20));
@@ -38,7 +32,7 @@ async fn main() -> Result<(), LockError> {
     }
 
     guard.release().await?;
-    session.close().await
+    Ok(session.close().await?)
 }
 
 async fn work(resource: &FencingGuard, token: dsync::lock::Token) {

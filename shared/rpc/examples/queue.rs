@@ -5,24 +5,18 @@
 //! ```
 #![expect(clippy::print_stdout, reason = "an example talks to its reader")]
 
-use std::sync::Arc;
+use std::error::Error;
 use std::time::Duration;
 
-use dsync::net::TcpNetwork;
-use dsync::queue::{Consumer, ConsumerOptions, Delivered, Failure, Job, Producer, QueueError};
-use dsync::{Client, ClientConfig};
+use dsync::Client;
+use dsync::queue::{Consumer, ConsumerOptions, Delivered, Failure, Job, Producer};
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), QueueError> {
+async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let endpoints = args.next().unwrap_or_else(|| "127.0.0.1:9001,127.0.0.1:9002".to_owned());
     let queue = args.next().unwrap_or_else(|| "mails".to_owned());
-    let config = ClientConfig {
-        endpoints: endpoints.split(',').map(str::to_owned).collect(),
-        connect_timeout: Duration::from_secs(1),
-        name: "example".to_owned(),
-    };
-    let client = Client::new(config, Arc::new(TcpNetwork));
+    let client = Client::connect(&endpoints)?;
 
     // The id is that of the thing that the job is about: whoever pushes it twice gets one job.
     let producer = Producer::new(&client, &queue)?;
@@ -44,7 +38,7 @@ async fn main() -> Result<(), QueueError> {
     println!("working on {queue} until Ctrl-C");
     let worked = consumer.run(work).await;
     waiting.abort();
-    worked
+    Ok(worked?)
 }
 
 /// Any error with `?` is tried again later; what can never work is rejected.

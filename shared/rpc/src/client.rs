@@ -27,10 +27,12 @@ use crate::connection::CallError;
 use crate::net::Net;
 use crate::preamble::{Hail, Plane};
 
+mod connect;
 mod link;
 mod route;
 mod trip;
 
+pub use connect::{endpoint, endpoints};
 use route::Routes;
 use trip::{CallInProgress, Failed, Verdict, no_endpoints};
 
@@ -68,7 +70,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client. It connects on the first call.
+    /// Creates a client with every setting given; [`Self::connect`] and [`Self::from_env`] are shorter.
+    /// It connects on the first call.
     pub fn new(config: ClientConfig, net: Net) -> Self {
         Self { routes: Arc::new(Routes::new(config, net, Plane::Client)), fail_fast: false }
     }

@@ -1,8 +1,8 @@
 //! Client library of dsync: locks, job queues and a coherent cache.
 //!
 //! Start with [`lock::Session`], [`queue::Producer`], [`queue::Consumer`] or
-//! [`cache::CacheClient`]; each module has an example. They share a [`Client`], which connects to
-//! the nodes. For a cluster that requires TLS and tokens, see [`secure`].
+//! [`cache::CacheClient`]; each module has an example. They share a [`Client`], which
+//! [`Client::connect`] or [`Client::from_env`] creates. For more on TLS and tokens, see [`secure`].
 //!
 //! # Compatibility
 //! A program that uses only what these pages document compiles with every later version that Cargo

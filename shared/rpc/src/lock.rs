@@ -2,20 +2,13 @@
 //! dropped.
 //!
 //! ```no_run
-//! # async fn example() -> Result<(), dsync::lock::LockError> {
-//! use std::sync::Arc;
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use std::time::Duration;
 //!
+//! use dsync::Client;
 //! use dsync::lock::{Acquire, Session, SessionOptions};
-//! use dsync::net::TcpNetwork;
-//! use dsync::{Client, ClientConfig};
 //!
-//! let config = ClientConfig {
-//!     endpoints: vec!["127.0.0.1:8001".into(), "127.0.0.1:8002".into()],
-//!     connect_timeout: Duration::from_secs(1),
-//!     name: "billing@host7".into(),
-//! };
-//! let client = Client::new(config, Arc::new(TcpNetwork));
+//! let client = Client::connect("127.0.0.1:8001,127.0.0.1:8002")?;
 //! let session = Session::open(&client, SessionOptions::new("billing@host7")).await?;
 //! let guard = session.acquire("invoices/2026", &Acquire::exclusive()).await?;
 //! tokio::select! {

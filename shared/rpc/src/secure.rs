@@ -9,7 +9,8 @@
 //!
 //! `dsctl context export` prints the values that a program needs: `authorities`, `token`, and with
 //! a CA of your own also `cluster`. Take all authorities: there are two while the secret is being
-//! changed.
+//! changed. [`Client::from_env`](crate::Client::from_env) takes them from the environment; from
+//! anywhere else:
 //!
 //! ```no_run
 //! # fn example(authorities: &[&str], token: &str, config: dsync::ClientConfig) -> Result<(), String> {

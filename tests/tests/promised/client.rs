@@ -45,6 +45,10 @@ fn client(config: ClientConfig, net: Net) -> Client {
     client
 }
 
+fn in_one_line() -> Result<Client, Fault> {
+    Client::from_env().or_else(|_| Client::connect("127.0.0.1:8001"))
+}
+
 async fn agreed(client: &Client) -> Result<(), Fault> {
     client.agree().await
 }

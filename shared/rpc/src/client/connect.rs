@@ -1,0 +1,202 @@
+//! A client in one line: from a list of endpoints, or from the variables that `dsctl` reads.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_core::{Code, Fault};
+
+use super::{Client, ClientConfig};
+use crate::net::{Net, TcpNetwork};
+use crate::secure::{Fingerprint, SecureNetwork, Token, Trust};
+
+/// Short against the timeout of a call, which must leave time to try other endpoints.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The name is sent in the greeting, whose length is limited.
+const PROGRAM_CHARS_MAX: usize = 32;
+
+impl Client {
+    /// Creates a client for a cluster without a secret. `endpoints` is `host:port` of one or more
+    /// nodes of any role, separated by commas. The first call opens the connection.
+    ///
+    /// ```
+    /// let client = dsync::Client::connect("10.0.0.1:8001,10.0.0.2:8001")?;
+    /// # Ok::<(), dsync::Fault>(())
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidArgument`: the list is empty, or a part of it is not `host:port`.
+    pub fn connect(endpoints: &str) -> Result<Self, Fault> {
+        Ok(Self::new(config(endpoints).map_err(invalid)?, Arc::new(TcpNetwork)))
+    }
+
+    /// Creates a client from the environment variables that `dsctl` reads. An empty variable counts
+    /// as unset. The first call opens the connection.
+    ///
+    /// | variable | value |
+    /// |---|---|
+    /// | `DSCTL_ENDPOINTS` | as for [`Self::connect`]; required |
+    /// | `DSCTL_TOKEN` | the access token, for a cluster with a secret |
+    /// | `DSCTL_AUTHORITY` | with the token: the fingerprints of the cluster's CAs, separated by commas |
+    /// | `DSCTL_CLUSTER` | with a CA of your own: the name of the cluster in the nodes' certificates |
+    ///
+    /// `dsctl context export` prints the last three. Unlike `dsctl`, the client reads no contexts, and
+    /// does not fall back to this machine: a program must not take its locks from a cluster that
+    /// happens to run there.
+    ///
+    /// # Errors
+    /// `InvalidArgument`, with the name of the variable that is missing or invalid.
+    pub fn from_env() -> Result<Self, Fault> {
+        // Text that is not UTF-8 must fail below, and not count as unset.
+        Self::from_vars(&|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
+    }
+
+    /// [`Self::from_env`] with the variables from elsewhere.
+    ///
+    /// # Errors
+    /// Those of [`Self::from_env`].
+    #[doc(hidden)]
+    pub fn from_vars(vars: &dyn Fn(&str) -> Option<String>) -> Result<Self, Fault> {
+        let vars = |name: &str| vars(name).filter(|value| !value.trim().is_empty());
+        let endpoints = vars("DSCTL_ENDPOINTS").ok_or_else(|| {
+            invalid("DSCTL_ENDPOINTS is not set")
+                .hint("set it to HOST:PORT of some nodes, such as 127.0.0.1:8001,127.0.0.1:8002")
+        })?;
+        let config = config(&endpoints).map_err(invalid_in("DSCTL_ENDPOINTS"))?;
+        Ok(Self::new(config, network(&vars)?))
+    }
+}
+
+fn config(text: &str) -> Result<ClientConfig, String> {
+    let endpoints = endpoints(text)?;
+    if endpoints.is_empty() {
+        return Err("no endpoint is given; write HOST:PORT, such as 127.0.0.1:8001".to_owned());
+    }
+    Ok(ClientConfig { endpoints, connect_timeout: CONNECT_TIMEOUT, name: own_name() })
+}
+
+/// `PROGRAM[PID]`. The name selects the first endpoint to try, so the process id spreads the
+/// instances of one program over the nodes.
+fn own_name() -> String {
+    let path = std::env::args_os().next().unwrap_or_default();
+    let program = Path::new(&path).file_name().unwrap_or_default().to_string_lossy();
+    let program: String = program.chars().take(PROGRAM_CHARS_MAX).collect();
+    format!("{program}[{}]", std::process::id())
+}
+
+fn network(vars: &dyn Fn(&str) -> Option<String>) -> Result<Net, Fault> {
+    let plain: Net = Arc::new(TcpNetwork);
+    let (authorities, token) = match (vars("DSCTL_AUTHORITY"), vars("DSCTL_TOKEN")) {
+        (None, None) => return Ok(plain),
+        (Some(authorities), Some(token)) => (authorities, token),
+        _ => {
+            return Err(invalid("DSCTL_AUTHORITY and DSCTL_TOKEN must be set together")
+                .hint("`dsctl context export` on a node prints both"));
+        }
+    };
+    let keys = authorities.split(',').map(|one| Fingerprint::parse(one.trim()));
+    let keys = keys.collect::<Result<_, _>>().map_err(invalid_in("DSCTL_AUTHORITY"))?;
+    let token = Token::parse(&token).map_err(invalid_in("DSCTL_TOKEN"))?;
+    let trust = Trust { keys, cluster: vars("DSCTL_CLUSTER"), ..Trust::default() };
+    Ok(Arc::new(SecureNetwork::for_client(plain, trust, token)))
+}
+
+fn invalid(why: impl Into<String>) -> Fault {
+    Fault::new(Code::InvalidArgument, why)
+}
+
+fn invalid_in(variable: &str) -> impl Fn(String) -> Fault {
+    move |why| invalid(format!("{variable}: {why}"))
+}
+
+/// `host:port` addresses, separated by commas, semicolons or spaces. A leading `http://` and a
+/// trailing slash are ignored.
+///
+/// # Errors
+/// The first part that is not an endpoint.
+pub fn endpoints(text: &str) -> Result<Vec<String>, String> {
+    text.split(|c: char| matches!(c, ',' | ';') || c.is_whitespace())
+        .filter(|part| !part.is_empty())
+        .map(endpoint)
+        .collect()
+}
+
+/// One `host:port`.
+///
+/// # Errors
+/// What to write instead.
+pub fn endpoint(text: &str) -> Result<String, String> {
+    let bare = text.trim();
+    let bare = bare.strip_prefix("http://").or_else(|| bare.strip_prefix("tcp://")).unwrap_or(bare);
+    let bare = bare.strip_suffix('/').unwrap_or(bare);
+    let bad = || format!("{text:?} is not an endpoint; write HOST:PORT, such as 127.0.0.1:8001");
+    let (host, port) = bare.rsplit_once(':').ok_or_else(bad)?;
+    let bracketed = host.starts_with('[') && host.ends_with(']');
+    let host_ok = !host.is_empty()
+        && (bracketed || !host.contains(':'))
+        && !host.contains('/')
+        && !host.chars().any(|c| c.is_control() || c.is_whitespace());
+    match port.parse::<u16>() {
+        Ok(number) if number > 0 && host_ok && !port.starts_with('+') => Ok(bare.to_owned()),
+        _ => Err(bad()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dsync_core::access::Right;
+
+    use super::*;
+    use crate::secure::ClusterSecret;
+
+    #[test]
+    fn endpoints_tolerate_what_people_paste() {
+        assert_eq!(
+            endpoints("a:1, http://b:2/ ,c:3 [::1]:4,"),
+            Ok(vec!["a:1".into(), "b:2".into(), "c:3".into(), "[::1]:4".into()])
+        );
+        for bad in
+            ["a", "a:", ":1", "a:0", "a:65536", "::1:8001", "https://a:1", "a:b:1", "a:+1", "a/b:1"]
+        {
+            assert!(endpoint(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn connect_takes_a_list_and_names_the_bad_part() {
+        let client = Client::connect("a:1, b:2").unwrap();
+        assert_eq!(client.config().endpoints, ["a:1", "b:2"]);
+        for (text, says) in [("", "no endpoint"), (" , ", "no endpoint"), ("a:1,b", "\"b\" is not")]
+        {
+            let fault = Client::connect(text).unwrap_err();
+            assert_eq!(fault.code, Code::InvalidArgument);
+            assert!(fault.message.contains(says), "{text:?}: {fault}");
+        }
+    }
+
+    #[test]
+    fn the_variable_at_fault_is_named_and_a_token_is_never_shown() {
+        let secret = ClusterSecret::new([1; 32]);
+        let (authority, token) = (secret.authority().to_string(), secret.token(Right::Writer));
+        let (authority, token) = (authority.as_str(), token.expose());
+        let from = |values: [&str; 3]| {
+            let names = ["DSCTL_ENDPOINTS", "DSCTL_AUTHORITY", "DSCTL_TOKEN"];
+            let at = |name: &str| names.iter().position(|known| *known == name);
+            Client::from_vars(&|name| Some(values[at(name)?].to_owned()))
+        };
+        from(["a:1", "", ""]).unwrap();
+        from(["a:1", &format!("{authority}, {authority}"), token]).unwrap();
+        for (values, says) in [
+            (["", "", ""], "DSCTL_ENDPOINTS is not set"),
+            (["a", "", ""], "DSCTL_ENDPOINTS: \"a\" is not an endpoint"),
+            (["a:1", authority, ""], "must be set together"),
+            (["a:1", "", token], "must be set together"),
+            (["a:1", token, token], "DSCTL_AUTHORITY: a fingerprint is"),
+            (["a:1", authority, &format!("x{token}")], "DSCTL_TOKEN: a token begins"),
+        ] {
+            let fault = from(values).unwrap_err();
+            assert!(fault.message.contains(says), "{fault}");
+            assert!(!format!("{fault:?}").contains(token), "{fault}");
+        }
+    }
+}
