@@ -1,8 +1,8 @@
 //! The command that `lock run` and `queue work` start: it has its own process group, gets the
 //! terminal when it wants it, and is killed when dsctl dies.
 
-mod family;
 mod orphans;
+mod process_tree;
 mod system;
 mod terminal;
 
@@ -29,7 +29,7 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::settings::process_vars;
 
-use self::family::{Family, MARKS};
+use self::process_tree::{Family, MARKS};
 
 pub(crate) use orphans::inherit_orphans;
 pub(crate) use system::die_of;

@@ -28,18 +28,18 @@ mod lock;
 mod logs;
 mod node;
 mod output;
+#[cfg(test)]
+mod output_snapshots;
 mod parse;
 mod queue;
 mod raft;
-#[cfg(test)]
-mod recorded;
-mod repeat;
 mod run;
 mod settings;
 mod signals;
 mod survey;
 mod top;
 mod version;
+mod watch;
 
 use std::process::ExitCode;
 

@@ -1,29 +1,17 @@
 //! The dsync daemon: a process has one role.
+//!
+//! A request enters at [`server`] (or one of the `gateways`), is routed by [`node`] to one of the
+//! [`roles`], and is stored by [`raft`] or an external [`store`]. [`app`] builds and runs all that.
 
-pub mod args;
-pub mod assembly;
-pub mod config;
-pub mod demo;
-pub mod descriptors;
-pub mod dev;
-pub mod directory;
-mod doors;
-pub mod exit;
-pub mod forward;
-pub mod gauges;
-pub mod greeting;
-pub mod healthcheck;
+pub mod app;
+pub mod cluster;
+mod gateways;
 pub mod node;
 pub mod raft;
-pub mod report;
 pub mod roles;
-pub mod run;
 pub mod security;
 pub mod server;
-pub mod shutdown_notice;
-pub mod start;
 pub mod store;
-pub mod surroundings;
 pub mod task;
 pub mod telemetry;
 pub mod version;

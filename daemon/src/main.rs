@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use dsd::args::Args;
+use dsd::app::args::Args;
 
 /// Requests and log entries cause many small allocations, for which this allocator is measurably
 /// faster.
@@ -12,7 +12,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     dsd::version::set(dsync_commit::version!());
     match Args::read() {
-        Ok(args) => dsd::start::start(args),
+        Ok(args) => dsd::app::start::start(args),
         Err(exit) => exit,
     }
 }

@@ -7,6 +7,7 @@
     reason = "a test fails by panicking"
 )]
 
+pub mod admin_latency;
 pub mod cache;
 pub mod fuzz;
 pub mod history;
@@ -15,7 +16,6 @@ pub mod load;
 pub mod process;
 pub mod queue;
 pub mod released;
-pub mod served;
 pub mod sim;
 pub mod source;
 pub mod wire;

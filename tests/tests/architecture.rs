@@ -11,7 +11,7 @@ use dsync_tests::source::{Source, root, sources};
 use serde_json::Value;
 
 mod pages;
-mod promised;
+mod public_api;
 
 /// Longest file, in lines.
 const FILE_LINES_MAX: usize = 500;
@@ -42,7 +42,7 @@ const OWNERS: [Owner; 9] = [
         what: "reads the environment or an .env file",
         words: &["env::var", "env::vars", "dotenvy::", "env::set_var"],
         owners: &[
-            "daemon/src/config",
+            "daemon/src/app/config",
             "cli/src/settings",
             // Only for a program that calls `Client::from_env`.
             "shared/rpc/src/client/connect.rs",
@@ -55,7 +55,7 @@ const OWNERS: [Owner; 9] = [
         words: &["println!", "print!", "eprintln!", "eprint!", "io::stdout", "io::stderr"],
         owners: &[
             "cli/src/output",
-            "daemon/src/report.rs",
+            "daemon/src/app/report.rs",
             "daemon/src/telemetry/logging.rs",
             // Not in what ships: what was searched, and how fast it is.
             "shared/core/src/cache/model_tests",
@@ -108,8 +108,8 @@ const OWNERS: [Owner; 9] = [
             // What a cache node has and its memory does not.
             "daemon/src/roles/cache/journal",
             // The drawn name of NODE_ID=auto, and what a dev cluster leaves.
-            "daemon/src/config.rs",
-            "daemon/src/dev.rs",
+            "daemon/src/app/config.rs",
+            "daemon/src/app/dev.rs",
             "cli/src/output",
             "cli/src/settings/files.rs",
             "cli/src/debug",
@@ -195,6 +195,34 @@ fn roles_do_not_import_each_other() {
             assert!(!source.product.contains(&word), "{} imports {word}", source.path);
         }
     }
+}
+
+/// The upper layers of the daemon, each with the other folders that may import it.
+const LAYERS: [(&str, &[&str]); 4] = [
+    ("app", &[]),
+    ("node", &["app"]),
+    ("gateways", &["server"]),
+    ("server", &["app", "node", "gateways", "telemetry"]),
+];
+
+#[test]
+fn lower_layers_of_the_daemon_do_not_import_upper_ones() {
+    let mut imports = 0;
+    for source in sources() {
+        let Some(rest) = source.path.strip_prefix("daemon/src/") else { continue };
+        let folder = rest.split('/').next().unwrap();
+        for (layer, users) in LAYERS.iter().filter(|(layer, _)| *layer != folder) {
+            if source.product.contains(&format!("crate::{layer}::")) {
+                assert!(
+                    users.contains(&folder),
+                    "{} imports {layer}: only {users:?} may",
+                    source.path
+                );
+                imports += 1;
+            }
+        }
+    }
+    assert!(imports > 0, "imports were found");
 }
 
 /// Files of `dsctl`, by module, and the modules that each one names.

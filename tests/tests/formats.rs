@@ -8,8 +8,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsd::dev::lock_node;
-use dsd::directory::{Nodes, OwnGreeting};
+use dsd::app::dev::lock_node;
+use dsd::app::run::real_host;
+use dsd::cluster::directory::{Nodes, OwnGreeting};
 use dsd::raft::identity::Identity;
 use dsd::raft::log::{LogOptions, LogStore};
 use dsd::raft::snapshot::SnapshotStore;
@@ -17,7 +18,6 @@ use dsd::raft::{
     Core, Encode, Engine, EngineOptions, Group as _, Machine, RaftGroup, Read, Transport,
     encode_later, follow,
 };
-use dsd::run::real_host;
 use dsd::telemetry::Metrics;
 use dsync_core::config::{LimitsConfig, Timers};
 use dsync_core::format::Format;

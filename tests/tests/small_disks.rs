@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dsync_core::name::Name;
 use dsync_core::node::Role;
-use dsync_tests::jobs::hand::{job, receipts};
+use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::jobs::{Hand, Load, Mix};
 use dsync_tests::process::{Cluster, Plan};
 use tokio::time::{Instant, sleep};

@@ -2,7 +2,7 @@
 //! module.
 
 pub(crate) mod global;
-pub(crate) mod needs;
+pub(crate) mod settings_scope;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +24,7 @@ use crate::raft::args::Raft;
 use crate::top::args::Top;
 
 use self::global::Global;
-use self::needs::Needs;
+use self::settings_scope::Needs;
 
 /// Locks, job queues and a coherent cache: the command-line client
 #[derive(Debug, Parser)]

@@ -12,7 +12,7 @@ use crate::output::progress;
 use crate::signals::{Signals, interrupted};
 
 use super::args::BenchCache;
-use super::tally::Report;
+use super::counters::Report;
 use super::{Ctx, FAREWELL, Measured, spread};
 
 /// Keys that are set with one request before the measurement.

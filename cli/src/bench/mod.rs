@@ -2,10 +2,10 @@
 
 pub(crate) mod args;
 mod cache;
+pub(crate) mod counters;
 mod pairs;
 mod queue;
 mod sessions;
-pub(crate) mod tally;
 pub(crate) mod view;
 
 use std::cell::RefCell;
@@ -28,7 +28,7 @@ use crate::output::{human, progress};
 use crate::signals::{Signals, exit_of, interrupted};
 
 use self::args::{Bench, BenchLock, BenchRun, Slo};
-use self::tally::{Report, Tally};
+use self::counters::{Report, Tally};
 
 /// Sessions that are opened or closed at the same time.
 const TOGETHER: usize = 256;

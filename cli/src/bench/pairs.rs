@@ -14,7 +14,7 @@ use crate::output::{human, progress};
 use crate::signals::Signals;
 
 use super::args::BenchLock;
-use super::tally::Report;
+use super::counters::Report;
 use super::{Ctx, FAREWELL, Measured, Worker, call, close_all, open_all};
 
 /// Maximum wait of one long poll.

@@ -17,7 +17,7 @@ use crate::output::human;
 use crate::signals::Signals;
 
 use super::args::BenchQueue;
-use super::tally::Report;
+use super::counters::Report;
 use super::{Ctx, FAREWELL, Measured, spread};
 
 /// Maximum wait for a job when other clients were faster.

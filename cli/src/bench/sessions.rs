@@ -10,7 +10,7 @@ use crate::output::progress;
 use crate::signals::Signals;
 
 use super::args::{BenchLock, BenchRun};
-use super::tally::Report;
+use super::counters::Report;
 use super::{Ctx, FAREWELL, Measured, Worker, close_all, open_all};
 
 /// Keeps sessions alive for a while. An operation is one keep-alive.

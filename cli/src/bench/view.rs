@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::output::{Cell, Table, View};
 
-use super::tally::Report;
+use super::counters::Report;
 
 /// The result of `bench …`.
 pub(crate) fn report(report: &Report, missed: &[String]) -> View {

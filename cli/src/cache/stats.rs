@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use crate::error::Result;
 use crate::exit::Exit;
-use crate::repeat::repeat;
 use crate::survey::NodeReply;
+use crate::watch::repeat;
 
 use super::args::CacheStatsArgs;
 use super::nodes_view::{self, Rate, Rates};

@@ -12,7 +12,7 @@ use dsync_core::node::Role;
 
 use crate::output::style::Format;
 use crate::output::text_for_test;
-use crate::recorded::record;
+use crate::output_snapshots::record;
 use crate::survey::{NodeRef, NodeReply};
 
 use super::nodes_view::{Rate, Rates};

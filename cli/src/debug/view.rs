@@ -32,7 +32,7 @@ pub(crate) fn bundle(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::recorded::record;
+    use crate::output_snapshots::record;
 
     #[test]
     fn a_bundle_in_every_format() {

@@ -7,11 +7,11 @@ mod containers;
 mod docker;
 mod host;
 mod monitoring;
+mod node_client;
 mod observe;
 mod queues;
 mod upgrades;
 pub(crate) mod view;
-mod way;
 
 use std::time::Duration;
 

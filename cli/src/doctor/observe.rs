@@ -23,7 +23,7 @@ use crate::ctx::Ctx;
 use crate::output::human;
 use crate::settings::LOCAL_PORTS;
 
-use super::way::{ReachedNode, Route, options};
+use super::node_client::{ReachedNode, Route, options};
 use super::{containers, queues, upgrades};
 
 /// Timeout of one request.

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use crate::ctx::Ctx;
 
+use super::node_client::ReachedNode;
 use super::observe::EACH;
-use super::way::ReachedNode;
 
 /// Maximum number of queues that are checked.
 const MOST: u32 = 100;

@@ -7,8 +7,8 @@ use futures::future::join_all;
 
 use crate::ctx::Ctx;
 
+use super::node_client::ReachedNode;
 use super::observe::EACH;
-use super::way::ReachedNode;
 
 /// The first answer for each role. Nodes of the first version cannot answer.
 pub(super) async fn look(ctx: &Ctx, met: &[ReachedNode]) -> Vec<Upgrade> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::take::{Ask, WAITING};
+use dsync::oneshot_acquire::{Ask, WAITING};
 use dsync_core::lock::Want;
 use dsync_core::{Code, Effect};
 
@@ -12,7 +12,7 @@ use crate::output::human;
 use crate::signals::Signals;
 
 use super::args::Acquire;
-use super::lease::keeper::Keeper;
+use super::lease::renewer::Keeper;
 use super::lease::take::{Held, Wish, give_back, take};
 use super::view::{Taken, taken};
 use super::{BY_KEEPALIVE, Ctx, owner};

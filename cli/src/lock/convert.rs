@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::take;
+use dsync::oneshot_acquire;
 use dsync_core::lock::{Command, Lease, Outcome, RequestKey};
 
 use crate::error::Result;
@@ -11,7 +11,7 @@ use crate::output::{human, progress};
 use crate::signals::{Signals, interrupted};
 
 use super::args::Convert;
-use super::lease::keeper::Keeper;
+use super::lease::renewer::Keeper;
 use super::lease::take::await_decision;
 use super::view::converted;
 use super::{Ctx, change, get, known, refusal};
@@ -71,7 +71,8 @@ async fn wait(ctx: &Ctx, args: &Convert, key: RequestKey) -> Result<Outcome> {
 
 /// Withdraws a waiting request, within a second.
 async fn withdraw(ctx: &Ctx, key: RequestKey) {
-    let cancel = take::change(ctx, take::new_key(), Command::Cancel { target: key });
+    let cancel =
+        oneshot_acquire::change(ctx, oneshot_acquire::new_key(), Command::Cancel { target: key });
     if tokio::time::timeout(Duration::from_millis(900), cancel).await.is_err() {
         ctx.out.note("the cancellation was not confirmed");
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::take::{change, close_later, new_key};
+use dsync::oneshot_acquire::{change, close_later, new_key};
 use dsync_core::Code;
 use dsync_core::lock::{Command, MIN_TTL_MS, Outcome};
 use tokio::time::timeout;

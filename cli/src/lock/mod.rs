@@ -20,7 +20,7 @@ mod waits;
 mod watch;
 
 use dsync::api::{LockReply, LockRequest};
-use dsync::take;
+use dsync::oneshot_acquire;
 use dsync_core::lock::{Command, KEEPERS, LockView, Lookup, Outcome, RequestKey};
 use dsync_core::name::Name;
 
@@ -55,7 +55,8 @@ pub(super) async fn run(verb: Lock, ctx: &Ctx) -> Result<Exit> {
 
 /// Has something changed under the request id of this run.
 async fn change(ctx: &Ctx, command: Command) -> Result<Outcome> {
-    let (outcome, _) = take::change(ctx, RequestKey::Detached(ctx.request_id), command).await?;
+    let (outcome, _) =
+        oneshot_acquire::change(ctx, RequestKey::Detached(ctx.request_id), command).await?;
     Ok(outcome)
 }
 

@@ -1,7 +1,7 @@
 //! `dsctl lock raise-token`.
 
 use dsync_core::lock::{Command, Outcome, Token};
-use dsync_core::numbers;
+use dsync_core::unique_numbers;
 
 use crate::error::Result;
 use crate::exit::Exit;
@@ -26,5 +26,5 @@ pub(super) async fn run(args: RaiseToken, ctx: &Ctx) -> Result<Exit> {
 
 /// A million tokens for each second since 1970: no cluster can have issued more.
 fn above_all_so_far() -> Token {
-    Token(numbers::of_clock(millis(since_1970())))
+    Token(unique_numbers::of_clock(millis(since_1970())))
 }

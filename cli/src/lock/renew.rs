@@ -1,6 +1,6 @@
 //! `dsctl lock renew`.
 
-use dsync::take;
+use dsync::oneshot_acquire;
 use dsync_core::lock::{Command, Outcome};
 
 use crate::error::Result;
@@ -19,7 +19,7 @@ pub(super) async fn run(args: Renew, ctx: &Ctx) -> Result<Exit> {
         None => Command::Renew { lock, token, ttl_ms },
     };
     // Under a request id it would get the answer of an earlier renewal. A second one does no harm.
-    match take::change(ctx, take::new_key(), command).await?.0 {
+    match oneshot_acquire::change(ctx, oneshot_acquire::new_key(), command).await?.0 {
         Outcome::Renewed { expires_in_ms, session } => {
             ctx.out.show(&renewed(args.name.as_str(), args.token, session, expires_in_ms))?;
             Ok(Exit::Done)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::take::{Ask, WAITING};
+use dsync::oneshot_acquire::{Ask, WAITING};
 use dsync_core::Code;
 use dsync_core::lock::{DAY_MS, GROUP_MAX, Grant, Want};
 use dsync_core::name::Name;
@@ -18,7 +18,7 @@ use crate::signals::{Signals, interrupted};
 
 use super::args::Run;
 use super::lease::deadline::{self, Phase};
-use super::lease::keeper::{Keeper, Kept};
+use super::lease::renewer::{Keeper, Kept};
 use super::lease::take::{Held, Wish, give_back, take};
 use super::{BY_RUN, Ctx, hold, owner};
 
@@ -312,7 +312,7 @@ fn lost(kept: &Kept) -> Failure {
 mod tests {
     use dsync_core::lock::Lease;
 
-    use crate::lock::lease::keeper::Revoked;
+    use crate::lock::lease::renewer::Revoked;
 
     use super::*;
 
@@ -386,7 +386,7 @@ mod tests {
         let crate::args::Command::Lock(crate::lock::args::Lock::Run(args)) = parsed.command else {
             panic!("not lock run")
         };
-        let way = crate::args::needs::Needs::Cluster;
+        let way = crate::args::settings_scope::Needs::Cluster;
         let settings = crate::settings::Settings::resolve(&parsed.global, &|_| None, way).unwrap();
         let out = crate::output::Output::new(settings.output, settings.style);
         wish(&args, &Ctx::new(settings, out))

@@ -78,7 +78,7 @@ pub(crate) fn sample(node: &str, at_ms: u64, event: Option<&str>) -> Logged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::recorded::record;
+    use crate::output_snapshots::record;
 
     #[test]
     fn lines_and_events_in_every_format() {

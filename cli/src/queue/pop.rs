@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dsync::api::{ACK_WAIT, POP_WAIT_MAX_MS};
-use dsync_core::doubt::Doubt;
 use dsync_core::queue::{Command, Outcome, POP_MEMORY_MS, Popped, Receipt};
+use dsync_core::unknown_outcome::Doubt;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 

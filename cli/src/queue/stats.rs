@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::error::Result;
 use crate::exit::Exit;
 use crate::output::View;
-use crate::repeat::repeat;
+use crate::watch::repeat;
 
 use super::args::QueueStats;
 use super::stats_view::{self, Rate, Rates, Seen};

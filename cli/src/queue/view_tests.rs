@@ -8,7 +8,7 @@ use dsync_core::queue::{
 
 use crate::output::style::Format;
 use crate::output::text_for_test;
-use crate::recorded::record;
+use crate::output_snapshots::record;
 
 use super::stats_view::Seen;
 use super::view::Count;

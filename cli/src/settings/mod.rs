@@ -14,7 +14,7 @@ use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 
 use crate::args::global::Global;
-use crate::args::needs::Needs;
+use crate::args::settings_scope::Needs;
 use crate::error::{Failure, Result};
 use crate::output::style::{Chat, Color, Format, Style};
 use crate::parse;

@@ -16,7 +16,7 @@ use crate::{cache, queue};
 
 use super::args::Top;
 use super::screen::{Event, Screen, State, Step, step};
-use super::{Look, PartUpdate, Sample, look};
+use super::{Look, PartUpdate, Sample, fetch};
 
 /// Maximum number of updates that wait to be drawn.
 const WAITING: usize = 4;
@@ -96,7 +96,7 @@ impl Looking<'_> {
         let mut known: Vec<NodeRef> = known.collect();
         let mut pace = self.pace();
         while let Some(ctx) = self.next(&mut pace).await {
-            let found = look::cluster(&ctx, &known).await;
+            let found = fetch::cluster(&ctx, &known).await;
             if let Ok(cluster) = &found
                 && cluster.nodes.iter().any(|one| one.answer.is_ok())
             {
@@ -109,14 +109,14 @@ impl Looking<'_> {
     async fn at_locks(&self) {
         let mut pace = self.pace();
         while let Some(ctx) = self.next(&mut pace).await {
-            self.tell(PartUpdate::Locks(Look::now(look::locks(&ctx).await))).await;
+            self.tell(PartUpdate::Locks(Look::now(fetch::locks(&ctx).await))).await;
         }
     }
 
     async fn at_queues(&self) {
         let (mut pace, mut before) = (self.pace(), queue::stats::PreviousSample::default());
         while let Some(ctx) = self.next(&mut pace).await {
-            let mut found = look::queues(&ctx).await;
+            let mut found = fetch::queues(&ctx).await;
             if let Ok(queues) = &mut found {
                 queues.rates = before.rates(&queues.items, Instant::now());
             }
@@ -127,7 +127,7 @@ impl Looking<'_> {
     async fn at_caches(&self) {
         let (mut pace, mut before) = (self.pace(), cache::stats::PreviousSample::default());
         while let Some(ctx) = self.next(&mut pace).await {
-            let mut found = Box::pin(look::caches(&ctx)).await;
+            let mut found = Box::pin(fetch::caches(&ctx)).await;
             if let Ok(caches) = &mut found {
                 caches.rates = before.rates(&caches.nodes, Instant::now());
             }

@@ -1,8 +1,8 @@
 //! `dsctl top`: shows the whole cluster, and refreshes the view.
 
 pub(crate) mod args;
+mod fetch;
 mod live;
-mod look;
 mod sample;
 pub(crate) mod screen;
 pub(crate) mod view;
@@ -36,10 +36,10 @@ pub(super) async fn run(args: &Top, ctx: &Ctx) -> Result<Exit> {
 async fn once(args: &Top, ctx: &Ctx) -> Result<Exit> {
     let wanted = |tab| args.view.is_none_or(|view| view == tab);
     let (cluster, locks, queues, caches) = tokio::join!(
-        look::cluster(ctx, &[]),
-        look::if_wanted(wanted(Tab::Locks), look::locks(ctx)),
-        look::if_wanted(wanted(Tab::Queues), look::queues(ctx)),
-        look::if_wanted(wanted(Tab::Cache), look::caches(ctx)),
+        fetch::cluster(ctx, &[]),
+        fetch::if_wanted(wanted(Tab::Locks), fetch::locks(ctx)),
+        fetch::if_wanted(wanted(Tab::Queues), fetch::queues(ctx)),
+        fetch::if_wanted(wanted(Tab::Cache), fetch::caches(ctx)),
     );
     // If the cluster cannot be reached, this is reported once, and not for each part.
     let cluster = cluster?;

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use dsync::api::{DialReport, NodeInfo};
+use dsync::api::{DialReport, NodeInfo, Setting};
 use dsync::preamble::Plane as HailPlane;
+use dsync_core::config::Key;
 use dsync_core::format::Format;
 
 use super::NodeService;
-use crate::directory::OwnGreeting;
+use crate::cluster::directory::OwnGreeting;
 use crate::security;
 
 /// Timeout of a requested connection check.
@@ -16,6 +17,12 @@ const DIAL_CHECK: Duration = Duration::from_secs(1);
 /// The state of a node that is alive and hears its leader, but still lacks a part of the log: another node must not
 /// be stopped yet.
 pub const CATCHING_UP: &str = "catching-up";
+
+/// True if NODE_ADVERTISE is not set, so that the advertised address is only a guess.
+pub(super) fn guesses_address(settings: &[Setting]) -> bool {
+    let advertise = settings.iter().find(|setting| setting.key == Key::NodeAdvertise.name());
+    advertise.is_some_and(|setting| setting.source == "default")
+}
 
 impl NodeService {
     /// Checks whether this node can reach an address.

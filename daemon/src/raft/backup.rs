@@ -12,21 +12,21 @@ use bytes::Bytes;
 use dsync::api::AdminReply;
 use dsync::backup::{FORMAT, HEADER_MAX, Header};
 use dsync::documents::raft::Restored;
-use dsync_core::bound::Bound;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
+use dsync_core::tunable_limit::Bound;
 use dsync_core::{Code, Fault};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::places::{Place, Places};
+use self::transfer_slots::{Place, Places};
+use super::chunks::Pieces;
 use super::engine::{Core, NotDone};
 use super::machine::Encode;
-use super::pieces::Pieces;
 use super::replica::{Piece, restore_id};
 use crate::telemetry::wall_ms;
 
-mod places;
+mod transfer_slots;
 
 /// Size of a piece on the network: well below the frame limit for clients.
 const PIECE: usize = 256 * 1024;
@@ -309,7 +309,7 @@ fn open(mut whole: Pieces, role: Role) -> Result<(Header, State), Fault> {
 
 #[cfg(test)]
 mod tests {
-    use super::places::PLACES;
+    use super::transfer_slots::PLACES;
     use super::*;
 
     fn sample() -> Vec<u8> {

@@ -17,7 +17,7 @@ use std::os::unix::fs::{DirBuilderExt as _, FileExt, OpenOptionsExt as _, Permis
 use std::path::Path;
 use std::time::Duration;
 
-use dsync_core::raft::room::Space;
+use dsync_core::raft::disk_space::Space;
 
 mod sim;
 

@@ -17,16 +17,16 @@ use tokio::sync::watch;
 
 use super::backup::{Transfers, Upload};
 use super::engine::{Core, Engine, NotDone};
-use super::figures::Figures;
 use super::identity::Identity;
 use super::machine::Machine;
 use super::membership::Members;
+use super::metrics::Figures;
 use super::monitor::Leadership;
 use super::replica::{Kind, encode};
 use super::service::RaftService;
 use super::status;
 use super::types::RaftNode;
-use crate::greeting::Greeter;
+use crate::cluster::greeting::Greeter;
 use crate::store::redis::RedisLink;
 
 /// Timeout for closing the log during a stop.

@@ -24,7 +24,7 @@ use super::hashes::Hashes;
 use super::problems::ProblemKind;
 use super::replica::{self, Replica, Response, Step};
 use super::snapshot::{Snapshot, SnapshotStore};
-use super::snapshot_keeper::SnapshotKeeper;
+use super::snapshot_maintenance::SnapshotKeeper;
 use super::types::{Entry, LogId, Proposal, SnapshotMeta, StoredMembership, TypeConfig};
 
 mod contract;

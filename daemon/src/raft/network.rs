@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dsync::PeerConnection;
 use dsync::peer::{self, Destination, RaftCall, RaftReply};
-use dsync_core::bound::Bound;
+use dsync_core::tunable_limit::Bound;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::OptionalSend;
@@ -28,12 +28,12 @@ use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep};
 
 use super::appends::worth_sending;
-use super::numbers;
 use super::transport::Transport;
 use super::types::{
     RaftNode, TypeConfig, Vote, entry_to_peer, log_id_from_peer, log_id_to_peer,
     membership_to_peer, vote_from_peer, vote_to_peer,
 };
+use super::validate;
 
 /// Size of a piece of a snapshot.
 static SNAPSHOT_PIECE: Bound = Bound::new("raft: piece of a snapshot", 1_024, 512 * 1024);
@@ -279,7 +279,7 @@ fn append_call(
 
 /// The vote in an answer to a node with term `own`.
 fn answered(vote: &peer::Vote, own: u64) -> Result<Vote, Unreachable<TypeConfig>> {
-    numbers::check_answered(vote, own).map_err(|error| unreachable(error.to_string()))?;
+    validate::check_answered(vote, own).map_err(|error| unreachable(error.to_string()))?;
     vote_from_peer(vote).map_err(|error| unreachable(error.to_string()))
 }
 

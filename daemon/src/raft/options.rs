@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::bound::Bound;
 use dsync_core::config::Timers;
-use dsync_core::numbers::CountFrom;
+use dsync_core::tunable_limit::Bound;
+use dsync_core::unique_numbers::CountFrom;
 use openraft::{Config, SnapshotPolicy};
 
 /// Maximum size of a command, unless a role needs more.

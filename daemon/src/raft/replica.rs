@@ -12,12 +12,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dsync_core::format::Format;
 use dsync_core::lock::At;
-use dsync_core::numbers::{self, Origin, SECOND_BITS, WITH_ORIGIN};
+use dsync_core::unique_numbers::{self, Origin, SECOND_BITS, WITH_ORIGIN};
 use serde::{Deserialize, Serialize};
 
+use super::chunks::Pieces;
 use super::engine::NotDone;
 use super::machine::{AnyMachine, AnyState, Encode, Machine, Read};
-use super::pieces::Pieces;
 use super::types::{Entry, EntryPayload, LogId};
 
 /// What a log entry has, followed by it. Append only: the variant's number is stored on disk.
@@ -59,7 +59,7 @@ const RANDOM_BITS: u32 = 32 - SECOND_BITS;
 
 /// The id of a restore that begins `wall_ms` after 1970.
 pub(super) fn restore_id(wall_ms: u64, random: u64) -> u64 {
-    numbers::of_clock(wall_ms) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS)
+    unique_numbers::of_clock(wall_ms) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS)
 }
 
 /// A piece of a backup in the log.

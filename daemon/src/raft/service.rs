@@ -14,16 +14,16 @@ use openraft::raft::{
 use parking_lot::Mutex;
 use tokio::task::unconstrained;
 
+use super::chunks::Pieces;
 use super::engine::Core;
 use super::identity::Identity;
-use super::numbers;
-use super::pieces::Pieces;
 use super::replica::check_format;
 use super::snapshot::Snapshot;
 use super::types::{
     LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote, entry_from_peer, log_id_from_peer,
     log_id_to_peer, membership_from_peer, vote_from_peer, vote_to_peer,
 };
+use super::validate;
 use crate::task::spawn;
 
 /// A snapshot that is being received.
@@ -95,7 +95,7 @@ impl RaftService {
     ) -> Result<RaftReply, Fault> {
         self.admit(to)?;
         self.vouch(by, to.from, &call)?;
-        numbers::check(&call, || self.engine.own_numbers()).map_err(unusable)?;
+        validate::check(&call, || self.engine.own_numbers()).map_err(unusable)?;
         if self.engine.transport().is_unfollowed(to.from) {
             return Err(internal("no node can connect to yours: another one must lead"));
         }

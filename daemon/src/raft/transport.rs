@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::election::Elections;
 use super::links::Links;
 use super::types::RaftNode;
-use crate::directory::{Nodes, OwnGreeting};
+use crate::cluster::directory::{Nodes, OwnGreeting};
 use crate::telemetry::{ElectionReason, Metrics};
 
 type Clock = Box<dyn Fn() -> u64 + Send + Sync>;

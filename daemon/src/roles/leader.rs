@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::Answer;
-use dsync_core::doubt::Doubt;
 use dsync_core::node::{RaftId, Role};
+use dsync_core::unknown_outcome::Doubt;
 use dsync_core::{Code, Effect, Fault};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::leader_route::{LOOK, watch_way};
-use crate::forward::Forwarder;
+use crate::cluster::forward::Forwarder;
 use crate::raft::{Core, Engine, Leadership, Machine, NotDone, RaftNode};
 use crate::task::spawn;
 

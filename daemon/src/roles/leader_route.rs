@@ -19,7 +19,7 @@ use dsync_core::node::{RaftId, Role};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::forward::Forwarder;
+use crate::cluster::forward::Forwarder;
 use crate::raft::{Core, RaftNode};
 use crate::task::join_few;
 

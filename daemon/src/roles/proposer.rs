@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Fault;
-use dsync_core::bound::Bound;
 use dsync_core::raft::{Ticks, pause_ms};
+use dsync_core::tunable_limit::Bound;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot, watch};

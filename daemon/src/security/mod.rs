@@ -12,9 +12,9 @@
 //!   secrets.
 
 mod admission;
-mod mint;
+mod https_cert;
+mod node_cert;
 mod tokens;
-mod web;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +76,7 @@ impl Security {
         let (trust, me, member) = match &given.tls {
             None => {
                 let keys = secrets.iter().map(ClusterSecret::authority).collect();
-                let me = mint::mint(&secret, &member, now);
+                let me = node_cert::mint(&secret, &member, now);
                 let me = me.map_err(|error| cannot_mint(&error))?;
                 (Trust { keys, ..Trust::default() }, me, member)
             }
@@ -85,11 +85,11 @@ impl Security {
         let made = given.tls.is_none().then_some(now);
         let me = Arc::new(me);
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let names = web::names(config, &machine);
+        let names = https_cert::names(config, &machine);
         let web = match made {
-            Some(now) => {
-                Arc::new(web::mint(&secret, &names, now).map_err(|error| cannot_mint(&error))?)
-            }
+            Some(now) => Arc::new(
+                https_cert::mint(&secret, &names, now).map_err(|error| cannot_mint(&error))?,
+            ),
             // The operator's own certificate is for all callers.
             None => Arc::clone(&me),
         };
@@ -103,7 +103,7 @@ impl Security {
         [Some(&self.secret), self.previous.as_ref()]
             .into_iter()
             .flatten()
-            .map(|secret| web::authorities(secret).ok())
+            .map(|secret| https_cert::authorities(secret).ok())
             .collect()
     }
 
@@ -168,11 +168,13 @@ impl Security {
                 // Short sleeps, because the clock may be changed or the machine suspended.
                 tokio::time::sleep(LOOK).await;
                 let now = OffsetDateTime::now_utc();
-                if !mint::is_due(made, now) {
+                if !node_cert::is_due(made, now) {
                     continue;
                 }
-                let newer = mint::mint(&self.secret, &self.member, now);
-                match newer.and_then(|me| Ok((me, web::mint(&self.secret, &self.names, now)?))) {
+                let newer = node_cert::mint(&self.secret, &self.member, now);
+                match newer
+                    .and_then(|me| Ok((me, https_cert::mint(&self.secret, &self.names, now)?)))
+                {
                     Ok((me, web)) => {
                         self.me.renew(me);
                         self.web.renew(web);
@@ -190,7 +192,7 @@ impl Security {
     }
 }
 
-fn cannot_mint(error: &mint::Failure) -> String {
+fn cannot_mint(error: &node_cert::Failure) -> String {
     format!("cannot make a certificate: {error}")
 }
 

@@ -14,7 +14,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 fn a_certificate_is_made_anew_when_the_clock_says_so() {
     let made = OffsetDateTime::UNIX_EPOCH + time::Duration::days(20_000);
     for (days, due) in [(0, false), (3, false), (4, true), (400, true), (-1, true)] {
-        assert_eq!(mint::is_due(made, made + time::Duration::days(days)), due, "{days}");
+        assert_eq!(node_cert::is_due(made, made + time::Duration::days(days)), due, "{days}");
     }
 }
 
@@ -24,7 +24,7 @@ fn secret(byte: u8) -> ClusterSecret {
 
 fn security(node: &str, now: u8, before: Option<u8>) -> Arc<Security> {
     let text = |byte| Secret::new(secret(byte).print());
-    let mut config = crate::dev::lock_node(0, &[1], std::path::Path::new("unused"));
+    let mut config = crate::app::dev::lock_node(0, &[1], std::path::Path::new("unused"));
     node.clone_into(&mut config.node_id);
     config.security =
         Given { secret: Some(text(now)), previous: before.map(text), ..Given::default() };
@@ -108,7 +108,7 @@ async fn a_certificate_of_another_time_is_a_clock_that_is_wrong() {
     for days in [-30, 30] {
         let then = OffsetDateTime::now_utc() + time::Duration::days(days);
         let b = security("b", 1, None);
-        b.me.renew(mint::mint(&secret(1), &b.member, then).unwrap());
+        b.me.renew(node_cert::mint(&secret(1), &b.member, then).unwrap());
         let (_, met) = shake(&b, a.dialing(plain())).await;
         assert!(met.unwrap_err().contains("compare the clocks"));
     }
@@ -147,7 +147,7 @@ fn tokens_are_worth_what_they_were_made_for() {
 #[test]
 fn a_password_of_redis_that_outlived_its_secret_is_known() {
     let whose = |username: Option<&str>, password: String| {
-        let mut config = crate::dev::lock_node(0, &[1], std::path::Path::new("unused"));
+        let mut config = crate::app::dev::lock_node(0, &[1], std::path::Path::new("unused"));
         let text = |byte| Some(Secret::new(secret(byte).print()));
         config.security = Given { secret: text(1), previous: text(2), ..Given::default() };
         config.redis = Some(Redis {

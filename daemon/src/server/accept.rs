@@ -18,9 +18,9 @@ use super::connect::connect;
 use super::counters::{Counters, count};
 use super::greeting::Identity;
 use super::handler::{Handlers, NodeHandler, PeerHandler};
+use super::handshake_slots::{Place, Room};
 use super::limits::Limits;
 use super::log_throttle::LogThrottle;
-use super::room::{Place, Room};
 use crate::security::Security;
 
 /// A server on one listener.

@@ -19,10 +19,10 @@ use super::access::NodeEntrance;
 use super::counters::{Counters, Gauge, count};
 use super::greeting::{self, Beginning};
 use super::handler::{Caller, NodeHandler, PeerHandler};
+use super::handshake_slots::Place;
 use super::log_throttle::LogThrottle;
-use super::room::Place;
 use super::serve::{NodeService, PeerService, Scope};
-use crate::doors::http;
+use crate::gateways::http;
 use crate::security::Admission;
 
 /// Greets and serves one connection.

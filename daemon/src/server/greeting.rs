@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use dsync::foreign::{self, HttpHead, Protocol};
 use dsync::greet::{Line, read_line};
 use dsync::net::Stream;
 use dsync::preamble::{Greeting, Hail, Malformed, PROTO, Refusal};
+use dsync::protocol_sniff::{self, HttpHead, Protocol};
 use dsync::secure::{Acceptor, Trouble};
 use dsync_core::node::{ClusterId, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
-use crate::doors::http::HEAD_MAX;
+use crate::gateways::http::HEAD_MAX;
 
 /// The identity of the node.
 #[derive(Debug, Clone)]
@@ -80,26 +80,26 @@ pub(super) async fn unlock(acceptor: &Acceptor, mut stream: Stream) -> Result<St
         Ok(0) | Err(_) => return Err(Beginning::Gone),
         Ok(_) => {}
     }
-    if foreign::begins_tls(&head) {
+    if protocol_sniff::begins_tls(&head) {
         return acceptor
             .accept(head, stream)
             .await
             .map_err(|error| Beginning::Refused(Refusal::new("tls", Trouble::explain(&error))));
     }
-    if foreign::may_be_ours(&head) {
+    if protocol_sniff::may_be_ours(&head) {
         let refusal = Refusal::new("denied", CLOSED);
         refuse(&mut stream, &refusal).await;
         return Err(Beginning::Refused(refusal));
     }
-    let protocol = foreign::client_protocol(&head);
-    say_and_close(&mut stream, &foreign::answer(protocol, "")).await;
+    let protocol = protocol_sniff::client_protocol(&head);
+    say_and_close(&mut stream, &protocol_sniff::answer(protocol, "")).await;
     Err(Beginning::Foreign(protocol))
 }
 
 /// Reads on while this may be the head of an HTTP request; false: it is none.
 async fn is_http(stream: &mut Stream, buffer: &mut BytesMut) -> std::io::Result<bool> {
     loop {
-        match foreign::http_head(buffer, HEAD_MAX) {
+        match protocol_sniff::http_head(buffer, HEAD_MAX) {
             HttpHead::No => return Ok(false),
             HttpHead::Whole => return Ok(true),
             HttpHead::Partial if stream.read_buf(buffer).await? == 0 => return Ok(false),
@@ -120,8 +120,8 @@ pub(super) async fn receive(stream: &mut Stream, node: &str) -> Beginning {
         Ok(Line::Closed | Line::Foreign) => match is_http(stream, &mut buffer).await {
             Ok(true) => Beginning::Http(buffer),
             Ok(false) => {
-                let protocol = foreign::client_protocol(&buffer);
-                say_and_close(stream, &foreign::answer(protocol, node)).await;
+                let protocol = protocol_sniff::client_protocol(&buffer);
+                say_and_close(stream, &protocol_sniff::answer(protocol, node)).await;
                 Beginning::Foreign(protocol)
             }
             Err(_) => Beginning::Gone,

@@ -30,9 +30,9 @@ mod connect;
 mod counters;
 mod greeting;
 mod handler;
+pub(crate) mod handshake_slots;
 mod limits;
 mod log_throttle;
-pub(crate) mod room;
 mod serve;
 
 pub(crate) use accept::MessageBudget;

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use dsync::api::CacheStats;
-use dsync_core::cache::told::LineState;
+use dsync_core::cache::line_events::LineState;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

@@ -27,7 +27,7 @@ use tokio_util::task::TaskTracker;
 
 use super::Telemetry;
 use crate::security::Security;
-use crate::server::room::{Place, Room};
+use crate::server::handshake_slots::{Place, Room};
 
 /// Maximum number of silent connections, and of active ones: half of all connections each.
 const CONNECTIONS_MAX: usize = 32;

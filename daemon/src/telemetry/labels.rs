@@ -3,7 +3,7 @@
 use std::fmt::{self, Write as _};
 
 use dsync::api::{AdminRequest, CacheRequest, LockRequest, QueueRequest};
-use dsync_core::cache::told::LineState;
+use dsync_core::cache::line_events::LineState;
 use dsync_core::lock::Command;
 use dsync_core::{Code, queue};
 use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};

@@ -8,15 +8,11 @@
 #[cfg_attr(promised, doc(hidden))]
 pub mod access;
 #[cfg_attr(promised, doc(hidden))]
-pub mod bound;
-#[cfg_attr(promised, doc(hidden))]
 pub mod cache;
 #[cfg_attr(promised, doc(hidden))]
 pub mod config;
 #[cfg_attr(promised, doc(hidden))]
 pub mod doctor;
-#[cfg_attr(promised, doc(hidden))]
-pub mod doubt;
 #[cfg_attr(promised, doc(hidden))]
 pub mod fault;
 #[cfg_attr(promised, doc(hidden))]
@@ -29,23 +25,29 @@ pub mod logs;
 pub mod name;
 #[cfg_attr(promised, doc(hidden))]
 pub mod node;
-#[cfg_attr(promised, doc(hidden))]
-pub mod numbers;
-pub mod promised;
+pub mod public_api;
 #[cfg_attr(promised, doc(hidden))]
 pub mod queue;
 #[cfg_attr(promised, doc(hidden))]
 pub mod raft;
-mod ranked;
+mod rank_map;
 #[cfg_attr(promised, doc(hidden))]
 pub mod redis;
 #[cfg_attr(promised, doc(hidden))]
 pub mod text;
 mod tree;
 #[cfg_attr(promised, doc(hidden))]
+pub mod tunable_limit;
+#[cfg_attr(promised, doc(hidden))]
+pub mod unique_numbers;
+#[cfg_attr(promised, doc(hidden))]
+pub mod unknown_outcome;
+#[cfg_attr(promised, doc(hidden))]
 pub mod vec_map;
 
 pub use fault::{Code, Effect, Fault};
+/// The name of [`public_api`] in releases up to 0.1.0.
+pub use public_api as promised;
 
 /// The model checkers copy millions of small states.
 #[cfg(test)]

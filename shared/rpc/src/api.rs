@@ -12,19 +12,19 @@ use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DirectoryEntry, RaftId, Role};
 use serde::{Deserialize, Serialize};
 
-mod around;
 mod cache;
 mod logs;
+mod node_environment;
 mod queue;
 mod request;
-mod rights;
+mod request_rules;
 
-pub use around::Surroundings;
 pub use cache::{
     CacheReply, CacheRequest, CacheStats, Changed, Got, INVALIDATION_KNOWN, Inspected, KEYS_MAX,
     LineView, LostKey, Source, ViewMember, ViewReport,
 };
 pub use logs::{LOGS_MAX, LOGS_WAIT_MAX_MS, LogLevel, LogLine, LogPage};
+pub use node_environment::Surroundings;
 pub use queue::{
     ACK_WAIT, Durability, POP_WAIT_MAX_MS, QueueReply, QueueRequest, Ring, RingMember,
 };

@@ -46,13 +46,13 @@ mod answer;
 mod batch;
 mod client;
 mod error;
-mod look;
+mod inspect;
 mod set;
 
 pub use crate::api::{CacheStats, Inspected, LineView, LostKey, Source, ViewMember, ViewReport};
 pub use answer::{Changed, Deleted, Page, Read, Sum};
 pub use client::CacheClient;
-pub use dsync_core::promised::cache::{
+pub use dsync_core::public_api::cache::{
     Bytes, Key, KeyView, Selector, Size, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX,
 };
 pub use error::CacheError;

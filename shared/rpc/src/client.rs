@@ -29,12 +29,12 @@ use crate::preamble::{Hail, Plane};
 
 mod connect;
 mod link;
+mod retry;
 mod route;
-mod trip;
 
 pub use connect::{endpoint, endpoints};
+use retry::{CallInProgress, Failed, Verdict, no_endpoints};
 use route::Routes;
-use trip::{CallInProgress, Failed, Verdict, no_endpoints};
 
 /// Timeout of a call without one.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,17 +6,17 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dsync_core::doctor::LookUp;
 use dsync_core::format::Format;
-pub use dsync_core::promised::Class;
+pub use dsync_core::public_api::Class;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 
 use crate::api::DialReport;
-use crate::foreign::{Protocol, server_protocol};
 use crate::greet::{Line, read_line};
 pub use crate::net::absolute::with_absolute_names;
 pub use crate::net::resolver::{Query, Resolver};
 use crate::net::{NameError, Net, Stream, split_address};
 use crate::preamble::{Greeting, Hail, Malformed, PROTO, format_of, parse_reply};
+use crate::protocol_sniff::{Protocol, server_protocol};
 use crate::secure::{NoHandshake, Trouble, member_of};
 
 /// A failed connection attempt. No request was sent.

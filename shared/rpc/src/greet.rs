@@ -5,9 +5,9 @@ use std::io;
 use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 
-use crate::foreign::may_be_ours;
 use crate::net::Stream;
 use crate::preamble::LINE_MAX;
+use crate::protocol_sniff::may_be_ours;
 
 /// The result of reading a line.
 #[derive(Debug, Clone, PartialEq, Eq)]

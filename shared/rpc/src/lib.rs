@@ -35,21 +35,21 @@ pub mod dial;
 #[doc(hidden)]
 pub mod documents;
 #[doc(hidden)]
-pub mod foreign;
-#[doc(hidden)]
 pub mod greet;
 #[doc(hidden)]
 pub mod lease;
+#[doc(hidden)]
+pub mod oneshot_acquire;
 #[doc(hidden)]
 pub mod peer;
 #[doc(hidden)]
 pub mod preamble;
 #[doc(hidden)]
-pub mod take;
+pub mod protocol_sniff;
 #[doc(hidden)]
 pub mod transport;
 
 pub use client::{CallOptions, Client, ClientConfig, DEFAULT_TIMEOUT};
 pub use connection::{CallError, Connection, NodeConnection, PeerConnection};
 pub use dial::{Class, ConnectError};
-pub use dsync_core::promised::{ClusterId, Code, Effect, Fault, Name, Role};
+pub use dsync_core::public_api::{ClusterId, Code, Effect, Fault, Name, Role};

@@ -42,8 +42,8 @@
 //! Leases counted from the send time: C. Gray, D. Cheriton, "Leases" (SOSP 1989). Fencing tokens:
 //! M. Burrows, "The Chubby lock service" (OSDI 2006), where they are called sequencers.
 
+mod close_on_drop;
 mod error;
-mod farewell;
 mod fencing;
 mod guard;
 mod inner;
@@ -52,7 +52,7 @@ mod pending;
 mod seqs;
 mod session;
 
-pub use dsync_core::promised::lock::{
+pub use dsync_core::public_api::lock::{
     CycleStep, Delay, Grant, Holder, Mode, Policy, SessionId, Token,
 };
 pub use error::LockError;

@@ -25,13 +25,13 @@ pub use crate::preamble::{Greeting, Hail, LINE_MAX, Malformed, Plane};
 /// Messages of [`Client::lock`](crate::Client::lock).
 pub mod lock {
     pub use crate::api::{LockReply, LockRequest};
-    pub use dsync_core::promised::lock::*;
+    pub use dsync_core::public_api::lock::*;
 }
 
 /// Messages of [`Client::queue`](crate::Client::queue).
 pub mod queue {
     pub use crate::api::{Durability, POP_WAIT_MAX_MS, QueueReply, QueueRequest, Ring, RingMember};
-    pub use dsync_core::promised::queue::*;
+    pub use dsync_core::public_api::queue::*;
 }
 
 /// Messages of [`Client::cache`](crate::Client::cache).
@@ -40,7 +40,7 @@ pub mod cache {
         CacheReply, CacheRequest, CacheStats, Changed, Got, Inspected, KEYS_MAX, LineView, Source,
         ViewMember, ViewReport,
     };
-    pub use dsync_core::promised::cache::*;
+    pub use dsync_core::public_api::cache::*;
 }
 
 /// Messages of [`Client::admin`](crate::Client::admin), about the nodes themselves.
@@ -49,7 +49,7 @@ pub mod admin {
         AdminReply, AdminRequest, DialReport, LOGS_MAX, LOGS_WAIT_MAX_MS, LogLevel, LogLine,
         LogPage, NodeInfo, PeerView, Probe, RaftStatus, Replication, Setting, Surroundings,
     };
-    pub use dsync_core::promised::{
+    pub use dsync_core::public_api::{
         DirectoryEntry, Format, RaftId, RedisClass, RedisSeen, Upgrade, Upgrading,
     };
 }

@@ -56,7 +56,7 @@ mod worker;
 pub use crate::api::Durability;
 pub use batch::Batcher;
 pub use consumer::{Consumer, ConsumerOptions};
-pub use dsync_core::promised::queue::{Backoff, JobId, NewJob, Receipt, State};
+pub use dsync_core::public_api::queue::{Backoff, JobId, NewJob, Receipt, State};
 pub use error::{PushAllError, QueueError};
 pub use guard::{Delivered, JobGuard};
 pub use job::Job;

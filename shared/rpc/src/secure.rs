@@ -35,7 +35,7 @@ mod prefixed;
 mod secret;
 mod trust;
 
-pub use dsync_core::promised::{Member, Right};
+pub use dsync_core::public_api::{Member, Right};
 pub(crate) use network::NoHandshake;
 pub use network::{Acceptor, Credentials, SecureNetwork, member_of};
 pub use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -14,8 +14,8 @@
 //!   message for [`Pace::idle`]. A peer with an idle limit must also not leave a message
 //!   incomplete, because this uses memory.
 
-mod arrivals;
-mod gate;
+mod backpressure;
+mod inbound_budget;
 pub mod serve;
 
 use std::future::Future;
@@ -32,9 +32,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tokio_util::codec::{Decoder, Encoder, Framed, FramedParts};
 
-pub use self::arrivals::Arrivals;
-use self::arrivals::Share;
-pub use self::gate::{Gate, Pass};
+pub use self::backpressure::{Gate, Pass};
+pub use self::inbound_budget::Arrivals;
+use self::inbound_budget::Share;
 use crate::codec::Inbound;
 use crate::net::Stream;
 

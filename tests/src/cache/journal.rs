@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
-mod lives;
+mod expiry;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -183,8 +183,8 @@ fn violations(key: &str, entries: &[Entry]) -> Vec<String> {
         sums(key, entries)
     } else {
         let mut found = values(key, entries);
-        found.extend(lives::gone(key, entries));
-        found.extend(lives::stays(key, entries));
+        found.extend(expiry::gone(key, entries));
+        found.extend(expiry::stays(key, entries));
         found
     };
     found.extend(order(key, entries));

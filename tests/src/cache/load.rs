@@ -11,8 +11,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
-use super::hand::{Hand, set, set_for, set_if, text};
 use super::journal::{Journal, Seen};
+use super::test_client::{Hand, set, set_for, set_if, text};
 
 /// What clients do.
 #[derive(Debug, Clone, Copy)]

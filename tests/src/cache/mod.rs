@@ -1,13 +1,13 @@
 //! The cache under test: both kinds of backing store side by side, and what clients of its nodes saw.
 
-pub mod hand;
+pub mod differential;
 pub mod journal;
 pub mod load;
 pub mod nodes;
 pub mod random;
-pub mod twins;
+pub mod test_client;
 
-pub use hand::Hand;
+pub use differential::Twins;
 pub use journal::{Journal, Seen};
 pub use random::Random;
-pub use twins::Twins;
+pub use test_client::Hand;

@@ -2,7 +2,7 @@
 
 use dsync_core::node::Role;
 
-use super::hand::Hand;
+use super::test_client::Hand;
 use crate::process::cluster::client_of;
 use crate::process::{Cluster, Plan, Redis, RedisPlan};
 

@@ -17,7 +17,7 @@ mod compose;
 
 /// A `.env` file: a configuration that holds together, or what is wrong with it in plain text.
 pub fn env_files(bytes: &[u8]) {
-    let (file, problems) = dsd::config::parse_file("x.env", bytes);
+    let (file, problems) = dsd::app::config::parse_file("x.env", bytes);
     // Those of the first 20 bad lines, and bad escapes of as many assignments as there may be.
     assert!(problems.len() <= 21 + 1_024, "{} problems", problems.len());
     let host_name = "host".to_owned();

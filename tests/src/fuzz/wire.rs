@@ -5,9 +5,11 @@ use std::io;
 use bytes::BytesMut;
 use dsync::api::{NodeRequest, NodeResponse, ServiceRequest};
 use dsync::codec::{ClientCodec, ServerCodec};
-use dsync::foreign::{Protocol, answer, begins_tls, client_protocol, may_be_ours, server_protocol};
 use dsync::peer::{PeerRequest, PeerResponse};
 use dsync::preamble::{Hail, LINE_MAX, MAGIC, parse_reply};
+use dsync::protocol_sniff::{
+    Protocol, answer, begins_tls, client_protocol, may_be_ours, server_protocol,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_util::codec::Decoder;

@@ -4,9 +4,9 @@
 //! never taken for a yes: an answer that got lost may or may not have had its effect, and a
 //! checker that runs out of time has found a fault.
 
+mod abandoned_waiters;
 mod cycles;
 mod fence;
-mod ghosts;
 mod holds;
 mod leases;
 mod linear;
@@ -126,7 +126,7 @@ impl History {
         found.extend(fence::check(self));
         found.extend(waits::check(self));
         found.extend(order::check(self));
-        found.extend(ghosts::check(self));
+        found.extend(abandoned_waiters::check(self));
         found.extend(leases::check(self));
         found.extend(cycles::check(self));
         found.extend(linear::check(self));

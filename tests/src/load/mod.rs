@@ -1,7 +1,7 @@
 //! Clients that use locks and write down what they see, over any network.
 
 pub mod holdings;
-mod left;
+mod leftovers;
 pub mod library;
 mod locks;
 mod mix;
@@ -9,7 +9,7 @@ mod session;
 mod watch;
 mod worker;
 
-pub use left::left;
+pub use leftovers::left;
 pub use locks::{Useless, Way};
 pub use mix::Mix;
 pub use session::Session;

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsd::assembly::{Host, RunningNode};
-use dsd::dev::{self, Ports as DevPorts};
+use dsd::app::bootstrap::{Host, RunningNode};
+use dsd::app::dev::{self, Ports as DevPorts};
+use dsd::app::run::real_host;
 use dsd::raft::EngineOptions;
 use dsd::raft::fs::{Fs, RealFs};
-use dsd::run::real_host;
 use dsd::telemetry::{Recent, Telemetry};
 use dsync::api::{AdminReply, AdminRequest, RaftStatus};
 use dsync::{CallOptions, Client};

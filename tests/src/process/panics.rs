@@ -22,7 +22,7 @@ mod tests {
     fn every_form_is_found_and_nothing_else() {
         for line in [
             "thread 'main' panicked at src/main.rs:1:1:",
-            "2026-01-01T00:00:00Z ERROR dsd: panic: no seat place=\"daemon/src/run.rs:1:1\"",
+            "2026-01-01T00:00:00Z ERROR dsd: panic: no seat place=\"daemon/src/app/run.rs:1:1\"",
             "{\"level\":\"ERROR\",\"message\":\"panic: no seat\"}",
             "2026-01-01T00:00:00Z ERROR dsd: a handler panicked: no seat what=\"lock\"",
         ] {

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dsd::assembly::RunningNode;
+use dsd::app::bootstrap::RunningNode;
 use dsd::raft::Leadership;
 use dsd::raft::runtime::seed_this_thread;
 use dsync::Client;
 use dsync::api::{CacheReply, CacheRequest, ViewReport};
-use dsync_core::bound::draw;
-use dsync_core::cache::told::WritePolicy;
+use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::config::CacheConfig;
 use dsync_core::node::Role;
+use dsync_core::tunable_limit::draw;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
@@ -29,9 +29,9 @@ use super::faults::{
 };
 use super::hosts::{CLIENTS, Hosts, Told, node_name, simulation, together};
 use super::invariants::ask_and_compare;
-use crate::cache::hand::{Hand, set, text};
 use crate::cache::journal::{Journal, Summary};
 use crate::cache::load::{Mix, Work, look_on, seen, work};
+use crate::cache::test_client::{Hand, set, text};
 
 /// Time of one read of who only reads: a node that has the key answers sooner.
 const LOOK_PATIENCE: Duration = Duration::from_millis(120);

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use dsd::assembly::RunningNode;
+use dsd::app::bootstrap::RunningNode;
 use dsd::raft::runtime::seed_this_thread;
 use dsync::api::RaftStatus;
-use dsync_core::bound::draw;
 use dsync_core::config::CacheConfig;
 use dsync_core::node::Role;
+use dsync_core::tunable_limit::draw;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsd::assembly::{Host, RunningNode};
+use dsd::app::bootstrap::{Host, RunningNode};
 use dsd::raft::EngineOptions;
 use dsd::raft::fs::{Crash, Image, SimFs};
 use dsd::raft::log::{LogOptions, WriterKind};
@@ -13,12 +13,12 @@ use dsd::telemetry::{Recent, Telemetry};
 use dsync::api::{AdminReply, AdminRequest, RaftStatus};
 use dsync::{CallOptions, Client, ClientConfig};
 use dsync_core::Fault as Refusal;
-use dsync_core::bound::Bound;
-use dsync_core::cache::told::WritePolicy;
+use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::config::{
     CacheConfig, LimitsConfig, LogFormat, NodeConfig, Security, Store, Timers,
 };
 use dsync_core::node::Role;
+use dsync_core::tunable_limit::Bound;
 use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -167,7 +167,7 @@ impl Hosts {
             absolute_names: Vec::new(),
             data_dir: self.folder.path().join(node_name(at)).display().to_string(),
             store: Store::Raft,
-            count_from: dsync_core::numbers::CountFrom::One,
+            count_from: dsync_core::unique_numbers::CountFrom::One,
             timers: Timers::default(),
             redis: None,
             lock_delay_ms: 1_000,

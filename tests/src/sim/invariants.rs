@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dsd::assembly::RunningNode;
+use dsd::app::bootstrap::RunningNode;
 use dsd::raft::{Engine, Leadership, Reached};
 use dsd::roles::lock::LockState;
 use dsync::Client;

@@ -13,8 +13,8 @@ mod hosts;
 mod invariants;
 mod net;
 mod queue;
+mod recovery_time;
 mod trace;
-mod way_back;
 
 pub use cache::{CacheFigures, CacheRun, CacheSetup, Faults, run_cache};
 pub use cluster::{Run, Setup, run};
@@ -25,5 +25,5 @@ pub use faults::{
 pub use invariants::{Invariants, Looks, Seen};
 pub use net::SimNetwork;
 pub use queue::{QueueRun, run_queue};
+pub use recovery_time::{WAY_BACK_KINDS, run_way_back};
 pub use trace::Trace;
-pub use way_back::{WAY_BACK_KINDS, run_way_back};

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use dsd::raft::runtime::seed_this_thread;
 use dsync::Client;
-use dsync_core::bound::draw;
 use dsync_core::config::CacheConfig;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::tunable_limit::draw;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
@@ -20,7 +20,7 @@ use super::faults::{links_schedule, schedule};
 use super::hosts::{CLIENTS, Hosts, Told, simulation};
 use super::invariants::ask_and_compare;
 use super::trace::Trace;
-use crate::jobs::hand::job;
+use crate::jobs::test_client::job;
 use crate::jobs::{Findings, Hand, Load, Mix};
 
 /// Nodes.

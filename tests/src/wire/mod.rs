@@ -2,15 +2,15 @@
 
 mod clock;
 mod counting;
-mod crowd;
 pub mod golden;
+mod idle_connections;
 mod locks;
 mod raw;
 mod service;
 
 pub use clock::Shifted;
 pub use counting::Counting;
-pub use crowd::crowd;
+pub use idle_connections::crowd;
 pub use locks::Locks;
 pub use raw::{Raw, answering, frame, many_descriptors, request_frame};
 pub use service::{Seen, Service, TestServer, hail, name, net};

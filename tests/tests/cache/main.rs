@@ -1,6 +1,7 @@
 //! The coherent cache: its memories, its nodes, and faults.
 #![recursion_limit = "256"]
 
+mod capacity;
 mod chaos;
 mod errors;
 mod histories;
@@ -10,4 +11,3 @@ mod raft_backing;
 mod redis_backing;
 mod redis_model;
 mod redis_work;
-mod room;

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsd::dev::lock_node;
-use dsd::directory::{Nodes, OwnGreeting};
-use dsd::forward::Forwarder;
+use dsd::app::dev::lock_node;
+use dsd::app::run::real_host;
+use dsd::cluster::directory::{Nodes, OwnGreeting};
+use dsd::cluster::forward::Forwarder;
 use dsd::raft::identity::Identity;
 use dsd::raft::log::{LogOptions, LogStore};
 use dsd::raft::snapshot::SnapshotStore;
@@ -15,7 +16,6 @@ use dsd::raft::{Core, Engine, EngineOptions, Group as _, RaftGroup, Transport, f
 use dsd::roles::cache::{BackingState, BackingStore, Peers, RaftBacking, noop};
 use dsd::roles::leader::LeaderClient;
 use dsd::roles::proposer::COMMAND_MAX;
-use dsd::run::real_host;
 use dsd::telemetry::Metrics;
 use dsync_core::Fault;
 use dsync_core::cache::command::{Ask, By, Command, Done, Found, Query, Sign, Told, Written};

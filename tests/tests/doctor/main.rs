@@ -1,8 +1,8 @@
 //! `dsctl doctor` on clusters and files that are broken on purpose.
 
-mod comings;
 mod compose;
 mod files;
 mod lock;
 mod machine;
+mod membership_changes;
 mod redis;

@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use dsd::config::parse_file;
+use dsd::app::config::parse_file;
 use dsync_core::config::{Flag, Inputs, Key, NodeConfig, resolve};
 use dsync_tests::process::binaries;
 use proptest::prelude::*;
@@ -230,11 +230,11 @@ fn a_node_names_itself_once() {
     let data = dir.path().join("data-dir");
     let flags = || vec![lock(), flag("--data-dir", Key::DataDir, data.display().to_string())];
     let files = [dir.path().join("node.env")];
-    let load = || dsd::config::load(&files, flags());
+    let load = || dsd::app::config::load(&files, flags());
     let id = load().unwrap().config.node_id;
     assert_ne!(id, "auto");
     assert_eq!(load().unwrap().config.node_id, id);
-    let again = dsd::config::check(&files, flags()).unwrap();
+    let again = dsd::app::config::check(&files, flags()).unwrap();
     assert_eq!(again.config.node_id, id);
     assert!(again.settings.iter().any(|s| s.key == "NODE_ID" && s.value == id));
 
@@ -253,7 +253,7 @@ fn nodes_that_share_a_directory_by_mistake_get_one_name() {
     let files = [dir.path().join("node.env")];
     let name = || {
         let flags = vec![lock(), flag("--data-dir", Key::DataDir, &data)];
-        dsd::config::load(&files, flags).unwrap().config.node_id
+        dsd::app::config::load(&files, flags).unwrap().config.node_id
     };
     let names: BTreeSet<String> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..8).map(|_| scope.spawn(name)).collect();

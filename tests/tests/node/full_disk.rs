@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsd::assembly::{CannotStart, Host, RunningNode};
+use dsd::app::bootstrap::{CannotStart, Host, RunningNode};
 use dsd::raft::EngineOptions;
 use dsd::raft::fs::{Crash, Fs, SimFs};
 use dsd::raft::log::{LogOptions, LogStore};
@@ -17,7 +17,7 @@ use openraft::storage::RaftLogStorage;
 /// Starts a cluster of one on that disk.
 async fn start(fs: &SimFs) -> Result<RunningNode, CannotStart> {
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let config = dsd::dev::lock_node(0, &[port], Path::new("/data"));
+    let config = dsd::app::dev::lock_node(0, &[port], Path::new("/data"));
     let host = Host {
         security: None,
         net: Arc::new(TcpNetwork),
@@ -49,7 +49,7 @@ async fn a_node_whose_disk_fills_up_ends_with_the_logs_own_words() {
     fs.crash(Crash::Process);
     fs.full_after(Some(0));
     let refused = start(&fs).await.unwrap_err();
-    assert_eq!(refused.exit, dsd::exit::INTERNAL, "{refused}");
+    assert_eq!(refused.exit, dsd::app::exit::INTERNAL, "{refused}");
     assert!(refused.what.contains("free space on that disk"), "{refused}");
 
     fs.full_after(None);
@@ -77,7 +77,7 @@ async fn the_directory_of_another_node_is_a_matter_of_configuration() {
     let fs = SimFs::new();
     fs.put(Path::new("/data/node-lock-1/dump.rdb"), b"x");
     let refused = start(&fs).await.unwrap_err();
-    assert_eq!(refused.exit, dsd::exit::CONFIG, "{refused}");
+    assert_eq!(refused.exit, dsd::app::exit::CONFIG, "{refused}");
 }
 
 /// Starts a node, lets it lead, and kills it.
@@ -102,7 +102,7 @@ async fn a_member_without_its_log_does_not_start_and_takes_its_place_again_as_a_
     // Not even the second time: the refused start must not begin a log.
     for _ in 0..2 {
         let refused = start(&fs).await.unwrap_err();
-        assert_eq!(refused.exit, dsd::exit::INTERNAL, "{refused}");
+        assert_eq!(refused.exit, dsd::app::exit::INTERNAL, "{refused}");
         assert!(refused.what.starts_with("/data/node-lock-1/log contains no log"), "{refused}");
         assert!(refused.what.contains("move this node's data directory away"), "{refused}");
         fs.crash(Crash::Process);
@@ -124,7 +124,7 @@ async fn a_member_without_the_snapshot_before_its_log_does_not_start() {
     drop(store);
     watch.closed().await;
     let refused = start(&fs).await.unwrap_err();
-    assert_eq!(refused.exit, dsd::exit::INTERNAL, "{refused}");
+    assert_eq!(refused.exit, dsd::app::exit::INTERNAL, "{refused}");
     let says = "/data/node-lock-1/snapshots contains no snapshot";
     assert!(refused.what.starts_with(says), "{refused}");
     assert!(refused.what.contains("move this node's data directory away"), "{refused}");

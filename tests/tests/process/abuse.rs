@@ -34,8 +34,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::attacks::{self, Attack, Then};
-use super::good::Good;
 use super::tap::Tap;
+use super::well_behaved::Good;
 
 /// What a node may have grown by after it all.
 const GROWTH_KIB: u64 = 50 * 1024;
@@ -254,7 +254,7 @@ impl Siege {
     /// The network as a node has it that knows the secret; without one, everybody's.
     fn as_node(&self, role: Role, id: &str) -> Net {
         let plain: Net = Arc::new(TcpNetwork);
-        let mut config = dsd::dev::lock_node(0, &[1], Path::new("unused"));
+        let mut config = dsd::app::dev::lock_node(0, &[1], Path::new("unused"));
         config.role = role;
         id.clone_into(&mut config.node_id);
         let secret = self.closed.then(|| Secret::new(SECRET.print()));

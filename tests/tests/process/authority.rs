@@ -22,7 +22,7 @@ use rcgen::{
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use super::good;
+use super::well_behaved;
 
 const SECRET: ClusterSecret = ClusterSecret::new([3; 32]);
 
@@ -234,7 +234,7 @@ async fn redis_by_tls() {
         let mut cluster = on_redis(role, port, &authority.file("ca.pem"));
         cluster.spawn_all().await;
         let client = cluster.client("good");
-        let call = async || good::call(&client, role, "good").await.ok();
+        let call = async || well_behaved::call(&client, role, "good").await.ok();
         cluster.wait_until("a call that Redis keeps", call).await;
     }
     let mut cluster = on_redis(Role::Queue, port, &other.file("ca.pem"));
@@ -269,7 +269,7 @@ fn what_cannot_be_used_is_named() {
         ..Given::default()
     };
     let open = |given: Given| {
-        let mut config = dsd::dev::lock_node(0, &[1], Path::new("unused"));
+        let mut config = dsd::app::dev::lock_node(0, &[1], Path::new("unused"));
         "a".clone_into(&mut config.node_id);
         config.security = given;
         Security::open(&config).map(|open| open.is_some())

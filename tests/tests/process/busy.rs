@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::served::Served;
+use dsync_tests::admin_latency::Served;
 
 /// A tenth of what the benchmark has.
 const RECORDS: u64 = 100_000;

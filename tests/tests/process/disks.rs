@@ -15,7 +15,7 @@ use dsync_core::node::Role;
 use dsync_core::queue::{Command, Settled};
 use dsync_core::{Code, Fault};
 use dsync_tests::jobs::Hand;
-use dsync_tests::jobs::hand::{job, receipts};
+use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::load::holdings::{self, picture};
 use dsync_tests::process::local::{Local, wait_until};
 use dsync_tests::process::{Cluster, dsctl};

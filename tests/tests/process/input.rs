@@ -193,7 +193,7 @@ const ON_PURPOSE: &str = "DSYNC_TEST_PANIC";
 #[test]
 fn a_panic_is_found_in_what_dsd_logs() {
     if std::env::var_os(ON_PURPOSE).is_some() {
-        let config = dsd::dev::lock_node(0, &[1], std::path::Path::new(""));
+        let config = dsd::app::dev::lock_node(0, &[1], std::path::Path::new(""));
         dsd::telemetry::init(&config).unwrap();
         assert!(std::panic::catch_unwind(|| panic!("no such seat")).is_err());
         return;

@@ -2,6 +2,7 @@
 
 mod abuse;
 mod addresses;
+mod admin_latency;
 mod alerts;
 mod attacks;
 mod authority;
@@ -18,7 +19,6 @@ mod endpoints;
 mod files;
 mod flood;
 mod forward;
-mod good;
 mod groups;
 mod http;
 mod idle_time;
@@ -46,7 +46,6 @@ mod restart;
 mod restore;
 mod run;
 mod secrets;
-mod served;
 mod shell_inner;
 mod shell_matrix;
 mod shell_owners;
@@ -59,3 +58,4 @@ mod tap;
 mod top;
 mod upgrade;
 mod version;
+mod well_behaved;

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use dsync_core::node::Role;
 use dsync_tests::process::node::send;
-use dsync_tests::process::{Background, Cluster, Plan, Run, binaries, dsctl, family};
+use dsync_tests::process::{Background, Cluster, Plan, Run, binaries, dsctl, process_tree};
 use rustix::process::Signal;
 
 /// Runs a script as a user types it, with `dsctl` on the PATH.
@@ -51,7 +51,7 @@ async fn what_runs_under_an_inner_command_ends_with_the_outer_lock() {
     let inner = format!("{} lock run y -- sh {worker}; true", binaries::dsctl().display());
     let mut run =
         Background::start(&cluster.endpoints(), &["lock", "run", "n", "--", "sh", "-c", &inner]);
-    let sleeps = || family::with("DSYNC_LOCK_NAME=y").iter().any(|one| one.name == "sleep");
+    let sleeps = || process_tree::with("DSYNC_LOCK_NAME=y").iter().any(|one| one.name == "sleep");
     cluster.wait_until("the worker to run", async || sleeps().then_some(())).await;
     force(&cluster, "n").await;
     assert_eq!(run.code().await, 80);
@@ -78,8 +78,11 @@ async fn workers(cluster: &Cluster, name: &str) -> Vec<u32> {
     cluster.wait_until("the workers to run", all).await
 }
 
-fn running(ids: &[u32]) -> Vec<family::Process> {
-    family::all().into_iter().filter(|one| one.state != 'Z' && ids.contains(&one.pid)).collect()
+fn running(ids: &[u32]) -> Vec<process_tree::Process> {
+    process_tree::all()
+        .into_iter()
+        .filter(|one| one.state != 'Z' && ids.contains(&one.pid))
+        .collect()
 }
 
 #[tokio::test]
@@ -100,7 +103,7 @@ async fn workers_of_an_inner_command_are_dead_before_the_next_grant_however_they
     force(&cluster, "a").await;
     cluster.dsctl(&["lock", "acquire", "a", "--wait", "60s"]).await.expect(0);
     let left = running(&workers);
-    family::signal(&left, Signal::KILL);
+    process_tree::signal(&left, Signal::KILL);
     assert_eq!(left, []);
     assert_eq!(run.code().await, 80);
 }
@@ -134,7 +137,7 @@ async fn a_lost_lock_does_not_end_what_the_caller_has_started() {
         .wait_until("the workers to end", async || running(&workers).is_empty().then_some(()))
         .await;
     let left = running(&callers);
-    family::signal(&left, Signal::KILL);
+    process_tree::signal(&left, Signal::KILL);
     assert_eq!(left.len(), 3, "{left:?}");
 }
 
@@ -155,10 +158,11 @@ async fn a_lost_job_takes_its_workers_along_and_not_those_of_another() {
     let receipt = fs::read_to_string(cluster.folder().join("lost.receipt")).unwrap();
     cluster.dsctl(&["queue", "ack", "q", receipt.trim()]).await.expect(0);
     // They do not stay as zombies either.
-    let gone = async || family::all().iter().all(|one| !lost.contains(&one.pid)).then_some(());
+    let gone =
+        async || process_tree::all().iter().all(|one| !lost.contains(&one.pid)).then_some(());
     cluster.wait_until("the workers of the lost job to be gone", gone).await;
     let left = running(&kept);
-    family::signal(&left, Signal::KILL);
+    process_tree::signal(&left, Signal::KILL);
     assert_eq!(left.len(), 3, "{left:?}");
 }
 

@@ -8,8 +8,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
-use dsync_tests::process::family::{self, Process};
 use dsync_tests::process::node::shell_code;
+use dsync_tests::process::process_tree::{self, Process};
 use dsync_tests::process::{Cluster, Plan, binaries, dsctl};
 use futures::StreamExt as _;
 use rustix::process::Signal;
@@ -97,7 +97,7 @@ struct Started(Child);
 
 impl Drop for Started {
     fn drop(&mut self) {
-        family::signal(&family::of(self.0.id()), Signal::KILL);
+        process_tree::signal(&process_tree::of(self.0.id()), Signal::KILL);
         drop(self.0.wait());
     }
 }
@@ -106,7 +106,7 @@ impl Started {
     async fn code(&mut self, cluster: &Cluster) -> i32 {
         let pid = self.0.id();
         let ended = async || {
-            let state = family::all().into_iter().find(|one| one.pid == pid)?.state;
+            let state = process_tree::all().into_iter().find(|one| one.pid == pid)?.state;
             (state == 'Z').then_some(())
         };
         cluster.wait_until("the end", ended).await;
@@ -142,8 +142,10 @@ impl Case<'_> {
         }
         let variable = format!("DSYNC_LOCK_NAME={}", self.lock);
         let found = async || {
-            let job = self.file().exists().then(|| family::with(&variable))?.into_iter().next()?;
-            let tool = family::of(started.0.id()).into_iter().find(|one| one.pid == job.parent)?;
+            let job =
+                self.file().exists().then(|| process_tree::with(&variable))?.into_iter().next()?;
+            let tool =
+                process_tree::of(started.0.id()).into_iter().find(|one| one.pid == job.parent)?;
             (tool.name == "dsctl").then(|| vec![tool, job])
         };
         self.cluster.wait_until("the command to run", found).await
@@ -156,16 +158,16 @@ impl Case<'_> {
         let (tool, job) = both.split_at(both.len() / 2);
         match self.end {
             End::Itself(_) => {}
-            End::Tool(signal) => family::signal(tool, signal),
-            End::Job(signal) => family::signal(job, signal),
-            End::Both(signal) => family::signal(&both, signal),
-            End::All(signal) => family::signal(&family::of(started.0.id()), signal),
-            End::Pause => family::signal(&both, Signal::STOP),
+            End::Tool(signal) => process_tree::signal(tool, signal),
+            End::Job(signal) => process_tree::signal(job, signal),
+            End::Both(signal) => process_tree::signal(&both, signal),
+            End::All(signal) => process_tree::signal(&process_tree::of(started.0.id()), signal),
+            End::Pause => process_tree::signal(&both, Signal::STOP),
         }
         let what = format!("{} {:?}", self.place.0, self.end);
         if self.end == End::Pause {
             self.cluster.dsctl(&next).await.expect(0);
-            family::signal(&both, Signal::CONT);
+            process_tree::signal(&both, Signal::CONT);
         }
         let code = started.code(self.cluster).await;
         // With the one around it gone as well, only the code of that one is left.
@@ -177,7 +179,7 @@ impl Case<'_> {
             assert_eq!(next.code, 0, "{what}: the lock is left behind\n{next}");
         }
         let variable = format!("DSYNC_LOCK_NAME={}", self.lock);
-        assert_eq!(family::with(&variable), [], "{what}: it runs without the lock");
+        assert_eq!(process_tree::with(&variable), [], "{what}: it runs without the lock");
     }
 }
 

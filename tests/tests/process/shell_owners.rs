@@ -8,7 +8,7 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::process::Command;
 
 use dsync_tests::process::node::send;
-use dsync_tests::process::{Background, Cluster, Run, binaries, dsctl, family};
+use dsync_tests::process::{Background, Cluster, Run, binaries, dsctl, process_tree};
 use rustix::process::Signal;
 
 /// Runs a script as a user types it, with `dsctl` on the PATH.
@@ -30,7 +30,7 @@ async fn a_late_release_does_not_touch_a_running_command() {
     let cluster = Cluster::start(1).await;
     let mut run =
         Background::start(&cluster.endpoints(), &["lock", "run", "late", "--", "sleep", "300"]);
-    let runs = async || (!family::with("DSYNC_LOCK_NAME=late").is_empty()).then_some(());
+    let runs = async || (!process_tree::with("DSYNC_LOCK_NAME=late").is_empty()).then_some(());
     cluster.wait_until("the command to run", runs).await;
     let late = cluster.dsctl(&["lock", "release", "late"]).await;
     assert!(late.expect(77).stderr.contains("held by `dsctl lock run`"), "{late}");
@@ -178,7 +178,7 @@ async fn a_command_of_another_user_is_said_to_be_out_of_reach() {
     run.env("DSCTL_ENDPOINTS", cluster.endpoints()).env("PATH", "/usr/bin:/bin");
     let ended = tokio::spawn(dsctl::run_command(run));
     let runs = async || {
-        let all = family::with("DSYNC_LOCK_NAME=x");
+        let all = process_tree::with("DSYNC_LOCK_NAME=x");
         all.iter().any(|one| one.name == "sleep").then_some(())
     };
     cluster.wait_until("the command to run", runs).await;

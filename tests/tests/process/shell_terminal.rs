@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, Stdio};
 
 use dsync_core::node::Role;
-use dsync_tests::process::family;
 use dsync_tests::process::node::shell_code;
+use dsync_tests::process::process_tree;
 use dsync_tests::process::{Cluster, Plan, binaries};
 use rustix::process::Signal;
 
@@ -25,7 +25,7 @@ struct Terminal<'a> {
 
 impl Drop for Terminal<'_> {
     fn drop(&mut self) {
-        family::signal(&family::of(self.script.id()), Signal::KILL);
+        process_tree::signal(&process_tree::of(self.script.id()), Signal::KILL);
         drop(self.script.wait());
     }
 }
@@ -56,7 +56,7 @@ impl<'a> Terminal<'a> {
     async fn code(&mut self) -> i32 {
         let pid = self.script.id();
         let ended = async || {
-            let state = family::all().into_iter().find(|one| one.pid == pid)?.state;
+            let state = process_tree::all().into_iter().find(|one| one.pid == pid)?.state;
             (state == 'Z').then_some(())
         };
         self.cluster.wait_until("the end", ended).await;
@@ -127,7 +127,7 @@ async fn ctrl_c_ends_the_loop_of_a_script() {
         let running = async || {
             let shown = cluster.dsctl(&["lock", "list", "-o", "json"]).await.ok();
             let waits = shown["items"][0]["waiters"] == 1;
-            let runs = !family::with("DSYNC_LOCK_NAME=x").is_empty();
+            let runs = !process_tree::with("DSYNC_LOCK_NAME=x").is_empty();
             (if lock_held { waits } else { runs }).then_some(())
         };
         cluster.wait_until("it to run or to wait", running).await;

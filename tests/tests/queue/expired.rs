@@ -9,7 +9,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Batch, Command, NewJob, Outcome, QueueMachine, Request};
 use dsync_tests::jobs::Hand;
-use dsync_tests::jobs::hand::{ids, job};
+use dsync_tests::jobs::test_client::{ids, job};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
 

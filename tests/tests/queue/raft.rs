@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dsync_core::name::Name;
 use dsync_core::node::Role;
-use dsync_tests::jobs::hand::job;
+use dsync_tests::jobs::test_client::job;
 use dsync_tests::jobs::{Hand, Load, Mix};
 use dsync_tests::process::{Cluster, Plan};
 use rustix::process::Signal;

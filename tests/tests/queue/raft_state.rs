@@ -13,7 +13,7 @@ use dsync_core::node::Role;
 use dsync_core::queue::{
     Command, JobView, NewJob, PAYLOAD_MAX, Pushed, Receipt, Settled, State, Totals,
 };
-use dsync_tests::jobs::hand::{ids, job, receipts};
+use dsync_tests::jobs::test_client::{ids, job, receipts};
 use dsync_tests::jobs::{Hand, Load, Mix};
 use dsync_tests::process::local::{Local, one_state, wait_until};
 use dsync_tests::process::{Cluster, Plan};

@@ -8,14 +8,14 @@ use std::time::{Duration, SystemTime};
 use dsync::api::Durability;
 use dsync_core::Code;
 use dsync_core::queue::Command;
-use dsync_tests::jobs::hand::job;
+use dsync_tests::jobs::test_client::job;
 use dsync_tests::process::redis_sets::{replica_of, replicas};
 use dsync_tests::process::{Cluster, Redis, RedisPlan};
 use futures::future::join_all;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use super::redis_places::{NONE, at, hand, start};
+use super::redis_topologies::{NONE, at, hand, start};
 
 /// A node, and a server whose disk is slow enough to show an answer that comes during a sync.
 struct Traced {

@@ -7,7 +7,7 @@ use dsync_core::node::Role;
 use dsync_core::queue::{Command, NewJob, Settled};
 use dsync_core::{Code, Effect, Fault};
 use dsync_tests::jobs::Hand;
-use dsync_tests::jobs::hand::{ids, job, receipts};
+use dsync_tests::jobs::test_client::{ids, job, receipts};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;

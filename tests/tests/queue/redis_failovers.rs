@@ -12,12 +12,12 @@ use dsync_core::node::Role;
 use dsync_core::queue::{Command, Outcome, Settled, partition_of};
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::jobs::Hand;
-use dsync_tests::jobs::hand::{ids, job};
+use dsync_tests::jobs::test_client::{ids, job};
 use dsync_tests::process::redis_sets::{Shards, Watched};
 use dsync_tests::process::{Cluster, Plan};
 use tokio::time::sleep;
 
-use super::redis_places::{LONG, NONE, hand, start};
+use super::redis_topologies::{LONG, NONE, hand, start};
 
 const PAUSE: Duration = Duration::from_millis(10);
 

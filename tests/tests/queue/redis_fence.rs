@@ -12,7 +12,7 @@ use dsync_core::queue::{Command, Query};
 use dsync_core::redis::fence::FENCED;
 use dsync_core::redis::formats::{LAYOUT, layout};
 use dsync_tests::jobs::Hand;
-use dsync_tests::jobs::hand::{ids, job, receipts};
+use dsync_tests::jobs::test_client::{ids, job, receipts};
 use dsync_tests::process::redis_sets::Shards;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use dsync_tests::queue::Scripts;

@@ -3,7 +3,7 @@
 use dsync_tests::process::redis_sets::{Sentinel, lines_of};
 use dsync_tests::process::{Redis, RedisPlan};
 
-use super::redis_places::{at, prepare, start};
+use super::redis_topologies::{at, prepare, start};
 
 fn args(words: &[&str]) -> RedisPlan {
     let args = words.iter().map(|word| (*word).to_owned()).collect();

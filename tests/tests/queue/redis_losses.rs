@@ -2,14 +2,14 @@
 
 use std::fs;
 
-use dsync_tests::jobs::hand::job;
+use dsync_tests::jobs::test_client::job;
 use dsync_tests::jobs::wait_for_ring;
 use dsync_tests::process::redis_sets::Shards;
 use dsync_tests::process::{Cluster, Node, Redis, RedisPlan};
 use dsync_tests::source::root;
 use tempfile::TempDir;
 
-use super::redis_places::{LONG, NONE, at, hand, start};
+use super::redis_topologies::{LONG, NONE, at, hand, start};
 
 const LOST: &str = "has lost all its data";
 

@@ -7,8 +7,8 @@ use dsync_core::format::Format;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Command, Outcome, Overflow, Pushed, Settled};
 use dsync_tests::process::{Redis, RedisPlan};
+use dsync_tests::queue::differential::STATES;
 use dsync_tests::queue::scripts::fence_all;
-use dsync_tests::queue::twins::STATES;
 use dsync_tests::queue::{Random, Scripts, Twins};
 
 /// Histories; `DSYNC_QUEUE_SEEDS` asks for more.

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dsync_core::queue::{Command, Settled};
-use dsync_tests::jobs::hand::{ids, job, receipts};
+use dsync_tests::jobs::test_client::{ids, job, receipts};
 use dsync_tests::jobs::{ring, wait_for_ring};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::redis_places::{LONG, NONE, SOON, at, hand, hand_at, prepare, start};
+use super::redis_topologies::{LONG, NONE, SOON, at, hand, hand_at, prepare, start};
 
 /// Each replica of a scaled service has a name of its own, and knows the others.
 #[tokio::test]

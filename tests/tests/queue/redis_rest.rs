@@ -11,7 +11,7 @@ use dsync_core::queue::{
     State, Stats,
 };
 use dsync_tests::jobs::Hand;
-use dsync_tests::jobs::hand::{job, receipts};
+use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
 use dsync_tests::queue::scripts::{evalsha, reply};

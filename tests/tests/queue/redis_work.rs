@@ -12,7 +12,7 @@ use dsync_core::queue::{
     PAYLOAD_MAX, Pushed, Query, Receipt, Seen, State, partition_of,
 };
 use dsync_tests::jobs::Hand;
-use dsync_tests::jobs::hand::{ids, job, receipts};
+use dsync_tests::jobs::test_client::{ids, job, receipts};
 use dsync_tests::process::meter::{check, metered};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use dsync_core::queue::{Command, JobId, Limits, Pushed, Receipt, Settled, State};
 use dsync_tests::jobs::Hand;
-use dsync_tests::jobs::hand::{ids, job};
+use dsync_tests::jobs::test_client::{ids, job};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::place::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
 
 pub(crate) async fn paused_and_resumed(place: &Place) {
     let [one, two, three] = place.hands();

@@ -6,11 +6,11 @@ use dsync_core::queue::{
     Backoff, Command, JobId, NewJob, Pushed, Receipt, Settled, State, backoff_ms,
 };
 use dsync_tests::jobs::Hand;
-use dsync_tests::jobs::hand::{ids, job};
+use dsync_tests::jobs::test_client::{ids, job};
 use dsync_tests::process::node::http_get;
 use tokio::time::{Instant, sleep};
 
-use crate::place::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
 
 /// The pause that was wanted, then the job's own, doubled each time.
 pub(crate) async fn nacked_with_a_pause(place: &Place) {

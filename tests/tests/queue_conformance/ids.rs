@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use dsync_core::Code;
 use dsync_core::queue::{Command, JobId, Limits, NewJob, PAYLOAD_MAX, Pushed, Settled, State};
-use dsync_tests::jobs::hand::{ids, job, receipts};
+use dsync_tests::jobs::test_client::{ids, job, receipts};
 use futures::future::join_all;
 
-use crate::place::{LONG, NONE, Place};
+use crate::cluster::{LONG, NONE, Place};
 
 const fn duplicate(state: State) -> Pushed {
     Pushed::Duplicate { state }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use dsync_core::queue::{Command, Settled, State};
-use dsync_tests::jobs::hand::{Hand, ids, job, receipts};
+use dsync_tests::jobs::test_client::{Hand, ids, job, receipts};
 use tokio::time::{Instant, sleep};
 
-use crate::place::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
 
 /// A consumer that dies loses its job with the lease; an ack names its delivery.
 pub(crate) async fn a_dead_consumers_job_comes_back(place: &Place) {

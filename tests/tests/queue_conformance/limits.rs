@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use dsync_core::queue::{Limits, NewJob, Overflow, Pushed, Settled, State};
-use dsync_tests::jobs::hand::{Hand, job};
+use dsync_tests::jobs::test_client::{Hand, job};
 use tokio::time::{Instant, sleep};
 
-use crate::place::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
 
 pub(crate) async fn a_full_queue_refuses(place: &Place) {
     let [one, two, three] = place.hands();

@@ -10,13 +10,13 @@
     reason = "a test fails by panicking"
 )]
 
+mod cluster;
 mod control;
 mod failures;
 mod ids;
 mod leases;
 mod limits;
 mod order;
-mod place;
 mod views;
 mod waiting;
 
@@ -26,7 +26,7 @@ macro_rules! suite {
         mod on_redis {
             $($(#[tokio::test]
             async fn $scenario() {
-                let place = crate::place::Place::on_redis(stringify!($scenario)).await;
+                let place = crate::cluster::Place::on_redis(stringify!($scenario)).await;
                 crate::$file::$scenario(&place).await;
                 place.check().await;
             })*)*
@@ -35,7 +35,7 @@ macro_rules! suite {
         mod on_raft {
             $($(#[tokio::test]
             async fn $scenario() {
-                let place = crate::place::Place::on_raft(stringify!($scenario)).await;
+                let place = crate::cluster::Place::on_raft(stringify!($scenario)).await;
                 crate::$file::$scenario(&place).await;
                 place.check().await;
             })*)*

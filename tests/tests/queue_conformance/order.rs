@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use dsync_core::Code;
 use dsync_core::queue::{BATCH_MAX, Command, NewJob, Settled, State};
-use dsync_tests::jobs::hand::{ids, job, receipts};
+use dsync_tests::jobs::test_client::{ids, job, receipts};
 use tokio::time::Instant;
 
-use crate::place::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
 
 /// By priority, then by push, wherever it was pushed; what failed goes first within its priority.
 pub(crate) async fn priorities_and_then_first_in_first_out(place: &Place) {

@@ -2,9 +2,9 @@
 
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, JobId, NewJob, PEEK_BYTES, Query, Receipt, Seen, Settled, State};
-use dsync_tests::jobs::hand::job;
+use dsync_tests::jobs::test_client::job;
 
-use crate::place::{LONG, NONE, Place};
+use crate::cluster::{LONG, NONE, Place};
 
 pub(crate) async fn looks_show_what_is_there(place: &Place) {
     let [one, two, three] = place.hands();

@@ -5,11 +5,11 @@ use std::time::Duration;
 use dsync::queue::{Consumer, ConsumerOptions};
 use dsync_core::queue::Settled;
 use dsync_tests::jobs::Hand;
-use dsync_tests::jobs::hand::job;
+use dsync_tests::jobs::test_client::job;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::place::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
 
 /// In line before the next one comes.
 const IN_LINE: Duration = Duration::from_millis(500);

@@ -3,7 +3,7 @@
 mod cache;
 mod lock;
 mod queue;
-mod way_back;
+mod recovery_time;
 
 use std::path::Path;
 use std::process::Command;

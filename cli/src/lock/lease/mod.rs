@@ -2,6 +2,6 @@
 //! before its lease expires.
 
 pub(crate) mod deadline;
-pub(crate) mod keeper;
+pub(crate) mod renewer;
 mod service;
 pub(crate) mod take;

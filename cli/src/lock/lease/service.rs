@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync::CallOptions;
 use dsync::api::{LockReply, LockRequest};
-use dsync::take::Service;
+use dsync::oneshot_acquire::Service;
 use dsync_core::lock::Outcome;
 use dsync_core::name::Name;
 

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
-use dsync::take::{self, Ask, Begun, Service as _, Waiting};
+use dsync::oneshot_acquire::{self, Ask, Begun, Service as _, Waiting};
 use dsync_core::lock::{Grant, Holder, Lease, Lookup, Outcome, RequestKey, SessionId};
 use dsync_core::{Code, Effect};
 use futures::FutureExt as _;
@@ -16,7 +16,7 @@ use crate::lock::refusal;
 use crate::output::{human, progress};
 use crate::signals::{INTERRUPTED, Signals, interrupted};
 
-use super::keeper::Keeper;
+use super::renewer::Keeper;
 use super::service::{Asking, Last};
 
 /// Maximum wait of one long poll.
@@ -78,7 +78,7 @@ pub(crate) async fn take(ctx: &Ctx, wish: &Wish, signals: &mut Signals) -> Resul
 /// Withdraws a request whose answer has not arrived.
 async fn withdraw(ctx: &Ctx, id: u128) {
     let last = Last { ctx, within: FAREWELL };
-    drop(tokio::time::timeout(FAREWELL, take::withdraw(&last, id)).await);
+    drop(tokio::time::timeout(FAREWELL, oneshot_acquire::withdraw(&last, id)).await);
 }
 
 /// Closes a session at the end, which releases its locks. A signal does not cancel this, because
@@ -103,7 +103,7 @@ async fn close(ctx: &Ctx, session: SessionId, limit: Duration) -> bool {
     let last = Last { ctx, within: limit };
     let closing = async {
         loop {
-            match take::close(&last, session).await {
+            match oneshot_acquire::close(&last, session).await {
                 Ok(_) => return true,
                 // The cluster may be back in time.
                 Err(Failure { fault, .. })

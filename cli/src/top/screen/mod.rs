@@ -1,8 +1,8 @@
 //! The live view of `dsctl top`. The content of the screen is a pure function of the data, the keys
 //! pressed and the size; only `terminal` accesses the terminal.
 
+mod draw;
 mod grid;
-mod picture;
 mod state;
 mod terminal;
 #[cfg(test)]

@@ -16,7 +16,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::error::{Failure, Result};
 use crate::top::Sample;
 
-use super::picture::picture;
+use super::draw::picture;
 use super::state::{Extent, State};
 
 /// Whether stdin and stdout are a terminal.

@@ -8,7 +8,7 @@ use crate::top::args::Tab;
 use crate::top::view::sample;
 use crate::top::{Cluster, Sample};
 
-use super::picture::picture;
+use super::draw::picture;
 use super::state::{Extent, State};
 use super::terminal::paint;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use dsync_core::config::Timers;
 use dsync_core::node::RaftId;
-use dsync_core::numbers::CountFrom;
 use dsync_core::raft::LeaderClock;
+use dsync_core::unique_numbers::CountFrom;
 use futures::FutureExt as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -24,12 +24,12 @@ use super::NotDone;
 use crate::raft::log::{LogReader, LogStore, LogWatch};
 use crate::raft::machine::{AppliedState, Encode, Shared, StateMachine};
 use crate::raft::network::PeerNetworkFactory;
-use crate::raft::numbers::OwnNumbers;
 use crate::raft::options::{EngineOptions, raft_config};
 use crate::raft::replica::{Kind, Piece, Response, encode};
-use crate::raft::standing::PeerReports;
+use crate::raft::rollback_detection::PeerReports;
 use crate::raft::transport::Transport;
 use crate::raft::types::{LogId, Proposal, RaftNode, TypeConfig};
+use crate::raft::validate::OwnNumbers;
 
 /// The metrics that openraft publishes.
 pub type Metrics = openraft::RaftMetrics<TypeConfig>;

@@ -4,15 +4,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::raft::room::Rooms;
+use dsync_core::raft::disk_space::Rooms;
 use dsync_core::{Code, Fault};
 use tokio::time::Instant;
 
 use super::Core;
 use crate::raft::machine::StateMachine;
 use crate::raft::problems::{ProblemKind, Problems};
+use crate::raft::rollback_detection::PeerReports;
 use crate::raft::snapshot::Snapshot;
-use crate::raft::standing::PeerReports;
 
 /// Interval of checks of the free space while there is new work.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::raft::room::Space;
+use dsync_core::raft::disk_space::Space;
 use dsync_core::vec_map::{VecMap, VecSet};
 use parking_lot::Mutex;
 

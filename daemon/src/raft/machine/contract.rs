@@ -5,7 +5,7 @@ use std::io;
 
 use dsync_core::format::Format;
 use dsync_core::lock::At;
-use dsync_core::numbers::Origin;
+use dsync_core::unique_numbers::Origin;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -66,7 +66,7 @@ pub trait Machine: Send + 'static {
     /// entries are applied until the state is replaced.
     ///
     /// Clients may have seen a later state than that of the backup. So numbers that must never be
-    /// reused continue above `floor`, which is the clock of [`dsync_core::numbers`]. `at` is the log
+    /// reused continue above `floor`, which is the clock of [`dsync_core::unique_numbers`]. `at` is the log
     /// entry of the restore.
     fn read_backup(&self, at: At, floor: u64) -> Read<Self::State>;
     /// Returns a function that counts what came back in the result of

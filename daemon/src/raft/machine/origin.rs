@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use dsync_core::numbers::{CountFrom, Origin, WITH_ORIGIN};
+use dsync_core::unique_numbers::{CountFrom, Origin, WITH_ORIGIN};
 
 use super::Shared;
 use crate::raft::engine::NotDone;

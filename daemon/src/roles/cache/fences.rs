@@ -38,7 +38,7 @@ impl Cache {
     }
 
     /// Fences off a session in all partitions of the home of `key`, and skips versions once: a skip
-    /// for each partition would put them minutes ahead of the [clock](dsync_core::numbers).
+    /// for each partition would put them minutes ahead of the [clock](dsync_core::unique_numbers).
     ///
     /// A cache line assigns at most `skip` versions above its base, which is a version that the
     /// backing store had reached: at a grant, or at a write of the session. An ended session gets no

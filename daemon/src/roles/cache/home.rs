@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dsync::peer::CacheAnswer;
-use dsync_core::bound::Bound;
 use dsync_core::cache::directory::{Entry, HomeEffect, Numbers, Request, Want};
 use dsync_core::cache::item::{Gid, Item, Right, Session};
+use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::op::{Key, Op, Outcome, Value};
 use dsync_core::cache::session::{HomeSessions, Opening};
 use dsync_core::cache::store::hash_of;
-use dsync_core::cache::told::Revocation;
 use dsync_core::cache::view::Member;
 use dsync_core::name::Name;
+use dsync_core::tunable_limit::Bound;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;

@@ -15,11 +15,11 @@ mod file;
 
 use std::path::Path;
 
-use dsync_core::bound::Bound;
+use dsync_core::cache::line_events::Noting;
 use dsync_core::cache::losses::{LOST_MAX, Losses, LostKey, Note};
 use dsync_core::cache::op::Key;
-use dsync_core::cache::told::Noting;
 use dsync_core::logs::NodeEvent;
+use dsync_core::tunable_limit::Bound;
 use parking_lot::Mutex;
 
 use self::file::NoteFile;

@@ -15,8 +15,8 @@ use std::time::Duration;
 use dsync::api::{Changed, Got, Source};
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::item::Item;
+use dsync_core::cache::line_events::{Failed, LineState, WritePolicy};
 use dsync_core::cache::op::{Key, Op, Value};
-use dsync_core::cache::told::{Failed, LineState, WritePolicy};
 use dsync_core::{Effect, Fault};
 use tokio::time::Instant;
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dsync_core::bound::Bound;
 use dsync_core::cache::item::Gid;
 use dsync_core::cache::line::Env;
+use dsync_core::cache::line_events::{Effect, LineState, Waiter};
 use dsync_core::cache::op::{Key, Op, Value};
 use dsync_core::cache::store::{Config, Proposed, Shard, Verdict};
-use dsync_core::cache::told::{Effect, LineState, Waiter};
+use dsync_core::tunable_limit::Bound;
 use tokio::sync::{Notify, oneshot};
 
 use super::journal::{Journal, OfKey};

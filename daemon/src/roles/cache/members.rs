@@ -5,15 +5,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
-use dsync_core::bound::Bound;
 use dsync_core::cache::backing::skip_to;
 use dsync_core::cache::command::{Ask, Command, Done, Sign, Told};
+use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::membership::{Membership, Todo};
-use dsync_core::cache::told::WritePolicy;
 use dsync_core::cache::view::{Member, View, partition_of};
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
-use dsync_core::numbers::WITH_ORIGIN;
+use dsync_core::tunable_limit::Bound;
+use dsync_core::unique_numbers::WITH_ORIGIN;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -61,7 +61,7 @@ use self::members::{Members, ViewNotifier};
 pub use self::peers::Peers;
 use self::remote_calls::{Cache, Shared, Tally};
 use self::table::Table;
-use crate::forward::Forwarder;
+use crate::cluster::forward::Forwarder;
 use crate::roles::leader::{answer_by, stopping};
 
 /// Maximum time for a request.

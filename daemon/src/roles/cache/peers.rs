@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::directory::OwnGreeting;
+use crate::cluster::directory::OwnGreeting;
 
 /// Maximum time for one connection attempt.
 const DIAL: Duration = Duration::from_millis(500);

@@ -9,9 +9,9 @@ use dsync::api::{
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Fault;
 use dsync_core::cache::command::{Ask, Found, Query, Size, Told};
+use dsync_core::cache::line_events::LineState;
 use dsync_core::cache::op::{Key, Tag};
 use dsync_core::cache::store::Policy;
-use dsync_core::cache::told::LineState;
 use dsync_core::cache::view::{Member, partition_of};
 use dsync_core::name::Name;
 use tokio::time::Instant;

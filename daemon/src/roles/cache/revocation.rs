@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
+use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::op::Key;
-use dsync_core::cache::told::Revocation;
 use dsync_core::name::Name;
 use tokio::time::Instant;
 

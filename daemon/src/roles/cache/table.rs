@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use dsync_core::cache::item::{Gid, Item, Right, Session};
 use dsync_core::cache::line::{Env, Line};
+use dsync_core::cache::line_events::{
+    Change, Effect, Failed, LineState, Revocation, Waiter, WritePolicy,
+};
 use dsync_core::cache::op::{Key, Op, Outcome, Value};
 use dsync_core::cache::store::{Config, Counters, Limits, hash_of};
-use dsync_core::cache::told::{Change, Effect, Failed, LineState, Revocation, Waiter, WritePolicy};
 use dsync_core::config::CacheConfig;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};

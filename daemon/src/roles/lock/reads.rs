@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::Fault;
-use dsync_core::bound::Bound;
 use dsync_core::lock::{Aged, Holding, LockMachine, Lookup, RequestKey, Token};
 use dsync_core::name::Name;
+use dsync_core::tunable_limit::Bound;
 use tokio::time::Instant;
 
 use super::state::PendingReply;

@@ -4,14 +4,14 @@ use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use dsync_core::bound::Bound;
 use dsync_core::format::Format;
 use dsync_core::lock::{
     Aged, Applied, At, Batch, Event, Holding, LockMachine, Lookup, Outcome, PAGE_BYTES, RequestKey,
     Room, Snapshot, Token,
 };
 use dsync_core::name::Name;
-use dsync_core::numbers::Origin;
+use dsync_core::tunable_limit::Bound;
+use dsync_core::unique_numbers::Origin;
 use tokio::sync::{oneshot, watch};
 
 use super::watchers::Watchers;

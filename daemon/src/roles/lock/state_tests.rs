@@ -10,7 +10,7 @@ use dsync_core::lock::{
 use dsync_core::name::Name;
 
 use super::LockState;
-use crate::dev::{lock_node, start_node};
+use crate::app::dev::{lock_node, start_node};
 use crate::raft::Machine as _;
 use crate::telemetry::{Metrics, Recent};
 

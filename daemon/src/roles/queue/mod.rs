@@ -1,10 +1,10 @@
 //! The queue role: pushes, pops and other commands, at any node.
 
+mod counters;
 mod pops;
 mod raft;
 mod redis;
 mod serve;
-mod tally;
 mod waiting;
 
 use std::time::Duration;
@@ -12,8 +12,8 @@ use std::time::Duration;
 use dsync::api::{
     ACK_WAIT, Answer, Head, POP_WAIT_MAX_MS, QueueReply, QueueRequest, ServiceRequest as _,
 };
-use dsync_core::doubt::Doubt;
 use dsync_core::queue::{Batch, Command, Outcome, check};
+use dsync_core::unknown_outcome::Doubt;
 use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

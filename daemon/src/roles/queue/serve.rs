@@ -8,8 +8,8 @@ use dsync_core::name::Name;
 use dsync_core::queue::{Command, Outcome, Popped};
 use tokio::time::Instant;
 
+use super::counters::tally;
 use super::pops::{Pop, Pops, Store};
-use super::tally::tally;
 use super::waiting::Waiting;
 use crate::telemetry::Metrics;
 

@@ -15,11 +15,11 @@ use redis::{
 };
 
 use super::cluster::Cluster;
+use super::dns::Names;
 use super::fault::{denied, judge, said};
 use super::format::{self, Standing};
 use super::history;
 use super::losses;
-use super::names::Names;
 use super::sentinel;
 use super::server::Server;
 

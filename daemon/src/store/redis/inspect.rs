@@ -15,9 +15,9 @@ use tokio::time::{Instant, timeout};
 
 use super::cluster::Cluster;
 use super::connect::{client, find, infos, options};
+use super::dns::Names;
 use super::fault::said;
 use super::losses::store;
-use super::names::Names;
 use super::sentinel::split;
 use super::server::{Flush, Server, release, version};
 use crate::telemetry::wall_ms;

@@ -27,16 +27,16 @@ use super::sentinel;
 use super::server::Server;
 use crate::task::spawn;
 
-mod absent;
-mod emptied;
+mod data_loss;
+mod durable_write;
 mod format;
-mod keep;
-mod safely;
+mod reconnect;
+mod slot_migration;
 
-use self::absent::with_absent;
-pub use self::emptied::LastUsed;
-use self::safely::Durable;
-pub use self::safely::{CONFIRM, Written};
+pub use self::data_loss::LastUsed;
+use self::durable_write::Durable;
+pub use self::durable_write::{CONFIRM, Written};
+use self::slot_migration::with_absent;
 
 /// The format from which a promotion begins a new run. Released nodes know only the run id, and all nodes
 /// must agree.
@@ -397,7 +397,7 @@ impl RedisLink {
     pub fn tell(&self, queue: &str) {
         let Ok(up) = self.up() else { return };
         let mut publish = redis::cmd("PUBLISH");
-        publish.arg(super::wakes::CHANNEL).arg(queue);
+        publish.arg(super::notifications::CHANNEL).arg(queue);
         tokio::spawn(async move {
             let mut wire = up.met.wire.clone();
             drop(publish.query_async::<Value>(&mut wire).await);

@@ -13,6 +13,7 @@
 
 mod cluster;
 mod connect;
+mod dns;
 mod failover;
 mod fault;
 mod format;
@@ -20,12 +21,11 @@ mod history;
 mod inspect;
 mod link;
 mod losses;
-mod names;
+mod notifications;
 mod reply;
 mod script;
 mod sentinel;
 mod server;
-mod wakes;
 
 pub use connect::CannotConnect;
 pub use inspect::inspect;

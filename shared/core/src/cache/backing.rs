@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::By;
 use super::item::{Item, Operation, Session};
-use super::told::Change;
+use super::line_events::Change;
 use crate::vec_map::VecMap;
 
 /// Versions to skip if some assigned versions may be lost: more than a node can assign to a key
@@ -205,9 +205,9 @@ impl<N: Ord + Clone, V: Clone, Out: Clone> OneKey<N, V, Out> {
         by: &By<N>,
         id: (N, u64),
         change: &Change<V, O>,
-    ) -> super::told::Written<V, Out> {
+    ) -> super::line_events::Written<V, Out> {
         let outcome = match self.gate.judge((&(), by), &self.known, &id, change) {
-            Judged::Fenced => return super::told::Written::Fenced,
+            Judged::Fenced => return super::line_events::Written::Fenced,
             Judged::Repeated(outcome) => outcome,
             Judged::Take { changed, outcome } => {
                 if let Some(item) = changed {
@@ -218,14 +218,14 @@ impl<N: Ord + Clone, V: Clone, Out: Clone> OneKey<N, V, Out> {
                 outcome
             }
         };
-        super::told::Written::Done { item: self.known.item.clone(), outcome, until: None }
+        super::line_events::Written::Done { item: self.known.item.clone(), outcome, until: None }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::item::Changed;
-    use super::super::told::Written;
+    use super::super::line_events::Written;
     use super::*;
 
     #[derive(Debug, Clone, Copy)]

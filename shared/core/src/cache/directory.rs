@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 
-pub use super::numbers::Numbers;
+pub use super::sequence::Numbers;
 
 use super::item::{Gid, Item, Right, Session, Take};
 use crate::vec_map::VecMap;

@@ -27,7 +27,7 @@ use std::collections::VecDeque;
 
 use super::backing::SKIP;
 use super::item::{Gid, Item, Operation, Right, Session, Take};
-use super::told::{
+use super::line_events::{
     Change, Effect, Failed, Grant, LineState, Noting, Revocation, Waiter, WritePolicy, Written,
 };
 

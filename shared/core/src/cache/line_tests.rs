@@ -3,7 +3,7 @@
 use super::backing::SKIP;
 use super::item::{Changed, Gid, Item, Operation, Right, Session};
 use super::line::{Env, Line};
-use super::told::{Change, Effect, Grant, Noting, WritePolicy, Written};
+use super::line_events::{Change, Effect, Grant, Noting, WritePolicy, Written};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Set(u8);

@@ -9,15 +9,15 @@ use serde::{Deserialize, Serialize};
 use super::backing::{Gate, Judged};
 use super::command::{By, Command, Done, Found, Query, Size, WriteId, Written};
 use super::item::{Expiry, Item, Operation as _};
+use super::line_events::Change;
 use super::op::{Key, Op, Outcome, Value};
 use super::records::{Record, Records};
-use super::told::Change;
 use super::view::{View, partition_of};
-use crate::bound::Bound;
 use crate::format::Format;
 use crate::lock::At;
 use crate::name::Name;
-use crate::numbers::Origin;
+use crate::tunable_limit::Bound;
+use crate::unique_numbers::Origin;
 
 /// Maximum number of expired keys, and of deleted keys, that one log entry removes.
 pub static SWEEP_MAX: Bound = Bound::new("cache: sweep", 1, 256);

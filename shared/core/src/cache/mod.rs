@@ -32,17 +32,17 @@ pub mod command;
 pub mod directory;
 pub mod item;
 pub mod line;
+pub mod line_events;
 pub mod losses;
 pub mod machine;
 pub mod membership;
-mod numbers;
 pub mod op;
 mod records;
 pub mod redis;
+mod sequence;
 pub mod session;
 pub mod snapshot;
 pub mod store;
-pub mod told;
 pub mod view;
 
 #[cfg(test)]

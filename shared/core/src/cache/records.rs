@@ -9,18 +9,19 @@ use super::backing::Known;
 use super::command::{KeyView, PAGE_BYTES, PAGE_MAX, Selector, WriteId};
 use super::item::Item;
 use super::op::{Key, Outcome, Tag, Value};
-use crate::bound;
-use crate::ranked::Ranked;
+use crate::rank_map::Ranked;
 use crate::tree::Tree;
+use crate::tunable_limit;
 
 /// Overhead of a key in bytes, besides its name, value and tags.
 pub(super) const OVERHEAD: u64 = 256;
 /// How long the last write of a deleted key is remembered, in milliseconds.
 pub(super) const GONE_MS: u64 = 60_000;
 /// Maximum number of expired keys that one request for a page skips.
-static LOOKS: bound::Bound = bound::Bound::new("cache: keys passed over", 1, 4_096);
+static LOOKS: tunable_limit::Bound = tunable_limit::Bound::new("cache: keys passed over", 1, 4_096);
 /// Maximum number of deleted keys whose last write is remembered.
-pub(super) static GONE_MAX: bound::Bound = bound::Bound::new("cache: deleted keys", 1, 65_536);
+pub(super) static GONE_MAX: tunable_limit::Bound =
+    tunable_limit::Bound::new("cache: deleted keys", 1, 65_536);
 
 /// The last write of a key, with its outcome.
 pub(super) type Last = (WriteId, Option<Outcome>);

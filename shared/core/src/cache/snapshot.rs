@@ -10,9 +10,9 @@ use super::view::{Member, View};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::Name;
-use crate::numbers::Restore;
 use crate::raft::moved;
 use crate::tree::Tree;
+use crate::unique_numbers::Restore;
 use crate::vec_map::VecSet;
 
 /// Version of the snapshot format.

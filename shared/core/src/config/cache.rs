@@ -4,8 +4,8 @@ use super::Key;
 use super::problem::shown;
 use super::tuning::{milliseconds, number};
 use super::values::Values;
+use crate::cache::line_events::WritePolicy;
 use crate::cache::store::Policy;
-use crate::cache::told::WritePolicy;
 
 const MIB: u64 = 1024 * 1024;
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{CacheConfig, LimitsConfig, Security};
 use crate::node::Role;
-use crate::numbers::CountFrom;
+use crate::unique_numbers::CountFrom;
 
 /// Where a role stores its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::seen::{NodeSeen, Observations, RaftSeen};
+use super::observations::{NodeSeen, Observations, RaftSeen};
 use super::{Check, list};
 use crate::node::{ClusterId, Role};
 

@@ -1,11 +1,11 @@
 //! Checks of node files, one by one and against each other.
 
 pub(super) mod agreement;
-mod lists;
+mod peer_lists;
 
 use std::net::IpAddr;
 
-use self::lists::Node;
+use self::peer_lists::Node;
 use super::{Check, Report};
 use crate::config::{self, EnvFile, EnvLine, Inputs, Key, Problem};
 use crate::node::Role;
@@ -39,9 +39,9 @@ pub fn check_files(files: Vec<NodeFile>, host_name: &str) -> Report {
         let role = role(&one.file);
         nodes.extend(valid(one, role, host_name, &mut checks));
     }
-    lists::locate(&mut nodes);
+    peer_lists::locate(&mut nodes);
     checks.extend(doubles(&nodes));
-    checks.extend(lists::checks(&nodes));
+    checks.extend(peer_lists::checks(&nodes));
     for (id, text) in [
         ("DS-CONF-001", format!("{} files are valid", nodes.len())),
         ("DS-CONF-003", "every NODE_ID is unique".to_owned()),

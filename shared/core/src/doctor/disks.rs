@@ -1,7 +1,7 @@
 //! Disks that are slow, hanging, full or damaged, and nodes that lost their data.
 
+use super::observations::{NodeSeen, RaftSeen};
 use super::raft::{Group, ms};
-use super::seen::{NodeSeen, RaftSeen};
 use super::{Check, list, replicas};
 use crate::raft::replicas::CONTRADICTED;
 

@@ -1,6 +1,6 @@
 //! Checks of the machine.
 
-use super::seen::{NodeSeen, Observations};
+use super::observations::{NodeSeen, Observations};
 use super::{Check, Report, off};
 
 /// Open files and sockets that a busy node needs.

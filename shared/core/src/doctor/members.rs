@@ -1,8 +1,8 @@
 //! Nodes that are not in the cluster of their peers: left out when it formed, renamed, or with a
 //! different advertised address.
 
+use super::observations::{DialClass, NodeSeen, Observations};
 use super::raft::Group;
-use super::seen::{DialClass, NodeSeen, Observations};
 use super::{Check, list};
 
 /// All checks of membership.

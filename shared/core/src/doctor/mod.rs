@@ -20,12 +20,12 @@ mod host;
 mod members;
 #[expect(clippy::wildcard_enum_match_arm, reason = "most ways to fail are told alike")]
 mod network;
+mod observations;
 mod queues;
 mod raft;
 mod redis;
 mod replicas;
 mod security;
-mod seen;
 mod stores;
 mod upgrade;
 mod write;
@@ -44,11 +44,11 @@ pub use docker::{
 };
 pub use host::{HostSeen, Occupied, check_host};
 pub use network::LookUp;
-pub use redis::{UNSYNCED, VALKEY};
-pub use seen::{
+pub use observations::{
     Dial, DialClass, HandedSeen, Listed, NodeSeen, Observations, ProbeSeen, QueuesSeen, RaftSeen,
     Reach, RedisClass, RedisSeen, Silence, WriteSeen, is_missed,
 };
+pub use redis::{UNSYNCED, VALKEY};
 
 /// What became of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]

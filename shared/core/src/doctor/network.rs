@@ -1,20 +1,20 @@
 //! Connections between nodes.
 
-mod good;
-mod lists;
-mod names;
-mod others;
+mod dns;
+mod links;
+mod other_roles;
+mod passed;
+mod peer_lists;
 mod unanswered;
-mod ways;
 
 use super::disks::{ENDED, LastWords};
 use super::docker::ContainerSeen;
+use super::observations::{Dial, DialClass, Listed, NodeSeen, Observations, Reach};
 use super::security::{self, shut};
-use super::seen::{Dial, DialClass, Listed, NodeSeen, Observations, Reach};
 use super::{Check, clusters, list};
 use crate::vec_map::VecMap;
 
-pub use names::LookUp;
+pub use dns::LookUp;
 
 /// All checks of the network.
 pub(super) fn checks(seen: &Observations) -> Vec<Check> {
@@ -24,18 +24,18 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
         found.extend(in_a_container(node));
         found.extend(of_its_peers(seen, node));
     }
-    found.extend(seen.nodes.iter().filter_map(ways::narrow));
+    found.extend(seen.nodes.iter().filter_map(links::narrow));
     found.extend(names(seen));
     found.extend(clusters::checks(seen));
-    found.extend(others::checks(seen));
+    found.extend(other_roles::checks(seen));
     found.extend(unanswered::checks(seen));
-    found.extend(lists::beside(seen));
+    found.extend(peer_lists::beside(seen));
     found.extend(from_here(seen));
-    found.extend(lists::agreement(seen));
+    found.extend(peer_lists::agreement(seen));
     found.extend(versions(seen));
-    found.extend(names::checks(seen, &found));
+    found.extend(dns::checks(seen, &found));
     once(&mut found);
-    found.extend(good::checks(seen, &found));
+    found.extend(passed::checks(seen, &found));
     found
 }
 
@@ -288,12 +288,12 @@ fn of_a_peer_that_does_not(
         let odd = security::odd(seen, (&node.node, &name), dial.class);
         return Some(absent(odd, peer, dial).at(odd).because(said));
     }
-    if let Some(check) = lists::elsewhere(seen, node, peer, dial) {
+    if let Some(check) = peer_lists::elsewhere(seen, node, peer, dial) {
         return Some(check.because(said));
     }
-    let way = ways::closed(seen, node, (peer, &name));
+    let way = links::closed(seen, node, (peer, &name));
     let check = match way {
-        Some(_) if dial.class == DialClass::Dns => names::unresolved(node, (peer, &name)),
+        Some(_) if dial.class == DialClass::Dns => dns::unresolved(node, (peer, &name)),
         Some(check) => check,
         None => absent(&name, peer, dial).at(name),
     };
@@ -345,8 +345,8 @@ fn absent(name: &str, address: &str, dial: &Dial) -> Check {
     match dial.class {
         DialClass::Parse => Check::fail("DS-NET-013", format!("{address} is not an address"))
             .fix(format!("write host:port instead of {address}")),
-        DialClass::Timeout => ways::lost(name, &where_, address),
-        DialClass::Unreachable => ways::none(name, &where_, address),
+        DialClass::Timeout => links::lost(name, &where_, address),
+        DialClass::Unreachable => links::none(name, &where_, address),
         class if class.is_mute() => {
             Check::fail("DS-NET-012", format!("{name}{where_} is running but does not answer")).fix(
                 format!(
@@ -454,7 +454,7 @@ fn from_here(seen: &Observations) -> Vec<Check> {
         // A node is only missing if it is configured somewhere or was requested.
         let missed =
             *listed != Listed::Default || class.is_other() || class.is_mute() || class.is_shut();
-        let told = seen.nodes.iter().any(answers) || lists::is_elsewhere(seen, address);
+        let told = seen.nodes.iter().any(answers) || peer_lists::is_elsewhere(seen, address);
         if class == DialClass::Ok || !missed || told {
             continue;
         }

@@ -1,7 +1,7 @@
 //! Queues whose counts do not match their jobs.
 
 use super::Check;
-use super::seen::{Observations, QueuesSeen};
+use super::observations::{Observations, QueuesSeen};
 
 /// The check of queues, if any could be counted.
 pub(super) fn checks(seen: &Observations) -> Vec<Check> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::clusters::{self, Members};
 use super::disks::{self, ENDED};
-use super::seen::{Dial, DialClass, NodeSeen, Observations, RaftSeen};
+use super::observations::{Dial, DialClass, NodeSeen, Observations, RaftSeen};
 use super::{Check, list, members, replicas};
 use crate::node::Role;
 use crate::vec_map::VecMap;

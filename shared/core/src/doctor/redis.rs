@@ -1,7 +1,7 @@
 //! Redis, as each node sees it.
 
 use super::network::is_contained;
-use super::seen::{NodeSeen, Observations, RedisClass, RedisSeen};
+use super::observations::{NodeSeen, Observations, RedisClass, RedisSeen};
 use super::{Check, list, off};
 use crate::vec_map::VecMap;
 

@@ -2,7 +2,7 @@
 
 use super::Check;
 use super::network::label;
-use super::seen::{Dial, DialClass, NodeSeen, Observations};
+use super::observations::{Dial, DialClass, NodeSeen, Observations};
 use crate::access::{TOKENS_FAILURE, TOKENS_LISTED};
 use crate::config::{OLD_REDIS_PASSWORD, is_exposed, is_writable};
 use crate::vec_map::VecMap;

@@ -1,6 +1,6 @@
 //! Checks that all nodes of a type use the same store, and no other cluster uses it.
 
-use super::seen::{NodeSeen, Observations};
+use super::observations::{NodeSeen, Observations};
 use super::{Check, list};
 use crate::node::Role;
 use crate::vec_map::{VecMap, VecSet};

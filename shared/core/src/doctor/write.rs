@@ -1,7 +1,7 @@
 //! The performance of writes.
 
 use super::Check;
-use super::seen::{HandedSeen, NodeSeen, Observations, ProbeSeen, RaftSeen, WriteSeen};
+use super::observations::{HandedSeen, NodeSeen, Observations, ProbeSeen, RaftSeen, WriteSeen};
 
 /// Writes that take longer than this are slow.
 const SLOW_US: u64 = 500_000;

@@ -10,8 +10,8 @@ use super::{At, Batch, DEFAULT_LOCK_DELAY_MS, Mode, SessionId, Token};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::Name;
-use crate::numbers::{Origin, Restore, WITH_ORIGIN};
 use crate::raft::moved;
+use crate::unique_numbers::{Origin, Restore, WITH_ORIGIN};
 
 /// Since this format, a restore takes no locks from live clients.
 pub(super) const WITH_MERGE: Format = Format(2);
@@ -24,7 +24,7 @@ impl Snapshot {
     /// `merge.rs`), or replacing it by the rules of format 1.
     ///
     /// - The backup does not know the tokens and sessions issued after it was taken. So both
-    ///   counters continue above `floor`, the [clock](crate::numbers): another cluster may have
+    ///   counters continue above `floor`, the [clock](crate::unique_numbers): another cluster may have
     ///   continued from that backup, and be lost. They skip at least 2^32 where that is
     ///   [not enough](Restore), and are never below those of `running`, which may have been
     ///   restored from the same backup before (L1).

@@ -2,7 +2,7 @@
 
 use super::acquire::words;
 use super::machine::{LockMachine, Step};
-use super::occupancy::Occupancy;
+use super::mode_compatibility::Occupancy;
 use super::state::{Standing, Ticket, TicketWant};
 use super::{Grant, Mode, Outcome, Policy, RequestKey, Token, Want};
 use crate::name::Name;

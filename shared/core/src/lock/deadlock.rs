@@ -12,13 +12,13 @@
 //!
 //! When a waiter is granted its lock, this changes who is a holder and who is ahead, but not who waits
 //! for whom. So only a new ticket can close a cycle, or a grant to an owner that waits elsewhere too
-//! (`reconsider.rs`). Wounded grants do not count, because they end by themselves.
+//! (`nested_waiters.rs`). Wounded grants do not count, because they end by themselves.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use super::machine::LockMachine;
-use super::occupancy::Occupancy;
+use super::mode_compatibility::Occupancy;
 use super::state::{Held, Lock, Place, Ticket, TicketId};
 use super::{CycleStep, Mode, Token, WITH_LEVELS};
 use crate::name::Name;

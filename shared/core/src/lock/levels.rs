@@ -1,4 +1,4 @@
-//! The levels of a grant that several commands have entered (`kin.rs`).
+//! The levels of a grant that several commands have entered (`nested_owners.rs`).
 //!
 //! Each level is a session, with its own lease and its own release. The grant lasts while any level
 //! does: if the session that holds it ends, it passes on to one that has entered it.
@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::deadlines::Due;
 use super::grant::End;
-use super::kin::Kin;
 use super::machine::{LockMachine, Step};
+use super::nested_owners::Kin;
 use super::{EXPIRED_MAX, Outcome, RequestKey, SessionId, Token, WITH_LEVELS};
 use crate::name::Name;
 

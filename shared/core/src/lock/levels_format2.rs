@@ -4,9 +4,9 @@
 //! They count levels without knowing whose they are, and know a client that keeps its session by the
 //! session's description.
 
-use super::kin::Kin;
 use super::levels::Keeper;
 use super::machine::{LockMachine, Step};
+use super::nested_owners::Kin;
 use super::state::State;
 use super::{Command, Outcome, SessionId, Token};
 use crate::name::Name;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::backup::WITH_MERGE;
 use super::check::{check_command, check_key};
 use super::deadlines::{Deadlines, Due};
-use super::kin::Kinship;
-use super::reconsider::Doubts;
+use super::nested_owners::Kinship;
+use super::nested_waiters::Doubts;
 use super::snapshot::WITH_HISTORY;
 use super::state::{State, TicketId};
 use super::{

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::levels::Keeper;
-use super::occupancy::Occupancy;
-use super::saved::lose;
+use super::mode_compatibility::Occupancy;
+use super::session_replies::lose;
 use super::state::{Brought, Held, Lock, Session, State};
 use super::{Grant, LockMachine, Mode, Outcome, RequestKey, SessionId, Token};
 use crate::format::Format;
 use crate::name::Name;
-use crate::numbers::WITH_ORIGIN;
+use crate::unique_numbers::WITH_ORIGIN;
 
 /// Every session of a backup is known here: missing ones have ended.
 const ALL: SessionId = SessionId(u64::MAX);

@@ -31,7 +31,7 @@
 //!
 //! A **take** is a session with a single request, for commands of a shell. While it waits, its lease
 //! is short; the one that it asks for begins with the first keep-alive after the grant. An owner can
-//! span several takes, which run inside each other (`kin.rs`): the inner ones enter the locks of the
+//! span several takes, which run inside each other (`nested_owners.rs`): the inner ones enter the locks of the
 //! outer ones. Each has a **level** of the grant, with its own lease and its own release, and the
 //! grant lasts while any level does (`levels.rs`).
 //!
@@ -61,7 +61,7 @@
 //! # Deadlocks
 //! A request that would close a cycle of waiters fails, and its outcome contains the cycle; other
 //! requests are not affected (`deadlock.rs` has the algorithm). If a grant to an owner of several
-//! takes closes one, the youngest request of that owner on it fails (`reconsider.rs`). Requests can choose a policy based
+//! takes closes one, the youngest request of that owner on it fails (`nested_waiters.rs`). Requests can choose a policy based
 //! on age, where a smaller number is older: with **wound-wait**, the request takes the lock from
 //! younger holders after a revoke event and a grace period, and immediately ends the requests for
 //! which their owners wait; with **wait-die**, it fails if a holder or a waiter ahead of it is
@@ -98,7 +98,6 @@
 //! and a naive reference model, all interleavings of three clients, and reintroduced known bugs.
 
 mod acquire;
-mod aged;
 mod backup;
 mod check;
 mod command;
@@ -106,45 +105,46 @@ mod convert;
 mod deadlines;
 mod deadlock;
 mod dedup;
+mod detached_replies;
 mod grant;
-mod holding;
-mod kin;
+mod grant_status;
 mod lease;
 mod levels;
 mod levels_format2;
 mod machine;
 mod merge;
+mod mode_compatibility;
 #[cfg(test)]
 mod mutant_tests;
 #[cfg(test)]
 mod mutants;
-mod occupancy;
+mod nested_owners;
+mod nested_waiters;
 mod outcome;
 mod page;
 mod policy;
 mod queue;
-mod reconsider;
 mod release;
-mod remembered;
-mod saved;
 mod session;
+mod session_replies;
 mod snapshot;
 mod state;
 mod view;
+mod view_age;
 
-pub use aged::Aged;
 pub use check::check;
 pub use command::*;
-pub use holding::Holding;
+pub use detached_replies::{REMEMBER_MAX, REMEMBER_MS};
+pub use grant_status::Holding;
 pub use lease::Lease;
 pub use levels_format2::KEEPERS;
 pub use machine::LockMachine;
 pub use outcome::*;
 pub use page::{PAGE_BYTES, Room, Weight};
-pub use remembered::{REMEMBER_MAX, REMEMBER_MS};
-pub use saved::SAVED_MAX;
+pub use session_replies::SAVED_MAX;
 pub use snapshot::{Frozen, SNAPSHOT_VERSION, Snapshot};
 pub use view::{Counts, HOLDERS_SHOWN_MAX, WAIT_GRAPH_MAX};
+pub use view_age::Aged;
 
 /// True while a known bug is reintroduced; only in unit tests of this crate.
 macro_rules! mutant {

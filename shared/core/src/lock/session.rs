@@ -3,7 +3,7 @@
 use super::deadlines::Due;
 use super::grant::End;
 use super::machine::{LockMachine, Step};
-use super::saved::Saved;
+use super::session_replies::Saved;
 use super::state::Session;
 use super::{DAY_MS, EventKind, Outcome, RequestKey, SESSIONS_MAX, SessionId, WITH_LEVELS};
 use crate::name::Name;

@@ -8,9 +8,9 @@ use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::deadlines::{Deadlines, Due};
-use super::kin::{Kin, Kinship};
 use super::levels::{Expired, Keeper};
 use super::machine::LockMachine;
+use super::nested_owners::{Kin, Kinship};
 use super::state::State;
 use super::{SessionId, Token, WITH_LEVELS};
 use crate::fault::{Code, Fault};

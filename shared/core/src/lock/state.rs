@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::kin::Kin;
+use super::detached_replies::Remembered;
 use super::levels::Expired;
-use super::occupancy::Occupancy;
-use super::remembered::Remembered;
-use super::saved::Saved;
+use super::mode_compatibility::Occupancy;
+use super::nested_owners::Kin;
+use super::session_replies::Saved;
 use super::{Mode, RequestKey, SessionId, Token, Want};
 use crate::name::Name;
 use crate::tree::Tree;

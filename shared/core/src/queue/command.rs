@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::query::{JobView, Query, Seen};
 use super::POP_MEMORY_MS;
-use super::answers::SLICE_MS;
 use super::id::{JobId, Receipt};
 use super::limits::{DEDUP_MS, Limits};
+use super::reply_cache::SLICE_MS;
 use crate::format::Format;
 use crate::name::Name;
 

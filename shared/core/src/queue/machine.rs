@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::answers::{Answers, Slice};
 use super::check::check;
+use super::reply_cache::{Answers, Slice};
 use super::state::{JobNo, Queue};
 use super::{Command, Happened, NewJob, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX, WITH_ONCE};
 use crate::format::Format;
 use crate::lock::At;
 use crate::name::Name;
-use crate::numbers::Origin;
+use crate::unique_numbers::Origin;
 
 /// A command for a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

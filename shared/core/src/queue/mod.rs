@@ -70,7 +70,6 @@
 //! letters with cause: `RabbitMQ`. Fencing of consumers: M. Burrows, "The Chubby lock service"
 //! (OSDI 2006).
 
-mod answers;
 mod audit;
 pub(crate) mod bytes;
 mod check;
@@ -86,6 +85,7 @@ mod pop;
 mod push;
 mod query;
 pub mod redis;
+mod reply_cache;
 mod ring;
 mod settle;
 mod snapshot;
@@ -106,8 +106,8 @@ pub(crate) use settle::kept_error;
 pub use snapshot::{SNAPSHOT_VERSION, Snapshot};
 pub use view::{Happened, Stats, Totals};
 
-use crate::bound::Bound;
 use crate::lock::DAY_MS;
+use crate::tunable_limit::Bound;
 
 /// Maximum size of a payload.
 pub const PAYLOAD_MAX: usize = 512 * 1024;

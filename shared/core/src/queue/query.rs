@@ -6,7 +6,7 @@ use super::state::{Job, JobNo, Place, Queue};
 use super::view::fitting;
 use super::{JobView, PEEK_BYTES, Query, Seen, State, Stats};
 use crate::name::Name;
-use crate::ranked::Ranked;
+use crate::rank_map::Ranked;
 
 /// Maximum number of queues on one page.
 pub(crate) const QUEUES_PAGE: u32 = 1_000;

@@ -8,14 +8,14 @@ use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::WITH_ONCE;
-use super::answers::Answers;
 use super::machine::QueueMachine;
+use super::reply_cache::Answers;
 use super::state::{Place, Queue};
 use super::view::Totals;
 use crate::fault::{Code, Fault};
 use crate::name::Name;
-use crate::numbers::Restore;
 use crate::raft::moved;
+use crate::unique_numbers::Restore;
 
 /// The latest version of the format, which is written. Version 2 has recent answers.
 pub const SNAPSHOT_VERSION: u32 = 2;
@@ -133,7 +133,7 @@ impl QueueMachine {
     }
 
     /// Replaces this machine by the one in a backup. Time does not go backwards, and no token is
-    /// issued twice: they continue above `floor`, the [clock](crate::numbers).
+    /// issued twice: they continue above `floor`, the [clock](crate::unique_numbers).
     ///
     /// # Errors
     /// Those of [`restore`](Self::restore). `Internal`: an invalid state; the message says what is

@@ -11,7 +11,7 @@ use super::limits::Limits;
 use super::view::Totals;
 use super::{Backoff, NewJob, PRIORITY_MAX};
 use crate::name::Name;
-use crate::ranked::Ranked;
+use crate::rank_map::Ranked;
 use crate::tree::Tree;
 
 /// The number of a job in its queue, in order of the pushes.

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::called::{called_by, is_itself};
+use super::advertise::{called_by, is_itself};
 use crate::format::Format;
 use crate::node::{Hello, RaftId, Role};
 use crate::vec_map::VecSet;

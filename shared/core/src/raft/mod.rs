@@ -1,10 +1,10 @@
 //! Decisions about Raft: cluster formation, cluster time, and periodic actions of a leader.
 
-pub mod called;
+pub mod advertise;
 mod clock;
+pub mod disk_space;
 pub mod formation;
 pub mod replicas;
-pub mod room;
 pub mod stall;
 mod ticks;
 

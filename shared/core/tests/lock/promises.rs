@@ -1,11 +1,11 @@
 //! What holds beside living clients: sessions of any size, wounds that end, backups that take nothing.
 
-use crate::api::bound::draw;
 use crate::api::format::Format;
 use crate::api::lock::{
     Applied, At, Batch, Command, LockMachine, Lookup, Mode, Outcome, Policy, Request, RequestKey,
     SessionId, Settings, Snapshot, Token, Want,
 };
+use crate::api::tunable_limit::draw;
 use crate::support::history::name;
 
 const TTL_MS: u64 = 15_000;

@@ -7,7 +7,7 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use crate::api::queue::{Command, Outcome, Popped};
 use crate::support::bench::Bench;
 use crate::support::history::{Act, history};
-use crate::support::judge::Judge;
+use crate::support::invariants::Judge;
 use crate::support::reference::Reference;
 
 /// Runs a history on the machine and the reference; what the judge saw, or what is wrong.

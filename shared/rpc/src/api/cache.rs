@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync_core::cache::command::{KeyView, Selector, Size};
 use dsync_core::cache::op::{Action, Key, Outcome, Value};
-pub use dsync_core::promised::cache::LostKey;
+pub use dsync_core::public_api::cache::LostKey;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of keys in one request.

@@ -11,8 +11,8 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::close_on_drop::Farewell;
 use super::error::LockError;
-use super::farewell::Farewell;
 use super::seqs::Seqs;
 use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};

@@ -11,8 +11,8 @@ use dsync_core::lock::{
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
 
+use super::close_on_drop::Farewell;
 use super::error::LockError;
-use super::farewell::Farewell;
 use super::guard::LockGuard;
 use super::inner::{COMMAND_TIMEOUT, Inner, ask};
 use super::keepalive::keep_alive;

@@ -2,8 +2,8 @@
 
 use dsync_core::cache::command::{Ask, Told};
 use dsync_core::cache::item::{Gid, Item, Right, Session};
+use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::op::{Key, Op, Outcome, Value};
-use dsync_core::cache::told::Revocation;
 use dsync_core::cache::view::View;
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;

@@ -26,8 +26,8 @@ use super::Token;
 use super::prefixed::Prefixed;
 use super::trust::{Trust, Verifier, member_in};
 use crate::dial::whole_ms;
-use crate::foreign::begins_tls;
 use crate::net::{Listener, Net, Network, Stream};
+use crate::protocol_sniff::begins_tls;
 
 /// Something accepted the connection, but did not answer the handshake.
 #[derive(Debug, thiserror::Error)]

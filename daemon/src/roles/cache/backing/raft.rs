@@ -16,7 +16,7 @@ use dsync_core::node::Role;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::beats::Beats;
+use super::heartbeats::Beats;
 use super::state::{BackingState, noop};
 use crate::raft::Engine;
 use crate::roles::cache::Peers;

@@ -14,7 +14,7 @@ use dsync_core::cache::command::{Ask, By, Command, Done, Found, Told, Written};
 use dsync_core::cache::redis::{COMMANDS, READS, ROLLBACK, WENT_BACK, decode, encode, go_on};
 use dsync_core::cache::view::View;
 use dsync_core::format::Format;
-use dsync_core::numbers::CountFrom;
+use dsync_core::unique_numbers::CountFrom;
 use dsync_core::{Code, Effect, Fault};
 use parking_lot::Mutex;
 use tokio::time::Instant;

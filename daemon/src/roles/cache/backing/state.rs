@@ -7,7 +7,7 @@ use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::snapshot::Snapshot;
 use dsync_core::format::Format;
 use dsync_core::lock::At;
-use dsync_core::numbers::Origin;
+use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
 
 use crate::raft::{Count, Digest, Encode, Machine, Read, encode_later, hash_later};

@@ -4,10 +4,10 @@ use std::io;
 
 use dsync_core::format::Format;
 use dsync_core::lock::At;
-use dsync_core::numbers::Origin;
 use dsync_core::queue::{
     Applied, Batch, Dropped, Outcome, QueueMachine, Request, Snapshot, WITH_ONCE,
 };
+use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
 
 use crate::raft::{Count, Digest, Encode, Machine, Read, encode_later, hash_later};

@@ -1,9 +1,9 @@
 //! Queues in Redis: any node can serve any queue; the ring determines where consumers wait.
 
 mod calls;
+mod chunking;
 mod dispatch;
 mod members;
-mod pieces;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use dsync::api::{Answer, Head, QueueReply, QueueRequest, Ring, RingMember};
 use dsync_core::config::Store as StoreKind;
-use dsync_core::doubt::Doubt;
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 use dsync_core::queue::redis::{
     COMMANDS, Call, Calls, READS, Reply, decode, decode_query, encode_query, go_on,
 };
 use dsync_core::queue::{Command, Query, Seen, Stats, WITH_ONCE, partition_of};
+use dsync_core::unknown_outcome::Doubt;
 use dsync_core::{Code, Effect, Fault};
 use futures::future::join_all;
 use tokio::sync::watch;
@@ -28,7 +28,7 @@ use self::dispatch::Dispatch;
 use self::members::{LocalMember, Members, View};
 use super::serve::QueueService;
 use super::waiting::Waiting;
-use crate::forward::Forwarder;
+use crate::cluster::forward::Forwarder;
 use crate::roles::leader::answer_by;
 use crate::store::redis::{CONFIRM, RedisLink, Script};
 use crate::task::spawn;

@@ -3,7 +3,7 @@
 //! No node can see the global time, only its own clock. A paused node does nothing, and later
 //! processes everything that arrived meanwhile, including late replies.
 
-mod promises;
+mod invariants;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -455,7 +455,7 @@ impl Sim {
         match *command {
             Command::Replace { .. } if done == Some(Done::Is(true)) => {
                 let view = self.backing.view().clone();
-                self.say(&format!("in force: {}", promises::brief(&view)));
+                self.say(&format!("in force: {}", invariants::brief(&view)));
                 self.views.push(view);
                 Some(What::Replaced)
             }

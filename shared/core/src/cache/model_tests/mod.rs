@@ -20,8 +20,8 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use self::world::{Act, At, Budget, Setup, World, Wrong};
 use super::item::Right;
+use super::line_events::WritePolicy;
 use super::mutants::{self, Mutant};
-use super::told::WritePolicy;
 
 impl Model for Setup {
     type State = World;

@@ -12,8 +12,8 @@ use super::super::command::By;
 use super::super::directory::{HomeEffect, Numbers, Request, Want};
 use super::super::item::{Gid, Item, Right, Session};
 use super::super::line::{Env, Line};
+use super::super::line_events::{Change, Effect, Grant, Revocation, WritePolicy, Written};
 use super::super::mutants::Mutant;
-use super::super::told::{Change, Effect, Grant, Revocation, WritePolicy, Written};
 use super::world::{Home as Entry, KeyLine, Node, Noted, Touch};
 
 /// A node.

@@ -7,9 +7,9 @@ use super::super::command::By;
 use super::super::directory::{Entry, HomeEffect, Numbers, Request, Want};
 use super::super::item::{Changed, Gid, Item, Operation, Right, Session};
 use super::super::line::{Env, Line};
+use super::super::line_events::{Change, Effect, Grant, Noting, Revocation, WritePolicy, Written};
 use super::super::mutants::Mutant;
 use super::super::session::HomeSessions;
-use super::super::told::{Change, Effect, Grant, Noting, Revocation, WritePolicy, Written};
 use super::sessions::Lease;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -46,17 +46,17 @@
 
 mod audit;
 mod config;
+mod eviction;
 mod hash;
 mod index;
 mod page;
-mod propose;
 mod shard;
 mod sketch;
 mod slab;
 
 pub use config::{Config, Counters, Limits, Policy, Refused};
+pub use eviction::{Cause, Proposed, Verdict};
 pub use hash::hash_of;
 pub use page::{EntryView, Page};
-pub use propose::{Cause, Proposed, Verdict};
 pub use shard::Shard;
 pub use slab::Segment;

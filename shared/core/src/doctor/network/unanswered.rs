@@ -1,7 +1,7 @@
 //! Nodes that greet, but answer no request: a process that hangs, or a connection that is too slow.
 
 use super::super::Check;
-use super::super::seen::{Dial, DialClass, NodeSeen, Observations, Reach};
+use super::super::observations::{Dial, DialClass, NodeSeen, Observations, Reach};
 use super::label;
 
 /// True if `dsctl` was greeted there, but got no answer.

@@ -6,7 +6,7 @@ use super::decode::{Done, decode_piece, is_partial};
 use super::encode::encode_at;
 use crate::format::Format;
 use crate::name::Name;
-use crate::queue::answers::SLICE_MS;
+use crate::queue::reply_cache::SLICE_MS;
 use crate::queue::{Command, Outcome, Pushed, Settled};
 use crate::redis::{Call, Reply};
 

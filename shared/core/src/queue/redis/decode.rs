@@ -1,8 +1,8 @@
 //! Decodes the reply of the script into outcomes.
 
 use super::PARTITION_QUEUES_MAX;
+use super::coalesce::{Kind, Run, runs};
 use super::record::{Marks, Record};
-use super::runs::{Kind, Run, runs};
 use crate::queue::push::full_text;
 use crate::queue::{
     Command, Delivery, Happened, Outcome, Popped, Pushed, Receipt, Settled, State, check,

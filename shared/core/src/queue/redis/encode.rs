@@ -1,6 +1,6 @@
 //! Encodes commands as arguments of the script.
 
-use super::runs::{Kind, Run, runs};
+use super::coalesce::{Kind, Run, runs};
 use super::{names_key, partition, queue_key};
 use crate::format::Format;
 use crate::name::Name;

@@ -22,19 +22,19 @@
 //! only one node of a Redis Cluster.
 
 mod calls;
+mod coalesce;
 mod decode;
 mod encode;
 mod members;
 mod query;
 mod record;
-mod runs;
 
 pub use calls::{Calls, StoredAnswers};
+pub use coalesce::Kind;
 pub use decode::{Done, decode};
 pub use encode::encode;
 pub use members::{MEMBERS, SIGNS, decode_beats, encode_beat};
 pub use query::{decode_query, encode_query, go_on};
-pub use runs::Kind;
 
 pub use crate::redis::{Call, Reply};
 
@@ -143,7 +143,7 @@ mod tests {
             format!("MOVED_JOBS = {SETTLED_TOGETHER}\n"),
             format!("DEAD_MS = {DEAD_MS}\n"),
             format!("POP_MEMORY_MS = {POP_MEMORY_MS}\n"),
-            format!("SLICE_MS = {}\n", crate::queue::answers::SLICE_MS),
+            format!("SLICE_MS = {}\n", crate::queue::reply_cache::SLICE_MS),
         ] {
             assert!(COMMANDS.contains(&line), "{line}");
         }

@@ -2,5 +2,5 @@
 
 pub(crate) mod bench;
 pub(crate) mod history;
-pub(crate) mod judge;
+pub(crate) mod invariants;
 pub(crate) mod reference;

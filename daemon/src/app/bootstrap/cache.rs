@@ -1,0 +1,129 @@
+//! Assembly of cache nodes, with either store.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use dsync_core::cache::line_events::WritePolicy;
+use dsync_core::cache::view::Member;
+use dsync_core::config::NodeConfig;
+use dsync_core::name::Name;
+use dsync_core::node::Role;
+use tokio_util::sync::CancellationToken;
+
+use super::{CannotStart, Common, Host, RaftBase, Replicated, Started, on_redis};
+use crate::cluster::directory::OwnGreeting;
+use crate::node::RunningRole;
+use crate::raft::fs::FsLock;
+use crate::raft::{Group as _, NoGroup, Problems};
+use crate::roles::cache::{
+    BackingState, BackingStore, CacheRole, Parts, Peers, RaftBacking, RedisBacking, noop,
+};
+use crate::roles::leader::LeaderClient;
+use crate::roles::proposer::COMMAND_MAX;
+use crate::telemetry::Telemetry;
+
+/// The identity of this run of a cache node.
+fn member(config: &NodeConfig, incarnation: u64) -> Result<Member, CannotStart> {
+    Ok(Member {
+        node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::config)?,
+        incarnation,
+        address: config.advertise.clone(),
+        lease_ms: config.cache.lease_ms,
+        writes_back: config.cache.write == WritePolicy::Back,
+    })
+}
+
+/// The journal of dirty keys.
+fn notes(config: &NodeConfig) -> PathBuf {
+    Path::new(&config.data_dir).join("cache-dirty.log")
+}
+
+/// Locks the folder of the journal: a second process would overwrite it.
+fn locked(config: &NodeConfig, host: &Host) -> Result<Option<Box<dyn FsLock>>, CannotStart> {
+    if config.cache.write == WritePolicy::Through {
+        return Ok(None);
+    }
+    let dir = Path::new(&config.data_dir);
+    let lock = host.fs.create_dir_all(dir).and_then(|()| host.fs.lock(&dir.join("lock")));
+    lock.map(Some).map_err(|error| {
+        let what = if error.kind() == io::ErrorKind::WouldBlock {
+            format!(
+                "{} is in use by another process: give each node its own DATA_DIR",
+                dir.display()
+            )
+        } else {
+            format!("{} cannot be used: {error}", dir.display())
+        };
+        CannotStart::data(what, error.kind())
+    })
+}
+
+/// A cache node with its values in Raft.
+pub(super) async fn on_raft(
+    config: NodeConfig,
+    telemetry: &Telemetry,
+    host: &Host,
+    stop: &CancellationToken,
+) -> Result<(Common, Started), CannotStart> {
+    let ground = RaftBase::open(config, telemetry, host)?;
+    let config = &ground.config;
+    let me = member(config, ground.identity.lock().incarnation())?;
+    let replicated = Replicated {
+        machine: BackingState::new(),
+        command_max: COMMAND_MAX,
+        noop: noop(config.cache.memory_bytes),
+    };
+    let (net, metrics) = (Arc::clone(&host.net), Arc::clone(&telemetry.metrics));
+    let (seed, stop_role) = (host.seed, stop.child_token());
+    let role = move |to_leader: LeaderClient<BackingState>, config: &NodeConfig| {
+        let cluster = to_leader.engine().transport().watch_cluster();
+        let run = (me.node.clone(), me.incarnation);
+        let peers = Peers::new(net, OwnGreeting::new(&config.node_id), run, cluster);
+        let forwarder = Arc::clone(to_leader.forwarder());
+        let limit = config.cache.memory_bytes;
+        let backing = RaftBacking::start(to_leader, peers.clone(), limit, metrics);
+        let backing = BackingStore::Raft(backing);
+        let (stop, notes, apart) = (stop_role, notes(config), Arc::default());
+        let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, apart };
+        RunningRole::Cache(CacheRole::start(parts, config.cache))
+    };
+    ground.start(replicated, host, stop, role).await
+}
+
+/// A cache node with its values in Redis.
+pub(super) async fn on_redis(
+    config: NodeConfig,
+    host: &Host,
+    stop: &CancellationToken,
+) -> Result<(Common, Started), CannotStart> {
+    let lock = locked(&config, host)?;
+    let on_redis::Opened { common, link, store } = on_redis::open(config, host, stop).await?;
+    let config = &common.config;
+    // Each run has a unique number; their order does not matter.
+    let me = member(config, host.seed | 1)?;
+    let cluster = link.cluster();
+    on_redis::introduce(&link, config, me.incarnation).await;
+    let backing = RedisBacking::new(link.clone()).map_err(CannotStart::config)?;
+    let backing = BackingStore::Redis(backing.counting_from(config.count_from));
+    let run = (me.node.clone(), me.incarnation);
+    let hailer = OwnGreeting::new(&config.node_id);
+    let peers = Peers::new(Arc::clone(&host.net), hailer, run, cluster.clone());
+    let forwarder = Arc::clone(&common.forwarder);
+    let stop = stop.child_token();
+    let apart = Arc::<AtomicBool>::default();
+    let told = Arc::clone(&apart);
+    let (seed, notes) = (host.seed, notes(config));
+    let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, apart };
+    let role = CacheRole::start(parts, config.cache);
+    let watched = role.clone();
+    let problems: Problems = Box::new(move || {
+        // Held while the node is running.
+        let _held = &lock;
+        watched.problems()
+    });
+    let raft = NoGroup::new(cluster, problems, (link, store), Role::Cache).telling(told);
+    let leadership = raft.leadership();
+    Ok((common, Started { role: RunningRole::Cache(role), raft: Arc::new(raft), leadership }))
+}

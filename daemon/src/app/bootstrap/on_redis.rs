@@ -1,0 +1,95 @@
+//! Assembly of nodes whose store is Redis.
+
+use std::sync::Arc;
+
+use dsync_core::config::NodeConfig;
+use dsync_core::format::Format;
+use dsync_core::name::Name;
+use dsync_core::node::Role;
+use dsync_core::redis::formats::Announcement;
+use tokio_util::sync::CancellationToken;
+
+use super::{CannotStart, Common, Host, Started};
+use crate::cluster::directory::{Nodes, OwnGreeting};
+use crate::cluster::forward::Forwarder;
+use crate::node::RunningRole;
+use crate::raft::{Group as _, NoGroup, Problems};
+use crate::roles::queue::{self, QueueRole, RedisQueues};
+use crate::store::redis::{LastUsed, RedisLink};
+use crate::telemetry::Telemetry;
+
+/// Parts of a node that stores its state in Redis.
+pub(super) struct Opened {
+    pub(super) common: Common,
+    pub(super) link: RedisLink,
+    /// Description of the store.
+    pub(super) store: String,
+}
+
+/// Connects to the store.
+pub(super) async fn open(
+    config: NodeConfig,
+    host: &Host,
+    stop: &CancellationToken,
+) -> Result<Opened, CannotStart> {
+    let Some(redis) = config.redis.clone() else {
+        return Err(CannotStart::config("STORE=redis, but REDIS_HOST is not set"));
+    };
+    let store = redis.in_words();
+    let nodes = Nodes::new();
+    let hailer = OwnGreeting::new(&config.node_id);
+    let (net, known) = (Arc::clone(&host.net), Arc::clone(&nodes));
+    let forwarder = Arc::new(Forwarder::new(net, hailer.clone(), &config, known));
+    let last_used = LastUsed::new(Arc::clone(&host.fs), &config.data_dir);
+    let link = RedisLink::open(redis, host.seed, Some(last_used), stop.child_token()).await;
+    let link = link.map_err(CannotStart::config)?;
+    let incarnation = host.started_ms;
+    let common = Common { config, nodes, hailer, forwarder, incarnation, raft_id: 0 };
+    Ok(Opened { common, link, store })
+}
+
+/// Announces the node's format in its store, before its first heartbeat there.
+pub(super) async fn introduce(link: &RedisLink, config: &NodeConfig, incarnation: u64) {
+    let me = Announcement {
+        role: config.role,
+        node: config.node_id.clone(),
+        format: Format::LATEST,
+        incarnation,
+        version: crate::version::get().to_owned(),
+        address: config.advertise.clone(),
+        // No node has answered a greeting yet.
+        waits_for: config.peers.clone(),
+    };
+    link.announce(me).await;
+}
+
+/// A queue node whose jobs are in Redis.
+pub(super) async fn queues(
+    config: NodeConfig,
+    telemetry: &Telemetry,
+    host: &Host,
+    stop: &CancellationToken,
+) -> Result<(Common, Started), CannotStart> {
+    let Opened { common, link, store } = open(config, host, stop).await?;
+    let config = &common.config;
+    let me = queue::NodeIdentity {
+        node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::config)?,
+        incarnation: host.started_ms,
+        address: config.advertise.clone(),
+    };
+    introduce(&link, config, me.incarnation).await;
+    let queues = RedisQueues::start(
+        link.clone(),
+        me,
+        Arc::clone(&common.forwarder),
+        (stop.clone(), Arc::clone(&telemetry.metrics)),
+    )
+    .await
+    .map_err(CannotStart::config)?;
+    let watched = queues.clone();
+    let problems: Problems = Box::new(move || watched.problems());
+    let raft = NoGroup::new(queues.cluster(), problems, (link, store), Role::Queue);
+    let leadership = raft.leadership();
+    let role = RunningRole::Queue(QueueRole::Redis(queues));
+    Ok((common, Started { role, raft: Arc::new(raft), leadership }))
+}

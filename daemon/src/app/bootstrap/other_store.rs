@@ -1,0 +1,83 @@
+//! Notices that a node kept its data in the other store before, and does not serve that data now.
+
+use std::path::Path;
+
+use dsync_core::config::{NodeConfig, Store};
+use dsync_core::node::Role;
+
+use crate::raft::fs::Fs;
+use crate::raft::log::holds_log;
+use crate::store::redis::LastUsed;
+
+/// Warns if the setting STORE was changed or lost: all jobs or values seem to be gone, and the node is
+/// healthy.
+pub(super) fn warn(config: &NodeConfig, fs: &dyn Fs) {
+    if let Some(why) = left_behind(config, fs) {
+        tracing::warn!("{why}");
+    }
+}
+
+fn left_behind(config: &NodeConfig, fs: &dyn Fs) -> Option<String> {
+    let what = match config.role {
+        Role::Lock => return None,
+        Role::Queue => "jobs",
+        Role::Cache => "values",
+    };
+    let dir = Path::new(&config.data_dir);
+    // What cannot be read is reported by whoever needs it.
+    let has_log = holds_log(fs, &dir.join("log")).unwrap_or_default();
+    let dir = dir.display();
+    match config.store {
+        Store::Redis if has_log => Some(format!(
+            "this node keeps its {what} in Redis, but DATA_DIR {dir} has those of a time with \
+             STORE=raft: set STORE=raft to use them, or remove `identity`, `log` and `snapshots` \
+             there"
+        )),
+        // Only at the first start, which creates the log.
+        Store::Raft if !has_log && used_redis(config, fs) => Some(format!(
+            "this node keeps its {what} in Raft from now on, but it has used Redis before (DATA_DIR \
+             {dir}): the {what} there are not copied; set STORE=redis to use them"
+        )),
+        Store::Redis | Store::Raft => None,
+    }
+}
+
+fn used_redis(config: &NodeConfig, fs: &dyn Fs) -> bool {
+    let names = fs.list(Path::new(&config.data_dir));
+    names.is_ok_and(|names| names.iter().any(|name| name == LastUsed::FILE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::app::dev::lock_node;
+    use crate::raft::fs::{SimFs, replace};
+
+    #[test]
+    fn data_in_the_other_store_is_noticed() {
+        let told = |role, store, files: &[(&str, &str)]| {
+            let fs = SimFs::new();
+            for (dir, name) in files {
+                fs.create_dir_all(Path::new(dir)).unwrap();
+                replace(&fs, Path::new(dir), name, b"x").unwrap();
+            }
+            let config = NodeConfig { role, store, ..lock_node(0, &[1], Path::new("/data")) };
+            left_behind(&config, &fs).unwrap_or_default()
+        };
+        let node = "/data/node-lock-1";
+        let log = ("/data/node-lock-1/log", "log-0000000000000001.seg");
+        let redis = (node, LastUsed::FILE);
+        let lost = told(Role::Queue, Store::Redis, &[redis, log]);
+        assert!(lost.contains("its jobs in Redis") && lost.contains(node), "{lost}");
+        assert!(told(Role::Cache, Store::Raft, &[redis]).contains("its values in Raft"));
+        for (role, store, files) in [
+            (Role::Queue, Store::Redis, &[redis][..]),
+            (Role::Queue, Store::Redis, &[]),
+            (Role::Queue, Store::Raft, &[log, redis]),
+            (Role::Queue, Store::Raft, &[]),
+            (Role::Lock, Store::Raft, &[log]),
+        ] {
+            assert_eq!(told(role, store, files), "", "{role} {store:?} {files:?}");
+        }
+    }
+}

@@ -1,0 +1,319 @@
+//! Reads flags, environment variables and `.env` files; nothing else does.
+//!
+//! `dsync_core::config` evaluates them.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::Path;
+
+use crate::security;
+use dsync::api::Setting;
+use dsync_core::config::{
+    self, EnvFile, EnvLine, Flag, Inputs, Key, NodeConfig, OLD_REDIS_PASSWORD, Problem, Refused,
+    Resolved, Warning, dotenv,
+};
+use dsync_core::node::Role;
+use dsync_core::text;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
+
+/// A valid configuration with its sources.
+#[derive(Debug, Clone)]
+pub struct Loaded {
+    /// The configuration.
+    pub config: NodeConfig,
+    /// Each value with its source; secrets are masked.
+    pub settings: Vec<Setting>,
+    /// Suspicious settings that are still valid.
+    pub warnings: Vec<Warning>,
+}
+
+/// File with the generated name of a node with `NODE_ID=auto`.
+const NAME_FILE: &str = "node_id";
+/// Maximum size of that file.
+const NAME_FILE_MAX: usize = 256;
+
+/// Checks the format of the secrets, which the core does not know.
+fn check_secrets(resolved: &Resolved) -> Result<(), Refused> {
+    let given = &resolved.config.security;
+    let secrets = [("CLUSTER_SECRET", &given.secret), ("CLUSTER_SECRET_PREVIOUS", &given.previous)];
+    let bad = secrets.into_iter().filter_map(|(key, secret)| {
+        let why = security::parse(key, secret.as_ref()?).err()?;
+        let file = resolved.settings.iter().find(|setting| setting.key == format!("{key}_FILE"));
+        let place = file.filter(|file| !file.value.is_empty()).map_or(key, |file| &file.value);
+        Some(Problem::new(place, why, "32 random bytes in base64, made by `dsctl init`"))
+    });
+    let problems: Vec<Problem> = bad.collect();
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(Refused { problems, warnings: Vec::new() })
+}
+
+/// Reads the configuration without writing anything. A node with `NODE_ID=auto` that never ran
+/// keeps the id `auto`.
+///
+/// # Errors
+/// All problems.
+pub fn check(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refused> {
+    check_inputs(gather(files, flags))
+}
+
+/// The same if only the address of the node is needed: `NODE_TYPE` may be missing.
+///
+/// # Errors
+/// All other problems.
+pub fn check_address(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refused> {
+    let mut inputs = gather(files, flags);
+    // The rules for queue nodes are the least strict, and access control does not matter here.
+    let default = [(Key::NodeType, Role::Queue.as_str()), (Key::DsyncInsecure, "true")];
+    let line = |(key, value): (Key, &str)| EnvLine {
+        number: 1,
+        key: key.name().to_owned(),
+        value: value.to_owned(),
+    };
+    let lines = default.into_iter().map(line).collect();
+    inputs.files.insert(0, EnvFile { name: "default".to_owned(), lines });
+    check_inputs(inputs)
+}
+
+fn check_inputs(inputs: Inputs) -> Result<Loaded, Refused> {
+    let mut resolved = config::resolve(inputs)?;
+    check_secrets(&resolved)?;
+    if resolved.needs_name()
+        && let Some(name) = kept_name(&resolved.config.data_dir)?
+    {
+        take_name(&mut resolved, &name)?;
+    }
+    Ok(loaded(resolved))
+}
+
+/// Reads the configuration of a node that will be started. If `NODE_ID=auto`, generates its name
+/// and stores it in the data directory.
+///
+/// # Errors
+/// All problems.
+pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refused> {
+    let mut resolved = config::resolve(gather(files, flags))?;
+    check_secrets(&resolved)?;
+    anchor_data_dir(&mut resolved);
+    if resolved.needs_name() {
+        let dir = &resolved.config.data_dir;
+        if kept_name(dir)?.is_none() {
+            keep_name(dir, &resolved.new_name(rand::random()))?;
+        }
+        let name = kept_name(dir)?.unwrap_or_default();
+        take_name(&mut resolved, &name)?;
+    }
+    Ok(loaded(resolved))
+}
+
+/// Makes DATA_DIR absolute. A relative one names other data in another working directory, which nobody
+/// who reads of it in the log or at the doctor can know.
+fn anchor_data_dir(resolved: &mut Resolved) {
+    let Ok(path) = std::path::absolute(&resolved.config.data_dir) else { return };
+    let Some(path) = path.to_str() else { return };
+    path.clone_into(&mut resolved.config.data_dir);
+    if let Some(setting) = resolved.settings.iter_mut().find(|one| one.key == Key::DataDir.name()) {
+        path.clone_into(&mut setting.value);
+    }
+}
+
+fn loaded(resolved: Resolved) -> Loaded {
+    let modes = [Key::ClusterSecretFile, Key::TokensFile].map(|key| mode_of_file(&resolved, key));
+    let mut warnings = resolved.warnings.clone();
+    for (key, file) in config::secret_files(&resolved.settings) {
+        if mode_of(file).is_some_and(config::is_exposed) {
+            let why = format!("all users of this machine can read {file}: {}", to_owner(file));
+            warnings.push(Warning::new(key, why));
+        }
+    }
+    if let Some(file) = &resolved.config.security.tokens_file
+        && mode_of(file).is_some_and(config::is_writable)
+    {
+        let why =
+            format!("other users can write {file} and add their own tokens: chmod go-w {file}");
+        warnings.push(Warning::new(Key::TokensFile.name(), why));
+    }
+    let of = security::old_redis_password(&resolved.config);
+    let old = of.map(|of| {
+        let why = format!(
+            "it is derived from {of}, so anyone who has that secret can use Redis: `dsctl init \
+             --redis-acl` makes the new password"
+        );
+        warnings.push(Warning::new(Key::RedisPassword.name(), why));
+        let (key, source) = (OLD_REDIS_PASSWORD.to_owned(), "file system".to_owned());
+        Setting { key, value: of.to_owned(), source }
+    });
+    let settings = resolved
+        .settings
+        .into_iter()
+        .map(|setting| Setting {
+            key: setting.key.to_owned(),
+            value: setting.value,
+            source: setting.source,
+        })
+        .chain(modes.into_iter().flatten())
+        .chain(old)
+        .collect();
+    Loaded { config: resolved.config, settings, warnings }
+}
+
+fn mode_of(file: &str) -> Option<u32> {
+    Some(std::fs::metadata(file).ok()?.permissions().mode() & 0o777)
+}
+
+/// A command that restricts a file to this user, who must still be able to read it.
+fn to_owner(file: &str) -> String {
+    let me = rustix::process::geteuid().as_raw();
+    let owner = std::fs::metadata(file).map_or(me, |data| data.uid());
+    let chown = if owner == me { String::new() } else { format!("chown {me} {file} && ") };
+    format!("{chown}chmod 600 {file}")
+}
+
+/// The mode of a file with secrets or tokens, for the doctor.
+fn mode_of_file(resolved: &Resolved, key: Key) -> Option<Setting> {
+    let key = key.name();
+    let file = resolved.settings.iter().find(|setting| setting.key == key)?;
+    let mode = mode_of(&file.value)?;
+    let source = "file system".to_owned();
+    Some(Setting { key: format!("{key} mode"), value: format!("{mode:o}"), source })
+}
+
+fn gather(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Inputs {
+    let mut inputs = Inputs { flags, host_name: host_name(), ..Inputs::default() };
+    for key in Key::ALL {
+        let name = key.name();
+        match std::env::var(name) {
+            Ok(value) => inputs.environment.push((name.to_owned(), value)),
+            Err(std::env::VarError::NotPresent) => {}
+            Err(std::env::VarError::NotUnicode(_)) => {
+                let message = format!("{name} is not UTF-8");
+                inputs.problems.push(Problem::new("environment", message, "set it anew"));
+            }
+        }
+    }
+    inputs.environment.sort();
+    for path in files {
+        match read_file(path.as_ref()) {
+            Ok((file, problems)) => {
+                inputs.files.push(file);
+                inputs.problems.extend(problems);
+            }
+            Err(problem) => inputs.problems.push(problem),
+        }
+    }
+    for path in config::files_to_read(&inputs) {
+        let text = read_secret(Path::new(&path));
+        inputs.texts.push((path, text));
+    }
+    inputs
+}
+
+/// Maximum size of a file with a secret.
+const SECRET_FILE_MAX: usize = 4_096;
+
+fn read_secret(path: &Path) -> Result<String, String> {
+    let bytes = read_bytes(path, SECRET_FILE_MAX)
+        .map_err(|error| format!("cannot be read: {}", cause(path, &error)))?;
+    if bytes.len() > SECRET_FILE_MAX {
+        return Err(format!("has more than {SECRET_FILE_MAX} bytes"));
+    }
+    text::decode(&bytes)
+}
+
+/// Why a file cannot be read: with its owner, if access is denied.
+fn cause(path: &Path, error: &io::Error) -> String {
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        return error.to_string();
+    }
+    let me = rustix::process::geteuid().as_raw();
+    match std::fs::metadata(path) {
+        Ok(data) => {
+            let (owner, mode) = (data.uid(), data.mode() & 0o777);
+            format!(
+                "dsd runs as user {me}, but the file belongs to user {owner} and has mode {mode:o}"
+            )
+        }
+        Err(_) => format!("dsd runs as user {me}, who may not open a parent folder of the file"),
+    }
+}
+
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+fn read_file(path: &Path) -> Result<(EnvFile, Vec<Problem>), Problem> {
+    let name = path.display().to_string();
+    match read_bytes(path, dotenv::FILE_MAX) {
+        Ok(bytes) => Ok(parse_file(&name, &bytes)),
+        Err(error) => Err(dotenv::unreadable(&name, cause(path, &error))),
+    }
+}
+
+/// Parses a `.env` file: returns its assignments, and the problems of invalid lines.
+pub fn parse_file(name: &str, bytes: &[u8]) -> (EnvFile, Vec<Problem>) {
+    dotenv::read(name, bytes, |line| {
+        dotenvy::from_read_iter(line.as_bytes()).next().and_then(Result::ok)
+    })
+}
+
+/// Reads at most one byte more than `most`, to detect larger files without storing them.
+fn read_bytes(path: &Path, most: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let limit = u64::try_from(most).unwrap_or(u64::MAX).saturating_add(1);
+    File::open(path)?.take(limit).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn kept_name(dir: &str) -> Result<Option<String>, Refused> {
+    let path = Path::new(dir).join(NAME_FILE);
+    match read_bytes(&path, NAME_FILE_MAX) {
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().to_owned())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(refused(&path, &format!("cannot be read: {error}"))),
+    }
+}
+
+/// Stores the name atomically and durably: a node must never come back under another name. If two
+/// processes do this at the same time, one of them wins, and both use its name.
+fn keep_name(dir: &str, name: &str) -> Result<(), Refused> {
+    let dir = Path::new(dir);
+    let path = dir.join(NAME_FILE);
+    let temporary = dir.join(format!("{NAME_FILE}.{name}"));
+    let write = || -> io::Result<()> {
+        std::fs::create_dir_all(dir)?;
+        let mut file = File::create(&temporary)?;
+        file.write_all(name.as_bytes())?;
+        file.sync_all()?;
+        match renameat_with(CWD, &temporary, CWD, &path, RenameFlags::NOREPLACE) {
+            Err(Errno::EXIST) => std::fs::remove_file(&temporary),
+            // Some network file systems do not support this flag; creating a link never replaces a
+            // file either.
+            Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
+                let linked = std::fs::hard_link(&temporary, &path);
+                std::fs::remove_file(&temporary)?;
+                match linked {
+                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+                    Err(error) => Err(error),
+                    Ok(()) => File::open(dir)?.sync_all(),
+                }
+            }
+            Err(error) => Err(error.into()),
+            Ok(()) => File::open(dir)?.sync_all(),
+        }
+    };
+    write().map_err(|error| refused(&path, &format!("cannot be written: {error}")))
+}
+
+fn take_name(resolved: &mut Resolved, name: &str) -> Result<(), Refused> {
+    let path = Path::new(&resolved.config.data_dir).join(NAME_FILE);
+    resolved.name_node(name).map_err(|why| refused(&path, &why))
+}
+
+fn refused(path: &Path, message: &str) -> Refused {
+    let fix = "set DATA_DIR to a directory that this user can write, or NODE_ID to a name";
+    let place = path.display().to_string();
+    Refused { problems: vec![Problem::new(place, message, fix)], warnings: Vec::new() }
+}

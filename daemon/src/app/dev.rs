@@ -1,0 +1,279 @@
+//! `dsd dev`: a whole cluster in one process, for development and tests.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use dsync_core::config::{
+    CacheConfig, LimitsConfig, LogFormat, NodeConfig, Security, Store, Timers,
+};
+use dsync_core::lock::DEFAULT_LOCK_DELAY_MS;
+use dsync_core::logs::NodeEvent;
+use dsync_core::node::Role;
+use dsync_core::unique_numbers::CountFrom;
+
+use crate::app::args::DevArgs;
+use crate::app::bootstrap::{CannotStart, RunningNode};
+use crate::app::run::{Signals, real_host};
+use crate::app::{exit, report};
+use crate::task::join_few;
+use crate::telemetry::{Recent, Telemetry};
+
+/// Ports of the example lock nodes, which are also the defaults of `dsctl`.
+const LOCK_PORTS: [u16; 3] = [8001, 8002, 8003];
+/// Ports of the example queue nodes.
+const QUEUE_PORTS: [u16; 3] = [9001, 9002, 9003];
+/// Ports of the example cache nodes.
+const CACHE_PORTS: [u16; 3] = [7001, 7002, 7003];
+
+/// Time for the nodes to form their clusters before the start message is printed anyway.
+const SETTLING: Duration = Duration::from_secs(10);
+
+/// The order in which they are started and listed.
+const ROLES: [Role; 3] = [Role::Lock, Role::Queue, Role::Cache];
+
+/// Ports of all nodes in one process, by role.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Ports {
+    /// Ports of the lock nodes.
+    pub lock: Vec<u16>,
+    /// Ports of the queue nodes.
+    pub queue: Vec<u16>,
+    /// Ports of the cache nodes.
+    pub cache: Vec<u16>,
+}
+
+impl Ports {
+    fn of(&self, role: Role) -> &[u16] {
+        match role {
+            Role::Lock => &self.lock,
+            Role::Queue => &self.queue,
+            Role::Cache => &self.cache,
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = u16> {
+        self.lock.iter().chain(&self.queue).chain(&self.cache).copied()
+    }
+}
+
+/// Configuration of the `number`-th node of a role with these ports on this host.
+pub fn node(role: Role, number: usize, ports: &Ports, data_dir: &Path) -> NodeConfig {
+    let address = |port: &u16| format!("127.0.0.1:{port}");
+    let own = ports.of(role);
+    let port = own.get(number).copied().unwrap_or_default();
+    let elsewhere = ROLES.into_iter().filter(|other| *other != role);
+    let node_id = format!("node-{role}-{}", number + 1);
+    NodeConfig {
+        data_dir: data_dir.join(&node_id).display().to_string(),
+        node_id,
+        role,
+        host: "127.0.0.1".to_owned(),
+        port,
+        advertise: address(&port),
+        peers: own.iter().filter(|p| **p != port).map(address).collect(),
+        cluster: elsewhere.flat_map(|other| ports.of(other)).map(address).collect(),
+        absolute_names: Vec::new(),
+        store: Store::Raft,
+        // Short numbers are easier to read and to type.
+        count_from: CountFrom::One,
+        redis: None,
+        timers: Timers::default(),
+        lock_delay_ms: DEFAULT_LOCK_DELAY_MS,
+        lock_wound_grace_ms: 2_000,
+        log_format: LogFormat::Text,
+        log_level: "info".to_owned(),
+        metrics_addr: None,
+        security: Security::default(),
+        limits: LimitsConfig::default(),
+        cache: CacheConfig::default(),
+    }
+}
+
+/// Configuration of the `number`-th lock node with these ports on this host, without other roles.
+pub fn lock_node(number: usize, ports: &[u16], data_dir: &Path) -> NodeConfig {
+    let ports = Ports { lock: ports.to_vec(), ..Ports::default() };
+    node(Role::Lock, number, &ports, data_dir)
+}
+
+/// Starts one node of a cluster in this process.
+///
+/// # Errors
+/// See [`RunningNode::start`].
+pub async fn start_node(config: NodeConfig, recent: &Recent) -> Result<RunningNode, CannotStart> {
+    let telemetry = Telemetry::new(recent.clone());
+    // All nodes of the cluster are in this process.
+    let host = real_host(config.peers.len() + config.cluster.len() + 1, &config.limits);
+    RunningNode::start(config, Vec::new(), telemetry, host).await
+}
+
+/// A folder that is removed at the end, unless the user chose it.
+#[derive(Debug)]
+pub struct DataDir {
+    path: PathBuf,
+    temporary: bool,
+}
+
+impl DataDir {
+    /// The folder of the user, or a temporary one.
+    pub fn new(named: Option<&Path>) -> Self {
+        let process = format!("dsd-{}-{:08x}", std::process::id(), rand::random::<u32>());
+        match named {
+            Some(path) => Self { path: path.to_owned(), temporary: false },
+            None => Self { path: std::env::temp_dir().join(process), temporary: true },
+        }
+    }
+
+    /// Its path.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        if self.temporary {
+            // If this fails, the folder remains in the system's temporary directory.
+            drop(std::fs::remove_dir_all(&self.path));
+        }
+    }
+}
+
+/// Runs the cluster until it is asked to stop.
+pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
+    let ports = Ports {
+        lock: args.ports.clone(),
+        queue: args.queue_ports.clone(),
+        cache: args.cache_ports.clone(),
+    };
+    if let Some(port) = named_twice(&ports) {
+        report::failure(format_args!("port {port} is given twice: each node needs its own"));
+        return exit::USAGE.into();
+    }
+    let data = DataDir::new(args.data_dir.as_deref());
+    let mut signals = match Signals::new() {
+        Ok(signals) => signals,
+        Err(error) => {
+            report::failure(format_args!("cannot listen for signals: {error}"));
+            return exit::INTERNAL.into();
+        }
+    };
+    let nodes = match start_all(&ports, &data, &recent).await {
+        Ok(nodes) => nodes,
+        Err(error) => return cannot_start(&error),
+    };
+    let greeting = async {
+        settled(&nodes).await;
+        greet(&ports, &data);
+        std::future::pending::<()>().await;
+    };
+    let failed = futures::future::select_all(nodes.iter().map(|node| Box::pin(node.failed())));
+    tokio::select! {
+        signal = signals.next() => tracing::info!(
+            event = %NodeEvent::NodeStopping,
+            signal,
+            "stopping; signal again to stop immediately"
+        ),
+        (why, number, _) = failed => {
+            let name = nodes.get(number).map(|node| node.service().parts().me.name.to_string());
+            let name = name.unwrap_or_default();
+            report::failure(format_args!("{name} has failed: {why}"));
+            return exit::INTERNAL.into();
+        }
+        () = greeting => {}
+    }
+    let stopping = join_few(nodes.into_iter().map(RunningNode::stop));
+    tokio::select! {
+        _ = stopping => ExitCode::SUCCESS,
+        _ = signals.next() => ExitCode::from(130),
+    }
+}
+
+async fn start_all(
+    ports: &Ports,
+    data: &DataDir,
+    recent: &Recent,
+) -> Result<Vec<RunningNode>, CannotStart> {
+    let mut nodes = Vec::new();
+    for role in ROLES {
+        for number in 0..ports.of(role).len() {
+            nodes.push(start_node(node(role, number, ports, data.path()), recent).await?);
+        }
+    }
+    Ok(nodes)
+}
+
+/// Waits until all nodes serve: what they log until then would bury the start message.
+async fn settled(nodes: &[RunningNode]) {
+    let serves = |node: &RunningNode| {
+        let mut reason = node.service().parts().telemetry.readiness.subscribe();
+        async move { drop(reason.wait_for(Option::is_none).await) }
+    };
+    let all = join_few(nodes.iter().map(serves));
+    drop(tokio::time::timeout(SETTLING, all).await);
+}
+
+/// The first duplicate port.
+fn named_twice(ports: &Ports) -> Option<u16> {
+    let mut seen = std::collections::BTreeSet::new();
+    ports.all().find(|port| !seen.insert(*port))
+}
+
+fn cannot_start(error: &CannotStart) -> ExitCode {
+    if error.exit == exit::UNAVAILABLE {
+        // The fix is different here than for a single configured node.
+        let what = error.what.split("; ").next().unwrap_or_default();
+        report::failure(format_args!(
+            "{what}; perhaps another dsync is running: stop it, or choose free ports with `dsd \
+             dev --ports PORT,PORT,PORT --queue-ports PORT,PORT,PORT --cache-ports PORT,PORT,PORT`"
+        ));
+    } else {
+        report::failure(error);
+    }
+    error.exit.into()
+}
+
+/// Prints the start message.
+fn greet(ports: &Ports, data: &DataDir) {
+    let list = |ports: &[u16]| ports.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let kept = if data.temporary { "removed at the end" } else { "kept" };
+    report::line(format_args!(
+        "{} lock nodes (ports {}), {} queue nodes (ports {}) and {} cache nodes (ports {}) run on \
+         127.0.0.1; files in {}, {kept}.",
+        ports.lock.len(),
+        list(&ports.lock),
+        ports.queue.len(),
+        list(&ports.queue),
+        ports.cache.len(),
+        list(&ports.cache),
+        data.path().display()
+    ));
+    let shipped =
+        ports.lock == LOCK_PORTS && ports.queue == QUEUE_PORTS && ports.cache == CACHE_PORTS;
+    let endpoints = if shipped {
+        String::new()
+    } else {
+        format!("-e 127.0.0.1:{} ", ports.all().next().unwrap_or_default())
+    };
+    report::line("Try in another terminal:");
+    report::line(format_args!("  dsctl {endpoints}lock acquire my-lock --ttl 60s"));
+    report::line(format_args!("  dsctl {endpoints}queue push my-queue hello"));
+    report::line(format_args!("  dsctl {endpoints}cache set my-key hello"));
+    report::line("Ctrl-C stops them.");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_that_is_named_twice_is_found() {
+        let ports = |lock: &[u16], queue: &[u16]| Ports {
+            lock: lock.into(),
+            queue: queue.into(),
+            cache: vec![8],
+        };
+        assert_eq!(named_twice(&ports(&[1, 2, 3], &[4, 2])), Some(2));
+        assert_eq!(named_twice(&ports(&[1, 2, 3], &[4])), None);
+    }
+}

@@ -1,0 +1,128 @@
+//! Checks whether the configured node is alive, or whether it serves requests.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync::api::{AdminReply, AdminRequest, Head, NodeInfo};
+use dsync::net::{Net, TcpNetwork};
+use dsync::preamble::{Hail, Plane};
+use dsync::{CallError, ConnectError, NodeConnection};
+use dsync_core::Fault;
+use dsync_core::config::{AUTO, NodeConfig};
+
+use crate::app::args::HealthcheckArgs;
+use crate::app::{config, exit, report};
+use crate::node::CATCHING_UP;
+use crate::security::Security;
+
+/// Timeout of the connection with its greeting, and again of the request.
+const LIMIT: Duration = Duration::from_secs(2);
+/// The state in which a node serves requests.
+const SERVING: &str = "serving";
+
+/// Why a node is not healthy.
+#[derive(Debug, thiserror::Error)]
+pub enum Unhealthy {
+    /// No dsd answers.
+    #[error(transparent)]
+    Unreachable(#[from] ConnectError),
+    /// Another node answers.
+    #[error("{address}: node {found} answers instead of {expected}; one of them has a wrong port")]
+    Other {
+        /// The address.
+        address: String,
+        /// The configured `NODE_ID`.
+        expected: String,
+        /// The `NODE_ID` that answered.
+        found: String,
+    },
+    /// It accepts connections but does not answer the request.
+    #[error("the node accepts connections but does not answer: {0}")]
+    Silent(#[from] CallError),
+    /// It cannot report its state.
+    #[error("the node cannot report its state: {0}")]
+    Refuses(#[from] Fault),
+    /// It sent an unexpected answer.
+    #[error("the node sent an unexpected answer; does it run another version?")]
+    Odd,
+    /// It is alive but does not serve requests.
+    #[error("not ready: {state}{problems}")]
+    NotReady {
+        /// Its state.
+        state: String,
+        /// Its problems, after a colon.
+        problems: String,
+    },
+}
+
+/// Runs the check, prints problems to stderr, and returns the exit code: 0 healthy, 1 unhealthy, 78
+/// if the configuration has no valid address.
+pub fn run(args: &HealthcheckArgs) -> ExitCode {
+    let loaded = match config::check_address(&args.env_file, args.flags()) {
+        Ok(loaded) => loaded,
+        Err(refused) => {
+            report::failure(refused);
+            return exit::CONFIG.into();
+        }
+    };
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            report::failure(format_args!("cannot start the runtime: {error}"));
+            return exit::INTERNAL.into();
+        }
+    };
+    let plain: Net = Arc::new(TcpNetwork);
+    let net = match Security::open(&loaded.config) {
+        Ok(Some(security)) => security.dialing(plain),
+        Ok(None) => plain,
+        Err(why) => {
+            report::failure(why);
+            return exit::CONFIG.into();
+        }
+    };
+    match runtime.block_on(ask(&net, &loaded.config, args.ready)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(unhealthy) => {
+            report::failure(unhealthy);
+            exit::UNHEALTHY.into()
+        }
+    }
+}
+
+/// Checks the configured node; with `ready`, also whether it serves requests. Takes at most 4 s.
+///
+/// # Errors
+/// [`Unhealthy`].
+///
+/// # Cancel safety
+/// Cancel safe: no connection stays open.
+pub async fn ask(net: &Net, config: &NodeConfig, ready: bool) -> Result<(), Unhealthy> {
+    let address = config.dial_self();
+    let hail = Hail {
+        plane: Plane::Client,
+        id: "healthcheck".to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        auth: None,
+    };
+    let connection = NodeConnection::open(net, &address, &hail, LIMIT).await?;
+    let found = connection.greeting().id.clone();
+    if config.node_id != AUTO && found != config.node_id {
+        return Err(Unhealthy::Other { address, expected: config.node_id.clone(), found });
+    }
+    if !ready {
+        return Ok(());
+    }
+    let head = Head { target: Some(found), ..Head::default() };
+    let answer = connection.admin(head, AdminRequest::NodeInfo, LIMIT).await?;
+    let AdminReply::Node(info) = answer.result? else { return Err(Unhealthy::Odd) };
+    // A node that receives its log needs time, and no restart.
+    if [SERVING, CATCHING_UP].contains(&&*info.state) { Ok(()) } else { Err(not_ready(&info)) }
+}
+
+fn not_ready(info: &NodeInfo) -> Unhealthy {
+    let separator = if info.problems.is_empty() { "" } else { ": " };
+    let problems = format!("{separator}{}", info.problems.join("; "));
+    Unhealthy::NotReady { state: info.state.clone(), problems }
+}

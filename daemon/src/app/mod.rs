@@ -1,0 +1,16 @@
+//! The process: from the command line and the configuration to a running node, and its shutdown.
+//!
+//! This is the top layer. It uses all other modules of the daemon.
+
+pub mod args;
+pub mod bootstrap;
+pub mod config;
+pub mod demo;
+pub mod dev;
+pub mod exit;
+pub mod fd_limit;
+pub mod healthcheck;
+pub mod report;
+pub mod run;
+pub mod shutdown_notice;
+pub mod start;

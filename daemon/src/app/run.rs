@@ -1,0 +1,206 @@
+//! Runs a node until it is asked to stop.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync::net::TcpNetwork;
+use dsync_core::config::{Key, LimitsConfig};
+use dsync_core::logs::NodeEvent;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::app::bootstrap::{Host, RunningNode};
+use crate::app::config::Loaded;
+use crate::app::{exit, fd_limit, report};
+use crate::raft::EngineOptions;
+use crate::raft::fs::RealFs;
+use crate::raft::log::LogOptions;
+use crate::security::Security;
+use crate::server::Limits;
+use crate::telemetry::{HttpServer, Telemetry};
+
+/// Timeout of a stop, after which the process exits anyway.
+const STOP_LIMIT: Duration = Duration::from_secs(10);
+
+/// Runs one node and returns the exit code.
+///
+/// # Cancel safety
+/// Not cancel safe: run it to its end.
+pub async fn run(loaded: Loaded, telemetry: Telemetry) -> ExitCode {
+    let security = match Security::open(&loaded.config) {
+        Ok(security) => security,
+        Err(why) => {
+            report::failure(why);
+            return exit::CONFIG.into();
+        }
+    };
+    let http = match &loaded.config.metrics_addr {
+        None => None,
+        Some(address) => {
+            match HttpServer::start(address, telemetry.clone(), security.clone()).await {
+                Ok(server) => Some(server),
+                Err(error) => {
+                    report::failure(error);
+                    return exit::UNAVAILABLE.into();
+                }
+            }
+        }
+    };
+    let mut signals = match outlive_hangups().and_then(|()| Signals::new()) {
+        Ok(signals) => signals,
+        Err(error) => {
+            report::failure(format_args!("cannot listen for signals: {error}"));
+            return exit::INTERNAL.into();
+        }
+    };
+    let host = Host { security, ..real_host(1, &loaded.config.limits) };
+    let started = RunningNode::start(loaded.config, loaded.settings, telemetry, host).await;
+    let code = match started {
+        Ok(node) => until_stopped(node, &mut signals).await,
+        Err(error) => {
+            report::failure(&error);
+            error.exit.into()
+        }
+    };
+    if let Some(http) = http {
+        http.stop().await;
+    }
+    code
+}
+
+/// The environment of a node on this machine, for this many nodes in the process; lowers the
+/// requested limits if the system allows fewer files.
+pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
+    let descriptors = fd_limit::raise() / nodes.max(1);
+    let full = Limits::configured(asked);
+    let limits = full.within(descriptors);
+    if limits != full {
+        tracing::warn!(
+            descriptors,
+            clients = limits.clients,
+            "the limit of open files allows fewer clients than {}: raise it (ulimit -Hn)",
+            full.clients
+        );
+    }
+    Host {
+        net: Arc::new(TcpNetwork),
+        fs: Arc::new(RealFs),
+        log: LogOptions::default(),
+        limits,
+        engine: EngineOptions::of_node(),
+        security: None,
+        seed: rand::random(),
+        started_ms: std::time::UNIX_EPOCH
+            .elapsed()
+            .map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(0)),
+    }
+}
+
+/// Why a node stops.
+enum End {
+    /// By this signal.
+    Asked(&'static str),
+    /// The node has failed.
+    Failed(String),
+    /// The others use this address for the node, which differs from the advertised one.
+    Called(String),
+}
+
+async fn end_of(node: &RunningNode, signals: &mut Signals) -> End {
+    tokio::select! {
+        signal = signals.next() => End::Asked(signal),
+        why = node.failed() => End::Failed(why),
+        address = node.service().parts().greeter.called() => End::Called(address),
+    }
+}
+
+/// Runs a node until a signal or a failure, then stops it.
+async fn until_stopped(node: RunningNode, signals: &mut Signals) -> ExitCode {
+    match end_of(&node, signals).await {
+        End::Asked(signal) => {
+            tracing::info!(
+                event = %NodeEvent::NodeStopping,
+                signal,
+                "stopping; signal again to stop immediately"
+            );
+            stop(node, signals).await
+        }
+        End::Failed(why) => {
+            report::failure(format_args!("this node has failed: {why}"));
+            node.last_words(&why).await;
+            exit::INTERNAL.into()
+        }
+        End::Called(address) => again(node, signals, &address).await,
+    }
+}
+
+/// Replaces this process by a new one, so that nothing uses the old address any more.
+async fn again(node: RunningNode, signals: &mut Signals, address: &str) -> ExitCode {
+    tracing::info!(
+        "the other nodes know this node as {address}: restarting with that address (set \
+         NODE_ADVERTISE={address} to avoid this)"
+    );
+    // Whatever happens to the rest, it ends with this process image.
+    stop(node, signals).await;
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_else(|| "dsd".into());
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(name).args(arguments).env(Key::NodeAdvertise.name(), address);
+    let error = command.exec();
+    report::failure(format_args!("cannot restart: {error}; set NODE_ADVERTISE={address}"));
+    exit::UNAVAILABLE.into()
+}
+
+async fn stop(node: RunningNode, signals: &mut Signals) -> ExitCode {
+    tokio::select! {
+        () = node.stop() => ExitCode::SUCCESS,
+        signal = signals.next() => {
+            tracing::warn!(signal, "stopped immediately");
+            ExitCode::from(130)
+        }
+        () = tokio::time::sleep(STOP_LIMIT) => {
+            tracing::warn!("stopped; some tasks did not end within {} s", STOP_LIMIT.as_secs());
+            ExitCode::SUCCESS
+        }
+    }
+}
+
+/// Ignores SIGHUP from now on, like Redis: it is sent when a terminal is closed or logs are
+/// rotated. There is no file to reopen, and systemd would not restart a node that it ended, because
+/// this counts as a clean exit.
+fn outlive_hangups() -> std::io::Result<()> {
+    // The handler remains installed even if nobody listens.
+    signal(SignalKind::hangup()).map(drop)
+}
+
+/// SIGINT and SIGTERM.
+#[derive(Debug)]
+pub struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    /// Starts to handle the signals, which no longer end the process by themselves.
+    ///
+    /// # Errors
+    /// Those of the system.
+    pub fn new() -> std::io::Result<Self> {
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
+    }
+
+    /// Waits for the next signal and returns its name.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn next(&mut self) -> &'static str {
+        tokio::select! {
+            _ = self.interrupt.recv() => "SIGINT",
+            _ = self.terminate.recv() => "SIGTERM",
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Notifies other nodes why a node stops or cannot start, because they can be asked later and the
+//! node cannot.
+
+use std::time::Duration;
+
+use dsync::PeerConnection;
+use dsync::net::Net;
+use dsync::peer::{LEFT, LastWords, WITH_LEFT};
+use dsync::preamble::Plane;
+use dsync_core::config::NodeConfig;
+use dsync_core::format::Format;
+use dsync_core::name::Name;
+use dsync_core::node::{DirectoryEntry, Role};
+
+use crate::app::bootstrap::CannotStart;
+use crate::cluster::directory::OwnGreeting;
+use crate::task::join_few;
+
+/// Timeout, because a supervisor waits for the end of the node.
+const WITHIN: Duration = Duration::from_millis(500);
+
+/// The recipients and the sender.
+#[derive(Debug, Clone)]
+pub struct ShutdownNotice {
+    net: Net,
+    node: Name,
+    role: Role,
+    address: String,
+    to: Vec<String>,
+}
+
+impl ShutdownNotice {
+    /// Creates a notice for a node with this configuration; `None`: its name is not valid.
+    pub fn of(config: &NodeConfig, net: &Net) -> Option<Self> {
+        let node = Name::parse("NODE_ID", &config.node_id).ok()?;
+        let to = config.peers.iter().chain(&config.cluster).cloned().collect();
+        let address = config.advertise.clone();
+        Some(Self { net: net.clone(), node, role: config.role, address, to })
+    }
+
+    /// Notifies all nodes that can be reached in time.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn tell(&self, why: &str) {
+        self.send(&self.to, why, Format::FIRST).await;
+    }
+
+    /// Tells the `known` nodes that this one has stopped in order, so that they take it off their lists.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn leave(&self, known: Vec<DirectoryEntry>) {
+        let others = known.into_iter().filter(|entry| entry.node != self.node);
+        let to: Vec<String> = others.map(|entry| entry.address).collect();
+        self.send(&to, LEFT, WITH_LEFT).await;
+    }
+
+    async fn send(&self, to: &[String], why: &str, since: Format) {
+        let hail = OwnGreeting::new(self.node.as_str()).hail(Plane::Peer);
+        let (node, address) = (self.node.clone(), self.address.clone());
+        let words = LastWords { node, role: self.role, address, why: why.to_owned() };
+        let telling = to.iter().map(|address| async {
+            // Unreachable nodes are skipped.
+            if let Ok(peer) = PeerConnection::open(&self.net, address, &hail, WITHIN).await
+                && peer.format() >= since
+            {
+                drop(peer.ends(words.clone(), WITHIN).await);
+            }
+        });
+        drop(tokio::time::timeout(WITHIN, join_few(telling)).await);
+    }
+}
+
+/// If a node cannot start, notifies the others of the reason, because nobody may read its own log.
+///
+/// # Errors
+/// Why it could not start.
+///
+/// # Cancel safety
+/// Cancel safe.
+pub async fn unless_started<T>(
+    farewell: Option<&ShutdownNotice>,
+    started: Result<T, CannotStart>,
+) -> Result<T, CannotStart> {
+    if let (Err(why), Some(farewell)) = (&started, farewell) {
+        farewell.tell(&why.what).await;
+    }
+    started
+}

@@ -1,0 +1,244 @@
+//! Forwards requests to the node that can serve them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dsync::api::{AdminRequest, Answer, HOPS_MAX, Head, ServiceRequest};
+use dsync::net::Net;
+use dsync::preamble::Plane;
+use dsync::{CallError, NodeConnection};
+use dsync_core::config::NodeConfig;
+use dsync_core::vec_map::VecMap;
+use dsync_core::{Code, Fault};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::cluster::directory::{Nodes, OwnGreeting};
+use crate::raft::RaftNode;
+
+/// Maximum time for one connection attempt.
+const DIAL: Duration = Duration::from_secs(1);
+
+/// If a node had less time than this to answer, a missing answer says nothing about the connection.
+const SILENCE: Duration = Duration::from_secs(1);
+
+/// The connection to one address, for one kind of requests.
+#[derive(Debug, Default)]
+struct Route {
+    open: Mutex<Option<NodeConnection>>,
+    /// Only one request connects; the others wait for it.
+    dialing: tokio::sync::Mutex<()>,
+    /// An answer has arrived since the last check, which then needs no ping.
+    answered: AtomicBool,
+}
+
+impl Route {
+    fn usable(&self) -> Option<NodeConnection> {
+        self.open.lock().as_ref().filter(|open| !open.is_closed()).cloned()
+    }
+}
+
+/// Connections to other nodes, which all forwarded requests share: two for each node, one for
+/// requests that wait for an event, and one for the others.
+#[derive(Debug)]
+pub struct Forwarder {
+    net: Net,
+    hailer: OwnGreeting,
+    node: String,
+    address: String,
+    nodes: Arc<Nodes>,
+    ways: Mutex<VecMap<(String, bool), Arc<Route>>>,
+}
+
+impl Forwarder {
+    /// Forwards requests in the name of this node.
+    pub fn new(net: Net, hailer: OwnGreeting, config: &NodeConfig, nodes: Arc<Nodes>) -> Self {
+        let (node, address) = (config.node_id.clone(), config.advertise.clone());
+        Self { net, hailer, node, address, nodes, ways: Mutex::default() }
+    }
+
+    /// NODE_ID of this node.
+    pub fn node(&self) -> &str {
+        &self.node
+    }
+
+    /// Wraps a result of this node as an answer.
+    pub fn answer<T>(&self, result: Result<T, Fault>) -> Answer<T> {
+        Answer { served_by: self.node.clone(), address: self.address.clone(), result }
+    }
+
+    /// The current address of a member.
+    pub fn address_of(&self, member: &RaftNode) -> String {
+        self.nodes.address_of(&member.node).unwrap_or_else(|| member.address.clone())
+    }
+
+    /// Forwards a request.
+    ///
+    /// # Errors
+    /// `Unavailable`, with effect `None` if it was not sent, and `Unknown` if the answer was lost.
+    pub async fn hand_on<R: ServiceRequest>(
+        &self,
+        address: &str,
+        head: &Head,
+        request: R,
+        until: Instant,
+    ) -> Result<Answer<R::Reply>, Fault> {
+        let way = self.way(address, request.rules().is_wait());
+        let (client, head, left) = self.prepare(address, &way, head, until).await?;
+        let sent = client.send(head, request, left).await;
+        if sent.is_ok() {
+            way.answered.store(true, Ordering::Relaxed);
+        }
+        let broken = match &sent {
+            Err(CallError::NotSent | CallError::Lost(_)) => true,
+            Err(CallError::TimedOut(limit)) => *limit >= SILENCE,
+            Ok(_) | Err(CallError::TooLarge(_) | CallError::Unreadable(_)) => false,
+        };
+        if broken {
+            // Do not reuse a connection on which an answer was lost. Another request may already
+            // have replaced it.
+            let mut open = way.open.lock();
+            if open.as_ref().is_some_and(|open| open.is_same(&client)) {
+                *open = None;
+            }
+        }
+        self.finish(address, sent)
+    }
+
+    /// Whether that node answers on both connections to this address. Opens them if needed, and
+    /// sends a ping on one that was idle since the last call. If one fails, both are opened anew by
+    /// the next request, so that a ping of another node through this one speaks for both.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn keep_open(&self, address: &str, node: &str, within: Duration) -> bool {
+        let until = Instant::now() + within;
+        let (calls, waits) = tokio::join!(
+            biased;
+            self.answers(address, node, false, until),
+            self.answers(address, node, true, until),
+        );
+        if !(calls && waits) {
+            self.reconnect(address);
+        }
+        calls && waits
+    }
+
+    /// The same for a node that is not checked regularly: earlier answers do not count.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn is_up(&self, address: &str, node: &str, within: Duration) -> bool {
+        for waits in [false, true] {
+            self.way(address, waits).answered.store(false, Ordering::Relaxed);
+        }
+        self.keep_open(address, node, within).await
+    }
+
+    async fn answers(&self, address: &str, node: &str, waits: bool, until: Instant) -> bool {
+        let way = self.way(address, waits);
+        let was_used = way.answered.swap(false, Ordering::Relaxed) && way.usable().is_some();
+        let ready = self.prepare(address, &way, &Head::default(), until).await;
+        let Ok((client, head, left)) = ready else { return false };
+        if client.greeting().id != node {
+            return false;
+        }
+        if was_used {
+            return true;
+        }
+        if client.send(head, AdminRequest::Ping, left).await.is_ok() {
+            way.answered.store(true, Ordering::Relaxed);
+        }
+        // On a busy connection, other answers may arrive while the ping waits for its turn.
+        way.answered.load(Ordering::Relaxed)
+    }
+
+    /// Makes the next requests to this address open new connections. Running ones go on.
+    pub fn reconnect(&self, address: &str) {
+        for waits in [false, true] {
+            *self.way(address, waits).open.lock() = None;
+        }
+    }
+
+    fn way(&self, address: &str, waits: bool) -> Arc<Route> {
+        let mut ways = self.ways.lock();
+        Arc::clone(ways.get_or_default((address.to_owned(), waits)))
+    }
+
+    /// Sends no more requests on the connections to this address, because the node may never answer
+    /// there.
+    pub fn forget(&self, address: &str) {
+        self.ways.lock().retain(|(known, _), _| known != address);
+    }
+
+    async fn prepare(
+        &self,
+        address: &str,
+        way: &Route,
+        head: &Head,
+        until: Instant,
+    ) -> Result<(NodeConnection, Head, Duration), Fault> {
+        if head.hops >= HOPS_MAX {
+            return Err(Fault::unavailable(format!(
+                "the request was forwarded {HOPS_MAX} times: the nodes disagree about which one \
+                 serves it"
+            )));
+        }
+        let client = match way.usable() {
+            Some(open) => open,
+            // This is rare and large. The box keeps the future of every request small.
+            None => Box::pin(self.dial(address, way, until)).await?,
+        };
+        let left = until.saturating_duration_since(Instant::now());
+        Ok((client, Head { hops: head.hops + 1, ..head.clone() }, left))
+    }
+
+    /// Opens a connection, unless another request already does.
+    async fn dial(
+        &self,
+        address: &str,
+        way: &Route,
+        until: Instant,
+    ) -> Result<NodeConnection, Fault> {
+        let cannot = |why: String| {
+            Fault::unavailable(format!("{} cannot reach {address}: {why}", self.node))
+        };
+        let within = DIAL.min(until.saturating_duration_since(Instant::now()));
+        let turn = tokio::time::timeout(within, way.dialing.lock()).await;
+        let Ok(_dialing) = turn else {
+            return Err(cannot(format!("no connection within {} ms", within.as_millis())));
+        };
+        if let Some(open) = way.usable() {
+            return Ok(open);
+        }
+        let hail = self.hailer.hail(Plane::Forward);
+        let within = DIAL.min(until.saturating_duration_since(Instant::now()));
+        let opened = NodeConnection::open(&self.net, address, &hail, within).await;
+        let client = opened.map_err(|error| cannot(error.detail))?;
+        *way.open.lock() = Some(client.clone());
+        Ok(client)
+    }
+
+    fn finish<T>(
+        &self,
+        address: &str,
+        sent: Result<Answer<T>, CallError>,
+    ) -> Result<Answer<T>, Fault> {
+        let error = match sent {
+            Ok(answer) => return Ok(answer),
+            Err(error) => error,
+        };
+        let why = format!("{} forwarded the request to {address}: {error}", self.node);
+        match error {
+            CallError::TooLarge(_) => return Err(Fault::new(Code::InvalidArgument, why)),
+            // Clients that know another way ask for this code.
+            CallError::Unreadable(_) => return Err(Fault::new(Code::Incompatible, why)),
+            CallError::NotSent | CallError::Lost(_) | CallError::TimedOut(_) => {}
+        }
+        if error.not_executed() {
+            return Err(Fault::unavailable(why));
+        }
+        Err(Fault { code: Code::Unavailable, ..Fault::unknown(why) })
+    }
+}

@@ -1,0 +1,397 @@
+//! Sends greetings to all configured nodes: forms the cluster, fills the directory, and detects
+//! missing nodes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync::PeerConnection;
+use dsync::api::PeerView;
+use dsync::net::Net;
+use dsync::peer::{LEFT, LastWords};
+use dsync::preamble::Plane;
+use dsync_core::config::NodeConfig;
+use dsync_core::doctor::ENDED;
+use dsync_core::format::{Format, Member};
+use dsync_core::node::{DirectoryEntry, Hello, Role};
+use dsync_core::raft::advertise::{called, is_itself};
+use dsync_core::raft::formation::PeerAnswer;
+use dsync_core::vec_map::VecMap;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::cluster::directory::{Nodes, OwnGreeting};
+use crate::task::join_few;
+
+/// Maximum length of the reason that a stopped node reported.
+const WORDS_MAX: usize = 1_000;
+
+/// Timeout of one greeting.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// State of one configured node.
+#[derive(Debug, Default)]
+struct Slot {
+    /// When the last answered greeting was sent.
+    asked: Option<Instant>,
+    connection: Option<PeerConnection>,
+    hello: Option<(Instant, Hello)>,
+    /// The format announced in that answer.
+    format: Option<Format>,
+    error: Option<String>,
+}
+
+/// The configured nodes with their last answers. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Greeter {
+    inner: Arc<Inner>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    net: Net,
+    hailer: OwnGreeting,
+    /// Role and address of this node.
+    me: (Role, String),
+    peers: Vec<String>,
+    others: Vec<String>,
+    nodes: Arc<Nodes>,
+    slots: Mutex<VecMap<String, Slot>>,
+    /// Current addresses of members that have moved and are in no list.
+    moved: Mutex<BTreeSet<String>>,
+    /// Why and when nodes stopped, by NODE_ID, until they are back.
+    ended: Mutex<VecMap<String, (Instant, LastWords)>>,
+    /// The address that the others use for this node, once it was verified.
+    called: watch::Sender<Option<String>>,
+}
+
+impl Greeter {
+    /// Creates a greeter for the configured nodes.
+    pub fn new(net: Net, hailer: OwnGreeting, config: &NodeConfig, nodes: Arc<Nodes>) -> Self {
+        let inner = Inner {
+            net,
+            hailer,
+            me: (config.role, config.advertise.clone()),
+            peers: config.peers.clone(),
+            others: config.cluster.clone(),
+            nodes,
+            slots: Mutex::new(VecMap::new()),
+            moved: Mutex::new(BTreeSet::new()),
+            ended: Mutex::default(),
+            called: watch::Sender::new(None),
+        };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Sends one greeting to all configured nodes in parallel, and to moved `members` and nodes
+    /// `beside` this one that are in no list. Returns the answers of the peers.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: answers so far are kept.
+    pub async fn round(
+        &self,
+        me: &Hello,
+        members: &BTreeSet<String>,
+        beside: BTreeSet<String>,
+    ) -> Vec<PeerAnswer> {
+        let moved = self.look_for(me, members, beside);
+        let all = self.inner.peers.iter().chain(&self.inner.others).chain(&moved);
+        join_few(all.map(|address| self.greet(address, me))).await;
+        self.answers()
+    }
+
+    /// Looks up members in the directory that do not answer at their configured address: they have
+    /// sent greetings from another address.
+    fn look_for(
+        &self,
+        me: &Hello,
+        members: &BTreeSet<String>,
+        beside: BTreeSet<String>,
+    ) -> BTreeSet<String> {
+        let inner = &self.inner;
+        let mut before = inner.moved.lock();
+        let mut slots = inner.slots.lock();
+        let listed = || inner.peers.iter().chain(&inner.others);
+        let here: BTreeSet<&str> = listed()
+            .filter_map(|address| slots.get(address).filter(|slot| slot.error.is_none()))
+            .filter_map(|slot| slot.hello.as_ref().map(|(_, hello)| hello.node.as_str()))
+            .chain([me.node.as_str()])
+            .collect();
+        let elsewhere = members.iter().filter(|name| !here.contains(name.as_str()));
+        let known = elsewhere.filter_map(|name| inner.nodes.address_of(name));
+        let known = known.chain(beside.into_iter().filter(|address| *address != me.address));
+        let moved: BTreeSet<String> = known.filter(|a| !listed().any(|one| one == a)).collect();
+        for gone in before.difference(&moved) {
+            slots.remove(gone);
+        }
+        before.clone_from(&moved);
+        moved
+    }
+
+    async fn greet(&self, address: &str, me: &Hello) {
+        let asked = Some(Instant::now());
+        let open = self.inner.slots.lock().get(address).and_then(|slot| slot.connection.clone());
+        let answer = self.ask(address, open, me).await;
+        let mut slots = self.inner.slots.lock();
+        let slot = slots.get_or_default(address.to_owned());
+        // A later greeting may already have been answered by another run of the node.
+        if slot.asked > asked {
+            return;
+        }
+        slot.asked = asked;
+        match answer {
+            Ok((connection, hello)) => {
+                self.heard(&hello);
+                slot.format = Some(connection.format());
+                slot.connection = Some(connection);
+                slot.hello = Some((Instant::now(), hello));
+                slot.error = None;
+            }
+            Err(why) => {
+                slot.connection = None;
+                slot.error = Some(why);
+            }
+        }
+    }
+
+    async fn ask(
+        &self,
+        address: &str,
+        open: Option<PeerConnection>,
+        me: &Hello,
+    ) -> Result<(PeerConnection, Hello), String> {
+        let inner = &self.inner;
+        let asked = async {
+            let client = if let Some(client) = open.filter(|open| !open.is_closed()) {
+                client
+            } else {
+                let hail = inner.hailer.hail(Plane::Peer);
+                PeerConnection::open(&inner.net, address, &hail, HELLO_TIMEOUT)
+                    .await
+                    // Callers add the address to the message.
+                    .map_err(|error| error.detail)?
+            };
+            let hello = client
+                .hello(me.clone(), HELLO_TIMEOUT)
+                .await
+                .map_err(|error| error.to_string())?
+                .map_err(|fault| fault.message)?;
+            hello.check().map_err(|fault| fault.message)?;
+            Ok((client, hello))
+        };
+        tokio::time::timeout(HELLO_TIMEOUT, asked)
+            .await
+            .unwrap_or_else(|_| Err(format!("no answer within {} ms", HELLO_TIMEOUT.as_millis())))
+    }
+
+    /// Checks whether the others use another address for this node than the advertised one, and
+    /// whether it can be reached there.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn learn_address(&self, me: &Hello, answers: &[PeerAnswer]) {
+        let Some(address) = called(me, answers) else { return };
+        let found = self.ask(&address, None, me).await;
+        if found.is_ok_and(|(_, hello)| is_itself(me, &hello)) {
+            self.inner.called.send_replace(Some(address));
+        }
+    }
+
+    /// Waits until such an address is found, and returns it.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn called(&self) -> String {
+        let mut called = self.inner.called.subscribe();
+        let address = called.wait_for(Option::is_some).await.ok().and_then(|one| one.clone());
+        // `None` means that the greeter itself was dropped.
+        match address {
+            Some(address) => address,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Processes a validated greeting in either direction.
+    pub fn heard(&self, hello: &Hello) {
+        self.inner.ended.lock().remove(hello.node.as_str());
+        let itself = DirectoryEntry {
+            node: hello.node.clone(),
+            role: hello.role,
+            address: hello.address.clone(),
+            incarnation: hello.incarnation,
+            version: hello.version.clone(),
+            heard_ms_ago: 0,
+        };
+        self.inner.nodes.merge(hello.directory.iter().cloned().chain([itself]));
+    }
+
+    /// Handles the notice of a known or configured node that it has stopped, with the reason.
+    pub fn ended(&self, words: &LastWords) {
+        let (node, inner) = (words.node.as_str(), &self.inner);
+        if words.why == LEFT {
+            inner.nodes.leave(node, &words.address);
+            return;
+        }
+        let mut listed = inner.peers.iter().chain(&inner.others);
+        if inner.nodes.address_of(node).is_some() || listed.any(|one| *one == words.address) {
+            // The node was started twice by mistake: the first process has the port and the files,
+            // and keeps running.
+            let is_twin = ["cannot listen on", "is in use by another process"];
+            if is_twin.iter().any(|text| words.why.contains(text))
+                && self.answers_at(&words.address)
+            {
+                return;
+            }
+            tracing::warn!(node, why = words.why, "a node has ended");
+            let short = |text: &str| text.chars().take(WORDS_MAX).collect();
+            let (address, why) = (short(&words.address), short(&words.why));
+            let words = LastWords { address, why, ..words.clone() };
+            let mut ended = inner.ended.lock();
+            // Keep one entry per address, whatever the names are.
+            ended.retain(|_, (_, before)| before.address != words.address);
+            ended.insert(node.to_owned(), (Instant::now(), words));
+        }
+    }
+
+    /// True if a node answered the last greeting at that address.
+    fn answers_at(&self, address: &str) -> bool {
+        let slots = self.inner.slots.lock();
+        let answered = |slot: &Slot| slot.error.is_none() && slot.hello.is_some();
+        slots.get(address).is_some_and(answered)
+    }
+
+    /// The reason that the node at that address reported when it stopped.
+    pub fn last_words(&self, address: &str) -> Option<String> {
+        let met = self.inner.nodes.find(address);
+        let is_it = |words: &LastWords| {
+            words.address == address || met.as_ref().is_some_and(|met| met.node == words.node)
+        };
+        let ended = self.inner.ended.lock();
+        let (at, words) = ended.values().find(|(_, words)| is_it(words))?;
+        Some(format!("{ENDED} {} s ago: {}", at.elapsed().as_secs(), words.why))
+    }
+
+    /// The last answer of each peer, or why there is none.
+    pub fn answers(&self) -> Vec<PeerAnswer> {
+        let moved = self.inner.moved.lock();
+        let slots = self.inner.slots.lock();
+        let answer = |address: &String| {
+            let slot = slots.get(address);
+            let error = slot.and_then(|s| s.error.clone());
+            let hello = match (error, slot.and_then(|s| s.hello.as_ref())) {
+                (Some(why), _) => Err(why),
+                (None, Some((_, hello))) => Ok(hello.clone()),
+                (None, None) => Err("not contacted yet".to_owned()),
+            };
+            let format = slot.and_then(|s| s.format).unwrap_or(Format::FIRST);
+            PeerAnswer { address: address.clone(), hello, format }
+        };
+        self.inner.peers.iter().chain(&*moved).map(answer).collect()
+    }
+
+    /// NODE_ID of this node.
+    pub fn node(&self) -> &str {
+        self.inner.hailer.node()
+    }
+
+    /// The last announced format of each configured peer.
+    pub fn peers(&self) -> Vec<Member> {
+        let (role, _) = self.inner.me;
+        self.inner.peers.iter().map(|address| self.announced(role, address, address)).collect()
+    }
+
+    /// The last announcement of a member, whether it is up or not; this also works for this node.
+    /// `node` is its NODE_ID, or its address if the name is unknown.
+    pub fn announced(&self, role: Role, node: &str, address: &str) -> Member {
+        let (my_role, my_address) = &self.inner.me;
+        if role == *my_role && node == self.inner.hailer.node() {
+            return Member {
+                role,
+                node: node.to_owned(),
+                address: my_address.clone(),
+                version: Some(crate::version::get().to_owned()),
+                format: Some(Format::LATEST),
+                up: true,
+            };
+        }
+        let slots = self.inner.slots.lock();
+        let met = slots.iter().filter_map(|(at, slot)| Some((at, slot, &slot.hello.as_ref()?.1)));
+        let met = met.filter(|(at, _, hello)| {
+            hello.role == role && (hello.node.as_str() == node || at.as_str() == node)
+        });
+        let last = met.max_by_key(|(_, slot, _)| slot.error.is_none());
+        Member {
+            role,
+            node: last.map_or(node, |(_, _, hello)| hello.node.as_str()).to_owned(),
+            address: last.map_or(address, |(_, _, hello)| &hello.address).to_owned(),
+            version: last.map(|(_, _, hello)| hello.version.clone()),
+            format: last.and_then(|(_, slot, _)| slot.format),
+            up: last.is_some_and(|(_, slot, _)| slot.error.is_none()),
+        }
+    }
+
+    /// The nodes that get greetings, for display.
+    pub fn view(&self) -> Vec<PeerView> {
+        let moved = self.inner.moved.lock();
+        let slots = self.inner.slots.lock();
+        let view = |address: &String| {
+            let slot = slots.get(address);
+            let hello = slot.and_then(|s| s.hello.as_ref());
+            PeerView {
+                address: address.clone(),
+                node: hello.map(|(_, h)| h.node.to_string()),
+                last_hello_ms_ago: hello
+                    .map(|(at, _)| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
+                last_error: slot.and_then(|s| s.error.clone()).map(|why| {
+                    self.last_words(address).map_or(why.clone(), |words| format!("{why}; {words}"))
+                }),
+            }
+        };
+        let moved = moved.iter().filter(|address| !self.inner.nodes.has_left(address));
+        self.inner.peers.iter().chain(&self.inner.others).chain(moved).map(view).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dsync::net::{Network, TcpNetwork};
+    use dsync_core::name::Name;
+    use dsync_core::node::RaftId;
+    use dsync_core::raft::formation::{self, Decision};
+
+    use super::*;
+
+    /// Both the log of a node that waits and the operator's view name the address themselves.
+    #[tokio::test]
+    async fn a_reason_does_not_repeat_the_address() {
+        let listener = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
+        let free = listener.local_addr().unwrap().port();
+        drop(listener);
+        let config = crate::app::dev::lock_node(0, &[1, free], std::path::Path::new("unused"));
+        let members = config.members();
+        let me = Hello {
+            node: Name::parse("node", &config.node_id).unwrap(),
+            role: Role::Lock,
+            address: config.advertise.clone(),
+            incarnation: 1,
+            version: String::new(),
+            raft_id: RaftId::default(),
+            fingerprint: formation::fingerprint(&members),
+            members,
+            initialized: false,
+            cluster: None,
+            voters: Vec::new(),
+            directory: Vec::new(),
+        };
+        let hailer = OwnGreeting::new(&config.node_id);
+        let greeter = Greeter::new(Arc::new(TcpNetwork), hailer, &config, Nodes::new());
+        let answers = greeter.round(&me, &BTreeSet::new(), BTreeSet::new()).await;
+        let Decision::Wait(why) = formation::decide(&me, &answers) else { panic!("{answers:?}") };
+        let reason = "connection refused: nothing listens there";
+        assert!(why.ends_with(&format!("; 127.0.0.1:{free}: {reason}")), "{why}");
+        assert_eq!(why.matches(&free.to_string()).count(), 1, "{why}");
+        let seen: Vec<_> = greeter.view().into_iter().filter_map(|view| view.last_error).collect();
+        assert_eq!(seen, [reason]);
+    }
+}

@@ -1,0 +1,5 @@
+//! The other nodes, of any role: how they are discovered, and how requests are forwarded to them.
+
+pub mod directory;
+pub mod forward;
+pub mod greeting;

@@ -1,0 +1,205 @@
+//! What is wrong with the cluster, by the rules of the doctor. All nodes are asked at the same time, and each
+//! asks those around it; nothing is written.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest};
+use dsync::documents::doctor as document;
+use dsync::documents::node::{NodeRef, NodeReply};
+use dsync_core::doctor::{
+    Dial, DialClass, Listed, NodeSeen, Observations, QueuesSeen, Reach, Scope, Silence, diagnose,
+};
+use dsync_core::format::Upgrade;
+use dsync_core::node::Role;
+use dsync_core::queue::{Query, Seen};
+use dsync_core::vec_map::VecSet;
+use tokio::time::Instant;
+
+use super::node_info;
+use crate::gateways::http::context::Asked;
+use crate::gateways::http::problem::Result;
+use crate::gateways::http::reply::Reply;
+use crate::gateways::http::survey::{ask_one, directory, of_each};
+use crate::task::join_few;
+
+/// Maximum time for what a node has to ask another one for.
+const EACH: Duration = Duration::from_millis(1_300);
+/// Time between two looks at a node where something moves, or should.
+const BETWEEN: Duration = Duration::from_millis(1_500);
+/// Maximum number of queues whose jobs are counted.
+const QUEUES: u32 = 100;
+
+/// Looks, and tells what is wrong.
+pub(super) async fn health(asked: Asked) -> Result<Reply> {
+    let (known, by) = directory(&asked).await?;
+    let mut said = of_each(&asked, known, &AdminRequest::NodeInfo, node_info).await;
+    let unmet = unmet(&said);
+    said.extend(of_each(&asked, unmet, &AdminRequest::NodeInfo, node_info).await);
+    let begun = Instant::now();
+    let met = met(&said, &by);
+    let views = join_few(met.iter().map(|(known, info)| view(&asked, known, info)));
+    let (reach, mut nodes, queues, upgrades) = tokio::join!(
+        join_few(said.iter().map(|one| reach(&asked, one, &by))),
+        views,
+        queues(&asked),
+        upgrades(&asked, &met),
+    );
+    let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
+    for (node, info) in nodes.iter_mut().zip(&infos) {
+        document::greetings(node, info, &infos);
+    }
+    if nodes.iter().any(NodeSeen::is_uneasy) {
+        tokio::time::sleep_until(begun + BETWEEN).await;
+        let again = join_few(met.iter().map(|(known, _)| raft(&asked, known))).await;
+        for (node, status) in nodes.iter_mut().zip(again) {
+            node.raft.extend(status);
+        }
+    }
+    let seen = Observations { reach, nodes, queues, upgrades, ..Observations::default() };
+    Ok(Reply::of(document::report(&diagnose(&seen, Scope::Cluster)), by))
+}
+
+/// Addresses in the lists of nodes at which none was met: the directory has only one node of each name.
+fn unmet(said: &[NodeReply<NodeInfo>]) -> Vec<NodeRef> {
+    let infos = said.iter().filter_map(|one| one.answer.as_ref().ok());
+    let listed: VecSet<&String> =
+        infos.flat_map(|info| &info.peers).map(|peer| &peer.address).collect();
+    let is_it = |one: &NodeReply<NodeInfo>, address: &String| match &one.answer {
+        Ok(info) => info.address == *address,
+        Err(_) => one.known.address == *address,
+    };
+    let is_known = |address: &String| said.iter().any(|one| is_it(one, address));
+    let unmet = listed.into_iter().filter(|address| !is_known(address));
+    unmet.map(|address| NodeRef { node: None, role: None, address: address.clone() }).collect()
+}
+
+/// The nodes that answered, each once, beginning with this one. Those that only greeted the cluster
+/// are left out.
+fn met<'a>(said: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a NodeInfo)> {
+    let run = |info: &NodeInfo| (info.node.clone(), info.incarnation, info.pid);
+    let answers = said.iter().filter_map(|one| Some((&one.known, one.answer.as_ref().ok()?)));
+    let (first, others): (Vec<_>, Vec<_>) = answers.partition(|(_, info)| info.node == by);
+    let mut met: Vec<(&NodeRef, &NodeInfo)> = Vec::new();
+    for (known, info) in first.into_iter().chain(others) {
+        let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
+        let is_known = infos.iter().any(|one| run(one) == run(info));
+        if !is_known && !document::is_stranger(&infos, info) {
+            met.push((known, info));
+        }
+    }
+    met
+}
+
+/// What a node answers within its time.
+async fn ask(asked: &Asked, known: &NodeRef, request: AdminRequest) -> Option<AdminReply> {
+    let target = Some(known.label().to_owned());
+    let said = ask_one(asked, target, request, Instant::now() + EACH).await;
+    Some(said.ok()?.reply)
+}
+
+/// How a node is reached from this one.
+async fn reach(asked: &Asked, one: &NodeReply<NodeInfo>, by: &str) -> Reach {
+    let NodeRef { node, role, address } = one.known.clone();
+    let dial = match &one.answer {
+        Ok(info) => {
+            Dial { class: DialClass::Ok, detail: String::new(), node: Some(info.node.clone()) }
+        }
+        Err(fault) => {
+            let request = AdminRequest::DialCheck { address: address.clone() };
+            let said = ask_one(asked, None, request, Instant::now() + EACH).await;
+            let dial = match said.map(|said| said.reply) {
+                Ok(AdminReply::Dial(report)) => document::dial(report),
+                // Only admins may have addresses dialed.
+                _ => None,
+            };
+            dial.unwrap_or_else(|| {
+                let detail = fault.message.clone();
+                Dial { class: DialClass::Silent, detail, node: None }
+            })
+        }
+    };
+    let silence = one.answer.as_ref().err();
+    let silence =
+        silence.map(|fault| Silence { through: Some(by.to_owned()), why: fault.message.clone() });
+    Reach { address, listed: Listed::Told, node, role, dial, silence }
+}
+
+async fn raft(asked: &Asked, known: &NodeRef) -> Option<dsync_core::doctor::RaftSeen> {
+    let reply = ask(asked, known, AdminRequest::RaftStatus).await?;
+    if let AdminReply::Raft(status) = reply { Some(document::raft(*status)) } else { None }
+}
+
+/// All that one node sees.
+async fn view(asked: &Asked, known: &NodeRef, info: &NodeInfo) -> NodeSeen {
+    let mut node = document::node(&known.address, info);
+    let dial = |address: &String| {
+        let address = address.clone();
+        async move {
+            let request = AdminRequest::DialCheck { address: address.clone() };
+            let reply = ask(asked, known, request).await?;
+            let AdminReply::Dial(report) = reply else { return None };
+            Some((address, document::dial(report)?))
+        }
+    };
+    let addresses: Vec<String> = info.peers.iter().map(|peer| peer.address.clone()).collect();
+    let sent = wall_ms();
+    let around = async {
+        let request = AdminRequest::Surroundings { writes: false };
+        (ask(asked, known, request).await, wall_ms())
+    };
+    let (dials, raft, (around, answered)) =
+        tokio::join!(join_few(addresses.iter().map(dial)), raft(asked, known), around);
+    node.dials = dials.into_iter().flatten().collect();
+    node.raft.extend(raft);
+    if let Some(AdminReply::Surroundings(around)) = around {
+        document::around(&mut node, *around, (sent, answered));
+    }
+    node
+}
+
+fn wall_ms() -> u64 {
+    UNIX_EPOCH.elapsed().map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Counts the jobs of the first queues.
+async fn queues(asked: &Asked) -> Option<QueuesSeen> {
+    let until = Instant::now() + EACH;
+    let head = dsync::api::Head { request_id: asked.id, hops: 0, target: None };
+    let look = async |query: Query| {
+        let said = asked.node.ask(QueueRequest::Read(query), &head, until).await;
+        match said.ok()?.reply {
+            QueueReply::Seen { seen, .. } => Some(seen),
+            QueueReply::Outcome { .. } | QueueReply::Ring(_) => None,
+        }
+    };
+    let page = Query::Queues { prefix: String::new(), after: None, limit: QUEUES };
+    let Seen::Queues { items, more } = look(page).await? else { return None };
+    let mut seen = QueuesSeen { more, ..QueuesSeen::default() };
+    for queue in items.into_iter().map(|stats| stats.queue) {
+        let Some(Seen::Audit(found)) = look(Query::Audit { queue: queue.clone() }).await else {
+            seen.late = Some(queue);
+            break;
+        };
+        seen.audited += 1;
+        if !found.is_empty() {
+            seen.findings.push((queue, found));
+        }
+    }
+    Some(seen)
+}
+
+/// How far each role is with an upgrade.
+async fn upgrades(asked: &Asked, met: &[(&NodeRef, &NodeInfo)]) -> Vec<Upgrade> {
+    let of_role = async |role| {
+        for (known, _) in met.iter().filter(|(_, info)| info.role == role) {
+            if let Some(AdminReply::Formats(upgrade)) =
+                ask(asked, known, AdminRequest::Formats).await
+            {
+                return Some(*upgrade);
+            }
+        }
+        None
+    };
+    let all = join_few([Role::Lock, Role::Queue, Role::Cache].map(of_role)).await;
+    all.into_iter().flatten().collect()
+}

@@ -1,0 +1,110 @@
+//! Waiting for the decision on a request, while its session is kept alive.
+
+use std::time::Duration;
+
+use dsync::api::{LockReply, LockRequest};
+use dsync::oneshot_acquire::keep_alive;
+use dsync_core::lock::{Lookup, Outcome, RequestKey, SessionId};
+use tokio::time::Instant;
+
+use super::acquire::{Session, millis};
+use super::refusal;
+use super::service::Locks;
+use crate::gateways::http::context::Asked;
+use crate::gateways::http::problem::{Problem, Result};
+
+/// Maximum wait of one request to a node.
+const SLICE: Duration = Duration::from_secs(5);
+/// How often a node is asked again that does not know the request yet.
+const UNKNOWN_MAX: u32 = 20;
+/// Pause before that.
+const SOON: Duration = Duration::from_millis(5);
+
+/// The lease of a session, as far as this node knows: counted from when its renewal was asked for.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Lease {
+    pub(super) confirmed: Instant,
+    pub(super) ttl: Duration,
+}
+
+impl Lease {
+    /// Time until it ends.
+    pub(super) fn left(&self) -> Duration {
+        (self.confirmed + self.ttl).saturating_duration_since(Instant::now())
+    }
+
+    /// Renews the lease.
+    ///
+    /// # Errors
+    /// 410: it has ended.
+    pub(super) async fn renew(
+        &mut self,
+        asked: &Asked,
+        session: SessionId,
+        what: &str,
+    ) -> Result<()> {
+        let confirmed = Instant::now();
+        let ttl = keep_alive(&Locks::of(asked), session).await?;
+        *self = Self { confirmed, ttl: ttl.ok_or_else(|| refusal::expired(what))? };
+        Ok(())
+    }
+}
+
+/// The state of a request after a wait.
+#[derive(Debug)]
+pub(super) enum Wait {
+    /// It has an outcome, by that node.
+    Decided(Outcome, String),
+    /// It waits at that position.
+    Pending(u32),
+}
+
+/// What a request was decided to, if it was, and by whom.
+pub(super) async fn decided(asked: &Asked, key: RequestKey) -> Result<Option<(Outcome, String)>> {
+    let said = asked.ask(LockRequest::Await { key, wait_ms: 0 }).await?;
+    let LockReply::Lookup(Lookup::Done(outcome)) = said.reply else { return Ok(None) };
+    Ok(Some((outcome, said.by)))
+}
+
+/// Waits for the decision until that time, and renews the session's lease by then.
+pub(super) async fn wait(
+    asked: &Asked,
+    key: RequestKey,
+    session: &mut Session,
+    mut position: u32,
+    until: Instant,
+) -> Result<Wait> {
+    let mut unknown = 0;
+    // The pace stays, for a conversion renews other levels too, whose leases may be shorter.
+    let pace = session.lease.ttl / 3;
+    loop {
+        let left = until.saturating_duration_since(Instant::now());
+        let slice = left.min(SLICE).min(pace).min(session.lease.ttl / 3);
+        let said = asked.ask(LockRequest::Await { key, wait_ms: millis(slice) }).await?;
+        let LockReply::Lookup(found) = said.reply else {
+            return Err(Problem::unexpected(&said.by));
+        };
+        match found {
+            Lookup::Done(outcome) => return Ok(Wait::Decided(outcome, said.by)),
+            Lookup::Pending { position: now } => position = now,
+            Lookup::Unknown if unknown == UNKNOWN_MAX => {
+                return Err(refusal::expired("the request"));
+            }
+            Lookup::Unknown => {
+                unknown += 1;
+                tokio::time::sleep(SOON).await;
+            }
+        }
+        let is_over = left.is_zero();
+        if (is_over || session.lease.confirmed.elapsed() > pace.min(session.lease.ttl / 3))
+            && let Err(problem) = session.lease.renew(asked, session.id, "the request").await
+        {
+            // With its only request, a session is over too.
+            let outcome = decided(asked, key).await?;
+            return outcome.map(|(outcome, by)| Wait::Decided(outcome, by)).ok_or(problem);
+        }
+        if is_over {
+            return Ok(Wait::Pending(position));
+        }
+    }
+}

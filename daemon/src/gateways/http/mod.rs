@@ -1,0 +1,118 @@
+//! HTTP and JSON, on the port that all nodes have.
+//!
+//! The route is the command line of `dsctl`, the answer is what `dsctl -o json` prints. Rules:
+//! - A request is answered by whichever node it reaches, within 10 s beside the time that it wants to wait.
+//! - A parameter that is not known is an error: a lock with `tll=30s` would be held for another time.
+//! - What a caller was given and did not hear of is taken back: [`undo`].
+//! - No web page may use a node in the name of whoever looks at it: [`origin`].
+//!
+//! ```text
+//! connection ── pace ──▶ request: origin, route, token, body, parameters ──▶ lock, queue, cache, … ──▶ reply
+//! ```
+
+mod cache;
+mod cluster;
+mod context;
+mod index;
+mod lock;
+mod openapi;
+mod origin;
+mod parameters;
+mod problem;
+mod queue;
+mod reply;
+mod request;
+mod rollback;
+mod route;
+mod scope;
+mod slow_client;
+mod survey;
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use dsync::net::Stream;
+use dsync::preamble::Refusal;
+use dsync::transport::serve::finish_within;
+use dsync_core::Code;
+use http::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use self::problem::Problem;
+use self::slow_client::{Paced, Progress};
+use crate::server::{Entrance, Identity, Limits, MessageBudget};
+
+/// Maximum size of the first line and the headers of a request.
+pub(crate) const HEAD_MAX: usize = 16 * 1024;
+/// Maximum number of headers.
+const HEADERS_MAX: usize = 64;
+
+/// What the requests on one connection need.
+pub(crate) struct Door {
+    /// Lets callers in.
+    pub(crate) entrance: Arc<dyn Entrance>,
+    /// The node.
+    pub(crate) node: Arc<Identity>,
+    /// Limits of connections.
+    pub(crate) limits: Limits,
+    /// Requests that wait for something to happen, of all connections.
+    pub(crate) waits: Arc<Semaphore>,
+    /// Memory for long bodies, of all connections.
+    pub(crate) intake: MessageBudget,
+    /// Cancelled when the node stops.
+    pub(crate) stop: CancellationToken,
+}
+
+/// Serves the requests on a connection until it ends; `head` was already read. When the node stops, the
+/// request in progress may finish.
+///
+/// # Errors
+/// Those of the connection; `TimedOut` if the client was idle or too slow.
+pub(crate) async fn serve(stream: Stream, head: BytesMut, door: Door) -> io::Result<()> {
+    let progress = Progress::new();
+    let paced = Paced::new(stream, head, &door.limits, Arc::clone(&progress));
+    let (stop, drain) = (door.stop.clone(), door.limits.drain);
+    let (door, of_requests) = (Arc::new(door), Arc::clone(&progress));
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (door, progress) = (Arc::clone(&door), Arc::clone(&of_requests));
+        async move { Ok::<_, Infallible>(request::serve(&door, &progress, request).await) }
+    });
+    let mut http = http1::Builder::new();
+    http.max_headers(HEADERS_MAX).max_header_size(HEAD_MAX).header_read_timeout(None);
+    let mut connection = pin!(http.serve_connection(TokioIo::new(paced), service));
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        () = stop.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            finish_within(drain, connection).await
+        }
+    };
+    progress.end();
+    ended.map_err(|error| progress.why(&error))
+}
+
+/// The answer to a client that is not served. `busy`: there may be room soon, but a closed door stays closed.
+pub(crate) fn refuse(refusal: &Refusal, busy: bool) -> Vec<u8> {
+    let problem = if busy {
+        Problem::new(Code::Unavailable, &*refusal.text).retryable()
+    } else {
+        Problem::new(Code::Denied, &*refusal.text)
+    };
+    let body = format!("{}\n", problem.document(rand::random::<u128>().max(1)));
+    let again = if busy { "Retry-After: 1\r\n" } else { "" };
+    format!(
+        "HTTP/1.1 {}\r\nContent-Type: application/problem+json\r\nContent-Length: {}\r\n\
+         {again}Connection: close\r\n\r\n{body}",
+        problem.status,
+        body.len()
+    )
+    .into_bytes()
+}

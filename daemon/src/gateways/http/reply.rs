@@ -1,0 +1,212 @@
+//! Answers: documents, single fields of them, and bytes.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use dsync::documents::Document;
+use dsync::documents::ids::hex_id;
+use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Empty, Full};
+use serde_json::Value;
+
+use super::problem::{Problem, Result};
+use super::rollback::Undo;
+
+/// Content types.
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
+const PROBLEM: HeaderValue = HeaderValue::from_static("application/problem+json");
+const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
+const EVENTS: HeaderValue = HeaderValue::from_static("text/event-stream");
+/// NODE_ID of the node that answered.
+const SERVED_BY: HeaderName = HeaderName::from_static("dsync-served-by");
+/// Id of the request, as in the logs of nodes.
+const REQUEST_ID: HeaderName = HeaderName::from_static("dsync-request-id");
+
+/// What follows the headers.
+pub(super) type Body = UnsyncBoxBody<Bytes, Infallible>;
+
+fn whole(bytes: impl Into<Bytes>) -> Body {
+    Full::new(bytes.into()).boxed_unsync()
+}
+
+/// A successful answer.
+#[derive(Debug)]
+pub(super) struct Reply {
+    pub(super) status: StatusCode,
+    content: Content,
+    /// NODE_ID of the node that answered.
+    served_by: Option<String>,
+    headers: Vec<(HeaderName, HeaderValue)>,
+    /// What must be done if the caller does not get it.
+    pub(super) undo: Option<Undo>,
+}
+
+/// A response on its way.
+#[derive(Debug)]
+pub(super) struct Sent {
+    pub(super) response: Response<Body>,
+    /// What must be done if it does not arrive.
+    pub(super) undo: Option<Undo>,
+    /// It has no end, and the client has nothing more to say.
+    pub(super) endless: bool,
+}
+
+#[derive(Debug)]
+enum Content {
+    Document(Document),
+    Bytes(HeaderValue, Bytes),
+    Events(Body),
+    Nothing,
+}
+
+impl Reply {
+    fn new(status: StatusCode, content: Content) -> Self {
+        Self { status, content, served_by: None, headers: Vec::new(), undo: None }
+    }
+
+    /// Answers with a document of that node.
+    pub(super) fn of(document: Document, served_by: impl Into<String>) -> Self {
+        let reply = Self::new(StatusCode::OK, Content::Document(document));
+        Self { served_by: Some(served_by.into()), ..reply }
+    }
+
+    /// Answers with text.
+    pub(super) fn text(text: impl Into<Bytes>) -> Self {
+        Self::bytes(TEXT, text)
+    }
+
+    /// Answers with bytes of that type.
+    pub(super) fn bytes(of: HeaderValue, bytes: impl Into<Bytes>) -> Self {
+        Self::new(StatusCode::OK, Content::Bytes(of, bytes.into()))
+    }
+
+    /// Answers with events as they happen, until the client has enough.
+    pub(super) fn events(
+        events: impl hyper::body::Body<Data = Bytes, Error = Infallible> + Send + 'static,
+    ) -> Self {
+        Self::new(StatusCode::OK, Content::Events(events.boxed_unsync()))
+    }
+
+    /// Answers without a body.
+    pub(super) fn nothing(status: StatusCode) -> Self {
+        Self::new(status, Content::Nothing)
+    }
+
+    /// With another status than 200.
+    #[must_use]
+    pub(super) fn status(mut self, status: StatusCode) -> Self {
+        self.status = status;
+        self
+    }
+
+    /// By that node.
+    #[must_use]
+    pub(super) fn by(mut self, served_by: impl Into<String>) -> Self {
+        self.served_by = Some(served_by.into());
+        self
+    }
+
+    /// With a header. A value that no header can have is left out.
+    #[must_use]
+    pub(super) fn header(mut self, name: HeaderName, value: &str) -> Self {
+        if let Ok(value) = HeaderValue::from_str(value) {
+            self.headers.push((name, value));
+        }
+        self
+    }
+
+    /// With what must be done if the caller does not get it.
+    #[must_use]
+    pub(super) fn unless_heard(mut self, undo: Option<Undo>) -> Self {
+        self.undo = undo;
+        self
+    }
+
+    /// The response; of a document only `field`, if one is named.
+    ///
+    /// # Errors
+    /// The document has no such field. Then nobody hears of the answer.
+    pub(super) fn respond(self, field: Option<&str>, request_id: u128) -> Result<Sent> {
+        let Self { status, content, served_by, headers, undo } = self;
+        let endless = matches!(content, Content::Events(_));
+        let (of, body) = match (content, field) {
+            (Content::Document(document), None) => (JSON, line(&document.whole())),
+            (Content::Document(document), Some(field)) => (TEXT, whole(one(&document, field)?)),
+            (Content::Bytes(of, bytes), _) => (of, whole(bytes)),
+            (Content::Events(body), _) => (EVENTS, body),
+            (Content::Nothing, _) => (TEXT, Empty::new().boxed_unsync()),
+        };
+        let mut response = respond(status, of, body, request_id);
+        let into = response.headers_mut();
+        into.extend(headers);
+        if let Some(by) = served_by.and_then(|by| HeaderValue::try_from(by).ok()) {
+            into.insert(SERVED_BY, by);
+        }
+        if endless {
+            into.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(Sent { response, undo, endless })
+    }
+}
+
+/// A JSON value as a line.
+fn line(value: &Value) -> Body {
+    let mut text = value.to_string();
+    text.push('\n');
+    whole(text)
+}
+
+/// One field as text with a line end, so that a shell needs no parser.
+fn one(document: &Document, field: &str) -> Result<String> {
+    let whole = document.whole();
+    match whole.get(field) {
+        Some(Value::String(text)) => Ok(format!("{text}\n")),
+        Some(Value::Null) => Ok("\n".to_owned()),
+        Some(other) => Ok(format!("{other}\n")),
+        None => {
+            let fields = whole.as_object().map(|all| all.keys().cloned().collect::<Vec<_>>());
+            let known = fields.unwrap_or_default().join(", ");
+            Err(Problem::usage(format!("{} has no field {field:?}", document.kind))
+                .hint(format!("it has {known}")))
+        }
+    }
+}
+
+fn respond(status: StatusCode, of: HeaderValue, body: Body, request_id: u128) -> Response<Body> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, of);
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    if let Ok(id) = HeaderValue::try_from(hex_id(request_id)) {
+        headers.insert(REQUEST_ID, id);
+    }
+    response
+}
+
+/// The response for a failure.
+pub(super) fn failed(problem: &Problem, request_id: u128) -> Response<Body> {
+    let body = line(&problem.document(request_id));
+    let mut response = respond(problem.status, PROBLEM, body, request_id);
+    let headers = response.headers_mut();
+    if problem.fault.retryable
+        && matches!(
+            problem.status,
+            StatusCode::TOO_MANY_REQUESTS
+                | StatusCode::SERVICE_UNAVAILABLE
+                | StatusCode::GATEWAY_TIMEOUT
+        )
+    {
+        headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    }
+    if problem.status == StatusCode::UNAUTHORIZED {
+        let how = HeaderValue::from_static("Bearer realm=\"dsync\"");
+        headers.insert(header::WWW_AUTHENTICATE, how);
+    }
+    let allow = problem.allow.as_ref().and_then(|methods| HeaderValue::from_str(methods).ok());
+    if let Some(allow) = allow {
+        headers.insert(header::ALLOW, allow);
+    }
+    response
+}

@@ -1,0 +1,248 @@
+//! One request, from its head to its answer.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::{Bytes, BytesMut};
+use dsync::codec::LONG;
+use dsync::transport::Arrivals;
+use dsync_core::{Code, Effect, Fault};
+use futures::FutureExt as _;
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, Request, Response, StatusCode, header};
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as _, Incoming};
+use ring::digest;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use super::Door;
+use super::context::{Asked, Node, PATIENCE};
+use super::origin::{self, Stranger};
+use super::parameters::Parameters;
+use super::problem::{Problem, Result};
+use super::reply::{Body, Reply, Sent, failed};
+use super::route::{self, Act, Holds};
+use super::slow_client::Progress;
+use crate::server::NodeAccess;
+
+/// Maximum size of a body.
+const BODY_MAX: usize = 1024 * 1024;
+/// Names a request, so that a repetition has one effect.
+const KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// Maximum length of that name.
+const KEY_MAX: usize = 255;
+
+/// Answers one request. What was given in it is taken back if the answer does not arrive.
+pub(super) async fn serve(
+    door: &Door,
+    progress: &Progress,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    if request.body().is_end_stream() {
+        progress.is_whole();
+    } else {
+        progress.has_begun();
+    }
+    let mut id = rand::random::<u128>().max(1);
+    let answered = AssertUnwindSafe(answer(door, progress, request, &mut id)).catch_unwind().await;
+    let response = answered.unwrap_or_else(|_| {
+        tracing::error!(request = format!("{id:032x}"), "answering an HTTP request panicked");
+        let fault = Fault::new(Code::Internal, "the node failed while answering the request");
+        Err(Fault { effect: Effect::Unknown, ..fault }.into())
+    });
+    match response {
+        Ok(Sent { response, endless: true, .. }) => response,
+        Ok(Sent { response, undo, .. }) => {
+            progress.is_answered(undo);
+            response
+        }
+        Err(problem) => {
+            progress.is_answered(None);
+            failed(&problem, id)
+        }
+    }
+}
+
+async fn answer(
+    door: &Door,
+    progress: &Progress,
+    request: Request<Incoming>,
+    id: &mut u128,
+) -> Result<Sent> {
+    let (head, body) = request.into_parts();
+    check_origin(door, &head.headers)?;
+    let (route, name) = route::find(&head.method, head.uri.path())?;
+    let act = match route.act {
+        Act::Node(act) => act,
+        Act::Public(say) => return say(door, &head.headers)?.respond(None, *id),
+    };
+    let token = token(&head.headers);
+    let access = admit(door, token.as_deref())?;
+    let (entrance, stop) = (Arc::clone(&door.entrance), door.stop.clone());
+    let node = Node { access, entrance, token: token.map(Arc::from), stop };
+    let key = key(&head.headers)?;
+    let arrivals = door.intake.of(node.access.caller().admission.right);
+    let (body, _space) = receive(&arrivals, &head.headers, body).await?;
+    progress.is_whole();
+    let query = head.uri.query().unwrap_or_default();
+    let (parameters, body) = match route.body {
+        Holds::Parameters => (Parameters::read(query, Some(&body), route.takes)?, Bytes::new()),
+        Holds::Payload => (Parameters::read(query, None, route.takes)?, body),
+    };
+    let field = parameters.text("field")?;
+    let Parts { headers, .. } = head;
+    let (waits, until) = (Arc::clone(&door.waits), Instant::now() + PATIENCE);
+    let mut asked =
+        Asked { node, name, parameters, headers, body, id: *id, named: false, until, waits };
+    if let Some(key) = key {
+        let has_owner = route.takes.iter().any(|(name, _)| *name == "owner");
+        (asked.id, asked.named) = (id_of(&key, &asked, has_owner)?, true);
+        *id = asked.id;
+    }
+    let reply: Reply = act(asked).await?;
+    let stays = route.method != "GET" && reply.undo.is_none();
+    reply.respond(field.as_deref(), *id).map_err(|mut problem| {
+        if stays {
+            problem.fault.effect = Effect::Done;
+        }
+        problem
+    })
+}
+
+/// Refuses what a web page of another site may have sent.
+fn check_origin(door: &Door, headers: &HeaderMap) -> Result<()> {
+    let header = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
+    let (host, origin) = (header(header::HOST), header(header::ORIGIN));
+    let checked = if door.entrance.is_open() {
+        let own = std::iter::once(&door.node.address).chain(&door.node.names);
+        origin::check(host, origin, own.map(String::as_str))
+    } else {
+        origin::check_page(host, origin)
+    };
+    checked.map_err(|stranger| match stranger {
+        Stranger::Page(page) => {
+            Problem::new(Code::Denied, format!("web pages of {page} may not use this node"))
+                .hint("let the server of that page ask the node")
+        }
+        Stranger::Name(name) => {
+            Problem::new(Code::Denied, format!("{name} is not known to be a name of this node"))
+                .named(StatusCode::MISDIRECTED_REQUEST, "misdirected")
+                .hint("use its address, or a name in NODE_ADVERTISE or TLS_NAMES")
+        }
+    })
+}
+
+/// Lets the caller in by its token.
+fn admit(door: &Door, token: Option<&str>) -> Result<Arc<dyn NodeAccess>> {
+    door.entrance.admit(token).map_err(|refusal| {
+        door.entrance.turned_away(&refusal);
+        Problem::new(Code::Denied, refusal.text)
+            .named(StatusCode::UNAUTHORIZED, "denied")
+            .hint("send Authorization: Bearer TOKEN; `dsctl token create` makes tokens")
+    })
+}
+
+/// The token: as such, or as the password of any user.
+fn token(headers: &HeaderMap) -> Option<String> {
+    let shown = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, value) = shown.split_once(' ')?;
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return Some(value.trim().to_owned());
+    }
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+    let pair = String::from_utf8(BASE64_STANDARD.decode(value.trim()).ok()?).ok()?;
+    pair.split_once(':').map(|(_, password)| password.to_owned())
+}
+
+/// The caller's name for the request.
+fn key(headers: &HeaderMap) -> Result<Option<String>> {
+    let Some(key) = headers.get(KEY) else { return Ok(None) };
+    let text = key.to_str().ok().filter(|text| (1..=KEY_MAX).contains(&text.len()));
+    text.map(|text| Some(text.to_owned())).ok_or_else(|| {
+        Problem::usage(format!("Idempotency-Key must have 1 to {KEY_MAX} visible ASCII characters"))
+    })
+}
+
+/// The id that follows from the caller's name for a request. Callers with other tokens or owners have other ids,
+/// so that two hosts with one key never share a grant. Where nothing has an owner, a repetition may come from another
+/// address.
+fn id_of(key: &str, asked: &Asked, has_owner: bool) -> Result<u128> {
+    let owner = asked.parameters.text("owner").ok().flatten();
+    let owner = owner.or_else(|| has_owner.then(|| asked.caller())).unwrap_or_default();
+    let who = &asked.node.access.caller().admission.who;
+    let text = format!("{}:{who}{}:{owner}{key}", who.len(), owner.len());
+    let hash = digest::digest(&digest::SHA256, text.as_bytes());
+    let first = hash.as_ref().first_chunk::<16>();
+    let id = first.map(|bytes| u128::from_be_bytes(*bytes)).filter(|id| *id != 0);
+    id.ok_or_else(|| Problem::new(Code::Internal, "the hash of the key is 0"))
+}
+
+/// Receives the body. A long one waits until there is memory for it, which it keeps until it is answered.
+async fn receive(
+    arrivals: &Arrivals,
+    headers: &HeaderMap,
+    mut body: Incoming,
+) -> Result<(Bytes, Option<OwnedSemaphorePermit>)> {
+    let length = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok());
+    let length = length.and_then(|length| length.parse::<usize>().ok());
+    if length.is_some_and(|length| length > BODY_MAX) {
+        return Err(too_large());
+    }
+    let mut space = None;
+    if let Some(length) = length.filter(|length| *length > LONG) {
+        space = arrivals.space(length).await;
+    }
+    let mut all = BytesMut::new();
+    while let Some(frame) = body.frame().await {
+        let frame =
+            frame.map_err(|error| Problem::usage(format!("the body is broken: {error}")))?;
+        // Trailers say nothing to us.
+        let Ok(chunk) = frame.into_data() else { continue };
+        if all.is_empty() && length == Some(chunk.len()) {
+            return Ok((chunk, space));
+        }
+        if all.len() + chunk.len() > BODY_MAX {
+            return Err(too_large());
+        }
+        // Its length is not known before its end.
+        if space.is_none() && all.len() + chunk.len() > LONG {
+            space = arrivals.space(BODY_MAX).await;
+        }
+        all.extend_from_slice(&chunk);
+    }
+    Ok((all.freeze(), space))
+}
+
+fn too_large() -> Problem {
+    Problem::new(Code::LimitReached, format!("the body has more than {BODY_MAX} bytes"))
+        .named(StatusCode::PAYLOAD_TOO_LARGE, "too_large")
+        .hint("store it elsewhere, and a reference to it here")
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn a_token_is_shown_in_two_ways() {
+        let shown = |value: &str| {
+            let value = HeaderValue::from_str(value).unwrap();
+            token(&HeaderMap::from_iter([(header::AUTHORIZATION, value)]))
+        };
+        let basic = BASE64_STANDARD.encode("anybody:secret:1");
+        assert_eq!(shown("Bearer secret").as_deref(), Some("secret"));
+        assert_eq!(shown("bearer  secret").as_deref(), Some("secret"));
+        assert_eq!(shown(&format!("Basic {basic}")).as_deref(), Some("secret:1"));
+        for bad in ["secret", "Digest x", "Basic %", "Basic YQ=="] {
+            assert_eq!(shown(bad), None, "{bad}");
+        }
+        assert_eq!(token(&HeaderMap::new()), None);
+    }
+}

@@ -1,0 +1,343 @@
+//! Nodes remember the log positions of each other, to detect a node that comes back with older
+//! data.
+//!
+//! A committed entry on a node's disk never disappears. So with every round of greetings, each
+//! member reports its position to the others, and learns which position they remember. A restored
+//! disk image, virtual machine snapshot or copy of the data has fewer entries: such a node could
+//! help to elect a leader that lacks acknowledged entries. So it stops, and the others ignore its
+//! votes.
+//!
+//! After a start, a node gives its vote only to candidates that have confirmed its position. Nodes
+//! store the positions of the others when they stop.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use dsync::peer::{Extent, RaftCall, RaftReply, WITH_STANDING};
+use dsync::{PeerConnection, peer};
+use dsync_core::format::Format;
+use dsync_core::node::RaftId;
+use dsync_core::raft::disk_space::Rooms;
+use dsync_core::vec_map::VecMap;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::engine::Core;
+use super::fs::REJOIN;
+use super::types::{LogId, RaftNode};
+use crate::task::{join_few, spawn};
+
+/// Timeout of one request.
+const WITHIN: Duration = Duration::from_secs(1);
+/// Timeout of the first requests to all members, because a vote waits for them.
+const ALL_WITHIN: Duration = Duration::from_millis(200);
+/// After this time without contact to any member, a node votes without confirmation.
+const LONG_ENOUGH: Duration = Duration::from_secs(10);
+/// Pause after a leader could not be asked.
+const ASK_AGAIN: Duration = Duration::from_secs(5);
+
+/// The last report of a member.
+#[derive(Debug, Clone, Copy)]
+struct Told {
+    kept: Extent,
+    /// Whether its disk was nearly full; `None`: no report since this node started.
+    short: Option<(bool, Instant)>,
+}
+
+/// What this node and the others know about each other.
+#[derive(Debug, Default)]
+pub(super) struct PeerReports {
+    told: Mutex<VecMap<RaftId, Told>>,
+    /// Members that have confirmed this node's position since it started.
+    vouched: Mutex<BTreeSet<RaftId>>,
+    /// The last one of them, because most calls come from the leader.
+    last: AtomicU64,
+    /// When the last attempt to ask a leader failed: it may reach this node, but not the other way
+    /// round.
+    in_vain: Mutex<Option<Instant>>,
+    /// Since when this node's disk is nearly full.
+    short: Mutex<Option<Instant>>,
+    /// The disk space of all voters, with the time of the last check.
+    pub(super) rooms: Mutex<Option<(Instant, Rooms)>>,
+}
+
+/// True if entries are missing.
+fn is_behind(has: Extent, before: Extent) -> bool {
+    has.term < before.term || has.index < before.index
+}
+
+fn most(one: Extent, other: Extent) -> Extent {
+    Extent { term: one.term.max(other.term), index: one.index.max(other.index) }
+}
+
+impl PeerReports {
+    /// Restores the positions stored when this node stopped.
+    pub(super) fn begin(&self, seen: &VecMap<RaftId, Extent>) {
+        let told = seen.iter().map(|(id, kept)| (*id, Told { kept: *kept, short: None }));
+        self.told.lock().extend(told);
+    }
+
+    /// The positions of these members to store.
+    pub(super) fn of(&self, members: &VecMap<RaftId, RaftNode>) -> VecMap<RaftId, Extent> {
+        let told = self.told.lock();
+        let of_member = told.iter().filter(|(id, _)| members.contains_key(id));
+        of_member.map(|(id, told)| (*id, told.kept)).collect()
+    }
+
+    /// True if this node's disk is nearly full.
+    pub(super) fn is_short(&self) -> bool {
+        self.short.lock().is_some()
+    }
+
+    /// Sets whether the disk is nearly full; returns true if that changed.
+    pub(super) fn set_short(&self, short: bool) -> bool {
+        let mut since = self.short.lock();
+        let news = since.is_some() != short;
+        if news {
+            *since = short.then(Instant::now);
+        }
+        news
+    }
+
+    /// How many voters have nearly full disks. Similar disks fill up together, so reports from
+    /// before this node's own disk became full are ignored.
+    pub(super) fn rooms(&self, me: RaftId, voters: &VecMap<RaftId, RaftNode>) -> Rooms {
+        let told = self.told.lock();
+        let mine = *self.short.lock();
+        let mut rooms = Rooms { voters: voters.len(), short: 0, unsure: 0 };
+        for id in voters.keys() {
+            match told.get(id).and_then(|one| one.short) {
+                _ if *id == me => rooms.short += usize::from(mine.is_some()),
+                Some((_, at)) if mine.is_some_and(|since| at < since) => rooms.unsure += 1,
+                Some((short, _)) => rooms.short += usize::from(short),
+                None => {}
+            }
+        }
+        rooms
+    }
+}
+
+impl Core {
+    /// The end of this node's log, and the committed part of it that is on disk.
+    fn extents(&self) -> (Extent, Extent) {
+        let log = self.log().status();
+        let term = log.vote.map_or(0, |vote| vote.leader_id().term);
+        let index = |id: Option<&LogId>| id.map_or(0, LogId::index);
+        let committed = index(self.metrics().local_committed.as_ref());
+        let kept = index(log.flushed.as_ref()).min(committed);
+        // Right after a snapshot was installed, it may cover more than the log has.
+        let last = index(log.last.as_ref()).max(self.reached().applied);
+        (Extent { term, index: last }, Extent { term, index: kept })
+    }
+
+    /// The highest position that a member is known to have had.
+    fn known_of(&self, id: RaftId) -> Extent {
+        let told = self.standings().told.lock().get(&id).map(|one| one.kept).unwrap_or_default();
+        let metrics = self.metrics();
+        let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.as_ref());
+        let committed = metrics.local_committed.as_ref().map_or(0, LogId::index);
+        let acknowledged = matched.map_or(0, LogId::index).min(committed);
+        Extent { index: told.index.max(acknowledged), ..told }
+    }
+
+    /// Keeps the positions that a leader knows from its followers, for the time after its
+    /// leadership.
+    pub(super) fn learn(&self) {
+        let metrics = self.metrics();
+        let membership = metrics.membership_config.membership();
+        for (id, _) in membership.nodes().filter(|(id, _)| **id != self.transport().raft_id()) {
+            let kept = self.known_of(*id);
+            let mut told = self.standings().told.lock();
+            told.get_or_insert_with(*id, || Told { kept, short: None }).kept = kept;
+        }
+    }
+
+    /// Reports this node's final position when it stops.
+    pub(super) async fn stand_last(&self) {
+        let metrics = self.metrics();
+        let vouched = self.standings().vouched.lock().clone();
+        let members = metrics.membership_config.membership().nodes();
+        let told = members.filter(|(id, _)| vouched.contains(id));
+        let told = told.map(|(id, member)| self.stand_before(*id, member));
+        drop(tokio::time::timeout(ALL_WITHIN, join_few(told)).await);
+    }
+
+    /// Handles the report of a member; returns its previously known position.
+    pub(super) fn heard_of(&self, id: RaftId, kept: Extent, short: bool) -> Extent {
+        let known = self.known_of(id);
+        let is_member = self.metrics().membership_config.membership().get_node(&id).is_some();
+        if is_member {
+            let told = Told { kept: most(kept, known), short: Some((short, Instant::now())) };
+            self.standings().told.lock().insert(id, told);
+        }
+        known
+    }
+
+    /// Refuses a candidate with fewer entries than before.
+    ///
+    /// # Errors
+    /// The reason.
+    pub(super) fn check_candidate(
+        &self,
+        id: RaftId,
+        last: Option<peer::LogId>,
+    ) -> Result<(), String> {
+        let (known, has) = (self.known_of(id).index, last.map_or(0, |last| last.index));
+        if has >= known {
+            return Ok(());
+        }
+        Err(format!(
+            "its log ends at entry {has}, but it once had entry {known}: its data is an older copy"
+        ))
+    }
+
+    /// Before a restarted node gives its vote, the candidate must confirm the node's position.
+    ///
+    /// # Errors
+    /// The candidate does not answer, or this node stops.
+    pub(super) async fn is_vouched(&self, by: RaftId) -> Result<(), String> {
+        if self.standings().vouched.lock().contains(&by) {
+            return Ok(());
+        }
+        let metrics = self.metrics();
+        let membership = metrics.membership_config.membership();
+        if membership.get_node(&by).is_none() {
+            // A new node cannot know anything.
+            return Ok(());
+        }
+        // The most reliable source is a node that this one has reported to itself, usually the last
+        // leader.
+        let me = self.transport().raft_id();
+        let others = membership.nodes().filter(|(id, _)| **id != me);
+        let asked = others.map(|(id, member)| {
+            // Slower answers are still processed, before the next election.
+            let (engine, id, member) = (self.clone(), *id, member.clone());
+            spawn(async move { engine.stand_before(id, &member).await })
+        });
+        drop(tokio::time::timeout(ALL_WITHIN, join_few(asked)).await);
+        if let Some(why) = self.ended() {
+            return Err(why.clone());
+        }
+        // If only one direction of the connection works, another member may confirm it; and after
+        // some time, an election is more important.
+        let is_heard = !self.standings().vouched.lock().is_empty();
+        if is_heard || self.uptime() > LONG_ENOUGH {
+            return Ok(());
+        }
+        Err("this node has just started, and cannot reach a node that knows the end of its log"
+            .to_owned())
+    }
+
+    /// The same for a leader, before its entries hide what this node lacks. A leader that cannot be
+    /// asked is still followed, because this is harmless.
+    ///
+    /// # Errors
+    /// This node stops.
+    pub(super) async fn may_follow(&self, leader: RaftId) -> Result<(), String> {
+        let standings = self.standings();
+        let in_vain = || standings.in_vain.lock().is_some_and(|at| at.elapsed() < ASK_AGAIN);
+        if standings.last.load(Ordering::Relaxed) == leader || in_vain() {
+            return Ok(());
+        }
+        let asked = self.is_vouched(leader).await;
+        if let Some(why) = self.ended() {
+            return Err(why.clone());
+        }
+        if asked.is_ok() {
+            standings.last.store(leader, Ordering::Relaxed);
+        } else {
+            *standings.in_vain.lock() = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Reports this node's position to all reachable members, and compares their states with its own.
+    /// `formats`: their announced formats.
+    pub(super) async fn stand_before_all(&self, formats: &VecMap<String, Format>) {
+        self.learn();
+        self.hash_state();
+        let metrics = self.metrics();
+        let me = self.transport().raft_id();
+        let members = metrics.membership_config.membership().nodes();
+        let others = members.filter(|(id, member)| {
+            let format = formats.get(&member.node).copied().unwrap_or(Format::FIRST);
+            **id != me && format >= WITH_STANDING
+        });
+        let all = others.map(|(id, member)| async move {
+            let both =
+                async { self.compare_with(*id, &self.stand_before(*id, member).await?).await };
+            if let Err(why) = both.await {
+                tracing::debug!(node = %member.node, why, "cannot compare logs and states");
+            }
+        });
+        join_few(all).await;
+    }
+
+    /// Reports to one member; returns the connection to it.
+    async fn stand_before(&self, id: RaftId, member: &RaftNode) -> Result<PeerConnection, String> {
+        let link = match self.transport().links().get(id) {
+            Some(link) => link,
+            None => self.transport().dial(id, member, false, WITHIN).await?,
+        };
+        if link.format() >= WITH_STANDING {
+            let (has, kept) = self.extents();
+            let short = self.standings().is_short();
+            let call = RaftCall::Standing { has, kept, short };
+            let told = link.raft(self.transport().destination(id)?, call, WITHIN).await;
+            let told =
+                told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
+            let RaftReply::Known(before) = told else { return Err("another answer".to_owned()) };
+            // Entries may have been added and acknowledged while the request was in flight.
+            let (has, _) = self.extents();
+            if is_behind(has, before) {
+                self.end(format!(
+                    "the data of this node is an older copy: it ends at entry {} in term {}, but \
+                     {} knows that it had entry {} in term {}. Never restore a single member from \
+                     a disk image. {REJOIN}",
+                    has.index, has.term, member.node, before.index, before.term
+                ));
+                return Err("this node's data is an older copy".to_owned());
+            }
+        }
+        self.transport().links().keep(id, link.clone());
+        self.standings().vouched.lock().insert(id);
+        Ok(link)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_is_behind_by_its_end_or_by_its_vote() {
+        let at = |term, index| Extent { term, index };
+        assert!(!is_behind(at(3, 10), at(3, 10)) && !is_behind(at(4, 11), at(3, 10)));
+        assert!(is_behind(at(4, 9), at(3, 10)) && is_behind(at(2, 11), at(3, 10)));
+        assert_eq!(most(at(4, 9), at(3, 10)), at(4, 10));
+    }
+
+    #[test]
+    fn only_members_are_remembered_and_counted() {
+        let standings = PeerReports::default();
+        let kept = Extent { term: 1, index: 5 };
+        standings.begin(&VecMap::from_iter([(1, kept), (2, kept), (9, kept)]));
+        let member = |node: &str| RaftNode { node: node.to_owned(), address: String::new() };
+        let voters = VecMap::from_iter([(1, member("a")), (2, member("b")), (3, member("c"))]);
+        assert_eq!(standings.of(&voters), VecMap::from_iter([(1, kept), (2, kept)]));
+        assert_eq!(standings.rooms(3, &voters), Rooms { voters: 3, short: 0, unsure: 0 });
+        let tell = |id, short| {
+            let short = Some((short, Instant::now()));
+            standings.told.lock().insert(id, Told { kept, short });
+        };
+        tell(1, false);
+        assert!(standings.set_short(true) && !standings.set_short(true));
+        let rooms = standings.rooms(3, &voters);
+        assert_eq!((rooms.short, rooms.unsure), (1, 1), "what it said before is old");
+        tell(1, false);
+        assert_eq!(standings.rooms(3, &voters), Rooms { unsure: 0, ..rooms });
+        tell(1, true);
+        assert_eq!((standings.rooms(3, &voters).short, standings.rooms(7, &voters).short), (2, 1));
+    }
+}

@@ -1,0 +1,85 @@
+//! Look-ups of host names: slow or failing name servers.
+
+use std::fmt;
+
+use super::super::Check;
+use super::super::observations::{Dial, DialClass, NodeSeen, Observations};
+
+/// A look-up that takes this long is slow: a healthy name server needs a few milliseconds.
+const SLOW_MS: u64 = 300;
+
+const TOOK: &str = "the look-up of the name took ";
+const RUNNING: &str = "the look-up of the name has no answer after ";
+const FAILED: &str = "the look-up of the name failed after ";
+
+/// How the look-up of a host name went, with its milliseconds.
+///
+/// It travels in the details of a connection attempt, whose report cannot get another field.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LookUp {
+    /// It has found addresses.
+    Took(u64),
+    /// It has not ended yet.
+    Running(u64),
+    /// It has failed, for this reason.
+    Failed(u64, String),
+}
+
+impl fmt::Display for LookUp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Took(ms) => write!(f, "{TOOK}{ms} ms"),
+            Self::Running(ms) => write!(f, "{RUNNING}{ms} ms"),
+            Self::Failed(ms, why) => write!(f, "{FAILED}{ms} ms ({why})"),
+        }
+    }
+}
+
+/// The milliseconds after these words in the details.
+fn ms_after(words: &str, dial: &Dial) -> Option<u64> {
+    dial.detail.split_once(words)?.1.split_once(" ms")?.0.parse().ok()
+}
+
+fn fix(node: &NodeSeen, address: &str) -> String {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    format!(
+        "check DNS on the machine of {}: the name servers in /etc/resolv.conf, and `time getent \
+         hosts {host}`",
+        node.node
+    )
+}
+
+/// A running node whose name `node` cannot resolve.
+pub(super) fn unresolved(node: &NodeSeen, (peer, name): (&str, &str)) -> Check {
+    let text = format!("{} cannot resolve the host name of {name}, which is running", node.node);
+    Check::fail("DS-NET-013", text).at(&node.node).fix(fix(node, peer))
+}
+
+/// Look-ups of the nodes that answer. The name of one that is down may be gone with it.
+pub(super) fn checks(seen: &Observations, found: &[Check]) -> Vec<Check> {
+    let mut checks = Vec::new();
+    let mut slowest = None;
+    for node in &seen.nodes {
+        for (address, dial) in node.dials.iter().filter(|(_, dial)| dial.class == DialClass::Ok) {
+            let ms = ms_after(TOOK, dial).or_else(|| ms_after(RUNNING, dial));
+            slowest = slowest.max(ms);
+            let how = if ms_after(FAILED, dial).is_some() {
+                "fails"
+            } else if ms >= Some(SLOW_MS) {
+                "is slow"
+            } else {
+                continue;
+            };
+            let text = format!("DNS {how} at {}, which uses the last known addresses", node.node);
+            let said = format!("{} connected to {address}: {}", node.node, dial.detail);
+            let check = Check::warn("DS-NET-013", text).at(&node.node);
+            checks.push(check.because(said).fix(fix(node, address)));
+        }
+    }
+    let is_clean = checks.is_empty() && found.iter().all(|check| check.id != "DS-NET-013");
+    if let Some(ms) = slowest.filter(|_| is_clean) {
+        let text = format!("host names resolve: the slowest look-up took {ms} ms");
+        checks.push(Check::pass("DS-NET-013", text));
+    }
+    checks
+}

@@ -1,0 +1,63 @@
+//! Nodes of other types, which are in CLUSTER_ADDRESSES.
+
+use super::super::observations::{DialClass, Listed, NodeSeen, Observations};
+use super::super::{Check, list};
+use super::{absent, explained, who};
+use crate::vec_map::VecMap;
+
+/// Nodes that were reachable before have failed. If nobody has heard of a node, it may not exist
+/// yet.
+pub(super) fn checks(seen: &Observations) -> Vec<Check> {
+    let mut found = Vec::new();
+    let mut unheard: VecMap<String, Vec<String>> = VecMap::new();
+    for node in &seen.nodes {
+        for address in node.addresses("CLUSTER_ADDRESSES") {
+            let Some(dial) = node.dials.get(&address) else { continue };
+            let name = who(seen, &address);
+            let reaches = |other: &NodeSeen| {
+                let dial = other.dials.get(&address);
+                name.as_ref() == Some(&other.node)
+                    || dial.is_some_and(|dial| dial.class == DialClass::Ok)
+            };
+            if seen.nodes.iter().any(reaches) {
+                continue;
+            }
+            let said = format!("{} connected to {address}: {}", node.node, dial.detail);
+            let Some(name) = name else {
+                if dial.class.is_nobody() || dial.class == DialClass::Timeout {
+                    unheard.get_or_default(address).push(said);
+                    continue;
+                }
+                let check = absent(&address, &address, dial).at(&address).because(said);
+                found.push(if dial.class.is_shut() { check } else { check.only_warns() });
+                continue;
+            };
+            let check = absent(&name, &address, dial)
+                .at(name)
+                .because(said)
+                .because("if it was removed for good, delete it from CLUSTER_ADDRESSES");
+            found.push(explained(seen, &address, check));
+        }
+    }
+    // Those that the user asked for are reported one by one.
+    let is_asked_for = |address: &str| {
+        let mut reach = seen.reach.iter().filter(|one| one.address == address);
+        reach.any(|one| matches!(one.listed, Listed::Endpoint | Listed::File))
+    };
+    unheard.retain(|address, _| !is_asked_for(address));
+    found.extend(never_heard(seen, unheard));
+    found
+}
+
+/// After a restart of all other nodes, nodes that are down look like nodes that never existed.
+fn never_heard(seen: &Observations, unheard: VecMap<String, Vec<String>>) -> Option<Check> {
+    let addresses: Vec<String> = unheard.keys().cloned().collect();
+    let first = addresses.first()?;
+    let text =
+        format!("nothing has answered at {} since the other nodes started", list(&addresses));
+    let check =
+        Check::warn("DS-NET-002", text).at(first).evidence(unheard.into_values().flatten()).fix(
+            "start the nodes there; if there are none, delete the addresses from CLUSTER_ADDRESSES",
+        );
+    Some(addresses.iter().fold(check, |check, address| explained(seen, address, check)))
+}

@@ -1,0 +1,61 @@
+//! Passed checks: those without a finding.
+
+use std::collections::BTreeSet;
+
+use super::super::observations::{DialClass, NodeSeen, Observations};
+use super::super::{Check, Status, list};
+
+/// Passes what was checked. What could not be checked is unknown.
+pub(super) fn checks(seen: &Observations, found: &[Check]) -> Vec<Check> {
+    if seen.nodes.is_empty() {
+        return Vec::new();
+    }
+    let clean = |id: &str| found.iter().all(|check| check.id != id);
+    let unseen = unseen(seen);
+    let passes = [
+        ("DS-NET-002", "every expected node is running"),
+        ("DS-NET-003", "nodes listen at the addresses that the others use"),
+        ("DS-NET-004", "PEER_ADDRESSES agree"),
+        ("DS-NET-006", "every node has its own name"),
+        ("DS-NET-008", "peers have the same type and cluster"),
+        ("DS-NET-011", "only nodes answer at the addresses of nodes"),
+        ("DS-NET-012", "running nodes answer"),
+    ];
+    let passes = passes.into_iter().map(|(id, text)| match (id, unseen.as_slice()) {
+        ("DS-NET-002" | "DS-NET-012", [_, ..]) => {
+            Check::unknown(id, format!("it is not known whether a node runs at {}", list(&unseen)))
+        }
+        _ => Check::pass(id, text),
+    });
+    passes.chain([connections(seen)]).filter(|check| clean(check.id)).collect()
+}
+
+/// The addresses in the lists of a node.
+fn listed(node: &NodeSeen) -> BTreeSet<String> {
+    node.peers().into_iter().chain(node.addresses("CLUSTER_ADDRESSES")).collect()
+}
+
+/// Addresses in lists to which no node has connected, and where none was met.
+fn unseen(seen: &Observations) -> Vec<String> {
+    let all: BTreeSet<String> = seen.nodes.iter().flat_map(listed).collect();
+    let is_seen = |address: &String| {
+        seen.nodes.iter().any(|node| node.address == *address || node.dials.contains_key(address))
+    };
+    all.into_iter().filter(|address| !is_seen(address)).collect()
+}
+
+fn connections(seen: &Observations) -> Check {
+    let checked = seen.nodes.iter().flat_map(|node| node.dials.values());
+    let good = checked.clone().filter(|dial| dial.class == DialClass::Ok).count();
+    let checked = checked.count();
+    let left = |node: &NodeSeen| {
+        listed(node).into_iter().filter(|address| !node.dials.contains_key(address)).count()
+    };
+    let left: usize = seen.nodes.iter().map(left).sum();
+    let (status, text) = match (checked, left) {
+        (0, 0) => (Status::Skip, "no node has others to connect to".to_owned()),
+        (_, 0) => (Status::Pass, format!("nodes reach their peers: {good} connections checked")),
+        _ => (Status::Unknown, format!("{left} connections between nodes could not be checked")),
+    };
+    Check::new("DS-NET-009", status, text)
+}

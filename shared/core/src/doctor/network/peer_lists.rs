@@ -1,0 +1,246 @@
+//! Compares PEER_ADDRESSES with the running nodes.
+
+use super::super::config::agreement::{Difference, Members, differences};
+use super::super::observations::{Dial, DialClass, NodeSeen, Observations};
+use super::super::{Check, list};
+use super::{absent, explained, label, who};
+use crate::config::spelt;
+use crate::node::Role;
+
+fn port(address: &str) -> &str {
+    address.rsplit_once(':').map_or("", |(_, port)| port)
+}
+
+/// True if the node finds others of its type through Redis, regardless of the lists.
+fn is_found_by_redis(node: &NodeSeen) -> bool {
+    node.settings.get("STORE").is_some_and(|store| store == "redis")
+}
+
+/// True if an address in the list of one node leads to the other.
+fn lists(from: &NodeSeen, to: &NodeSeen) -> bool {
+    let leads = |peer: &String| {
+        *peer == to.address
+            || from.dials.get(peer).and_then(|dial| dial.node.as_ref()) == Some(&to.node)
+    };
+    from.peers().iter().any(leads)
+}
+
+/// Reports a node that runs at another address than in the list of `node`: either its port or the
+/// list is wrong.
+pub(super) fn elsewhere(
+    seen: &Observations,
+    node: &NodeSeen,
+    peer: &str,
+    dial: &Dial,
+) -> Option<Check> {
+    if !dial.class.is_nobody() {
+        return None;
+    }
+    if let Some(moved) = moved(seen, node, peer) {
+        let text = format!("{} answers on {}, not on {peer}", moved.node, port(&moved.listen));
+        let fix = format!(
+            "NODE_PORT={} for {}, or {} in PEER_ADDRESSES of the others",
+            port(peer),
+            moved.node,
+            moved.address
+        );
+        return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(fix));
+    }
+    let (_, meant) = mistaken(seen, node).into_iter().find(|(address, _)| address == peer)?;
+    let text =
+        format!("{} looks for {} at {peer} instead of {}", node.node, meant.node, meant.address);
+    let fix = replace(peer, &meant.address, &node.node);
+    Some(Check::fail("DS-NET-003", text).at(&node.node).fix(fix))
+}
+
+/// True if some node lists that address, but the intended node runs elsewhere.
+pub(super) fn is_elsewhere(seen: &Observations, address: &str) -> bool {
+    seen.nodes.iter().filter(|node| node.peers().iter().any(|peer| peer == address)).any(|node| {
+        node.dials.get(address).is_some_and(|dial| elsewhere(seen, node, address, dial).is_some())
+    })
+}
+
+/// The node that is meant by an address at which none answers: the known one, or otherwise a node
+/// of that type that is in no PEER_ADDRESSES.
+fn moved<'a>(seen: &'a Observations, node: &NodeSeen, peer: &str) -> Option<&'a NodeSeen> {
+    let known = who(seen, peer);
+    let is_unlisted = |other: &NodeSeen| {
+        let has = |one: &NodeSeen| one.node != other.node && one.peers().contains(&other.address);
+        !is_found_by_redis(other) && !seen.nodes.iter().any(has)
+    };
+    let is_it = |other: &NodeSeen| match &known {
+        Some(name) => other.node == *name,
+        None => other.node != node.node && is_unlisted(other),
+    };
+    let mut all = seen.nodes.iter();
+    all.find(|other| other.role == node.role && other.address != peer && is_it(other))
+}
+
+/// Wrong addresses in a node's list, each with the node that is probably meant: one that others
+/// list and this node does not.
+fn mistaken<'a>(seen: &'a Observations, node: &NodeSeen) -> Vec<(String, &'a NodeSeen)> {
+    let is_other = |other: &&NodeSeen| other.role == node.role && other.node != node.node;
+    let others: Vec<&NodeSeen> = seen.nodes.iter().filter(is_other).collect();
+    let is_stray = |peer: &String| {
+        node.dials.get(peer).is_some_and(|dial| dial.class.is_nobody())
+            && who(seen, peer).is_none()
+            && !others.iter().any(|other| other.peers().contains(peer))
+    };
+    let is_lacking = |other: &&NodeSeen| {
+        let has = |third: &&NodeSeen| third.node != other.node && lists(third, other);
+        !lists(node, other) && others.iter().any(has)
+    };
+    let lacking = others.iter().copied().filter(is_lacking);
+    node.peers().into_iter().filter(is_stray).zip(lacking).collect()
+}
+
+fn replace(wrong: &str, right: &str, node: &str) -> String {
+    format!("replace {wrong} with {right} in PEER_ADDRESSES of {node}")
+}
+
+/// The member that an address in the list of a node stands for: the NODE_ID if it is known. `None`:
+/// something else answers there, which another check reports.
+fn member(seen: &Observations, node: &NodeSeen, peer: &str) -> Option<String> {
+    let dial = node.dials.get(peer);
+    let name = dial.and_then(|dial| dial.node.as_ref());
+    let leads = |other: &&NodeSeen| other.address == *peer || name == Some(&other.node);
+    if let Some(other) = seen.nodes.iter().find(leads) {
+        return (other.role == node.role).then(|| other.node.clone());
+    }
+    let may_be =
+        |dial: &Dial| dial.class == DialClass::Ok || dial.class.is_nobody() || dial.class.is_mute();
+    dial.is_none_or(may_be).then(|| name.cloned().unwrap_or_else(|| label(seen, &spelt(peer))))
+}
+
+/// Checks that the nodes of one type list each other: all of them, and no others.
+pub(super) fn agreement(seen: &Observations) -> Vec<Check> {
+    let mut found = Vec::new();
+    for role in [Role::Lock, Role::Queue, Role::Cache] {
+        let nodes = seen.nodes.iter().filter(|node| node.role == role);
+        let nodes: Vec<&NodeSeen> = nodes.filter(|node| !is_found_by_redis(node)).collect();
+        let members = |node: &&NodeSeen| Members {
+            own: vec![node.node.clone()],
+            peers: node.peers().iter().filter_map(|peer| member(seen, node, peer)).collect(),
+        };
+        let lists: Vec<Members> = nodes.iter().map(members).collect();
+        let different = differences(&lists).into_iter();
+        found.extend(different.filter_map(|one| differs(&nodes, nodes.get(one.at)?, one)));
+    }
+    found
+}
+
+fn differs(nodes: &[&NodeSeen], node: &NodeSeen, mut difference: Difference) -> Option<Check> {
+    let known = |member: &str| nodes.iter().find(|other| other.node == member);
+    let is_forming = |one: &NodeSeen| one.raft_now().is_some_and(|raft| raft.voters.is_empty());
+    // A cluster keeps its own list of members. Only a new one needs those that do not answer.
+    if !is_forming(node) {
+        difference.lacks.retain(|member| known(member).is_some());
+        if difference.lacks.is_empty() {
+            return None;
+        }
+    }
+    let text = if difference.lacks.is_empty() {
+        let extra = list(&difference.extra);
+        format!("{} has {extra} in PEER_ADDRESSES, and the other nodes do not", node.node)
+    } else {
+        format!("{} does not have {} in PEER_ADDRESSES", node.node, list(&difference.lacks))
+    };
+    // Without a cluster, this is the reason for the missing leader.
+    let new = |member: &String| known(member).is_none_or(|other| is_forming(other));
+    let check: fn(&'static str, String) -> Check =
+        if is_forming(node) && difference.lacks.iter().all(new) {
+            Check::fail
+        } else {
+            Check::warn
+        };
+    let mut check = check("DS-NET-004", text).at(&node.node);
+    for member in &difference.lacks {
+        if let Some(by) =
+            nodes.iter().find(|other| known(member).is_some_and(|it| lists(other, it)))
+        {
+            check = check.because(format!("{} lists {member}", by.node));
+        }
+    }
+    let address = |member: &str| known(member).map_or(member, |other| &other.address).to_owned();
+    Some(
+        check
+            .because(format!("PEER_ADDRESSES of {}: {}", node.node, list(&node.peers())))
+            .fix(difference.fix(&format!("of {}", node.node), address)),
+    )
+}
+
+/// Running nodes that are in no list, such as those with generated names, and that now hang.
+/// Stopped ones were scaled down.
+pub(super) fn beside(seen: &Observations) -> Vec<Check> {
+    let mut found = Vec::new();
+    for node in &seen.nodes {
+        let lists = [node.peers(), node.addresses("CLUSTER_ADDRESSES")].concat();
+        let others = node.dials.iter().filter(|(address, _)| !lists.contains(address));
+        for (address, dial) in others.filter(|(_, dial)| dial.class.is_mute()) {
+            let reaches = |one: &NodeSeen| {
+                one.address == *address
+                    || one.dials.get(address).is_some_and(|dial| dial.class == DialClass::Ok)
+            };
+            if !seen.nodes.iter().any(reaches) {
+                let name = label(seen, address);
+                let said = format!("{} connected to {address}: {}", node.node, dial.detail);
+                found.push(explained(
+                    seen,
+                    address,
+                    absent(&name, address, dial).at(name).because(said),
+                ));
+            }
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::Status;
+    use crate::doctor::tests::healthy;
+
+    /// Three lock nodes with these lists; `led`: they have formed a cluster.
+    fn found(lists: [&str; 3], led: bool) -> Vec<(Status, String, String)> {
+        let mut seen = healthy();
+        let known: Vec<(String, String)> =
+            seen.nodes.iter().map(|node| (node.address.clone(), node.node.clone())).collect();
+        for (node, list) in seen.nodes.iter_mut().zip(lists) {
+            node.settings.insert("PEER_ADDRESSES".to_owned(), list.to_owned());
+            let dial = |peer: String| {
+                let there = known.iter().find(|(address, _)| *address == peer);
+                let node = there.map(|(_, node)| node.clone());
+                let class = if node.is_some() { DialClass::Ok } else { DialClass::Refused };
+                (peer, Dial { class, detail: String::new(), node })
+            };
+            node.dials = node.peers().into_iter().map(dial).collect();
+            node.raft.iter_mut().filter(|_| !led).for_each(|raft| raft.voters.clear());
+        }
+        let found = agreement(&seen).into_iter();
+        found.map(|check| (check.status, check.summary, check.fix.unwrap())).collect()
+    }
+
+    fn lacks(status: Status, one: u8, other: u8) -> (Status, String, String) {
+        let text = format!("lock-{one} does not have lock-{other} in PEER_ADDRESSES");
+        (status, text, format!("add h:800{other} to PEER_ADDRESSES of lock-{one}"))
+    }
+
+    #[test]
+    fn everybody_lists_the_first_node_only() {
+        let lists = ["h:8002,h:8003", "h:8001", "h:8001"];
+        for (led, status) in [(false, Status::Fail), (true, Status::Warn)] {
+            assert_eq!(found(lists, led), [lacks(status, 2, 3), lacks(status, 3, 2)]);
+        }
+    }
+
+    /// A cluster that is there does without it; a new one waits for it.
+    #[test]
+    fn a_node_that_does_not_run_is_in_some_lists_only() {
+        let lists = ["h:8002,h:8003,h:8004", "h:8001,h:8003,h:8004", "h:8001,h:8002"];
+        let text = "lock-3 does not have h:8004 in PEER_ADDRESSES".to_owned();
+        let fix = "add h:8004 to PEER_ADDRESSES of lock-3".to_owned();
+        assert_eq!(found(lists, false), [(Status::Fail, text, fix)]);
+        assert_eq!(found(lists, true), []);
+    }
+}

@@ -1,0 +1,116 @@
+//! Saved outcomes without a live session: those of detached keys, and the last ones of sessions
+//! that ended by themselves. Limited in number and by cluster time.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Outcome, RequestKey};
+use crate::tree::Tree;
+use crate::tunable_limit::Bound;
+
+/// How long such an outcome is kept: after that, a repetition counts as a new request.
+pub const REMEMBER_MS: u64 = 10 * 60 * 1000;
+/// Maximum number of such outcomes; the oldest are deleted first.
+pub static REMEMBER_MAX: Bound = Bound::new("lock: remembered answers", 64, 100_000);
+
+/// The outcomes, indexed by key and by age.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Remembered {
+    by_key: Tree<RequestKey, (u64, Outcome)>,
+    #[serde(skip)]
+    by_age: BTreeSet<(u64, RequestKey)>,
+}
+
+impl Remembered {
+    /// Saves an outcome; replaces an earlier one of the same key.
+    pub(super) fn keep(&mut self, now_ms: u64, key: RequestKey, outcome: Outcome) {
+        if let Some((since, _)) = self.by_key.insert(key, (now_ms, outcome)) {
+            self.by_age.remove(&(since, key));
+        }
+        self.by_age.insert((now_ms, key));
+    }
+
+    /// The outcome of a request, if it is still saved.
+    pub(super) fn get(&self, key: &RequestKey) -> Option<&Outcome> {
+        self.by_key.get(key).map(|(_, outcome)| outcome)
+    }
+
+    /// Deletes outcomes that are too old or too many.
+    pub(super) fn prune(&mut self, now_ms: u64) {
+        while let Some((since, key)) = self.by_age.first().copied() {
+            let old = since.saturating_add(REMEMBER_MS) <= now_ms;
+            if !old && self.by_age.len() <= REMEMBER_MAX.get() {
+                break;
+            }
+            self.by_age.pop_first();
+            self.by_key.remove(&key);
+        }
+    }
+
+    /// Number of saved outcomes.
+    pub(super) fn len(&self) -> usize {
+        self.by_key.len()
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_shared_with(&self, other: &Self) -> bool {
+        self.by_key.is_shared_with(&other.by_key)
+    }
+
+    /// A copy without the index by age.
+    pub(super) fn canonical(&self) -> Self {
+        Self { by_key: self.by_key.clone(), by_age: BTreeSet::new() }
+    }
+
+    /// Adds the `wanted` outcomes of another state, unless their keys exist here. Call
+    /// [`reindex`](Self::reindex) afterwards.
+    pub(super) fn take_in(
+        &mut self,
+        other: Self,
+        wanted: impl Fn(&RequestKey, &mut Outcome) -> bool,
+    ) {
+        self.by_age.clear();
+        for (key, (since, mut outcome)) in other.by_key {
+            if wanted(&key, &mut outcome) && !self.by_key.contains_key(&key) {
+                self.by_key.insert(key, (since, outcome));
+            }
+        }
+    }
+
+    /// Changes the time of every outcome. Call [`reindex`](Self::reindex) afterwards.
+    pub(super) fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
+        self.by_age.clear();
+        for (since, _) in self.by_key.values_mut() {
+            *since = moved(*since);
+        }
+    }
+
+    /// Rebuilds the index by age.
+    pub(super) fn reindex(&mut self) {
+        self.by_age = self.by_key.iter().map(|(key, (since, _))| (*since, *key)).collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forgets_by_age_and_by_number() {
+        let mut kept = Remembered::default();
+        let key = |n: usize| RequestKey::Detached(n.try_into().unwrap());
+        kept.keep(0, key(0), Outcome::Timeout);
+        kept.keep(5, key(0), Outcome::Cancelled);
+        kept.keep(6, key(1), Outcome::Timeout);
+        kept.prune(REMEMBER_MS + 4);
+        assert_eq!(kept.get(&key(0)), Some(&Outcome::Cancelled), "kept anew at 5");
+        kept.prune(REMEMBER_MS + 5);
+        assert_eq!((kept.get(&key(0)), kept.len()), (None, 1));
+        for n in 2..REMEMBER_MAX.get() + 10 {
+            kept.keep(7, key(n), Outcome::Timeout);
+        }
+        kept.prune(8);
+        assert_eq!((kept.len(), kept.get(&key(1))), (REMEMBER_MAX.get(), None));
+    }
+}

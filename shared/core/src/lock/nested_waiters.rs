@@ -1,0 +1,114 @@
+//! Waiting requests of commands inside others (`nested_owners.rs`), after a command around them has gained or
+//! lost a level.
+//!
+//! Any other owner gains nothing while it waits. But such a request may now be able to enter what it
+//! waits for, or no longer what it counted on. And whoever waits for the new level waits for this
+//! request too, which can close a cycle.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::machine::{LockMachine, Step};
+use super::nested_owners::Kin;
+use super::state::{Standing, Ticket, TicketId};
+use super::{EventKind, Outcome, SessionId, WITH_LEVELS};
+use crate::name::Name;
+
+/// What an entry has left to look at.
+#[derive(Debug, Default)]
+pub(super) struct Doubts {
+    /// Ids of commands whose levels have changed; true if somebody waits for such a lock.
+    owners: BTreeMap<u128, bool>,
+    /// Requests that may stand differently to their locks.
+    standings: BTreeSet<TicketId>,
+    /// Requests that may be on a cycle.
+    cycles: BTreeSet<TicketId>,
+}
+
+impl Doubts {
+    fn of_ticket(&mut self, id: TicketId) {
+        self.standings.insert(id);
+        self.cycles.insert(id);
+    }
+}
+
+impl LockMachine {
+    /// A session has gained a level of this lock, lost it, or has it in another mode.
+    pub(super) fn level_changed(&self, step: &mut Step, session: SessionId, lock: &Name) {
+        if self.format >= WITH_LEVELS
+            && let Some(id) = self.state.kin.get(&session).and_then(Kin::own_id)
+        {
+            *step.doubts.owners.entry(id).or_default() |= self.awaited.contains(lock);
+        }
+    }
+
+    /// A restore may have brought levels of any owner.
+    pub(super) fn doubt_all(&self, step: &mut Step) {
+        let inside = self.state.tickets.iter().filter(|(_, t)| self.has_line(t.session));
+        inside.for_each(|(id, _)| step.doubts.of_ticket(*id));
+    }
+
+    /// Puts the next request right that needs it. Returns false if there is none; otherwise the queues
+    /// must be served again.
+    pub(super) fn reconsider(&mut self, step: &mut Step) -> bool {
+        for (owner, is_awaited) in std::mem::take(&mut step.doubts.owners) {
+            for id in self.waiting_with(owner) {
+                let leans = |t: &Ticket| t.wants.iter().any(|w| !w.standing.is_ordinary());
+                if is_awaited || self.state.tickets.get(&id).is_some_and(leans) {
+                    step.doubts.of_ticket(id);
+                }
+            }
+        }
+        while let Some(id) = step.doubts.standings.pop_first() {
+            if self.stand_again(step, id) {
+                return true;
+            }
+        }
+        // As always, the youngest request of a cycle is refused.
+        while let Some(id) = step.doubts.cycles.pop_last() {
+            if let Some(cycle) = self.cycle_through(id) {
+                step.event(EventKind::Deadlock(cycle.clone()));
+                self.settle(step, id, Outcome::Deadlock(cycle));
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Makes a request count on entering the locks that a command around it has gained since it began
+    /// to wait. Returns whether there are any.
+    pub(super) fn enter_what_it_can(&self, ticket: &mut Ticket) -> bool {
+        if !self.has_line(ticket.session) {
+            return false;
+        }
+        let wants = ticket.wants.iter();
+        let enters: Vec<bool> =
+            wants.map(|w| w.standing.is_ordinary() && self.can_enter(ticket, &w.want)).collect();
+        for (want, _) in ticket.wants.iter_mut().zip(&enters).filter(|(_, enters)| **enters) {
+            want.standing = Standing::Held;
+        }
+        enters.contains(&true)
+    }
+
+    /// Refuses a request that cannot enter what it counted on, and takes one out of the queues of the
+    /// locks that it can enter. Returns whether it did either.
+    fn stand_again(&mut self, step: &mut Step, id: TicketId) -> bool {
+        let Some(ticket) = self.state.tickets.get(&id) else { return false };
+        if let Some(lock) = self.lost_entry(ticket) {
+            let outcome = self.not_holder(lock);
+            self.settle(step, id, outcome);
+            return true;
+        }
+        let mut ticket = ticket.clone();
+        if !self.enter_what_it_can(&mut ticket) {
+            return false;
+        }
+        self.remove_ticket(step, id);
+        let waits = ticket.places(id).next().is_some();
+        self.index_ticket(id, &ticket);
+        self.state.tickets.insert(id, ticket);
+        if !waits {
+            self.grant_ticket(step, id);
+        }
+        true
+    }
+}

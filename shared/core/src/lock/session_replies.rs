@@ -1,0 +1,234 @@
+//! Saved outcomes of a session, so that repeated requests have no second effect (L8).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Grant, Outcome};
+use crate::format::Format;
+use crate::tunable_limit::Bound;
+
+/// Maximum number of saved outcomes of a session whose client does not acknowledge them. When there
+/// are more, the older half is deleted. Current clients acknowledge after a few hundred.
+pub static SAVED_MAX: Bound = Bound::new("lock: saved outcomes", 64, 65_536);
+/// The same by the rules of format 1.
+const SAVED_MAX_FIRST: usize = 1_024;
+
+/// Used instead of the sequence number of an outcome, for a request below the floor that the client
+/// still waits for and that has not arrived yet.
+const OPEN: u64 = 0;
+
+/// Outcomes, by `seq`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Saved {
+    /// With the order in which they were decided, from 1.
+    outcomes: Arc<BTreeMap<u64, (u64, Outcome)>>,
+    decided: u64,
+    /// Requests below this number are over, unless they are saved or waiting.
+    floor: u64,
+}
+
+impl Saved {
+    /// Handles the information that the client waits for nothing below `first_outstanding`.
+    pub(super) fn raise_floor(&mut self, first_outstanding: u64) {
+        if first_outstanding > self.floor {
+            self.pass(first_outstanding);
+        }
+    }
+
+    /// Deletes everything below `first_outstanding`, including entries kept by an acknowledgement.
+    pub(super) fn pass(&mut self, first_outstanding: u64) {
+        self.floor = self.floor.max(first_outstanding);
+        while self.outcomes.first_key_value().is_some_and(|(seq, _)| *seq < first_outstanding) {
+            Arc::make_mut(&mut self.outcomes).pop_first();
+        }
+    }
+
+    /// Handles an acknowledgement: the client has all answers below `seq`, except for those it
+    /// still waits for.
+    pub(super) fn acknowledge(&mut self, seq: u64, awaited: &[u64]) {
+        if seq <= self.floor {
+            return;
+        }
+        let outcomes = Arc::make_mut(&mut self.outcomes);
+        let mut kept = outcomes.split_off(&seq);
+        for one in awaited.iter().filter(|one| **one < seq) {
+            // Requests that were already over stay over.
+            let known = outcomes.remove(one);
+            if let Some(known) = known.or_else(|| (*one >= self.floor).then(open)) {
+                kept.entry(*one).or_insert(known);
+            }
+        }
+        *outcomes = kept;
+        self.floor = seq;
+    }
+
+    /// Saves an outcome.
+    pub(super) fn keep(&mut self, seq: u64, outcome: Outcome) {
+        self.decided = self.decided.saturating_add(1);
+        Arc::make_mut(&mut self.outcomes).insert(seq, (self.decided, outcome));
+    }
+
+    /// Deletes the older half if there are too many.
+    pub(super) fn make_room(&mut self, format: Format) {
+        if format >= Format(2) {
+            let most = SAVED_MAX.get();
+            self.keep_at_most(most, most / 4);
+        } else {
+            // Requests that have not arrived yet count as over, as in the released version.
+            self.keep_at_most(SAVED_MAX_FIRST, 0);
+        }
+    }
+
+    /// Keeps the last `unseen` missing numbers below the deleted ones open.
+    fn keep_at_most(&mut self, most: usize, unseen: usize) {
+        if self.outcomes.len() <= most {
+            return;
+        }
+        let order = self.outcomes.values().map(|(order, _)| *order).filter(|order| *order != OPEN);
+        let mut order: Vec<u64> = order.collect();
+        order.sort_unstable();
+        let Some(middle) = order.get(order.len() / 2).copied() else { return };
+        let is_older = |order: u64| order != OPEN && order < middle;
+        let older = self.outcomes.iter().rev().find(|(_, (order, _))| is_older(*order));
+        let Some(last) = older.map(|(seq, _)| *seq) else { return };
+        let unseen = self.unseen_below(last, unseen);
+        let outcomes = Arc::make_mut(&mut self.outcomes);
+        outcomes.retain(|_, (order, _)| *order != OPEN && !is_older(*order));
+        outcomes.extend(unseen.into_iter().map(|seq| (seq, open())));
+        self.floor = self.floor.max(last.saturating_add(1));
+    }
+
+    /// The last numbers below `above` that may still arrive, at most this many.
+    fn unseen_below(&self, mut above: u64, most: usize) -> Vec<u64> {
+        let mut found = Vec::new();
+        let first = self.floor.max(1);
+        for (seq, (order, _)) in self.outcomes.range(..above).rev() {
+            let between = seq.saturating_add(1).max(first)..above;
+            let open_one = (*order == OPEN).then_some(*seq);
+            found.extend(between.rev().chain(open_one).take(most - found.len()));
+            if found.len() == most {
+                return found;
+            }
+            above = *seq;
+        }
+        found.extend((first..above).rev().take(most - found.len()));
+        found
+    }
+
+    /// Replaces the outcomes of grants that no longer exist, so that a repetition learns this.
+    pub(super) fn lose(&mut self, is_gone: &impl Fn(&Grant) -> bool) {
+        for (_, outcome) in Arc::make_mut(&mut self.outcomes).values_mut() {
+            lose(outcome, is_gone);
+        }
+    }
+
+    /// Number of outcomes that were ever saved.
+    pub(super) fn decided(&self) -> u64 {
+        self.decided
+    }
+
+    /// The outcome, if it is saved.
+    pub(super) fn get(&self, seq: u64) -> Option<&Outcome> {
+        self.outcomes.get(&seq).filter(|(order, _)| *order != OPEN).map(|(_, outcome)| outcome)
+    }
+
+    /// True if a request with that number arrives too late to be executed.
+    pub(super) fn is_stale(&self, seq: u64) -> bool {
+        seq < self.floor && !self.outcomes.contains_key(&seq)
+    }
+
+    /// All outcomes.
+    pub(super) fn into_outcomes(self) -> impl Iterator<Item = (u64, Outcome)> {
+        let decided = |(seq, (order, outcome))| (order != OPEN).then_some((seq, outcome));
+        Arc::unwrap_or_clone(self.outcomes).into_iter().filter_map(decided)
+    }
+}
+
+fn open() -> (u64, Outcome) {
+    (OPEN, Outcome::StaleSeq)
+}
+
+/// Replaces the outcome of a grant that no longer exists.
+pub(super) fn lose(outcome: &mut Outcome, is_gone: &impl Fn(&Grant) -> bool) {
+    let grants = if let Outcome::Granted(grants) | Outcome::Taken { grants, .. } = outcome {
+        grants.as_slice()
+    } else if let Outcome::Converted(grant) = outcome {
+        std::slice::from_ref(grant)
+    } else {
+        &[]
+    };
+    if grants.iter().any(is_gone) {
+        *outcome = Outcome::SessionExpired;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tunable_limit::draw;
+
+    fn saved(seqs: impl IntoIterator<Item = u64>) -> Saved {
+        let mut saved = Saved::default();
+        seqs.into_iter().for_each(|seq| saved.keep(seq, Outcome::Timeout));
+        saved
+    }
+
+    #[test]
+    fn the_floor_drops_what_is_below() {
+        let mut saved = saved(1..=4);
+        saved.raise_floor(3);
+        saved.raise_floor(2);
+        assert_eq!((saved.get(2), saved.get(3)), (None, Some(&Outcome::Timeout)));
+        assert!(saved.is_stale(2) && !saved.is_stale(3));
+    }
+
+    #[test]
+    fn by_the_first_format_what_was_decided_last_stays_though_its_number_is_low() {
+        let mut saved = saved(2..=1_025);
+        saved.keep(1, Outcome::Cancelled);
+        saved.make_room(Format::FIRST);
+        assert_eq!(saved.get(1), Some(&Outcome::Cancelled));
+        assert_eq!((saved.get(513), saved.get(514)), (None, Some(&Outcome::Timeout)));
+        assert!(saved.is_stale(513) && !saved.is_stale(514));
+    }
+
+    #[test]
+    fn an_acknowledgement_drops_all_but_what_is_awaited() {
+        let mut saved = saved((1..100).filter(|seq| *seq != 7));
+        // 3 was decided, 7 was not seen yet.
+        saved.acknowledge(90, &[3, 7]);
+        assert_eq!((saved.get(3), saved.get(4)), (Some(&Outcome::Timeout), None));
+        assert!(
+            saved.is_stale(4) && saved.is_stale(89) && !saved.is_stale(7) && !saved.is_stale(90)
+        );
+        assert_eq!((saved.get(7), saved.outcomes.len()), (None, 12));
+        saved.keep(7, Outcome::Cancelled);
+        assert_eq!(saved.get(7), Some(&Outcome::Cancelled));
+        // An older one that comes late opens nothing again.
+        saved.acknowledge(50, &[4, 7]);
+        assert!(saved.is_stale(4));
+        saved.acknowledge(101, &[4, 7]);
+        assert!(saved.is_stale(4) && saved.get(3).is_none() && saved.get(7).is_some());
+        saved.pass(8);
+        assert!(saved.is_stale(7) && saved.outcomes.is_empty());
+    }
+
+    #[test]
+    fn however_many_are_kept_what_was_not_seen_is_never_over() {
+        for seed in 1..200 {
+            let _drawn = draw(seed);
+            let mut saved = Saved::default();
+            for seq in (1..400).filter(|seq| seq % 10 != 0) {
+                saved.keep(seq, Outcome::Timeout);
+                saved.make_room(Format::LATEST);
+                assert!(saved.get(seq).is_some(), "the last one is always known");
+            }
+            let recent = 400 - u64::try_from(SAVED_MAX.get()).unwrap().min(390);
+            let unseen = (1..400).filter(|seq| seq % 10 == 0 && *seq >= recent);
+            assert!(unseen.clone().all(|seq| !saved.is_stale(seq)), "seed {seed}");
+            assert!(saved.outcomes.len() <= SAVED_MAX.get());
+        }
+    }
+}

@@ -1,0 +1,376 @@
+//! One call with all of its attempts.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_core::node::Role;
+use dsync_core::unknown_outcome::Doubt;
+use dsync_core::{Code, Effect, Fault};
+use tokio::time::Instant;
+
+use super::link::{Lane, Link};
+use super::route::Routes;
+use super::{Client, DEFAULT_TIMEOUT};
+use crate::api::{Affinity, Answer, Head, Rules, ServiceRequest};
+use crate::connection::CallError;
+use crate::dial::{Class, ConnectError, whole_ms};
+
+/// Maximum timeout of a call.
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a node may take for a request that does not wait, before another node is asked.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// Pause before the first retry; it doubles for each further one.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// Maximum pause.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// Minimum time left for starting another attempt.
+const LAST_ATTEMPT: Duration = Duration::from_millis(100);
+
+/// Why an attempt gave no answer.
+#[derive(Debug)]
+pub(super) enum Failed {
+    /// No connection.
+    Connect(ConnectError),
+    /// No reply.
+    Call(CallError),
+}
+
+/// How to continue after an answer.
+pub(super) enum Verdict<T> {
+    Final(Answer<T>),
+    Again(Answer<T>),
+}
+
+/// One call with all of its attempts.
+pub(super) struct CallInProgress<'a> {
+    client: &'a Client,
+    rules: Rules,
+    /// What the request is about.
+    pub(super) affinity: Option<Affinity>,
+    head: Head,
+    timeout: Duration,
+    begun: Instant,
+    /// When the last attempt was sent, counted from `begun`.
+    sent: Duration,
+    /// Shortens the timeout, once an attempt may have been executed.
+    doubt: Doubt,
+    /// Selects the next link: the number of failures so far.
+    pub(super) turn: usize,
+    /// The pause before the next attempt after every link was tried.
+    pause: Duration,
+    /// The last connection error of each endpoint.
+    failures: Vec<ConnectError>,
+    /// The last refusal by a node that was reached.
+    refusal: Option<Fault>,
+    /// An attempt that may have been executed: the address and the error.
+    in_doubt: Option<String>,
+    /// Addresses at which a connection broke once. It may have been an old connection, and the node
+    /// may be running again.
+    broke: Vec<String>,
+}
+
+impl<'a> CallInProgress<'a> {
+    pub(super) fn new(
+        client: &'a Client,
+        request: &impl ServiceRequest,
+        head: Head,
+        timeout: Duration,
+    ) -> Self {
+        let rules = request.rules();
+        let timeout = if timeout.is_zero() { DEFAULT_TIMEOUT + rules.wait } else { timeout };
+        Self {
+            client,
+            rules,
+            affinity: request.affinity(),
+            head,
+            timeout,
+            begun: Instant::now(),
+            sent: Duration::ZERO,
+            doubt: Doubt::new(rules.known_for()),
+            turn: 0,
+            pause: PAUSE_MIN,
+            failures: Vec::new(),
+            refusal: None,
+            in_doubt: None,
+            broke: Vec::new(),
+        }
+    }
+
+    fn left(&self) -> Duration {
+        // Longer timeouts have the same effect as a day.
+        self.doubt.deadline(self.timeout.min(DAY)).saturating_sub(self.begun.elapsed())
+    }
+
+    /// The last attempt may have been executed.
+    fn suspect(&mut self, why: String) {
+        self.doubt.add(self.sent, &Fault::unknown(why.as_str()));
+        self.in_doubt = Some(why);
+    }
+
+    /// Finds an endpoint that answers, if there is no connection yet. Otherwise returns the error
+    /// of each.
+    pub(super) async fn meet(&self) -> Result<(), Vec<ConnectError>> {
+        let routes = &self.client.routes;
+        routes.meet(self.affinity, routes.config.connect_timeout.min(self.left())).await
+    }
+
+    pub(super) async fn attempt<R: ServiceRequest>(
+        &mut self,
+        link: &Arc<Link>,
+        request: &R,
+    ) -> Result<Answer<R::Reply>, Failed> {
+        let routes = &self.client.routes;
+        let limit = routes.config.connect_timeout.min(self.left());
+        let lane = match self.role() {
+            Some(role) => link.lane_to(routes, (role, self.rules.is_wait()), limit).await,
+            None => link.lane(routes, self.rules.is_wait(), limit).await,
+        };
+        let lane = lane.map_err(Failed::Connect)?;
+        let left = self.left();
+        if left.is_zero() && self.in_doubt.is_some() {
+            // This program was paused, or the connection came late.
+            return Err(Failed::Call(CallError::NotSent));
+        }
+        self.sent = self.begun.elapsed();
+        // If there are other nodes, one that does not answer gets only a part of the time.
+        let hurries = !self.rules.is_slow && routes.has_choice(self.affinity);
+        let limit = if hurries { left.min(self.rules.wait + PATIENCE) } else { left };
+        let result = lane.connection.send(self.head.clone(), request.clone(), limit).await;
+        match result {
+            Ok(answer) => {
+                if answer.result.is_ok()
+                    && let Err(error) =
+                        self.check_cluster(link, &lane, &answer.served_by, &answer.address).await
+                {
+                    let fault = Fault::new(Code::WrongCluster, error.to_string());
+                    return Ok(Answer { result: Err(fault.hint("check the endpoints")), ..answer });
+                }
+                let asked = lane.connection.greeting().id.as_str();
+                if let Some(affinity) = self.affinity
+                    && self.head.target.is_none()
+                    && answer.served_by != asked
+                {
+                    Routes::follow(routes, affinity, &answer.served_by, &answer.address);
+                }
+                Ok(answer)
+            }
+            Err(error) => {
+                if matches!(error, CallError::TimedOut(_)) {
+                    // The node may have died silently. Running requests may finish on the
+                    // connection, but no new ones start.
+                    link.retire(&lane);
+                }
+                Err(Failed::Call(error))
+            }
+        }
+    }
+
+    /// The role whose service is asked; none for requests about nodes.
+    fn role(&self) -> Option<Role> {
+        self.affinity.map(|affinity| match affinity {
+            Affinity::Locks => Role::Lock,
+            Affinity::Queues(_) => Role::Queue,
+            Affinity::Cache => Role::Cache,
+        })
+    }
+
+    /// Finds out which cluster has answered, by that node at that address, if the greeting did not
+    /// say.
+    async fn check_cluster(
+        &self,
+        link: &Link,
+        lane: &Lane,
+        node: &str,
+        address: &str,
+    ) -> Result<(), ConnectError> {
+        let routes = &self.client.routes;
+        let Some(role) = self.role() else { return Ok(()) };
+        if lane.lacks_cluster(role) {
+            // It has one by now, and this client belongs to it from now on.
+            let limit = routes.config.connect_timeout.min(self.left());
+            match link.greet_again(routes, false, limit).await {
+                Err(error) if error.class == Class::WrongCluster => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        } else if lane.connection.greeting().role != role && routes.cluster(role).is_some() {
+            routes.confirm(node, address).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn judge<T>(&mut self, answer: Answer<T>) -> Verdict<T> {
+        let Err(fault) = &answer.result else { return Verdict::Final(answer) };
+        if !fault.retryable || fault.effect == Effect::Done {
+            return Verdict::Final(answer);
+        }
+        if fault.effect == Effect::Unknown {
+            self.suspect(format!("{}: {fault}", answer.served_by));
+        }
+        self.refusal = Some(fault.clone());
+        Verdict::Again(answer)
+    }
+
+    /// The last answer. If an earlier attempt may have been executed, it must not claim that
+    /// nothing happened.
+    pub(super) fn mark_uncertain<T>(&self, mut answer: Answer<T>) -> Answer<T> {
+        if let (Err(fault), Some(doubt)) = (&mut answer.result, &self.in_doubt)
+            && fault.effect == Effect::None
+        {
+            fault.effect = Effect::Unknown;
+            let id = self.head.request_id;
+            write!(fault.message, " (an earlier attempt of request {id:032x} failed: {doubt})")
+                .unwrap_or_default();
+        }
+        answer
+    }
+
+    pub(super) fn note(&mut self, error: ConnectError) {
+        if !self.client.routes.config.endpoints.contains(&error.address) {
+            return;
+        }
+        match self.failures.iter_mut().find(|old| old.address == error.address) {
+            Some(old) => *old = error,
+            None => self.failures.push(error),
+        }
+    }
+
+    /// The request was sent, but no reply arrived.
+    pub(super) fn no_reply(&mut self, link: &Link, error: &CallError) {
+        let address = link.address().to_owned();
+        if !self.rules.is_read() {
+            self.suspect(format!("{address}: {error}"));
+            return;
+        }
+        let lost = matches!(error, CallError::Lost(_));
+        if lost && !self.broke.contains(&address) {
+            self.broke.push(address);
+            return;
+        }
+        let (class, detail) = (if lost { Class::Reset } else { Class::Timeout }, error.to_string());
+        let elapsed = self.begun.elapsed();
+        self.note(ConnectError { address, class, detail, node: None, elapsed });
+    }
+
+    /// Whether retrying is useless.
+    pub(super) fn is_over(&self) -> bool {
+        let all_failed = self.failures.len() >= self.client.routes.config.endpoints.len();
+        let hopeless = self.failures.iter().all(|error| error.class.is_wrong());
+        all_failed && self.in_doubt.is_none() && (hopeless || self.client.fail_fast)
+    }
+
+    /// Waits for the next attempt; returns false if there is no time for one. Another link is tried
+    /// immediately; after all were tried, there is a pause.
+    pub(super) async fn pause(&mut self) -> bool {
+        self.turn += 1;
+        // An attempt that cannot be answered in time would only make the outcome unknown.
+        let left = self.left().saturating_sub(LAST_ATTEMPT);
+        if left.is_zero() {
+            return false;
+        }
+        if self.turn.is_multiple_of(self.client.routes.config.endpoints.len().max(1)) {
+            if left <= self.pause {
+                return false;
+            }
+            tokio::time::sleep(self.pause).await;
+            self.pause = (self.pause * 2).min(PAUSE_MAX);
+        }
+        true
+    }
+
+    pub(super) fn give_up(self) -> Fault {
+        if let Some(doubt) = self.in_doubt {
+            let id = self.head.request_id;
+            let hint = if self.doubt.may_repeat(self.begun.elapsed() + PATIENCE) {
+                "repeat it with the same request id to learn its outcome"
+            } else {
+                "check whether it has, before you repeat it: the cluster may not know its id"
+            };
+            return Fault::unknown(format!("request {id:032x} may have taken effect ({doubt})"))
+                .hint(hint);
+        }
+        match self.refusal {
+            Some(refusal) => refused_fault(refusal, &self.failures),
+            None => unreachable_fault(&self.failures, self.timeout),
+        }
+    }
+}
+
+pub(super) fn no_endpoints() -> Fault {
+    Fault::new(Code::InvalidArgument, "no endpoints given").hint("give nodes as HOST:PORT")
+}
+
+/// The refusal by a node that was reached, which matters more than connection errors. These follow
+/// it.
+fn refused_fault(mut refusal: Fault, failures: &[ConnectError]) -> Fault {
+    for (i, failure) in failures.iter().enumerate() {
+        let sep = if i == 0 { "; not reached: " } else { "; " };
+        write!(refusal.message, "{sep}{failure}").unwrap_or_default();
+    }
+    refusal
+}
+
+/// If a node refuses this client, that matters more than other nodes being down.
+fn shut_out(failure: &ConnectError) -> Option<Fault> {
+    let hint = match failure.class {
+        Class::Denied => {
+            "`dsctl context export` on a node prints what `dsctl context import -` takes"
+        }
+        Class::Secret => {
+            "the credentials belong to another cluster: check --context and DSCTL_AUTHORITY"
+        }
+        Class::Plain => "the nodes do not use TLS: connect without a context (--context -)",
+        Class::Clock => "correct the clock of the machine that is wrong",
+        Class::Parse
+        | Class::Dns
+        | Class::Refused
+        | Class::Timeout
+        | Class::Unreachable
+        | Class::Reset
+        | Class::Silent
+        | Class::Redis
+        | Class::Http
+        | Class::Tls
+        | Class::Foreign
+        | Class::Version
+        | Class::WrongCluster
+        | Class::Busy
+        | Class::Ok => return None,
+    };
+    Some(Fault::new(Code::Denied, failure.to_string()).hint(hint))
+}
+
+/// One fault for all endpoints, with the error of each.
+fn unreachable_fault(failures: &[ConnectError], timeout: Duration) -> Fault {
+    if let Some(fault) = failures.iter().find_map(shut_out) {
+        return fault;
+    }
+    let mut text = match failures {
+        [] => format!("no connection within {}", whole_ms(timeout)),
+        [only] => only.to_string(),
+        [..] => "no node could be reached".to_owned(),
+    };
+    if failures.len() > 1 {
+        for (i, failure) in failures.iter().enumerate() {
+            let sep = if i == 0 { ": " } else { "; " };
+            write!(text, "{sep}{failure}").unwrap_or_default();
+        }
+    }
+    let any = |class| failures.iter().any(|failure| failure.class == class);
+    let all_wrong = !failures.is_empty() && failures.iter().all(|f| f.class.is_wrong());
+    if !all_wrong {
+        return Fault::unavailable(text)
+            .hint("is a dsd running there? `dsctl cluster status` shows which nodes answer");
+    }
+    if any(Class::WrongCluster) {
+        return Fault::new(Code::WrongCluster, text).hint("check the endpoints");
+    }
+    if any(Class::Version) {
+        return Fault::new(Code::Incompatible, text).hint("upgrade the older of the two");
+    }
+    if failures.iter().all(|f| f.class == Class::Parse) {
+        return Fault::new(Code::InvalidArgument, text).hint("an endpoint is HOST:PORT");
+    }
+    Fault::new(Code::Incompatible, text)
+        .hint("check the endpoints: each is the host and port of a dsd")
+}

@@ -1,0 +1,84 @@
+//! What small writes take beside each question and each bulk command of an operator, at a cluster that holds
+//! much: `served [RECORDS] [SECONDS] [ROLE]`.
+//!
+//! Run by `tests/bench served`. Prints a table: p99 against that of the empty cluster; then what the nodes take.
+//! Ends with 1 if a write was refused, a command failed or the leader changed, which no machine excuses.
+#![expect(clippy::print_stdout, reason = "a bench prints")]
+#![expect(clippy::expect_used, reason = "a bench fails by panicking")]
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use dsync_core::node::Role;
+use dsync_tests::admin_latency::{Beside, Served};
+
+#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+async fn main() -> ExitCode {
+    let mut arguments = std::env::args().skip(1);
+    let mut number = |default: u64| {
+        arguments.next().map_or(default, |text| text.parse().expect("a whole number"))
+    };
+    let (records, lasts) = (number(1_000_000), Duration::from_secs(number(5)));
+    let only = arguments.next().and_then(|text| Role::parse(&text));
+    println!(
+        "| cluster | beside | it took | p99 of small writes | of that of the empty cluster | longest | refused |"
+    );
+    println!("|---|---|---|---|---|---|---|");
+    let (mut faults, mut memory) = (0, Vec::new());
+    for (role, on_redis) in [
+        (Role::Lock, false),
+        (Role::Queue, false),
+        (Role::Queue, true),
+        (Role::Cache, false),
+        (Role::Cache, true),
+    ] {
+        if only.is_some_and(|only| only != role) {
+            continue;
+        }
+        let name = format!("{role}, {}", if on_redis { "Redis" } else { "Raft" });
+        let mut served = Served::start(role, on_redis, lasts).await;
+        let (failed, took) = measure(&name, &mut served, records).await;
+        faults += failed;
+        memory.push(took);
+    }
+    println!("\n| cluster | a node, empty | with all records | at most |\n|---|---|---|---|");
+    for line in memory {
+        println!("{line}");
+    }
+    if faults == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// All rows; gives the number of faults, and what a node took.
+async fn measure(name: &str, served: &mut Served, records: u64) -> (usize, String) {
+    let empty = served.beside(None).await;
+    let mut faults = row(name, "nothing, empty", &empty, empty.p99);
+    let (before, _) = served.memory();
+    served.fill(records).await;
+    let (full, leader) = (served.memory().0, served.leader().await);
+    let full_one = served.beside(None).await;
+    faults += row(name, "nothing", &full_one, empty.p99);
+    for command in served.commands() {
+        let beside = served.beside(Some(command)).await;
+        faults += row(name, command, &beside, empty.p99);
+    }
+    let after = served.leader().await;
+    if leader != after {
+        println!("the leader changed: {leader:?}, {after:?}");
+        faults += 1;
+    }
+    let [before, full, most] = [before, full, served.memory().1].map(|kib| kib >> 10);
+    (faults, format!("| {name} | {before} MiB | {full} MiB | {most} MiB |"))
+}
+
+fn row(name: &str, command: &str, beside: &Beside, empty: Duration) -> usize {
+    let times = beside.p99.as_secs_f64() / empty.as_secs_f64();
+    let (ms, refused) = (beside.p99.as_secs_f64() * 1_000.0, beside.refused.len());
+    let (took, longest) = (beside.lasted.as_secs_f64(), beside.longest.as_secs_f64() * 1_000.0);
+    println!(
+        "| {name} | `{command}` | {took:.1} s | {ms:.1} ms | {times:.1}x | {longest:.0} ms | {refused} |"
+    );
+    for why in beside.refused.iter().chain(&beside.failed) {
+        println!("{why}");
+    }
+    refused + beside.failed.len()
+}

@@ -1,0 +1,72 @@
+//! What is kept, and for how long, where there is room for little.
+#![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use dsync::api::{CacheReply, CacheRequest, CacheStats, Source};
+use dsync_core::cache::op::Key;
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::cache::test_client::{Hand, key, set, set_for};
+
+/// Keys that a node may have.
+const ROOM: usize = 100;
+
+/// One shard of so many keys.
+async fn small() -> Nodes {
+    Nodes::start(false, false, &format!("CACHE_BYTES=16MB\nCACHE_ENTRIES={ROOM}\n")).await
+}
+
+fn names(of: &str, count: usize) -> Vec<Key> {
+    (0..count).map(|n| key(&format!("{of}-{n}"))).collect()
+}
+
+async fn read(hand: &Hand, keys: Vec<Key>) -> Vec<Source> {
+    let reply = hand.ask(CacheRequest::Get { keys, max_stale_ms: None }).await.unwrap();
+    let CacheReply::Read(got) = reply else { panic!("{reply:?}") };
+    got.iter().map(|got| got.from).collect()
+}
+
+async fn stats(hand: &Hand) -> CacheStats {
+    let reply = hand.ask(CacheRequest::Stats).await.unwrap();
+    let CacheReply::Stats(stats) = reply else { panic!("{reply:?}") };
+    *stats
+}
+
+/// Copies whose time is over are used often, and give way to the first that is worth something.
+#[tokio::test]
+async fn what_is_over_makes_room_for_what_lives() {
+    let nodes = small().await;
+    let (writer, reader) = (nodes.at(0), nodes.at(1));
+    let (old, new) = (names("old", ROOM), names("new", ROOM));
+    let mut changes: Vec<_> = old.iter().map(|key| (key.clone(), set_for("x", 2_000))).collect();
+    changes.extend(new.iter().map(|key| (key.clone(), set("y"))));
+    writer.ask(CacheRequest::Do { changes }).await.unwrap();
+    for _ in 0..5 {
+        read(&reader, old.clone()).await;
+    }
+    tokio::time::sleep(Duration::from_millis(2_100)).await;
+    read(&reader, new.clone()).await;
+    let again = read(&reader, new).await;
+    let here = again.iter().filter(|from| **from != Source::Fetched).count();
+    assert!(here > ROOM * 9 / 10, "{here} of {ROOM} are kept: {:?}", stats(&reader).await);
+}
+
+/// A home knows who has a key, and of no other key.
+#[tokio::test]
+async fn a_directory_is_no_larger_than_what_nodes_have() {
+    let nodes = small().await;
+    let reader = nodes.at(1);
+    for some in 0..200 {
+        read(&reader, names(&format!("absent-{some}"), 250)).await;
+    }
+    nodes
+        .cluster
+        .wait_until("the homes to forget what nobody has", async || {
+            let mut entries = 0;
+            for at in 0..3 {
+                entries += stats(&nodes.at(at)).await.directory;
+            }
+            (entries <= 2 * u64::try_from(ROOM).unwrap()).then_some(())
+        })
+        .await;
+}
