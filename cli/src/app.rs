@@ -41,7 +41,7 @@ pub(crate) fn main() -> ExitCode {
     child::inherit_orphans();
     let exit = run::run(cli.command, &ctx).unwrap_or_else(|failure| tell(&failure, &ctx.out));
     if let Exit::Signal(signal) = exit {
-        child::die_of(signal);
+        child::exit_by_signal(signal);
     }
     exit.into()
 }

@@ -29,17 +29,17 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::settings::process_vars;
 
-use self::process_tree::{Family, MARKS};
+use self::process_tree::{MARKS, ProcessTree};
 
 pub(crate) use orphans::inherit_orphans;
-pub(crate) use system::die_of;
+pub(crate) use system::exit_by_signal;
 
 /// Maximum time until a change of the command is noticed that no signal reports.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How to start a command.
 #[derive(Debug)]
-pub(crate) struct How<'a> {
+pub(crate) struct SpawnOptions<'a> {
     /// Environment variables, added last.
     pub(crate) variables: &'a [(&'static str, String)],
     /// Give it a process group of its own.
@@ -57,20 +57,20 @@ pub(crate) struct Child {
     pid: Pid,
     group: bool,
     /// All that it starts.
-    family: RefCell<Family>,
+    tree: RefCell<ProcessTree>,
     out: Output,
     /// Reports that a child has ended or stopped.
     changes: Stream,
     /// The signal that stopped it.
     stopped: Option<Signal>,
     /// The terminal, while the command has it.
-    terminal: Option<terminal::Lent>,
+    terminal: Option<terminal::TerminalGuard>,
     /// What the user was already told.
-    told: Told,
+    warned: Warned,
 }
 
 #[derive(Debug, Default)]
-struct Told {
+struct Warned {
     out_of_reach: bool,
     wants_terminal: bool,
 }
@@ -80,8 +80,8 @@ struct Told {
 /// # Errors
 /// The exit codes of env(1): 127 if the command is not found, 126 if it is not executable, else
 /// 125. After the deadline: 73.
-pub(crate) fn start(command: &[OsString], how: &How<'_>) -> Result<Child> {
-    spawn(prepare(command, how)?, command, how)
+pub(crate) fn start(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Child> {
+    spawn(prepare(command, options)?, command, options)
 }
 
 /// Starts a command with pipes for its stdin and stderr.
@@ -90,37 +90,37 @@ pub(crate) fn start(command: &[OsString], how: &How<'_>) -> Result<Child> {
 /// Those of [`start`].
 pub(crate) fn start_piped(
     command: &[OsString],
-    how: &How<'_>,
+    options: &SpawnOptions<'_>,
 ) -> Result<(Child, ChildStdin, ChildStderr)> {
-    let mut starting = prepare(command, how)?;
+    let mut starting = prepare(command, options)?;
     starting.stdin(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = spawn(starting, command, how)?;
+    let mut child = spawn(starting, command, options)?;
     match (child.process.stdin.take(), child.process.stderr.take()) {
         (Some(stdin), Some(stderr)) => Ok((child, stdin, stderr)),
         _ => Err(run_failed("the command has no pipes".to_owned())),
     }
 }
 
-fn prepare(command: &[OsString], how: &How<'_>) -> Result<Command> {
+fn prepare(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Command> {
     let Some((program, arguments)) = command.split_first() else {
         return Err(Failure::usage("a command is missing after --"));
     };
     let mut starting = Command::new(program);
-    starting.args(arguments).envs(how.variables.iter().map(|(name, value)| (name, value)));
-    if how.group {
+    starting.args(arguments).envs(options.variables.iter().map(|(name, value)| (name, value)));
+    if options.group {
         starting.process_group(0);
     }
-    system::before_exec(&mut starting, how.deadline);
+    system::before_exec(&mut starting, options.deadline);
     Ok(starting)
 }
 
-fn spawn(mut starting: Command, command: &[OsString], how: &How<'_>) -> Result<Child> {
+fn spawn(mut starting: Command, command: &[OsString], options: &SpawnOptions<'_>) -> Result<Child> {
     let program = command.first().map(OsString::as_os_str).unwrap_or_default();
     let changes = signal(SignalKind::child())
         .map_err(|error| run_failed(format!("cannot listen for the end of commands: {error}")))?;
     let is_first = orphans::is_idle();
-    let family = Family::new(is_first && orphans::has_children());
-    starting.env(MARKS, family.marks());
+    let tree = ProcessTree::new(is_first && orphans::has_children());
+    starting.env(MARKS, tree.marks());
     let process = starting.spawn().map_err(|error| cannot_start(program, &error))?;
     let pid = process.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
     let Some(pid) = pid else {
@@ -130,13 +130,13 @@ fn spawn(mut starting: Command, command: &[OsString], how: &How<'_>) -> Result<C
     Ok(Child {
         process,
         pid,
-        group: how.group,
-        family: RefCell::new(family),
-        out: how.out.clone(),
+        group: options.group,
+        tree: RefCell::new(tree),
+        out: options.out.clone(),
         changes,
         stopped: None,
         terminal: None,
-        told: Told::default(),
+        warned: Warned::default(),
     })
 }
 
@@ -162,7 +162,7 @@ impl Child {
             tokio::select! {
                 ended = self.process.wait() => break ended,
                 _ = self.changes.recv() => {}
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         };
         let ended =
@@ -183,8 +183,8 @@ impl Child {
         if self.test() == Err(Errno::PERM) {
             self.tell_out_of_reach();
         }
-        let how = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-        if let Ok(Some(change)) = waitid(WaitId::Pid(self.pid), how) {
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
+        if let Ok(Some(change)) = waitid(WaitId::Pid(self.pid), options) {
             self.stopped = change.stopping_signal().and_then(Signal::from_named_raw);
         }
         let goes_on = match self.stopped {
@@ -203,7 +203,7 @@ impl Child {
         if self.terminal.is_none() {
             self.terminal = terminal::lend(self.pid);
         }
-        if self.terminal.is_none() && !std::mem::replace(&mut self.told.wants_terminal, true) {
+        if self.terminal.is_none() && !std::mem::replace(&mut self.warned.wants_terminal, true) {
             let text = "the command waits for the terminal: bring dsctl to the foreground (fg)";
             self.out.note_aside(text.to_owned());
         }
@@ -223,7 +223,7 @@ impl Child {
     }
 
     fn tell_out_of_reach(&mut self) {
-        if !std::mem::replace(&mut self.told.out_of_reach, true) {
+        if !std::mem::replace(&mut self.warned.out_of_reach, true) {
             self.out.note_aside(
                 "the command runs as another user, so dsctl cannot stop it if its lease is lost: \
                  run `sudo dsctl … -- COMMAND`, not `dsctl … -- sudo COMMAND`"
@@ -272,7 +272,7 @@ impl Child {
     pub(crate) fn kill_rest(&self) {
         if self.group {
             self.kill_group();
-            self.family.borrow_mut().kill(self.pid, orphans::is_alone(self.pid));
+            self.tree.borrow_mut().kill(self.pid, orphans::is_alone(self.pid));
         }
     }
 
@@ -285,7 +285,7 @@ impl Child {
     /// Looks at the processes of the command while their parents still lead to them.
     fn note_family(&self) {
         if self.group && !orphans::is_alone(self.pid) {
-            self.family.borrow_mut().find(self.pid, false);
+            self.tree.borrow_mut().find(self.pid, false);
         }
     }
 
@@ -301,7 +301,7 @@ impl Child {
 
     /// Whether it runs as another user, and was not stopped by any signal.
     pub(crate) fn is_out_of_reach(&self) -> bool {
-        self.told.out_of_reach
+        self.warned.out_of_reach
     }
 
     /// Kills the command and all that it has started, and says so if somebody there cannot be killed.
@@ -380,7 +380,7 @@ mod tests {
     fn begin(words: &[&str], variables: &[(&'static str, String)]) -> Result<Child> {
         let command: Vec<_> = words.iter().map(OsString::from).collect();
         let out = Output::new(Format::Table, Style::default());
-        start(&command, &How { variables, group: true, deadline: None, out: &out })
+        start(&command, &SpawnOptions { variables, group: true, deadline: None, out: &out })
     }
 
     #[tokio::test]
@@ -453,8 +453,9 @@ mod tests {
         let file = folder.path().join("ran");
         let command = vec![OsString::from("touch"), file.clone().into_os_string()];
         let out = Output::new(Format::Table, Style::default());
-        let how = How { variables: &[], group: true, deadline: Some(LOOK), out: &out };
-        assert_eq!(start(&command, &how).unwrap_err().exit.number(), 73);
+        let options =
+            SpawnOptions { variables: &[], group: true, deadline: Some(POLL_INTERVAL), out: &out };
+        assert_eq!(start(&command, &options).unwrap_err().exit.number(), 73);
         assert!(!file.exists());
     }
 

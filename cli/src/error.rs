@@ -31,7 +31,7 @@ pub(crate) struct Failure {
 }
 
 /// Hint for a request with an unknown outcome that cannot be repeated by its id.
-const LOOK_FIRST: &str = "check whether it took effect before you repeat it";
+const CHECK_FIRST_HINT: &str = "check whether it took effect before you repeat it";
 
 /// Result of a command.
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
@@ -150,7 +150,7 @@ impl Failure {
     pub(crate) fn once_only(mut self) -> Self {
         if self.fault.effect == Effect::Unknown {
             self.request_id = None;
-            self.fault.hint = Some(LOOK_FIRST.to_owned());
+            self.fault.hint = Some(CHECK_FIRST_HINT.to_owned());
         }
         self
     }
@@ -235,7 +235,7 @@ mod tests {
         let once = unknown.once_only();
         let lines = once.lines().join("\n");
         assert!(!lines.contains("--request-id") && !lines.contains("hint: repeat"), "{lines}");
-        assert!(lines.contains("outcome: unknown") && lines.contains(LOOK_FIRST), "{lines}");
+        assert!(lines.contains("outcome: unknown") && lines.contains(CHECK_FIRST_HINT), "{lines}");
         assert_eq!(once.document()["error"]["request_id"], Value::Null);
         let none = Failure::from(Fault::unavailable("no leader")).of_request(0xabc).once_only();
         assert_eq!(none.request_id, NonZero::new(0xabc));

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::admin_latency::{Beside, Served};
+use dsync_tests::admin_latency::{LatencyRig, WriteLatencies};
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> ExitCode {
@@ -36,7 +36,7 @@ async fn main() -> ExitCode {
             continue;
         }
         let name = format!("{role}, {}", if on_redis { "Redis" } else { "Raft" });
-        let mut served = Served::start(role, on_redis, lasts).await;
+        let mut served = LatencyRig::start(role, on_redis, lasts).await;
         let (failed, took) = measure(&name, &mut served, records).await;
         faults += failed;
         memory.push(took);
@@ -49,7 +49,7 @@ async fn main() -> ExitCode {
 }
 
 /// All rows; gives the number of faults, and what a node took.
-async fn measure(name: &str, served: &mut Served, records: u64) -> (usize, String) {
+async fn measure(name: &str, served: &mut LatencyRig, records: u64) -> (usize, String) {
     let empty = served.beside(None).await;
     let mut faults = row(name, "nothing, empty", &empty, empty.p99);
     let (before, _) = served.memory();
@@ -70,7 +70,7 @@ async fn measure(name: &str, served: &mut Served, records: u64) -> (usize, Strin
     (faults, format!("| {name} | {before} MiB | {full} MiB | {most} MiB |"))
 }
 
-fn row(name: &str, command: &str, beside: &Beside, empty: Duration) -> usize {
+fn row(name: &str, command: &str, beside: &WriteLatencies, empty: Duration) -> usize {
     let times = beside.p99.as_secs_f64() / empty.as_secs_f64();
     let (ms, refused) = (beside.p99.as_secs_f64() * 1_000.0, beside.refused.len());
     let (took, longest) = (beside.lasted.as_secs_f64(), beside.longest.as_secs_f64() * 1_000.0);

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use dsync_core::cache::op::{Action, Bytes, Condition, Value};
-use dsync_tests::cache::Hand;
+use dsync_tests::cache::CacheTestClient;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::node::http_get;
 use tokio::time::{Instant, sleep};
@@ -110,9 +110,9 @@ async fn idle(seconds: usize) {
     for number in 0..100 {
         let key = format!("idle/{number}");
         for node in 0..3 {
-            let hand: Hand = nodes.at(node);
-            hand.set(&key, "x").await.expect("it is set");
-            hand.get(&key).await.expect("it is read");
+            let client: CacheTestClient = nodes.at(node);
+            client.set(&key, "x").await.expect("it is set");
+            client.get(&key).await.expect("it is read");
         }
     }
     sleep(Duration::from_secs(3)).await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
 use dsync::net::{Net, TcpNetwork};
-use dsync::preamble::{Hail, Plane};
+use dsync::preamble::{ClientHello, Plane};
 use dsync::secure::ClusterSecret;
 use dsync::{CallOptions, Client, NodeConnection};
 use dsync_core::access::Right;
@@ -225,12 +225,12 @@ async fn connect(times: u64) {
         }
         let cluster = Cluster::start_plan(Plan { size: 1, lines, ..Plan::default() }).await;
         let token = net.token().map(|token| token.expose().to_owned());
-        let hail = Hail { auth: token, ..hail(Plane::Client) };
+        let hello = ClientHello { auth: token, ..hail(Plane::Client) };
         let (address, limit) = (cluster.endpoints(), Duration::from_secs(5));
         let mut took = Vec::new();
         for _ in 0..times {
             let begin = Instant::now();
-            let made = NodeConnection::open(&net, &address, &hail, limit);
+            let made = NodeConnection::open(&net, &address, &hello, limit);
             drop(made.await.expect("the node lets this client in"));
             took.push(begin.elapsed());
         }

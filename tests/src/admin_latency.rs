@@ -13,7 +13,7 @@ use dsync_core::queue::Command;
 use futures::StreamExt;
 use tokio::time::{Instant, sleep};
 
-use crate::jobs::Hand;
+use crate::jobs::QueueTestClient;
 use crate::jobs::test_client::receipts;
 use crate::process::redis::{Redis, RedisPlan};
 use crate::process::stats::Usage;
@@ -89,7 +89,7 @@ fn is_done_once(command: &str) -> bool {
 
 /// Three nodes of a role, and who writes to them.
 #[derive(Debug)]
-pub struct Served {
+pub struct LatencyRig {
     role: Role,
     cluster: Cluster,
     redis: Option<Redis>,
@@ -100,7 +100,7 @@ pub struct Served {
 
 /// What became of the small writes while a command was carried out.
 #[derive(Debug, Clone, Default)]
-pub struct Beside {
+pub struct WriteLatencies {
     /// What 99 of 100 took at most.
     pub p99: Duration,
     /// What the slowest took.
@@ -113,7 +113,7 @@ pub struct Beside {
     pub failed: Vec<String>,
 }
 
-impl Served {
+impl LatencyRig {
     /// Starts the nodes. A command that can be is run again and again for so long, and once at least.
     pub async fn start(role: Role, on_redis: bool, lasts: Duration) -> Self {
         let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
@@ -157,7 +157,7 @@ impl Served {
     }
 
     /// The small writes while that command is run.
-    pub async fn beside(&self, command: Option<&str>) -> Beside {
+    pub async fn beside(&self, command: Option<&str>) -> WriteLatencies {
         let stop = Arc::new(AtomicBool::new(false));
         let writers: Vec<_> = (0..WRITERS)
             .map(|number| {
@@ -166,7 +166,7 @@ impl Served {
             })
             .collect();
         let begun = Instant::now();
-        let mut beside = Beside::default();
+        let mut beside = WriteLatencies::default();
         if let Some(command) = command {
             let mut runs = 0;
             loop {
@@ -249,10 +249,10 @@ impl Served {
 
 /// Sends so many thousands of jobs to the dead letters.
 async fn bury(client: &Client, queue: &str, thousands: u64) {
-    let hand = Hand::new(client.clone(), queue);
+    let user = QueueTestClient::new(client.clone(), queue);
     for _ in 0..thousands {
-        let receipts = receipts(&hand.pop(1_000, Duration::from_secs(60), Duration::ZERO).await);
-        hand.settle(Command::Reject { receipts, error: "it failed".to_owned() }).await;
+        let receipts = receipts(&user.pop(1_000, Duration::from_secs(60), Duration::ZERO).await);
+        user.settle(Command::Reject { receipts, error: "it failed".to_owned() }).await;
     }
 }
 

@@ -46,7 +46,7 @@ fn purged_past(view: &RaftStatus, index: u64) {
 }
 
 /// What a watcher, the holders and the next ones see of a node that leads after a snapshot.
-async fn serves(client: &Client, watched: u64, held: &[holdings::Picture]) {
+async fn serves(client: &Client, watched: u64, held: &[holdings::LockSummary]) {
     assert_eq!(picture(client).await, held, "holders, tokens and waiters");
     let (_, next, gap) = events(client, watched).await;
     assert!(gap, "events up to the snapshot are not known here");

@@ -21,7 +21,7 @@ use dsd::raft::{
 use dsd::telemetry::Metrics;
 use dsync_core::config::{LimitsConfig, Timers};
 use dsync_core::format::Format;
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, Role};
 use parking_lot::Mutex;
@@ -52,7 +52,7 @@ impl Machine for Stock {
     /// The time, the count and what was taken.
     type State = (u64, i64, i64);
 
-    fn apply(&mut self, at: At, command: Command) -> i64 {
+    fn apply(&mut self, at: LogPosition, command: Command) -> i64 {
         self.now_ms = at.t_ms;
         match command {
             Command::Change(by) => self.count += by,
@@ -88,7 +88,7 @@ impl Machine for Stock {
         Ok((now_ms, count, taken))
     }
 
-    fn read_backup(&self, _: At, _: u64) -> Read<Self::State> {
+    fn read_backup(&self, _: LogPosition, _: u64) -> Read<Self::State> {
         let format = self.format;
         Box::new(move |bytes| {
             // A backup of a later format must not come in before that is in force.

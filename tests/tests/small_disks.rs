@@ -11,7 +11,7 @@ use std::time::Duration;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::jobs::{Hand, Load, Mix};
+use dsync_tests::jobs::{Load, Mix, QueueTestClient};
 use dsync_tests::process::{Cluster, Plan};
 use tokio::time::{Instant, sleep};
 
@@ -30,7 +30,7 @@ fn mount(data_dir: &Path) {
 }
 
 /// Pushes and takes out what fills the log: its snapshots follow each other within seconds.
-async fn fill(hand: Hand, stop: Arc<AtomicBool>) {
+async fn fill(client: QueueTestClient, stop: Arc<AtomicBool>) {
     let large = vec![7_u8; 250_000];
     let pause = Duration::from_millis(20);
     for round in 0.. {
@@ -39,16 +39,16 @@ async fn fill(hand: Hand, stop: Arc<AtomicBool>) {
         }
         let jobs = (0..3).map(|n| job(&format!("{round}-{n}"), large.clone())).collect();
         let push = dsync_core::queue::Command::Push { jobs };
-        let pop = Hand::pop_command(rand::random(), 3, Duration::from_secs(30), false);
+        let pop = QueueTestClient::pop_command(rand::random(), 3, Duration::from_secs(30), false);
         // Whatever came of it: this is weight, and another queue is judged.
-        if hand.try_do(push, Duration::ZERO, None).await.is_err() {
+        if client.try_do(push, Duration::ZERO, None).await.is_err() {
             sleep(pause).await;
         }
         if let Ok((dsync_core::queue::Outcome::Popped(popped), _)) =
-            hand.try_do(pop, Duration::ZERO, None).await
+            client.try_do(pop, Duration::ZERO, None).await
         {
             let ack = dsync_core::queue::Command::Ack { receipts: receipts(&popped.jobs) };
-            drop(hand.try_do(ack, Duration::ZERO, None).await);
+            drop(client.try_do(ack, Duration::ZERO, None).await);
         }
     }
 }
@@ -95,8 +95,10 @@ async fn nodes_killed_while_they_write_snapshots_lose_no_job() {
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     let stop = Arc::<AtomicBool>::default();
-    let weight = (0..2).map(|n| Hand::new(cluster.client("weight"), &format!("weight-{n}")));
-    let weight: Vec<_> = weight.map(|hand| tokio::spawn(fill(hand, Arc::clone(&stop)))).collect();
+    let weight =
+        (0..2).map(|n| QueueTestClient::new(cluster.client("weight"), &format!("weight-{n}")));
+    let weight: Vec<_> =
+        weight.map(|client| tokio::spawn(fill(client, Arc::clone(&stop)))).collect();
     let queue = Name::parse("queue", "judged").unwrap();
     let pause = Duration::from_millis(100);
     let mix = Mix { producers: 2, consumers: 3, jobs: 500, rough: true, pause };

@@ -51,7 +51,7 @@ fn refused(ctx: &Ctx, endpoint: &str, head: &str, body: &str) -> Failure {
 }
 
 async fn ask(ctx: &Ctx, endpoint: &str) -> std::result::Result<String, String> {
-    let words = |error: std::io::Error| dsync::secure::Trouble::explain(&error);
+    let words = |error: std::io::Error| dsync::secure::TlsError::explain(&error);
     let mut stream = ctx.net().connect(endpoint, EACH).await.map_err(words)?;
     stream.write_all(REQUEST).await.map_err(words)?;
     stream.flush().await.map_err(words)?;

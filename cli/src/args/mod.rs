@@ -24,7 +24,7 @@ use crate::raft::args::Raft;
 use crate::top::args::Top;
 
 use self::global::Global;
-use self::settings_scope::Needs;
+use self::settings_scope::SettingsScope;
 
 /// Locks, job queues and a coherent cache: the command-line client
 #[derive(Debug, Parser)]
@@ -155,7 +155,7 @@ impl Command {
     }
 
     /// What the command needs to know to reach the cluster.
-    pub(crate) fn needs(&self) -> Needs {
+    pub(crate) fn needs(&self) -> SettingsScope {
         match self {
             Self::Lock(_)
             | Self::Queue(_)
@@ -171,9 +171,9 @@ impl Command {
             | Self::Debug(_)
             | Self::Bench(_)
             // Uses the secret of the node on this machine.
-            | Self::Context(Context::Export { .. }) => Needs::Cluster,
-            Self::Context(Context::Add(_) | Context::Import { .. }) => Needs::Named,
-            Self::Token(Token::Revoke { .. }) => Needs::Perhaps,
+            | Self::Context(Context::Export { .. }) => SettingsScope::Cluster,
+            Self::Context(Context::Add(_) | Context::Import { .. }) => SettingsScope::Named,
+            Self::Token(Token::Revoke { .. }) => SettingsScope::Perhaps,
             Self::Context(_)
             | Self::Init(_)
             | Self::Token(_)
@@ -186,7 +186,7 @@ impl Command {
             | Self::Completion(_)
             | Self::Man(_)
             | Self::Version
-            | Self::Help(_) => Needs::None,
+            | Self::Help(_) => SettingsScope::None,
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::signals::{Signals, interrupted};
 
 use super::args::BenchCache;
 use super::counters::Report;
-use super::{Ctx, FAREWELL, Measured, spread};
+use super::{CLEANUP_TIMEOUT, Ctx, Measured, spread};
 
 /// Keys that are set with one request before the measurement.
 const AT_ONCE: u32 = 1_000;
@@ -72,7 +72,7 @@ pub(super) async fn run(args: &BenchCache, ctx: &Ctx) -> Result<Report> {
         return Err(failure);
     }
 
-    let measured = Measured::begin(args.run, FAREWELL);
+    let measured = Measured::begin(args.run, CLEANUP_TIMEOUT);
     let loops: FuturesUnordered<_> = (0..args.clients)
         .zip(clients.iter().cycle())
         .map(|(_, client)| measured.repeat(async || plan.request(client).await.map_err(fault_of)))
@@ -82,7 +82,7 @@ pub(super) async fn run(args: &BenchCache, ctx: &Ctx) -> Result<Report> {
     measured.give_up(left);
     plan.clean_up(first, ctx, &mut signals).await;
     let report =
-        measured.tally.borrow().report("cache", args.clients, args.run.connections, elapsed);
+        measured.counters.borrow().report("cache", args.clients, args.run.connections, elapsed);
     Ok(Report { interrupted, ..report })
 }
 

@@ -36,14 +36,14 @@ pub(crate) struct Report {
 
 /// Latencies and errors of one measurement.
 #[derive(Debug)]
-pub(super) struct Tally {
+pub(super) struct Counters {
     /// Always `Some`, because the bounds are valid.
     latencies: Option<Histogram<u64>>,
     errors: u64,
     error: Option<String>,
 }
 
-impl Tally {
+impl Counters {
     /// An empty count.
     pub(super) fn new() -> Self {
         Self {
@@ -115,13 +115,13 @@ mod tests {
 
     #[test]
     fn quantiles_and_rate_come_from_what_was_counted() {
-        let mut tally = Tally::new();
+        let mut counters = Counters::new();
         for ms in 1..=100 {
-            tally.operation(Duration::from_millis(ms));
+            counters.operation(Duration::from_millis(ms));
         }
-        tally.error(&Fault::unavailable("first"));
-        tally.error(&Fault::unavailable("second"));
-        let report = tally.report("lock", 4, 2, Duration::from_secs(2));
+        counters.error(&Fault::unavailable("first"));
+        counters.error(&Fault::unavailable("second"));
+        let report = counters.report("lock", 4, 2, Duration::from_secs(2));
         assert!((report.rate - 50.0).abs() < 1e-9);
         assert!((report.p50_ms - 50.0).abs() < 0.1, "{}", report.p50_ms);
         assert!((report.p99_ms - 99.0).abs() < 0.1, "{}", report.p99_ms);

@@ -28,12 +28,12 @@ use crate::output::{human, progress};
 use crate::signals::{Signals, exit_of, interrupted};
 
 use self::args::{Bench, BenchLock, BenchRun, Slo};
-use self::counters::{Report, Tally};
+use self::counters::{Counters, Report};
 
 /// Sessions that are opened or closed at the same time.
 const TOGETHER: usize = 256;
 /// How long the end waits for the answer of a last operation, or for the close of a session.
-const FAREWELL: Duration = Duration::from_secs(1);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a subcommand.
 pub(super) async fn run(verb: Bench, ctx: &Ctx) -> Result<Exit> {
@@ -61,7 +61,7 @@ pub(super) async fn run(verb: Bench, ctx: &Ctx) -> Result<Exit> {
 /// A measurement.
 struct Measured {
     run: BenchRun,
-    tally: RefCell<Tally>,
+    counters: RefCell<Counters>,
     /// Only operations that end between these two times are counted.
     from: Instant,
     until: Instant,
@@ -74,7 +74,7 @@ impl Measured {
     fn begin(run: BenchRun, grace: Duration) -> Self {
         let from = Instant::now() + run.warmup;
         let until = from + run.duration;
-        Self { run, tally: RefCell::new(Tally::new()), from, until, grace }
+        Self { run, counters: RefCell::new(Counters::new()), from, until, grace }
     }
 
     /// One client: starts an operation after the other until the time is over. Each returns how often it counts.
@@ -88,12 +88,12 @@ impl Measured {
             let ended = Instant::now();
             match result {
                 Ok(count) if ended >= self.from && ended <= self.until => {
-                    let mut tally = self.tally.borrow_mut();
-                    (0..count).for_each(|_| tally.operation(ended - begun));
+                    let mut counters = self.counters.borrow_mut();
+                    (0..count).for_each(|_| counters.operation(ended - begun));
                 }
                 Ok(_) => {}
                 Err(fault) => {
-                    self.tally.borrow_mut().error(&fault);
+                    self.counters.borrow_mut().error(&fault);
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             }
@@ -102,9 +102,9 @@ impl Measured {
 
     /// Counts clients whose last request was not answered in time.
     fn give_up(&self, clients: usize) {
-        let mut tally = self.tally.borrow_mut();
+        let mut counters = self.counters.borrow_mut();
         for _ in 0..clients {
-            tally.error(&Fault::new(Code::Timeout, "no answer when the benchmark ended"));
+            counters.error(&Fault::new(Code::Timeout, "no answer when the benchmark ended"));
         }
     }
 
@@ -127,8 +127,8 @@ impl Measured {
                 now = tick.tick() => {
                     let gone = (now + warmup).saturating_duration_since(self.from);
                     bar.set_position(human::millis(gone));
-                    let tally = self.tally.borrow();
-                    let (done, errors) = (tally.operations(), tally.errors());
+                    let counters = self.counters.borrow();
+                    let (done, errors) = (counters.operations(), counters.errors());
                     bar.set_message(format!("{done} {what}, {errors} errors"));
                 }
                 () = tokio::time::sleep_until(self.until + self.grace) => break loops.len(),
@@ -310,13 +310,13 @@ async fn close_all(workers: Vec<Worker>, ctx: &Ctx, signals: &mut Signals) {
     let mut left = workers.len();
     let mut closing =
         futures::stream::iter(workers.into_iter().map(Worker::close)).buffer_unordered(TOGETHER);
-    let mut until = Instant::now() + FAREWELL;
+    let mut until = Instant::now() + CLEANUP_TIMEOUT;
     loop {
         tokio::select! {
             closed = closing.next() => match closed {
                 Some(true) => {
                     left -= 1;
-                    until = Instant::now() + FAREWELL;
+                    until = Instant::now() + CLEANUP_TIMEOUT;
                 }
                 Some(false) => {}
                 None => break,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
-use dsync_core::lock::{Command, Grant, Lookup, Mode, Outcome, Policy, RequestKey, Want};
+use dsync_core::lock::{Command, Grant, LockSpec, Lookup, Mode, Outcome, Policy, RequestKey};
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
 use futures::stream::FuturesUnordered;
@@ -15,7 +15,7 @@ use crate::signals::Signals;
 
 use super::args::BenchLock;
 use super::counters::Report;
-use super::{Ctx, FAREWELL, Measured, Worker, call, close_all, open_all};
+use super::{CLEANUP_TIMEOUT, Ctx, Measured, Worker, call, close_all, open_all};
 
 /// Maximum wait of one long poll.
 const SLICE: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ pub(super) async fn run(args: &BenchLock, ctx: &Ctx) -> Result<Report> {
 
     let plan = Plan { owner: ctx.settings.owner(None)?, ttl: args.ttl, contended: args.contended };
     let run_id = rand::random::<u32>();
-    let measured = Measured::begin(args.run, FAREWELL);
+    let measured = Measured::begin(args.run, CLEANUP_TIMEOUT);
     let loops = FuturesUnordered::new();
     for (at, worker) in workers.iter().cloned().enumerate() {
         let number = if args.contended { 0 } else { at };
@@ -51,7 +51,8 @@ pub(super) async fn run(args: &BenchLock, ctx: &Ctx) -> Result<Report> {
     measured.give_up(if args.contended { 0 } else { left });
     close_all(workers, ctx, &mut signals).await;
     let what = if args.contended { "lock-contended" } else { "lock" };
-    let report = measured.tally.borrow().report(what, args.clients, args.run.connections, elapsed);
+    let report =
+        measured.counters.borrow().report(what, args.clients, args.run.connections, elapsed);
     Ok(Report { interrupted, ..report })
 }
 
@@ -73,7 +74,7 @@ async fn work(mut worker: Worker, lock: Name, plan: &Plan, measured: &Measured) 
 async fn pair(worker: &mut Worker, lock: &Name, plan: &Plan) -> std::result::Result<(), Fault> {
     let wait = if plan.contended { WAIT } else { Duration::ZERO };
     let command = Command::Acquire {
-        wants: vec![Want { lock: lock.clone(), mode: Mode::Exclusive }],
+        wants: vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }],
         owner: plan.owner.clone(),
         wait_ms: human::millis(wait),
         policy: Policy::Detect,

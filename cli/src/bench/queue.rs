@@ -18,7 +18,7 @@ use crate::signals::Signals;
 
 use super::args::BenchQueue;
 use super::counters::Report;
-use super::{Ctx, FAREWELL, Measured, spread};
+use super::{CLEANUP_TIMEOUT, Ctx, Measured, spread};
 
 /// Maximum wait for a job when other clients were faster.
 const WAIT: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ pub(super) async fn run(args: &BenchQueue, ctx: &Ctx) -> Result<Report> {
     let Some(first) = clients.first() else { return Err(Failure::usage("no connections")) };
     plan.change(first, Command::Resume).await.map_err(Failure::from)?;
 
-    let measured = Measured::begin(args.run, WAIT + FAREWELL);
+    let measured = Measured::begin(args.run, WAIT + CLEANUP_TIMEOUT);
     let loops: FuturesUnordered<_> = (0..args.clients)
         .zip(clients.iter().cycle())
         .map(|(_, client)| measured.repeat(async || plan.cycle(client).await))
@@ -59,7 +59,7 @@ pub(super) async fn run(args: &BenchQueue, ctx: &Ctx) -> Result<Report> {
     measured.give_up(left);
     clean_up(ctx, &plan, first).await;
     let report =
-        measured.tally.borrow().report("queue", args.clients, args.run.connections, elapsed);
+        measured.counters.borrow().report("queue", args.clients, args.run.connections, elapsed);
     Ok(Report { interrupted, ..report })
 }
 
@@ -70,7 +70,8 @@ fn check(plan: &Plan) -> Result<()> {
 
 /// Deletes the queue.
 async fn clean_up(ctx: &Ctx, plan: &Plan, client: &Client) {
-    let purged = tokio::time::timeout(2 * FAREWELL, plan.change(client, Command::Delete)).await;
+    let purged =
+        tokio::time::timeout(2 * CLEANUP_TIMEOUT, plan.change(client, Command::Delete)).await;
     if !matches!(purged, Ok(Ok(_))) {
         ctx.out.note(&format!("{} could not be removed; `dsctl queue delete` does it", plan.queue));
     }

@@ -11,7 +11,7 @@ use crate::signals::Signals;
 
 use super::args::{BenchLock, BenchRun};
 use super::counters::Report;
-use super::{Ctx, FAREWELL, Measured, Worker, close_all, open_all};
+use super::{CLEANUP_TIMEOUT, Ctx, Measured, Worker, close_all, open_all};
 
 /// Keeps sessions alive for a while. An operation is one keep-alive.
 pub(super) async fn run(args: &BenchLock, count: u32, ctx: &Ctx) -> Result<Report> {
@@ -22,7 +22,7 @@ pub(super) async fn run(args: &BenchLock, count: u32, ctx: &Ctx) -> Result<Repor
     ctx.out.detail(&format!("{count} sessions are open"));
 
     let run = BenchRun { warmup: Duration::ZERO, ..args.run };
-    let measured = Measured::begin(run, FAREWELL);
+    let measured = Measured::begin(run, CLEANUP_TIMEOUT);
     let period = args.ttl / 3;
     let loops = FuturesUnordered::new();
     for (at, worker) in workers.iter().cloned().enumerate() {
@@ -35,7 +35,8 @@ pub(super) async fn run(args: &BenchLock, count: u32, ctx: &Ctx) -> Result<Repor
     let interrupted = signals.ended_by();
     measured.give_up(left);
     close_all(workers, ctx, &mut signals).await;
-    let report = measured.tally.borrow().report("sessions", count, args.run.connections, elapsed);
+    let report =
+        measured.counters.borrow().report("sessions", count, args.run.connections, elapsed);
     Ok(Report { interrupted, ..report })
 }
 
@@ -50,8 +51,8 @@ async fn live(worker: Worker, first: Instant, period: Duration, measured: &Measu
         let sent = Instant::now();
         let result = worker.keep_alive().await;
         match result {
-            Ok(()) => measured.tally.borrow_mut().operation(sent.elapsed()),
-            Err(fault) => measured.tally.borrow_mut().error(&fault),
+            Ok(()) => measured.counters.borrow_mut().operation(sent.elapsed()),
+            Err(fault) => measured.counters.borrow_mut().error(&fault),
         }
         next += period;
     }

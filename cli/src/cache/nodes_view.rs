@@ -4,7 +4,7 @@ use dsync::cache::{CacheStats, Inspected, Key, LineView, LostKey, ViewReport};
 use dsync::documents::cache as document;
 use serde_json::Value;
 
-use crate::output::view::{Mood, listed};
+use crate::output::view::{Severity, listed};
 use crate::output::{Cell, Table, View, human};
 use crate::survey::NodeReply;
 
@@ -29,9 +29,9 @@ pub(crate) fn inspected(key: &Key, seen: &Inspected) -> View {
 
 fn line_state(line: Result<&LineView, &String>) -> Cell {
     match line.map(|line| (line.lapsed, line.state.as_str())) {
-        Err(why) => Cell::State(format!("down: {why}"), Mood::Bad),
-        Ok((true, state)) => Cell::State(format!("{state}, expired"), Mood::Bad),
-        Ok((false, state @ ("S" | "E" | "M"))) => Cell::State(state.to_owned(), Mood::Good),
+        Err(why) => Cell::State(format!("down: {why}"), Severity::Bad),
+        Ok((true, state)) => Cell::State(format!("{state}, expired"), Severity::Bad),
+        Ok((false, state @ ("S" | "E" | "M"))) => Cell::State(state.to_owned(), Severity::Good),
         Ok((false, state)) => Cell::text(state),
     }
 }
@@ -79,8 +79,9 @@ pub(crate) fn stats(said: &[NodeReply<CacheStats>], rates: Option<&Rates>) -> Vi
 }
 
 pub(crate) fn up<T>(one: &NodeReply<T>) -> Cell {
-    let (state, mood) = if one.answer.is_ok() { ("up", Mood::Good) } else { ("down", Mood::Bad) };
-    Cell::State(state.to_owned(), mood)
+    let (state, severity) =
+        if one.answer.is_ok() { ("up", Severity::Good) } else { ("down", Severity::Bad) };
+    Cell::State(state.to_owned(), severity)
 }
 
 /// Adds every node that did not answer, with the reason.
@@ -120,7 +121,7 @@ pub(crate) fn members(view: &ViewReport) -> View {
             Cell::None,
             Cell::None,
             Cell::Number(0),
-            Cell::State(words.to_owned(), if back { Mood::Plain } else { Mood::Bad }),
+            Cell::State(words.to_owned(), if back { Severity::Plain } else { Severity::Bad }),
         ]);
     }
     let words = match view.epoch {

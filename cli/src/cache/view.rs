@@ -1,9 +1,9 @@
 //! Results about keys: values, changes, lists.
 
-use dsync::cache::{Changed, Key, KeyView, Read, Selector, Source, Sum};
+use dsync::cache::{Changed, IncrementResult, Key, KeyView, Read, Selector, Source};
 use dsync::documents::cache as document;
 
-use crate::output::view::Mood;
+use crate::output::view::Severity;
 use crate::output::{Cell, Table, View, human};
 use crate::queue::view::payload_cell;
 
@@ -27,7 +27,7 @@ pub(crate) fn read(key: &Key, read: &Read) -> View {
 pub(crate) fn read_many(keys: &[Key], read: &[Read]) -> View {
     let state = |read: &Read| match read.value {
         Some(_) => state_cell(read.source),
-        None => Cell::State("missing".to_owned(), Mood::Bad),
+        None => Cell::State("missing".to_owned(), Severity::Bad),
     };
     let document = document::read_many(keys, read);
     let table = Table::of(document.records(), "KEY:key,VALUE,VERSION:version,STATE,TTL:ttl_ms")
@@ -40,7 +40,7 @@ pub(crate) fn read_many(keys: &[Key], read: &[Read]) -> View {
 fn state_cell(source: Source) -> Cell {
     match source {
         Source::Stale(ms) => {
-            Cell::State(format!("{} ({} old)", source.as_str(), human::ms(ms)), Mood::Bad)
+            Cell::State(format!("{} ({} old)", source.as_str(), human::ms(ms)), Severity::Bad)
         }
         Source::Shared
         | Source::Exclusive
@@ -68,7 +68,7 @@ pub(crate) fn set(key: &Key, changed: &Changed) -> View {
 }
 
 /// Of `cache incr`.
-pub(crate) fn sum(key: &Key, sum: &Sum) -> View {
+pub(crate) fn sum(key: &Key, sum: &IncrementResult) -> View {
     View::from(document::sum(key, sum))
         .columns("KEY:key,NUMBER:number,VERSION:version,SERVED BY:served_by")
         .named("number")
@@ -77,12 +77,12 @@ pub(crate) fn sum(key: &Key, sum: &Sum) -> View {
 /// The result of `cache mset` and `cache del`.
 pub(crate) fn fates(kind: &'static str, item: &'static str, fates: &[(&Key, KeyOutcome)]) -> View {
     let result = |(_, fate): &(&Key, KeyOutcome)| {
-        let mood = match fate.result {
-            "set" | "deleted" => Mood::Good,
-            "missing" => Mood::Plain,
-            _ => Mood::Bad,
+        let severity = match fate.result {
+            "set" | "deleted" => Severity::Good,
+            "missing" => Severity::Plain,
+            _ => Severity::Bad,
         };
-        Cell::State(fate.result.to_owned(), mood)
+        Cell::State(fate.result.to_owned(), severity)
     };
     let document = document::outcomes(kind, item, fates);
     let columns = match (

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dsync::cache::{
-    Bytes, CacheStats, Changed, Inspected, Key, KeyView, LineView, LostKey, Read, Selector, Source,
-    Sum, Tag, ViewMember, ViewReport,
+    Bytes, CacheStats, Changed, IncrementResult, Inspected, Key, KeyView, LineView, LostKey, Read,
+    Selector, Source, Tag, ViewMember, ViewReport,
 };
 use dsync_core::Fault;
 use dsync_core::cache::command::Size;
@@ -72,7 +72,7 @@ fn changes() {
     let served_by = || "cache-node-2".to_owned();
     let changed = Changed { version: LARGE, served_by: served_by() };
     record("cache-set", &cache::set(&key("user/17"), &changed));
-    let sum = Sum { number: i64::MIN, version: 3, served_by: served_by() };
+    let sum = IncrementResult { number: i64::MIN, version: 3, served_by: served_by() };
     record("cache-incr", &cache::sum(&key("visits"), &sum));
     let (a, b, c) = (key("a"), key("b"), key("c"));
     let fate = |result, version| KeyOutcome { result, version, error: None };

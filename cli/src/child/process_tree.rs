@@ -28,14 +28,14 @@ struct Process {
 
 /// How the processes of one command are recognized.
 #[derive(Debug)]
-pub(super) struct Family {
+pub(super) struct ProcessTree {
     mark: String,
     groups: BTreeSet<i32>,
     /// What was below dsctl before the command, such as the `tee` of `> >(tee log)`.
     before: BTreeSet<i32>,
 }
 
-impl Family {
+impl ProcessTree {
     /// For a command that is about to start. `has_others`: dsctl has children that are no commands.
     pub(super) fn new(has_others: bool) -> Self {
         let all = if has_others { processes() } else { Vec::new() };

@@ -72,7 +72,7 @@ pub(super) fn ended_child() -> Option<Pid> {
 /// Ends this process by a signal, as timeout(1) does after its command: a shell stops a loop only
 /// if the program *died* of Ctrl-C. Returns if that is not possible, such as in the first process
 /// of a container.
-pub(crate) fn die_of(signal: u8) {
+pub(crate) fn exit_by_signal(signal: u8) {
     let signal = i32::from(signal);
     // The command may have written a core dump; a second one would not help.
     let none = Rlimit { current: Some(0), maximum: Some(0) };

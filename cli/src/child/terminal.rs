@@ -9,7 +9,7 @@ use super::system::give_terminal;
 
 /// The terminal while a command has it. It comes back when this is dropped.
 #[derive(Debug)]
-pub(super) struct Lent {
+pub(super) struct TerminalGuard {
     tty: File,
     to: Pid,
 }
@@ -26,13 +26,13 @@ pub(super) fn is_own() -> bool {
 }
 
 /// Lends the terminal to a process group, if it belongs to the one of dsctl.
-pub(super) fn lend(to: Pid) -> Option<Lent> {
+pub(super) fn lend(to: Pid) -> Option<TerminalGuard> {
     let tty = own()?;
     give_terminal(&tty, to).ok()?;
-    Some(Lent { tty, to })
+    Some(TerminalGuard { tty, to })
 }
 
-impl Drop for Lent {
+impl Drop for TerminalGuard {
     fn drop(&mut self) {
         // A shell may have taken it meanwhile.
         let now = tcgetpgrp(&self.tty);

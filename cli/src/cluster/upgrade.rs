@@ -8,7 +8,7 @@ use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::survey::NodeReply;
 use crate::survey::route::NodeRoute;
-use crate::survey::upgrade::{Told, upgrades};
+use crate::survey::upgrade::{UpgradeReport, upgrades};
 
 use super::args::Upgrade;
 use super::upgrade_view::Pending;
@@ -65,7 +65,7 @@ fn pending(said: &[NodeReply<NodeInfo>]) -> Vec<Pending<'_>> {
     pending.collect()
 }
 
-async fn finish(told: &mut Told, ctx: &Ctx) -> Result<()> {
+async fn finish(told: &mut UpgradeReport, ctx: &Ctx) -> Result<()> {
     if told.upgrade.is_finished() {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use dsync_core::format::{Format, Member, Upgrade};
 use dsync_core::node::Role;
 use serde_json::{Value, json};
 
-use crate::output::view::Mood;
+use crate::output::view::Severity;
 use crate::output::{Cell, Table, View};
 
 /// The command that finishes an upgrade.
@@ -39,12 +39,13 @@ pub(crate) fn upgrade(upgrades: &[Upgrade], pending: &[Pending<'_>]) -> View {
     let columns = ["NODE", "ROLE", "ADDRESS", "STATE", "VERSION", "KNOWS", "ACTIVE"];
     let mut table = Table::new(&columns);
     for (member, of) in nodes.values() {
-        let (state, mood) = if member.up { ("up", Mood::Good) } else { ("down", Mood::Bad) };
+        let (state, severity) =
+            if member.up { ("up", Severity::Good) } else { ("down", Severity::Bad) };
         table.row([
             Cell::text(&member.node),
             Cell::text(member.role.as_str()),
             Cell::text(&member.address),
-            Cell::State(state.to_owned(), mood),
+            Cell::State(state.to_owned(), severity),
             Cell::or_none(member.version.as_deref(), Cell::text),
             Cell::or_none(member.format, |format| Cell::text(format!("format {format}"))),
             Cell::text(format!("format {}", of.in_force)),

@@ -3,7 +3,7 @@
 use dsync::api::NodeInfo;
 use dsync::documents::cluster::{self as document, Part};
 
-use crate::output::view::Mood;
+use crate::output::view::Severity;
 use crate::output::{Cell, Table, View};
 use crate::raft::verdict::led;
 use crate::settings::env_file::Expected;
@@ -31,12 +31,12 @@ pub(crate) fn problems_cell(one: &NodeReply<NodeInfo>) -> Cell {
 }
 
 pub(crate) fn state_cell(state: &str) -> Cell {
-    let mood = match state {
-        "serving" => Mood::Good,
-        "down" | "no-leader" => Mood::Bad,
-        _ => Mood::Plain,
+    let severity = match state {
+        "serving" => Severity::Good,
+        "down" | "no-leader" => Severity::Bad,
+        _ => Severity::Plain,
     };
-    Cell::State(state.to_owned(), mood)
+    Cell::State(state.to_owned(), severity)
 }
 
 /// How many nodes answer, as a sentence.

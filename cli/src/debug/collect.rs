@@ -9,7 +9,7 @@ use dsync::api::{
 use dsync::documents::logs::{Kind, Logged};
 use dsync::documents::{self, Document};
 use dsync_core::node::Role;
-use dsync_core::queue::{Query, Seen};
+use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::ctx::{Ctx, unexpected};
 use crate::doctor;
 use crate::error::{Failure, Result};
-use crate::logs::source::{Source, Wanted};
+use crate::logs::source::{LogFilter, Source};
 use crate::survey::route::NodeRoute;
 use crate::survey::{NodeRef, NodeReply, node_infos};
 
@@ -121,7 +121,7 @@ async fn nodes(ctx: &Ctx) -> Result<Collected> {
 async fn node(ctx: &Ctx, known: &NodeRef, info: &NodeInfo) -> Collected {
     let way = NodeRoute::of(known, ctx);
     let (mut log, mut events) = (Source::of(known, ctx), Source::of(known, ctx));
-    let wanted = |kind| Wanted { level: LogLevel::Trace, kind };
+    let wanted = |kind| LogFilter { level: LogLevel::Trace, kind };
     let (raft, around, log, events) = tokio::join!(
         ask(ctx, &way, AdminRequest::RaftStatus),
         ask(ctx, &way, AdminRequest::Surroundings { writes: false }),
@@ -184,7 +184,7 @@ async fn services(ctx: &Ctx, met: &[(NodeRef, NodeInfo)], to: &mut Collected) {
 async fn queue(ctx: &Ctx, request: QueueRequest) -> Answer<Document> {
     let answer = ctx.client().queue(request, ctx.options(EACH, None)).await?;
     match answer.result? {
-        QueueReply::Seen { seen: Seen::Queues { items, .. }, .. } => {
+        QueueReply::Seen { seen: QueryResult::Queues { items, .. }, .. } => {
             Ok(documents::queue::list(&items, None))
         }
         QueueReply::Ring(ring) => Ok(documents::queue::ring(&ring, None)),

@@ -61,26 +61,26 @@ pub(crate) enum DoctorCluster {
     #[command(
         before_help = "Example:\n  dsctl doctor cluster health\n  dsctl doctor cluster health --wait 30s -o json"
     )]
-    Health(Look),
+    Health(DoctorOptions),
     /// Find out which nodes cannot reach each other, from here and from each node
     #[command(
         before_help = "Example:\n  dsctl doctor cluster network --env-file envs/lock_node1.env"
     )]
-    Network(Look),
+    Network(DoctorOptions),
     /// Find out why there is no leader, or why elections do not end
     #[command(before_help = "Example:\n  dsctl doctor cluster raft --wait 10s")]
-    Raft(Look),
+    Raft(DoctorOptions),
     /// Find out what is wrong with Redis, as each node sees it
     #[command(before_help = "Example:\n  dsctl doctor cluster redis -o json")]
-    Redis(Look),
+    Redis(DoctorOptions),
     /// Find out why writes are slow
     #[command(before_help = "Example:\n  dsctl doctor cluster write")]
-    Write(Look),
+    Write(DoctorOptions),
 }
 
 /// How to look.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Look {
+pub(crate) struct DoctorOptions {
     /// Repeat while there are failures, for at most this long
     #[arg(long, value_name = "DURATION", value_parser = parse::positive, allow_hyphen_values = true)]
     pub(crate) wait: Option<Duration>,

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use dsync_core::doctor::ContainerSeen;
+use dsync_core::doctor::ContainerObservation;
 
-use super::docker::{DockerOutput, said};
+use super::docker::{DockerOutput, run_docker};
 
 /// A label of node images, because containers of other programs may use the same ports.
 const NODE: &str = "label=dsync.stage=node";
@@ -25,11 +25,11 @@ const FIELDS: &str = "{{index .Config.Labels \"com.docker.compose.project\"}}\t\
 pub(super) struct ContainerInfo {
     /// Its compose files, separated by commas.
     pub(super) files: String,
-    pub(super) seen: ContainerSeen,
+    pub(super) seen: ContainerObservation,
 }
 
 /// The containers of nodes, if Docker answers within this time.
-pub(super) async fn look(within: Duration) -> Vec<ContainerSeen> {
+pub(super) async fn examine(within: Duration) -> Vec<ContainerObservation> {
     let all = tokio::time::timeout(within, all(Some(NODE))).await.unwrap_or_default();
     all.into_iter().map(|made| made.seen).collect()
 }
@@ -38,13 +38,13 @@ pub(super) async fn look(within: Duration) -> Vec<ContainerSeen> {
 pub(super) async fn all(filter: Option<&str>) -> Vec<ContainerInfo> {
     let mut list = vec!["ps", "-aq", "--no-trunc", "--filter", SERVICE];
     list.extend(filter.into_iter().flat_map(|filter| ["--filter", filter]));
-    let DockerOutput::Well(ids) = said(&list).await else { return Vec::new() };
+    let DockerOutput::Well(ids) = run_docker(&list).await else { return Vec::new() };
     if ids.is_empty() {
         return Vec::new();
     }
     let mut inspect = vec!["inspect", "--type", "container", "--format", FIELDS];
     inspect.extend(ids.lines());
-    match said(&inspect).await {
+    match run_docker(&inspect).await {
         DockerOutput::Well(lines) => lines.lines().filter_map(read).collect(),
         DockerOutput::Badly(_) | DockerOutput::Missing => Vec::new(),
     }
@@ -55,7 +55,7 @@ fn read(line: &str) -> Option<ContainerInfo> {
     let [project, files, service, name, state, code, memory, networks, published, restarts] =
         fields.try_into().ok()?;
     let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
-    let seen = ContainerSeen {
+    let seen = ContainerObservation {
         project: project.to_owned(),
         service: service.to_owned(),
         name: name.trim_start_matches('/').to_owned(),
@@ -79,7 +79,7 @@ mod tests {
                     docker_dist_sys_net \t8001 \t2";
         let made = read(line).unwrap();
         assert_eq!(made.files, "/p/docker-compose.yml");
-        let wanted = ContainerSeen {
+        let wanted = ContainerObservation {
             project: "docker".to_owned(),
             service: "node_lock_1".to_owned(),
             name: "docker_node_lock_1_1".to_owned(),

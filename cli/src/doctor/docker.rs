@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use dsync_core::doctor::{Compose, DockerSeen, DockerfileSeen, Tool, copies, is_ignored, locked};
+use dsync_core::doctor::{
+    Compose, DockerObservation, DockerfileObservation, Tool, copies, is_ignored, locked,
+};
 use dsync_core::text;
 use tokio::process::Command;
 
@@ -20,7 +22,7 @@ const LATE: &str = "no answer within";
 const EACH: Duration = Duration::from_secs(3);
 
 /// Runs all checks.
-pub(super) async fn look(file: &str) -> DockerSeen {
+pub(super) async fn examine(file: &str) -> DockerObservation {
     let compose = read(file).and_then(|text| {
         let beside = node_file::read(&folder(file).join(".env").to_string_lossy()).file.lines;
         let of_file = |name: &str| beside.iter().rev().find(|line| line.key == name);
@@ -31,14 +33,14 @@ pub(super) async fn look(file: &str) -> DockerSeen {
     });
     let dockerfiles =
         compose.as_ref().map(|compose| dockerfiles(file, compose)).unwrap_or_default();
-    let client = match said(&["--version"]).await {
+    let client = match run_docker(&["--version"]).await {
         DockerOutput::Well(text) => {
             Tool::There(text.trim_start_matches("Docker version ").to_owned())
         }
         DockerOutput::Missing => Tool::Missing,
         DockerOutput::Badly(why) => Tool::Down(why),
     };
-    let mut seen = DockerSeen {
+    let mut observed = DockerObservation {
         client,
         engine: Tool::Missing,
         compose_tool: Tool::Missing,
@@ -53,10 +55,10 @@ pub(super) async fn look(file: &str) -> DockerSeen {
         containers: Vec::new(),
         volumes: Vec::new(),
     };
-    if matches!(seen.client, Tool::There(_)) {
-        ask(&mut seen, file).await;
+    if matches!(observed.client, Tool::There(_)) {
+        ask(&mut observed, file).await;
     }
-    seen
+    observed
 }
 
 /// The text of a compose file, in any encoding.
@@ -96,7 +98,7 @@ pub(super) enum DockerOutput {
 }
 
 /// Runs `docker` with these arguments.
-pub(super) async fn said(arguments: &[&str]) -> DockerOutput {
+pub(super) async fn run_docker(arguments: &[&str]) -> DockerOutput {
     run("docker", arguments).await
 }
 
@@ -121,68 +123,68 @@ async fn run(program: &str, arguments: &[&str]) -> DockerOutput {
     }
 }
 
-async fn ask(seen: &mut DockerSeen, file: &str) {
+async fn ask(observed: &mut DockerObservation, file: &str) {
     const INFO: &str = "{{.ServerVersion}}\t{{.NCPU}}\t{{.MemTotal}}\t{{.DockerRootDir}}";
     // If the engine is down, `info` prints zeros and succeeds with some clients, and reports only a
     // wrong format with others. A list of containers always comes from the engine.
     let (list, info, second, first, buildx) = tokio::join!(
-        said(&["ps", "--quiet", "--last", "1"]),
-        said(&["info", "--format", INFO]),
-        said(&["compose", "version", "--short"]),
+        run_docker(&["ps", "--quiet", "--last", "1"]),
+        run_docker(&["info", "--format", INFO]),
+        run_docker(&["compose", "version", "--short"]),
         run("docker-compose", &["version", "--short"]),
-        said(&["buildx", "version"]),
+        run_docker(&["buildx", "version"]),
     );
     if let DockerOutput::Well(version) = buildx {
-        seen.buildx = Tool::There(version);
+        observed.buildx = Tool::There(version);
     }
-    (seen.compose_command, seen.compose_tool) = match (second, first) {
+    (observed.compose_command, observed.compose_tool) = match (second, first) {
         (DockerOutput::Well(version), _) => ("docker compose", Tool::There(version)),
         (_, DockerOutput::Well(version)) => ("docker-compose", Tool::There(version)),
         _ => ("docker compose", Tool::Missing),
     };
-    if let Some(why) = refused(seen, file).await {
-        seen.compose = Err(why);
+    if let Some(why) = refused(observed, file).await {
+        observed.compose = Err(why);
     }
     match list {
         DockerOutput::Well(_) => {
             let text = if let DockerOutput::Well(text) = info { text } else { String::new() };
             let fields: Vec<&str> = text.split('\t').collect();
             let field = |at: usize| fields.get(at).copied().unwrap_or_default();
-            seen.engine = Tool::There(field(0).to_owned());
-            seen.machine = field(1).parse().ok().zip(field(2).parse().ok());
+            observed.engine = Tool::There(field(0).to_owned());
+            observed.machine = field(1).parse().ok().zip(field(2).parse().ok());
             // The engine may run on another machine. Then its disk is not visible here.
-            (seen.disk_free, seen.inodes_free) = host::room(Path::new(field(3)));
+            (observed.disk_free, observed.inodes_free) = host::room(Path::new(field(3)));
         }
         DockerOutput::Badly(why) if why.contains("permission denied") => {
-            seen.engine = Tool::Denied(why);
+            observed.engine = Tool::Denied(why);
         }
-        DockerOutput::Badly(why) => seen.engine = Tool::Down(why),
+        DockerOutput::Badly(why) => observed.engine = Tool::Down(why),
         DockerOutput::Missing => return,
     }
-    if matches!(seen.engine, Tool::There(_)) {
-        made_from(seen, file).await;
+    if matches!(observed.engine, Tool::There(_)) {
+        made_from(observed, file).await;
     }
 }
 
 /// Why compose itself refuses the file, if compose is installed.
-async fn refused(seen: &DockerSeen, file: &str) -> Option<String> {
-    let Tool::There(_) = seen.compose_tool else { return None };
+async fn refused(observed: &DockerObservation, file: &str) -> Option<String> {
+    let Tool::There(_) = observed.compose_tool else { return None };
     let question = ["-f", file, "config", "-q"];
-    let answer = if seen.compose_command == "docker-compose" {
+    let answer = if observed.compose_command == "docker-compose" {
         run("docker-compose", &question).await
     } else {
-        said(&[&["compose"], &question[..]].concat()).await
+        run_docker(&[&["compose"], &question[..]].concat()).await
     };
     match answer {
         DockerOutput::Badly(why) if !why.starts_with(LATE) => {
-            Some(format!("{}: {why}", seen.compose_command))
+            Some(format!("{}: {why}", observed.compose_command))
         }
         DockerOutput::Well(_) | DockerOutput::Badly(_) | DockerOutput::Missing => None,
     }
 }
 
 /// Containers and volumes of the projects that were created from this file.
-async fn made_from(seen: &mut DockerSeen, file: &str) {
+async fn made_from(observed: &mut DockerObservation, file: &str) {
     let whole = fs::canonicalize(file).unwrap_or_else(|_| PathBuf::from(file));
     // Version 1 of compose stores the paths as they were typed.
     let is_ours = |one: &str| {
@@ -197,19 +199,19 @@ async fn made_from(seen: &mut DockerSeen, file: &str) {
         if !projects.contains(&made.seen.project) {
             projects.push(made.seen.project.clone());
         }
-        seen.containers.push(made.seen);
+        observed.containers.push(made.seen);
     }
     for project in projects {
         let filter = format!("label=com.docker.compose.project={project}");
         let list = ["volume", "ls", "--filter", &filter, "--format", "{{.Name}}"];
-        if let DockerOutput::Well(names) = said(&list).await {
-            seen.volumes.extend(names.lines().map(str::to_owned));
+        if let DockerOutput::Well(names) = run_docker(&list).await {
+            observed.volumes.extend(names.lines().map(str::to_owned));
         }
     }
 }
 
 /// The Dockerfiles of all services with a build section.
-fn dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, DockerfileSeen> {
+fn dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, DockerfileObservation> {
     let folder = folder(file);
     let built =
         compose.services.iter().filter_map(|service| Some((service, service.build.as_ref()?)));
@@ -227,8 +229,8 @@ fn dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, DockerfileSeen
                 let ignored = is_ignored(&ignore, &copy.source);
                 (copy.source, (there, ignored))
             });
-            let seen = DockerfileSeen {
-                path: tidy(&path),
+            let observed = DockerfileObservation {
+                path: normalize_path(&path),
                 context: context.is_dir(),
                 sources: sources.collect(),
                 locked: fs::read_to_string(context.join("Cargo.lock"))
@@ -236,7 +238,7 @@ fn dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, DockerfileSeen
                     .map(|text| locked(&text)),
                 text,
             };
-            (service.name.clone(), seen)
+            (service.name.clone(), observed)
         })
         .collect()
 }
@@ -248,7 +250,7 @@ fn is_there(context: &Path, source: &str) -> bool {
 }
 
 /// Simplifies a path such as `docker/../docker/Dockerfile.node`.
-fn tidy(path: &Path) -> String {
+fn normalize_path(path: &Path) -> String {
     let mut parts: Vec<String> = Vec::new();
     for part in path.components() {
         let part = part.as_os_str().to_string_lossy().into_owned();

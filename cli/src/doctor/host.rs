@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr, ToSocketAddrs as _};
 use std::path::Path;
 
 use dsync::documents::doctor;
-use dsync_core::doctor::{Dial, DialClass, HostSeen, Occupied};
+use dsync_core::doctor::{Dial, DialClass, HostObservation, Occupied};
 use futures::future::join_all;
 use rustix::process::{Resource, getrlimit};
 
@@ -16,7 +16,7 @@ use crate::settings::env_file::Expected;
 use super::observe;
 
 /// Runs the checks.
-pub(super) async fn look(expected: &[Expected], access: Option<&Access>) -> HostSeen {
+pub(super) async fn examine(expected: &[Expected], access: Option<&Access>) -> HostObservation {
     let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
     let own = addresses(&read("/proc/net/fib_trie"), &read("/proc/net/if_inet6"));
     let is_here = |address: &str| {
@@ -31,7 +31,7 @@ pub(super) async fn look(expected: &[Expected], access: Option<&Access>) -> Host
         }))
         .await;
     let (disk_free, inodes_free) = room(Path::new("."));
-    HostSeen {
+    HostObservation {
         ports,
         open_files: Some(getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)),
         disk_free,

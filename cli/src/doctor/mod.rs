@@ -25,7 +25,7 @@ use crate::output::progress;
 use crate::output::style::Format;
 use crate::settings::node_file;
 
-use self::args::{Doctor, DoctorCluster, FailOn, Look};
+use self::args::{Doctor, DoctorCluster, DoctorOptions, FailOn};
 
 /// Time between two checks with `--wait`.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -34,14 +34,14 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(super) async fn run(verb: Doctor, ctx: &Ctx) -> Result<Exit> {
     match verb {
         Doctor::Cluster(verb) => {
-            let (look, scope) = match verb {
-                DoctorCluster::Health(look) => (look, Scope::Cluster),
-                DoctorCluster::Network(look) => (look, Scope::Network),
-                DoctorCluster::Raft(look) => (look, Scope::Raft),
-                DoctorCluster::Redis(look) => (look, Scope::Redis),
-                DoctorCluster::Write(look) => (look, Scope::Write),
+            let (options, scope) = match verb {
+                DoctorCluster::Health(options) => (options, Scope::Cluster),
+                DoctorCluster::Network(options) => (options, Scope::Network),
+                DoctorCluster::Raft(options) => (options, Scope::Raft),
+                DoctorCluster::Redis(options) => (options, Scope::Redis),
+                DoctorCluster::Write(options) => (options, Scope::Write),
             };
-            judge(&look, scope, ctx).await
+            check_and_report(&options, scope, ctx).await
         }
         Doctor::Config { files, fail_on } => {
             let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -53,13 +53,13 @@ pub(super) async fn run(verb: Doctor, ctx: &Ctx) -> Result<Exit> {
             Ok(exit(&report, fail_on, ctx.out.format()))
         }
         Doctor::Docker { file, fail_on } => {
-            let report = doctor::check_docker(&docker::look(&file).await);
+            let report = doctor::check_docker(&docker::examine(&file).await);
             view::show(&report, &ctx.out)?;
             Ok(exit(&report, fail_on, ctx.out.format()))
         }
         Doctor::Host { fail_on } => {
             let report = doctor::check_host(
-                &host::look(&ctx.settings.expected, ctx.settings.access.as_ref()).await,
+                &host::examine(&ctx.settings.expected, ctx.settings.access.as_ref()).await,
             );
             view::show(&report, &ctx.out)?;
             Ok(exit(&report, fail_on, ctx.out.format()))
@@ -78,14 +78,14 @@ pub(super) async fn report(ctx: &Ctx) -> Report {
 }
 
 /// Checks once, or until nothing is found that `--fail-on` counts, and prints the report.
-async fn judge(look: &Look, scope: Scope, ctx: &Ctx) -> Result<Exit> {
+async fn check_and_report(options: &DoctorOptions, scope: Scope, ctx: &Ctx) -> Result<Exit> {
     let spinner = progress::spinner(&ctx.out, "looking".to_owned());
-    let until = tokio::time::Instant::now() + look.wait.unwrap_or_default();
+    let until = tokio::time::Instant::now() + options.wait.unwrap_or_default();
     let report = loop {
-        let seen = Box::pin(observe::observe(ctx, scope, !look.no_write)).await;
+        let seen = Box::pin(observe::observe(ctx, scope, !options.no_write)).await;
         let report = doctor::diagnose(&seen, scope);
         // Nagios has a code for warnings of its own, whatever --fail-on says.
-        let is_good = exit(&report, look.fail_on, Format::Json) == Exit::Done;
+        let is_good = exit(&report, options.fail_on, Format::Json) == Exit::Done;
         if is_good || tokio::time::Instant::now() + PAUSE >= until {
             break report;
         }
@@ -96,7 +96,7 @@ async fn judge(look: &Look, scope: Scope, ctx: &Ctx) -> Result<Exit> {
     };
     spinner.finish_and_clear();
     view::show(&report, &ctx.out)?;
-    Ok(exit(&report, look.fail_on, ctx.out.format()))
+    Ok(exit(&report, options.fail_on, ctx.out.format()))
 }
 
 /// The exit code: for monitoring formats that of a plugin, whatever `--fail-on` says.

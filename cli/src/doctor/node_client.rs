@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use dsync::api::{
-    AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest, RaftStatus, Surroundings,
+    AdminReply, AdminRequest, NodeEnvironment, NodeInfo, QueueReply, QueueRequest, RaftStatus,
 };
 use dsync::documents::doctor as seen;
 use dsync::{CallOptions, Client};
 use dsync_core::doctor::Dial;
 use dsync_core::node::DirectoryEntry;
-use dsync_core::queue::{Query, Seen};
+use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
 
 use crate::connect;
@@ -23,7 +23,7 @@ const FROM_INSIDE: Duration = Duration::from_millis(1_300);
 
 /// A node that answered, and the route to it.
 pub(super) struct ReachedNode {
-    pub(super) way: Route,
+    pub(super) route: Route,
     /// The address at which it answered.
     pub(super) reached: String,
     pub(super) info: NodeInfo,
@@ -83,21 +83,26 @@ impl Route {
         }
     }
 
-    pub(super) async fn around(&self, ctx: &Ctx, writes: bool) -> Option<Surroundings> {
+    pub(super) async fn around(&self, ctx: &Ctx, writes: bool) -> Option<NodeEnvironment> {
         let look = |writes| self.ask(ctx, AdminRequest::Surroundings { writes }, FROM_INSIDE);
-        let mut around = look(writes).await;
+        let mut environment = look(writes).await;
         // A reader may look, but not write.
-        if writes && around.as_ref().is_err_and(|fault| fault.code == Code::Denied) {
-            around = look(false).await;
+        if writes && environment.as_ref().is_err_and(|fault| fault.code == Code::Denied) {
+            environment = look(false).await;
         }
-        match around {
-            Ok(AdminReply::Surroundings(around)) => Some(*around),
+        match environment {
+            Ok(AdminReply::Surroundings(environment)) => Some(*environment),
             _ => None,
         }
     }
 
     /// Sends a query about queues.
-    pub(super) async fn queues(&self, ctx: &Ctx, query: Query, within: Duration) -> Option<Seen> {
+    pub(super) async fn queues(
+        &self,
+        ctx: &Ctx,
+        query: Query,
+        within: Duration,
+    ) -> Option<QueryResult> {
         let options = options(ctx, within, self.target.clone());
         let asked = self.client.queue(QueueRequest::Read(query), options);
         match tokio::time::timeout(within, asked).await.ok()?.ok()?.result.ok()? {

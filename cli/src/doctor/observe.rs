@@ -9,10 +9,10 @@ use std::time::Duration;
 use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync::documents::doctor as seen;
-use dsync::preamble::{Hail, Plane};
+use dsync::preamble::{ClientHello, Plane};
 use dsync_core::doctor::{
-    self, Dial, DialClass, HandedSeen, Listed, NodeSeen, Observations, ProbeSeen, Reach, Scope,
-    Silence, WriteSeen,
+    self, AddressSource, Dial, DialClass, DialResult, ForwardedWrite, NodeObservation,
+    Observations, ProbeObservation, Scope, Unanswered, WriteObservation,
 };
 use dsync_core::node::Role;
 use dsync_core::{Code, Fault};
@@ -57,13 +57,13 @@ pub(super) async fn observe(ctx: &Ctx, scope: Scope, writes: bool) -> Observatio
     let (write, queues, upgrades, containers) = tokio::join!(
         async { if tries_writes { try_writes(ctx, &met, &nodes, until).await } else { None } },
         async { if has_queues { queues::audit(ctx, &met).await } else { None } },
-        async { if has_network { upgrades::look(ctx, &met).await } else { Vec::new() } },
-        async { if is_missed { containers::look(EACH).await } else { Vec::new() } },
+        async { if has_network { upgrades::examine(ctx, &met).await } else { Vec::new() } },
+        async { if is_missed { containers::examine(EACH).await } else { Vec::new() } },
     );
-    if nodes.iter().any(NodeSeen::is_uneasy) {
+    if nodes.iter().any(NodeObservation::needs_second_sample) {
         // A second reading shows whether anything has changed.
         tokio::time::sleep_until(begun + BETWEEN).await;
-        let again = join_all(met.iter().map(|one| one.way.raft(ctx))).await;
+        let again = join_all(met.iter().map(|one| one.route.raft(ctx))).await;
         for (node, status) in nodes.iter_mut().zip(again) {
             node.raft.extend(status.map(seen::raft));
         }
@@ -71,8 +71,8 @@ pub(super) async fn observe(ctx: &Ctx, scope: Scope, writes: bool) -> Observatio
     Observations { reach, nodes, write, queues, upgrades, containers }
 }
 
-pub(super) fn hail() -> Hail {
-    Hail {
+pub(super) fn hail() -> ClientHello {
+    ClientHello {
         plane: Plane::Client,
         id: "dsctl".to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -81,13 +81,13 @@ pub(super) fn hail() -> Hail {
 }
 
 /// Connects to the endpoints of the command, and asks every node there for its information.
-async fn meet_endpoints(ctx: &Ctx) -> (Vec<Reach>, Vec<ReachedNode>) {
+async fn meet_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
     let (endpoints, expected) = (&ctx.settings.endpoints, &ctx.settings.expected);
     let local: Vec<String> = LOCAL_PORTS.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    let listed = if *endpoints == local { Listed::Default } else { Listed::Endpoint };
-    let mut all: Vec<(String, Listed, Option<String>, Option<Role>)> = expected
+    let listed = if *endpoints == local { AddressSource::Default } else { AddressSource::Endpoint };
+    let mut all: Vec<(String, AddressSource, Option<String>, Option<Role>)> = expected
         .iter()
-        .map(|one| (one.address.clone(), Listed::File, one.node.clone(), one.role))
+        .map(|one| (one.address.clone(), AddressSource::File, one.node.clone(), one.role))
         .collect();
     for endpoint in endpoints {
         if all.iter().all(|(address, ..)| address != endpoint) {
@@ -96,18 +96,18 @@ async fn meet_endpoints(ctx: &Ctx) -> (Vec<Reach>, Vec<ReachedNode>) {
     }
     let asked = all.into_iter().map(|(address, listed, node, role)| async move {
         let dial = dial_from_here(ctx, &address).await;
-        let mut dialed = Reach { address, listed, node, role, dial, silence: None };
+        let mut dialed = DialResult { address, listed, node, role, dial, silence: None };
         if dialed.dial.class != DialClass::Ok {
             return (dialed, None);
         }
-        let way = Route::to(ctx, &dialed.address);
-        match way.info(ctx).await {
+        let route = Route::to(ctx, &dialed.address);
+        match route.info(ctx).await {
             Ok(info) => {
                 let reached = dialed.address.clone();
-                (dialed, Some(ReachedNode { way, reached, info }))
+                (dialed, Some(ReachedNode { route, reached, info }))
             }
             Err(fault) => {
-                dialed.silence = Some(Silence { through: None, why: fault.message });
+                dialed.silence = Some(Unanswered { through: None, why: fault.message });
                 (dialed, None)
             }
         }
@@ -139,7 +139,7 @@ fn add(met: &mut Vec<ReachedNode>, one: ReachedNode) {
 }
 
 /// A node that other nodes know.
-struct Told {
+struct DiscoveredNode {
     address: String,
     node: Option<String>,
     role: Option<Role>,
@@ -151,9 +151,9 @@ struct Told {
 
 /// The nodes that the reached nodes know, from their configuration and from their directory, which
 /// also has nodes of other roles.
-async fn told_of(ctx: &Ctx, met: &[ReachedNode]) -> Vec<Told> {
-    let directories = join_all(met.iter().map(|one| one.way.directory(ctx))).await;
-    let mut all: Vec<Told> = Vec::new();
+async fn told_of(ctx: &Ctx, met: &[ReachedNode]) -> Vec<DiscoveredNode> {
+    let directories = join_all(met.iter().map(|one| one.route.directory(ctx))).await;
+    let mut all: Vec<DiscoveredNode> = Vec::new();
     for (one, directory) in met.iter().zip(directories) {
         let peers = one.info.peers.iter().cloned().map(|peer| (peer.address, peer.node, None));
         let heard = directory.into_iter();
@@ -164,11 +164,11 @@ async fn told_of(ctx: &Ctx, met: &[ReachedNode]) -> Vec<Told> {
                 old.node = old.node.take().or(node);
                 old.role = old.role.or(role);
             } else {
-                let by = (one.info.node.clone(), one.way.clone());
+                let by = (one.info.node.clone(), one.route.clone());
                 let is_greeted = one.info.peers.iter().any(|peer| {
                     peer.address == address && peer.node.is_some() && peer.last_error.is_none()
                 });
-                all.push(Told { address, node, role, is_greeted, by });
+                all.push(DiscoveredNode { address, node, role, is_greeted, by });
             }
         }
     }
@@ -177,32 +177,34 @@ async fn told_of(ctx: &Ctx, met: &[ReachedNode]) -> Vec<Told> {
 
 /// Asks the nodes that others know: directly if they can be reached from here, or else through the
 /// node that knows them. There are two rounds, for the nodes that these know.
-async fn meet_those_told_of(ctx: &Ctx, reach: &mut Vec<Reach>, met: &mut Vec<ReachedNode>) {
+async fn meet_those_told_of(ctx: &Ctx, reach: &mut Vec<DialResult>, met: &mut Vec<ReachedNode>) {
     for round in 0..2 {
         let (mut unmet, mut shut_off) = (Vec::new(), Vec::new());
-        for told in told_of(ctx, met).await {
+        for discovered in told_of(ctx, met).await {
             // Not by its name: another node may have the same.
-            let is_it = |one: &ReachedNode| one.info.address == told.address;
-            if let Some(dialed) = reach.iter_mut().find(|dialed| dialed.address == told.address) {
+            let is_it = |one: &ReachedNode| one.info.address == discovered.address;
+            if let Some(dialed) =
+                reach.iter_mut().find(|dialed| dialed.address == discovered.address)
+            {
                 // The name of this address is known now.
-                dialed.node = dialed.node.take().or_else(|| told.node.clone());
-                dialed.role = dialed.role.or(told.role);
+                dialed.node = dialed.node.take().or_else(|| discovered.node.clone());
+                dialed.role = dialed.role.or(discovered.role);
                 // It is not down if only new connections fail, or only those from here.
                 let class = dialed.dial.class;
                 let is_closed = class.is_nobody() || class == DialClass::Timeout;
-                if round == 0 && is_closed && told.is_greeted && !met.iter().any(is_it) {
-                    shut_off.push(told);
+                if round == 0 && is_closed && discovered.is_greeted && !met.iter().any(is_it) {
+                    shut_off.push(discovered);
                 }
             } else if !met.iter().any(is_it) {
-                unmet.push(told);
+                unmet.push(discovered);
             }
         }
         if unmet.is_empty() && shut_off.is_empty() {
             return;
         }
         let (asked, inside) = tokio::join!(
-            join_all(unmet.into_iter().map(|told| ask_told(ctx, told))),
-            join_all(shut_off.into_iter().map(|told| ask_through(ctx, told))),
+            join_all(unmet.into_iter().map(|discovered| ask_told(ctx, discovered))),
+            join_all(shut_off.into_iter().map(|discovered| ask_through(ctx, discovered))),
         );
         for one in inside.into_iter().flatten() {
             add(met, one);
@@ -218,50 +220,56 @@ async fn meet_those_told_of(ctx: &Ctx, reach: &mut Vec<Reach>, met: &mut Vec<Rea
 }
 
 /// Asks a node through the one that knows it.
-async fn ask_through(ctx: &Ctx, told: Told) -> Option<ReachedNode> {
-    let way = Route { client: told.by.1.client, target: Some(told.address.clone()) };
-    let info = way.info(ctx).await.ok()?;
-    Some(ReachedNode { way, reached: told.address, info })
+async fn ask_through(ctx: &Ctx, discovered: DiscoveredNode) -> Option<ReachedNode> {
+    let route = Route { client: discovered.by.1.client, target: Some(discovered.address.clone()) };
+    let info = route.info(ctx).await.ok()?;
+    Some(ReachedNode { route, reached: discovered.address, info })
 }
 
-async fn ask_told(ctx: &Ctx, told: Told) -> (Reach, Option<ReachedNode>) {
-    let Told { address, node, role, by: (by, way), .. } = told;
-    let through = Route { client: way.client, target: Some(address.clone()) };
+async fn ask_told(ctx: &Ctx, discovered: DiscoveredNode) -> (DialResult, Option<ReachedNode>) {
+    let DiscoveredNode { address, node, role, by: (by, route), .. } = discovered;
+    let through = Route { client: route.client, target: Some(address.clone()) };
     // At the same time, because each may take a second.
     let (dial, inside) = tokio::join!(dial_from_here(ctx, &address), through.info(ctx));
     let node = inside.as_ref().ok().map(|info| info.node.clone()).or(node);
     // The name may resolve to another machine here, so only the expected node is accepted.
     let direct = dial.class == DialClass::Ok && (node.is_none() || dial.node == node);
-    let (way, info, through) = match inside {
+    let (route, info, through) = match inside {
         inside if !direct => (through, inside, Some(by)),
         Ok(info) => (Route::to(ctx, &address), Ok(info), None),
         Err(_) => {
-            let way = Route::to(ctx, &address);
-            let info = way.info(ctx).await;
-            (way, info, None)
+            let route = Route::to(ctx, &address);
+            let info = route.info(ctx).await;
+            (route, info, None)
         }
     };
-    let mut dialed =
-        Reach { address: address.clone(), listed: Listed::Told, node, role, dial, silence: None };
+    let mut dialed = DialResult {
+        address: address.clone(),
+        listed: AddressSource::Told,
+        node,
+        role,
+        dial,
+        silence: None,
+    };
     match info {
-        Ok(info) => (dialed, Some(ReachedNode { way, reached: address, info })),
+        Ok(info) => (dialed, Some(ReachedNode { route, reached: address, info })),
         Err(fault) => {
-            dialed.silence = Some(Silence { through, why: fault.message });
+            dialed.silence = Some(Unanswered { through, why: fault.message });
             (dialed, None)
         }
     }
 }
 
 /// The whole view of one node.
-async fn view(ctx: &Ctx, one: &ReachedNode, writes: bool) -> NodeSeen {
+async fn view(ctx: &Ctx, one: &ReachedNode, writes: bool) -> NodeObservation {
     let mut node = seen::node(&one.reached, &one.info);
     let addresses: Vec<String> = one.info.peers.iter().map(|peer| peer.address.clone()).collect();
-    let dials = addresses.iter().map(|address| one.way.dial(ctx, address));
+    let dials = addresses.iter().map(|address| one.route.dial(ctx, address));
     let wall_ms = || human::millis(human::since_1970());
     let asked = wall_ms();
-    let around = async { (one.way.around(ctx, writes).await, wall_ms()) };
+    let around = async { (one.route.around(ctx, writes).await, wall_ms()) };
     let (dials, raft, (around, answered)) =
-        tokio::join!(join_all(dials), one.way.raft(ctx), around);
+        tokio::join!(join_all(dials), one.route.raft(ctx), around);
     let dialed = addresses.iter().cloned().zip(dials);
     node.dials = dialed.filter_map(|(address, dial)| Some((address, dial?))).collect();
     node.raft.extend(raft.map(seen::raft));
@@ -275,15 +283,16 @@ async fn view(ctx: &Ctx, one: &ReachedNode, writes: bool) -> NodeSeen {
 async fn try_writes(
     ctx: &Ctx,
     met: &[ReachedNode],
-    nodes: &[NodeSeen],
+    nodes: &[NodeObservation],
     until: Instant,
-) -> Option<WriteSeen> {
-    let leads = |node: &NodeSeen| node.raft.last().is_some_and(|raft| raft.state == "leader");
+) -> Option<WriteObservation> {
+    let leads =
+        |node: &NodeObservation| node.raft.last().is_some_and(|raft| raft.state == "leader");
     let (leaders, others): (Vec<_>, Vec<_>) =
         met.iter().zip(nodes).partition(|(_, node)| leads(node));
     let leaders: Vec<&ReachedNode> = leaders.into_iter().map(|(one, _)| one).collect();
     let timeout_ms = human::millis(ctx.settings.timeout);
-    let mut write = WriteSeen { timeout_ms, ..WriteSeen::default() };
+    let mut write = WriteObservation { timeout_ms, ..WriteObservation::default() };
     if leaders.is_empty() {
         write.failures.push("no leader accepts writes".to_owned());
         return nodes.iter().any(|node| !node.raft.is_empty()).then_some(write);
@@ -302,17 +311,17 @@ async fn try_writes(
         return Some(write);
     }
     // A node that is itself reached through another one says nothing about its own connection.
-    let near = others.into_iter().filter(|(by, _)| by.way.target.is_none());
+    let near = others.into_iter().filter(|(by, _)| by.route.target.is_none());
     let ways = near.filter_map(|(by, node)| {
         let follows = node.raft.last()?.leader.as_ref()?;
         Some((by, *leaders.iter().find(|leader| leader.info.node == *follows)?))
     });
-    write.handed = join_all(ways.map(|(by, leader)| hand_on(ctx, by, leader))).await;
+    write.handed = join_all(ways.map(|(by, leader)| forward_request(ctx, by, leader))).await;
     Some(write)
 }
 
 /// Whether a write took so long that another one would show nothing new.
-fn is_slow(probe: &ProbeSeen) -> bool {
+fn is_slow(probe: &ProbeObservation) -> bool {
     probe.trip_us > human::micros(EACH / 2)
 }
 
@@ -322,20 +331,20 @@ async fn time_writes(
     ctx: &Ctx,
     leader: &ReachedNode,
     until: Instant,
-) -> (Vec<ProbeSeen>, Option<Fault>) {
+) -> (Vec<ProbeObservation>, Option<Fault>) {
     let name = &leader.info.node;
-    let mut probes: Vec<ProbeSeen> = Vec::new();
+    let mut probes: Vec<ProbeObservation> = Vec::new();
     while probes.len() < WRITES && !probes.iter().any(is_slow) && Instant::now() + EACH < until {
         let begun = Instant::now();
         // The configured timeout is ignored, because slow writes are to be found.
         let options = CallOptions {
             timeout: WRITE.min(until - begun),
             request_id: ctx.request_id,
-            target: leader.way.target.clone(),
+            target: leader.route.target.clone(),
         };
-        let asked = leader.way.client.admin(AdminRequest::RaftProbe, options).await;
+        let asked = leader.route.client.admin(AdminRequest::RaftProbe, options).await;
         match asked.map(|answer| answer.result) {
-            Ok(Ok(AdminReply::Probe(probe))) => probes.push(ProbeSeen {
+            Ok(Ok(AdminReply::Probe(probe))) => probes.push(ProbeObservation {
                 leader: name.clone(),
                 trip_us: human::micros(begun.elapsed()),
                 flushed_us: probe.flushed_us,
@@ -357,13 +366,13 @@ async fn time_writes(
 }
 
 /// Measures one write that a node forwards to its leader.
-async fn hand_on(ctx: &Ctx, by: &ReachedNode, leader: &ReachedNode) -> HandedSeen {
+async fn forward_request(ctx: &Ctx, by: &ReachedNode, leader: &ReachedNode) -> ForwardedWrite {
     let begun = Instant::now();
     let options = options(ctx, EACH, Some(leader.info.address.clone()));
-    let asked = by.way.client.admin(AdminRequest::RaftProbe, options).await;
+    let asked = by.route.client.admin(AdminRequest::RaftProbe, options).await;
     let trip_us = match asked.map(|answer| answer.result) {
         Ok(Ok(_)) => Ok(human::micros(begun.elapsed())),
         Ok(Err(fault)) | Err(fault) => Err(fault.to_string()),
     };
-    HandedSeen { by: by.info.node.clone(), leader: leader.info.node.clone(), trip_us }
+    ForwardedWrite { by: by.info.node.clone(), leader: leader.info.node.clone(), trip_us }
 }

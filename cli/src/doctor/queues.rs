@@ -1,8 +1,8 @@
 //! Compares the counts of queues with their jobs, which only reads, in every store.
 
-use dsync_core::doctor::QueuesSeen;
+use dsync_core::doctor::QueuesObservation;
 use dsync_core::node::Role;
-use dsync_core::queue::{Query, Seen};
+use dsync_core::queue::{Query, QueryResult};
 use tokio::time::Instant;
 
 use crate::ctx::Ctx;
@@ -14,24 +14,26 @@ use super::observe::EACH;
 const MOST: u32 = 100;
 
 /// Audits the first queues through one node that serves them, for at most a second.
-pub(super) async fn audit(ctx: &Ctx, met: &[ReachedNode]) -> Option<QueuesSeen> {
+pub(super) async fn audit(ctx: &Ctx, met: &[ReachedNode]) -> Option<QueuesObservation> {
     let serves = |one: &&ReachedNode| one.info.role == Role::Queue && one.info.state == "serving";
-    let way = &met.iter().find(serves)?.way;
+    let route = &met.iter().find(serves)?.route;
     let until = Instant::now() + EACH;
     let page = Query::Queues { prefix: String::new(), after: None, limit: MOST };
-    let Seen::Queues { items, more } = way.queues(ctx, page, EACH).await? else { return None };
-    let mut seen = QueuesSeen { more, ..QueuesSeen::default() };
+    let QueryResult::Queues { items, more } = route.queues(ctx, page, EACH).await? else {
+        return None;
+    };
+    let mut observed = QueuesObservation { more, ..QueuesObservation::default() };
     for queue in items.into_iter().map(|stats| stats.queue) {
         let left = until.saturating_duration_since(Instant::now());
-        let asked = way.queues(ctx, Query::Audit { queue: queue.clone() }, left).await;
-        let Some(Seen::Audit(found)) = asked else {
-            seen.late = Some(queue);
+        let asked = route.queues(ctx, Query::Audit { queue: queue.clone() }, left).await;
+        let Some(QueryResult::Audit(found)) = asked else {
+            observed.late = Some(queue);
             break;
         };
-        seen.audited += 1;
+        observed.audited += 1;
         if !found.is_empty() {
-            seen.findings.push((queue, found));
+            observed.findings.push((queue, found));
         }
     }
-    Some(seen)
+    Some(observed)
 }

@@ -11,11 +11,11 @@ use super::node_client::ReachedNode;
 use super::observe::EACH;
 
 /// The first answer for each role. Nodes of the first version cannot answer.
-pub(super) async fn look(ctx: &Ctx, met: &[ReachedNode]) -> Vec<Upgrade> {
+pub(super) async fn examine(ctx: &Ctx, met: &[ReachedNode]) -> Vec<Upgrade> {
     let of_role = async |role| {
         for one in met.iter().filter(|one| one.info.role == role) {
             if let Ok(AdminReply::Formats(upgrade)) =
-                one.way.ask(ctx, AdminRequest::Formats, EACH).await
+                one.route.ask(ctx, AdminRequest::Formats, EACH).await
             {
                 return Some(*upgrade);
             }

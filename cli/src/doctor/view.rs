@@ -5,7 +5,7 @@ use dsync_core::doctor::{Entry, Report, Status, Verdict};
 
 use crate::error::Result;
 use crate::output::style::Format;
-use crate::output::view::Mood;
+use crate::output::view::Severity;
 use crate::output::{Cell, Output, Table, View};
 
 use super::monitoring;
@@ -70,12 +70,12 @@ pub(crate) fn verdict(report: &Report) -> String {
 }
 
 fn status(status: Status) -> Cell {
-    let mood = match status {
-        Status::Pass => Mood::Good,
-        Status::Skip | Status::Unknown => Mood::Plain,
-        Status::Warn | Status::Fail => Mood::Bad,
+    let severity = match status {
+        Status::Pass => Severity::Good,
+        Status::Skip | Status::Unknown => Severity::Plain,
+        Status::Warn | Status::Fail => Severity::Bad,
     };
-    Cell::State(status.as_str().to_owned(), mood)
+    Cell::State(status.as_str().to_owned(), severity)
 }
 
 /// The result of `doctor list`.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dsync::oneshot_acquire::{Ask, WAITING};
-use dsync_core::lock::Want;
+use dsync::oneshot_acquire::{AcquireRequest, WAITING};
+use dsync_core::lock::LockSpec;
 use dsync_core::{Code, Effect};
 
 use crate::error::{Failure, Result};
@@ -12,13 +12,13 @@ use crate::output::human;
 use crate::signals::Signals;
 
 use super::args::Acquire;
-use super::lease::renewer::Keeper;
-use super::lease::take::{Held, Wish, give_back, take};
+use super::lease::renewer::LeaseRenewer;
+use super::lease::take::{AcquireOptions, Acquired, give_back, take};
 use super::view::{Taken, taken};
 use super::{BY_KEEPALIVE, Ctx, owner};
 
 /// Maximum time for the release at the end.
-const FAREWELL: Duration = Duration::from_secs(2);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Acquires a lock and prints the grant; with --keepalive holds it until interrupted.
 pub(super) async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
@@ -26,8 +26,8 @@ pub(super) async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
     ctx.extend(wait);
     let (around, id) = (&ctx.settings.lock_ids, args.common.id.as_ref());
     let is_alone = around.is_empty() && id.is_none();
-    let ask = Ask {
-        wants: vec![Want { lock: args.name, mode: args.share.mode() }],
+    let ask = AcquireRequest {
+        wants: vec![LockSpec { lock: args.name, mode: args.share.mode() }],
         owner: ctx.settings.owner(args.owner.as_ref())?,
         meta: if args.keepalive { BY_KEEPALIVE } else { "dsctl" }.to_owned(),
         ttl: args.ttl,
@@ -35,24 +35,24 @@ pub(super) async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
         wait,
         policy: args.policy.into(),
         line: if is_alone { Vec::new() } else { owner::line(around, id, ctx.request_id) },
-        stays: args.keepalive,
+        self_renewing: args.keepalive,
     };
-    let wish = Wish { ask, id: ctx.request_id, once: false };
+    let options = AcquireOptions { ask, id: ctx.request_id, once: false };
     let mut signals = Signals::ending()?;
-    let held = match (take(ctx, &wish, &mut signals).await, args.common.skip_exit_code) {
+    let held = match (take(ctx, &options, &mut signals).await, args.common.skip_exit_code) {
         (Err(failure), Some(code)) if failure.busy => {
             ctx.out.detail(&failure.fault.message);
             return Ok(Exit::Child(code));
         }
         (taken, _) => taken?,
     };
-    if let Err(failure) = print(ctx, &wish.ask, &held) {
+    if let Err(failure) = print(ctx, &options.ask, &held) {
         return Err(release_unprinted(ctx, &held, failure, &mut signals).await);
     }
     if args.keepalive { hold(ctx, &held, &mut signals).await } else { Ok(Exit::Done) }
 }
 
-fn print(ctx: &Ctx, ask: &Ask, held: &Held) -> Result<()> {
+fn print(ctx: &Ctx, ask: &AcquireRequest, held: &Acquired) -> Result<()> {
     let now = ctx.net().boot_time();
     if held.lease.left(now).is_zero() {
         let why = "the lease was over before the token could be printed";
@@ -79,12 +79,12 @@ fn print(ctx: &Ctx, ask: &Ask, held: &Held) -> Result<()> {
 /// printed to stderr.
 async fn release_unprinted(
     ctx: &Ctx,
-    held: &Held,
+    held: &Acquired,
     mut failure: Failure,
     signals: &mut Signals,
 ) -> Failure {
     let named = ctx.settings.request_id.is_some();
-    if !named && give_back(ctx, held.session, FAREWELL, signals).await {
+    if !named && give_back(ctx, held.session, CLEANUP_TIMEOUT, signals).await {
         failure.fault.message.push_str("; the lock was released");
         return failure.on_stderr();
     }
@@ -95,11 +95,12 @@ async fn release_unprinted(
 
 /// Renews the lease until interrupted, or until an older request gets the lock, and then releases
 /// it. An interruption is a success.
-async fn hold(ctx: &Ctx, held: &Held, signals: &mut Signals) -> Result<Exit> {
-    let mut keeper = Keeper::start(ctx.client(), ctx.net(), held.session, held.lease, &held.grants);
+async fn hold(ctx: &Ctx, held: &Acquired, signals: &mut Signals) -> Result<Exit> {
+    let mut renewer =
+        LeaseRenewer::start(ctx.client(), ctx.net(), held.session, held.lease, &held.grants);
     ctx.out.note("held until interrupted");
     let end = loop {
-        let kept = keeper.now();
+        let kept = renewer.now();
         let left = kept.lease.left(ctx.net().boot_time());
         if let Some(why) = kept.lost {
             return Err(lost(&why));
@@ -114,13 +115,13 @@ async fn hold(ctx: &Ctx, held: &Held, signals: &mut Signals) -> Result<Exit> {
         }
         tokio::select! {
             _ = signals.next_ending() => break Ok(Exit::Done),
-            () = keeper.changed() => {}
+            () = renewer.changed() => {}
             // The pauses are short, because the timer stops while the machine is suspended.
             () = tokio::time::sleep(left.min(Duration::from_millis(500))) => {}
         }
     };
-    drop(keeper);
-    if !give_back(ctx, held.session, FAREWELL, signals).await {
+    drop(renewer);
+    if !give_back(ctx, held.session, CLEANUP_TIMEOUT, signals).await {
         ctx.out.note("the release was not confirmed; the lease will expire");
     }
     end

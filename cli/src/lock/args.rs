@@ -86,7 +86,7 @@ pub(crate) enum Lock {
 
 /// The mode of a lock.
 #[derive(Debug, Clone, Copy, Args)]
-pub(crate) struct Share {
+pub(crate) struct ModeArgs {
     /// Shared: others can hold it in shared mode too
     #[arg(long, short = 's', conflicts_with = "permits")]
     pub(crate) shared: bool,
@@ -98,7 +98,7 @@ pub(crate) struct Share {
     pub(crate) permits: Option<Mode>,
 }
 
-impl Share {
+impl ModeArgs {
     /// The mode.
     pub(crate) fn mode(self) -> Mode {
         match (self.permits, self.shared) {
@@ -150,7 +150,7 @@ pub(crate) struct Acquire {
     #[arg(value_parser = parse::name)]
     pub(crate) name: Name,
     #[command(flatten)]
-    pub(crate) share: Share,
+    pub(crate) share: ModeArgs,
     /// Lease: how long the lock is held unless renewed
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::ttl, allow_hyphen_values = true)]
     pub(crate) ttl: Duration,
@@ -224,7 +224,7 @@ pub(crate) struct Run {
     #[arg(required = true, value_name = "NAME", value_parser = parse::name)]
     pub(crate) names: Vec<Name>,
     #[command(flatten)]
-    pub(crate) share: Share,
+    pub(crate) share: ModeArgs,
     /// Lease: if the cluster stops answering, the command is killed before this time is over
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = parse::ttl, allow_hyphen_values = true)]
     pub(crate) ttl: Duration,

@@ -11,7 +11,7 @@ use crate::output::{human, progress};
 use crate::signals::{Signals, interrupted};
 
 use super::args::Convert;
-use super::lease::renewer::Keeper;
+use super::lease::renewer::LeaseRenewer;
 use super::lease::take::await_decision;
 use super::view::converted;
 use super::{Ctx, change, get, known, refusal};
@@ -53,13 +53,13 @@ async fn wait(ctx: &Ctx, args: &Convert, key: RequestKey) -> Result<Outcome> {
         return Ok(decided.unwrap_or(Outcome::NotHolder { current: holders }));
     };
     let lease = Lease { confirmed: sent, ttl: Duration::from_millis(own.shortest_lease_ms()) };
-    let mut keeper = Keeper::start(ctx.client(), ctx.net(), own.session, lease, &[]);
+    let mut renewer = LeaseRenewer::start(ctx.client(), ctx.net(), own.session, lease, &[]);
     let spinner = progress::spinner(
         &ctx.out,
         format!("waiting for the other holders to release {}", args.name),
     );
     let decided = tokio::select! {
-        decided = await_decision(ctx, key, args.name.as_str(), &mut keeper) => decided,
+        decided = await_decision(ctx, key, args.name.as_str(), &mut renewer) => decided,
         signal = signals.next_ending() => {
             withdraw(ctx, key).await;
             Err(interrupted(signal))

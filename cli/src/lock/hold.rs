@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::output::human;
 use crate::signals::Signals;
 
-use super::lease::take::{Held, give_back};
+use super::lease::take::{Acquired, give_back};
 use super::{BY_HOLD, Ctx};
 
 /// By this much a lease outlasts the release that is planned for it.
@@ -20,7 +20,7 @@ const MARGIN: Duration = Duration::from_secs(2);
 /// that within `limit`.
 pub(super) async fn leave(
     ctx: &Ctx,
-    held: &Held,
+    held: &Acquired,
     rest: Duration,
     limit: Duration,
     signals: &mut Signals,
@@ -38,7 +38,7 @@ pub(super) async fn leave(
 /// it is longer than the rest, the locks are released here in time.
 async fn leave_to_lease(
     ctx: &Ctx,
-    held: &Held,
+    held: &Acquired,
     rest: Duration,
     limit: Duration,
     signals: &mut Signals,
@@ -47,13 +47,13 @@ async fn leave_to_lease(
     let Some(grant) = held.grants.iter().find(|grant| grant.count == 1) else {
         return give_back(ctx, held.session, limit, signals).await;
     };
-    let stays = rest < held.lease.ttl;
-    let least = if stays { rest + MARGIN } else { rest };
+    let self_renewing = rest < held.lease.ttl;
+    let least = if self_renewing { rest + MARGIN } else { rest };
     let ttl_ms = Some(human::millis(least).max(MIN_TTL_MS));
     let command = Command::Renew { lock: grant.lock.clone(), token: grant.token, ttl_ms };
     let renewed = timeout(limit, change(ctx, new_key(), command)).await;
     let renewed = matches!(renewed, Ok(Ok((Outcome::Renewed { .. }, _))));
-    if !renewed || !stays {
+    if !renewed || !self_renewing {
         return renewed;
     }
     tokio::select! {

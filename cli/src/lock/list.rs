@@ -9,7 +9,7 @@ use crate::exit::Exit;
 
 use super::args::List;
 use super::view::{event_lock, list};
-use super::watch::{Wanted, events_from_now, follow};
+use super::watch::{EventFilter, events_from_now, follow};
 use super::{Ctx, unexpected};
 
 /// Locks of one page.
@@ -23,10 +23,10 @@ pub(super) async fn run(args: List, ctx: &Ctx) -> Result<Exit> {
     }
     // The events start before the listing, so that no change is missed.
     let mut next = events_from_now(ctx).await?;
-    let mut wanted = NamePrefix(&args.prefix);
+    let mut filter = NamePrefix(&args.prefix);
     loop {
         ctx.out.show_next(&list(&all(ctx, &args).await?))?;
-        match follow(ctx, next, &mut wanted).await? {
+        match follow(ctx, next, &mut filter).await? {
             Some(anew) => next = anew,
             None => return Ok(Exit::Done),
         }
@@ -36,7 +36,7 @@ pub(super) async fn run(args: List, ctx: &Ctx) -> Result<Exit> {
 /// Selects locks by the beginning of their names, and events that concern no single lock.
 struct NamePrefix<'a>(&'a str);
 
-impl Wanted for NamePrefix<'_> {
+impl EventFilter for NamePrefix<'_> {
     fn wants(&mut self, event: &Event) -> bool {
         event_lock(event).is_none_or(|lock| lock.starts_with(self.0))
     }

@@ -21,7 +21,7 @@ mod watch;
 
 use dsync::api::{LockReply, LockRequest};
 use dsync::oneshot_acquire;
-use dsync_core::lock::{Command, KEEPERS, LockView, Lookup, Outcome, RequestKey};
+use dsync_core::lock::{Command, LockView, Lookup, Outcome, RequestKey, SELF_RENEWING_LABELS};
 use dsync_core::name::Name;
 
 use crate::ctx::{Ctx, unexpected};
@@ -31,8 +31,8 @@ use crate::exit::Exit;
 use self::args::Lock;
 
 /// Descriptions of sessions that a running dsctl keeps alive.
-const BY_RUN: &str = KEEPERS[0];
-const BY_KEEPALIVE: &str = KEEPERS[1];
+const BY_RUN: &str = SELF_RENEWING_LABELS[0];
+const BY_KEEPALIVE: &str = SELF_RENEWING_LABELS[1];
 /// Description of the session of a `lock run` that has ended.
 const BY_HOLD: &str = "dsctl lock run --hold-at-least";
 

@@ -42,8 +42,8 @@ async fn own_token(args: &Release, ctx: &Ctx) -> Result<Token> {
     let grant = only_grant(&args.name, &owner, &holders)?;
     // Inside `lock run`, a lock that was entered once more is left once.
     let entered = grant.count > 1 && !ctx.settings.lock_ids.is_empty();
-    if !entered && let Some(keeper) = keeper_of(ctx, grant.session).await? {
-        return Err(kept(&args.name, grant, keeper));
+    if !entered && let Some(renewer) = keeper_of(ctx, grant.session).await? {
+        return Err(kept(&args.name, grant, renewer));
     }
     Ok(grant.token)
 }

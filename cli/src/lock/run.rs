@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use dsync::oneshot_acquire::{Ask, WAITING};
+use dsync::oneshot_acquire::{AcquireRequest, WAITING};
 use dsync_core::Code;
-use dsync_core::lock::{DAY_MS, GROUP_MAX, Grant, Want};
+use dsync_core::lock::{DAY_MS, GROUP_MAX, Grant, LockSpec};
 use dsync_core::name::Name;
 use rustix::process::Signal;
 
-use crate::child::{self, Child, How};
+use crate::child::{self, Child, SpawnOptions};
 use crate::ctx::random_id;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -18,8 +18,8 @@ use crate::signals::{Signals, interrupted};
 
 use super::args::Run;
 use super::lease::deadline::{self, Phase};
-use super::lease::renewer::{Keeper, Kept};
-use super::lease::take::{Held, Wish, give_back, take};
+use super::lease::renewer::{LeaseRenewer, LeaseState};
+use super::lease::take::{AcquireOptions, Acquired, give_back, take};
 use super::{BY_RUN, Ctx, hold, owner};
 
 /// Time between TERM and KILL if the lock is certainly lost: less than the lock-delay.
@@ -27,11 +27,11 @@ const SHORT_GRACE: Duration = Duration::from_millis(500);
 /// How long before an older request gets the lock the child process must be dead.
 const REVOKED_MARGIN: Duration = Duration::from_millis(300);
 /// Time between two checks of the clock, which continues while the machine is suspended.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between two looks at processes that are about to end.
 const SOON: Duration = Duration::from_millis(20);
 /// Minimum time for the release at the end.
-const FAREWELL: Duration = Duration::from_secs(2);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the locks are requested again after a loss.
 const AGAIN: Duration = Duration::from_secs(1);
 
@@ -69,27 +69,27 @@ fn passes(failure: &Failure) -> bool {
 }
 
 async fn once(args: &Run, ctx: &Ctx, signals: &mut Signals) -> Result<Exit> {
-    let wish = wish(args, ctx)?;
-    ctx.extend(wish.ask.wait);
-    let held = take(ctx, &wish, signals).await.map_err(Failure::once_only)?;
+    let options = options(args, ctx)?;
+    ctx.extend(options.ask.wait);
+    let held = take(ctx, &options, signals).await.map_err(Failure::once_only)?;
     let began = ctx.net().boot_time();
-    let how = How {
-        variables: &variables(&held, &wish.ask),
+    let opts = SpawnOptions {
+        variables: &variables(&held, &options.ask),
         group: !args.foreground,
         deadline: Some(held.lease.deadline()),
         out: &ctx.out,
     };
-    let result = match child::start(&args.command, &how) {
+    let result = match child::start(&args.command, &opts) {
         Ok(child) => supervise(ctx, &held, child, args.grace, signals).await,
         Err(failure) => {
-            give_back(ctx, held.session, FAREWELL, signals).await;
+            give_back(ctx, held.session, CLEANUP_TIMEOUT, signals).await;
             return Err(failure);
         }
     };
     // If the cluster is briefly unavailable, the lock would otherwise stay held for the rest of its
     // lease.
-    let patience = ctx.settings.timeout.max(FAREWELL).min(held.lease.ttl);
-    let limit = if result.is_ok() { patience } else { FAREWELL / 4 };
+    let patience = ctx.settings.timeout.max(CLEANUP_TIMEOUT).min(held.lease.ttl);
+    let limit = if result.is_ok() { patience } else { CLEANUP_TIMEOUT / 4 };
     let ran = ctx.net().boot_time().saturating_sub(began);
     let rest = args.hold_at_least.and_then(|least| least.checked_sub(ran));
     let settled = match rest.filter(|rest| !rest.is_zero() && result.is_ok()) {
@@ -103,11 +103,11 @@ async fn once(args: &Run, ctx: &Ctx, signals: &mut Signals) -> Result<Exit> {
 }
 
 /// The request for the locks.
-fn wish(args: &Run, ctx: &Ctx) -> Result<Wish> {
-    let wants: Vec<Want> = args
+fn options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
+    let wants: Vec<LockSpec> = args
         .names
         .iter()
-        .map(|lock| Want { lock: lock.clone(), mode: args.share.mode() })
+        .map(|lock| LockSpec { lock: lock.clone(), mode: args.share.mode() })
         .collect();
     if wants.len() > GROUP_MAX {
         return Err(Failure::usage(format!(
@@ -125,7 +125,7 @@ fn wish(args: &Run, ctx: &Ctx) -> Result<Wish> {
     } else {
         args.wait.unwrap_or(Duration::from_millis(DAY_MS))
     };
-    let ask = Ask {
+    let ask = AcquireRequest {
         wants,
         owner: ctx.settings.owner(args.owner.as_ref())?,
         meta: BY_RUN.to_owned(),
@@ -134,14 +134,14 @@ fn wish(args: &Run, ctx: &Ctx) -> Result<Wish> {
         wait,
         policy: args.policy.into(),
         line: owner::line(&ctx.settings.lock_ids, args.common.id.as_ref(), random_id()),
-        stays: true,
+        self_renewing: true,
     };
     // Never the id from --request-id, because two commands must not share a grant.
-    Ok(Wish { ask, id: random_id(), once: true })
+    Ok(AcquireOptions { ask, id: random_id(), once: true })
 }
 
 /// The environment variables of the command. With several locks they have one line for each.
-fn variables(held: &Held, ask: &Ask) -> Vec<(&'static str, String)> {
+fn variables(held: &Acquired, ask: &AcquireRequest) -> Vec<(&'static str, String)> {
     let lines = |text: fn(&Grant) -> String| -> String {
         held.grants.iter().map(text).collect::<Vec<_>>().join("\n")
     };
@@ -170,19 +170,20 @@ enum ChildEnd {
 /// Waits for the command, passes on signals, and makes sure that it ends before the lease expires.
 async fn supervise(
     ctx: &Ctx,
-    held: &Held,
+    held: &Acquired,
     mut child: Child,
     grace: Option<Duration>,
     signals: &mut Signals,
 ) -> Result<Exit> {
-    let mut keeper = Keeper::start(ctx.client(), ctx.net(), held.session, held.lease, &held.grants);
+    let mut renewer =
+        LeaseRenewer::start(ctx.client(), ctx.net(), held.session, held.lease, &held.grants);
     let (mut ending, mut slept) = (ChildEnd::No, false);
     loop {
         let now = ctx.net().boot_time();
-        let kept = keeper.now();
-        let (next, pause) = step(ending, &kept, now, grace);
+        let lease_state = renewer.now();
+        let (next, pause) = step(ending, &lease_state, now, grace);
         if next != ending {
-            act(ctx, &mut child, next, &kept);
+            act(ctx, &mut child, next, &lease_state);
             slept = (ending, next) == (ChildEnd::No, ChildEnd::Killed);
             ending = next;
         }
@@ -191,14 +192,14 @@ async fn supervise(
                 let status = status?;
                 if ending == ChildEnd::No {
                     if signals.ended_by() == Some(Signal::TERM) {
-                        outlast_group(ctx, &child, &keeper, grace).await;
+                        outlast_group(ctx, &child, &renewer, grace).await;
                     }
                     return Ok(child::exit_of(status));
                 }
                 // Processes that the command started may have ignored TERM, or not received it.
                 child.kill_rest();
                 // Stdout belongs to the command.
-                let lost = lost(&kept).on_stderr();
+                let lost = lost(&lease_state).on_stderr();
                 return Err(if child.is_out_of_reach() {
                     lost.hint("the command ran on without the lock, because dsctl may not stop it")
                 } else if slept {
@@ -211,20 +212,20 @@ async fn supervise(
                 });
             }
             signal = signals.next() => child.pass_on(signal),
-            () = keeper.changed() => {}
-            () = tokio::time::sleep(pause.min(LOOK)) => {}
+            () = renewer.changed() => {}
+            () = tokio::time::sleep(pause.min(POLL_INTERVAL)) => {}
         }
     }
 }
 
 /// Keeps the locks until all that got the TERM have ended, and kills them if that takes too long. A script
 /// ends at once, while its workers may need time; the TERM may come from a `lock run` around this one.
-async fn outlast_group(ctx: &Ctx, child: &Child, keeper: &Keeper, grace: Option<Duration>) {
-    let until = ctx.net().boot_time() + deadline::grace(keeper.now().lease, grace);
+async fn outlast_group(ctx: &Ctx, child: &Child, renewer: &LeaseRenewer, grace: Option<Duration>) {
+    let until = ctx.net().boot_time() + deadline::grace(renewer.now().lease, grace);
     while child.has_group_left() {
-        let kept = keeper.now();
-        let is_lost = kept.lost.is_some() || kept.revoked.is_some();
-        if is_lost || ctx.net().boot_time() >= until.min(kept.lease.deadline()) {
+        let lease_state = renewer.now();
+        let is_lost = lease_state.lost.is_some() || lease_state.revoked.is_some();
+        if is_lost || ctx.net().boot_time() >= until.min(lease_state.lease.deadline()) {
             return child.kill_rest();
         }
         tokio::time::sleep(SOON).await;
@@ -234,26 +235,28 @@ async fn outlast_group(ctx: &Ctx, child: &Child, keeper: &Keeper, grace: Option<
 /// The next step at `now`, and when to check again. Pure.
 fn step(
     ending: ChildEnd,
-    kept: &Kept,
+    lease_state: &LeaseState,
     now: Duration,
     grace: Option<Duration>,
 ) -> (ChildEnd, Duration) {
-    let deadline = kept.lease.deadline();
-    let grace = deadline::grace(kept.lease, grace);
-    if let (ChildEnd::No, None, Some(revoked)) = (ending, &kept.lost, &kept.revoked) {
+    let deadline = lease_state.lease.deadline();
+    let grace = deadline::grace(lease_state.lease, grace);
+    if let (ChildEnd::No, None, Some(revoked)) = (ending, &lease_state.lost, &lease_state.revoked) {
         let until = revoked.until.saturating_sub(REVOKED_MARGIN).min(deadline);
         return (ChildEnd::Asked(until), until.saturating_sub(now));
     }
-    match (ending, kept.lost.is_some(), deadline::phase(kept.lease, now, grace)) {
+    match (ending, lease_state.lost.is_some(), deadline::phase(lease_state.lease, now, grace)) {
         // The deadline from the first TERM does not change: a later renewal does not bring back a
         // command that was told to stop.
-        (ChildEnd::Asked(until), ..) if now >= until => (ChildEnd::Killed, LOOK),
+        (ChildEnd::Asked(until), ..) if now >= until => (ChildEnd::Killed, POLL_INTERVAL),
         (ChildEnd::Asked(until), false, _) => (ending, until.saturating_sub(now)),
         (ChildEnd::Asked(until), true, _) => {
             let until = until.min(now + SHORT_GRACE);
             (ChildEnd::Asked(until), until.saturating_sub(now))
         }
-        (ChildEnd::Killed, ..) | (ChildEnd::No, _, Phase::Kill) => (ChildEnd::Killed, LOOK),
+        (ChildEnd::Killed, ..) | (ChildEnd::No, _, Phase::Kill) => {
+            (ChildEnd::Killed, POLL_INTERVAL)
+        }
         (ChildEnd::No, true, _) => {
             let until = deadline.min(now + SHORT_GRACE);
             (ChildEnd::Asked(until), until.saturating_sub(now))
@@ -264,15 +267,15 @@ fn step(
 }
 
 /// Executes the step, and prints the reason.
-fn act(ctx: &Ctx, child: &mut Child, next: ChildEnd, kept: &Kept) {
+fn act(ctx: &Ctx, child: &mut Child, next: ChildEnd, lease_state: &LeaseState) {
     match next {
         ChildEnd::No => {}
         ChildEnd::Asked(_) => {
             child.signal(Signal::TERM);
-            ctx.out.note_aside(format!("{}; stopping the command (TERM)", why(kept)));
+            ctx.out.note_aside(format!("{}; stopping the command (TERM)", why(lease_state)));
         }
         ChildEnd::Killed => {
-            let is_taken = kept.lost.is_some() || kept.revoked.is_some();
+            let is_taken = lease_state.lost.is_some() || lease_state.revoked.is_some();
             let why = if is_taken { "the time to stop is over" } else { "the lease has expired" };
             ctx.out.note_aside(format!("{why}; killing the command"));
             child.kill();
@@ -280,8 +283,8 @@ fn act(ctx: &Ctx, child: &mut Child, next: ChildEnd, kept: &Kept) {
     }
 }
 
-fn why(kept: &Kept) -> String {
-    match (&kept.revoked, &kept.lost, &kept.trouble) {
+fn why(lease_state: &LeaseState) -> String {
+    match (&lease_state.revoked, &lease_state.lost, &lease_state.trouble) {
         (Some(revoked), ..) => {
             format!("{} goes to an older request from {}", revoked.lock, revoked.by)
         }
@@ -291,18 +294,18 @@ fn why(kept: &Kept) -> String {
     }
 }
 
-fn lost(kept: &Kept) -> Failure {
-    if kept.revoked.is_some() {
-        return Failure::new(Code::Wounded, why(kept))
+fn lost(lease_state: &LeaseState) -> Failure {
+    if lease_state.revoked.is_some() {
+        return Failure::new(Code::Wounded, why(lease_state))
             .hint("the command was stopped before the older request was granted; run it again");
     }
-    let hint = if kept.lost.is_some() {
+    let hint = if lease_state.lost.is_some() {
         "the command was stopped within half a second; the lock is granted again LOCK_DELAY_MS \
          after the loss"
     } else {
         "the command was stopped before anyone else could get the lock"
     };
-    Failure::new(Code::SessionExpired, format!("the lock was lost: {}", why(kept)))
+    Failure::new(Code::SessionExpired, format!("the lock was lost: {}", why(lease_state)))
         .hint(hint)
         .named("lock_lost")
         .exit(Exit::LockLost)
@@ -320,10 +323,10 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    fn kept(confirmed: u64, lost: bool) -> Kept {
+    fn kept(confirmed: u64, lost: bool) -> LeaseState {
         let lease = Lease { confirmed: ms(confirmed), ttl: ms(15_000) };
         let lost = lost.then(|| "gone".to_owned());
-        Kept { lease, lost, revoked: None, trouble: None }
+        LeaseState { lease, lost, revoked: None, trouble: None }
     }
 
     #[test]
@@ -337,12 +340,12 @@ mod tests {
 
     #[test]
     fn a_lease_that_runs_out_asks_and_then_kills() {
-        let kept = kept(0, false);
-        let (asked, left) = step(ChildEnd::No, &kept, ms(9_650), None);
+        let lease_state = kept(0, false);
+        let (asked, left) = step(ChildEnd::No, &lease_state, ms(9_650), None);
         assert_eq!((asked, left), (ChildEnd::Asked(ms(14_650)), ms(5_000)));
-        assert_eq!(step(asked, &kept, ms(14_649), None), (asked, ms(1)));
-        assert_eq!(step(asked, &kept, ms(14_650), None).0, ChildEnd::Killed);
-        assert_eq!(step(ChildEnd::Killed, &kept, ms(14_700), None).0, ChildEnd::Killed);
+        assert_eq!(step(asked, &lease_state, ms(14_649), None), (asked, ms(1)));
+        assert_eq!(step(asked, &lease_state, ms(14_650), None).0, ChildEnd::Killed);
+        assert_eq!(step(ChildEnd::Killed, &lease_state, ms(14_700), None).0, ChildEnd::Killed);
     }
 
     #[test]
@@ -365,11 +368,11 @@ mod tests {
     fn a_revoked_lock_ends_the_command_before_the_older_request_has_it() {
         let name = |text| Name::parse("name", text).unwrap();
         let revoked = Revoked { lock: name("a"), by: name("old@x"), until: ms(3_000) };
-        let kept = Kept { revoked: Some(revoked), ..kept(0, false) };
-        let (asked, left) = step(ChildEnd::No, &kept, ms(1_000), None);
+        let lease_state = LeaseState { revoked: Some(revoked), ..kept(0, false) };
+        let (asked, left) = step(ChildEnd::No, &lease_state, ms(1_000), None);
         assert_eq!((asked, left), (ChildEnd::Asked(ms(2_700)), ms(1_700)));
-        assert_eq!(step(asked, &kept, ms(2_700), None).0, ChildEnd::Killed);
-        let failure = lost(&kept);
+        assert_eq!(step(asked, &lease_state, ms(2_700), None).0, ChildEnd::Killed);
+        let failure = lost(&lease_state);
         assert_eq!(failure.exit.number(), 81);
         assert_eq!(failure.fault.message, "a goes to an older request from old@x");
     }
@@ -380,16 +383,16 @@ mod tests {
     }
 
     /// The request that these arguments make.
-    fn asked(words: &[&str]) -> Result<Wish> {
+    fn asked(words: &[&str]) -> Result<AcquireOptions> {
         use clap::Parser as _;
         let parsed = crate::args::Cli::try_parse_from(words).unwrap();
         let crate::args::Command::Lock(crate::lock::args::Lock::Run(args)) = parsed.command else {
             panic!("not lock run")
         };
-        let way = crate::args::settings_scope::Needs::Cluster;
+        let way = crate::args::settings_scope::SettingsScope::Cluster;
         let settings = crate::settings::Settings::resolve(&parsed.global, &|_| None, way).unwrap();
         let out = crate::output::Output::new(settings.output, settings.style);
-        wish(&args, &Ctx::new(settings, out))
+        options(&args, &Ctx::new(settings, out))
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::exit::Exit;
 
 use super::args::Show;
 use super::view::show;
-use super::watch::{Wanted, events_from_now, follow};
+use super::watch::{EventFilter, events_from_now, follow};
 use super::{Ctx, get};
 
 /// Shows one lock. Exit code 66 if nobody holds it or waits for it.
@@ -24,7 +24,7 @@ pub(super) async fn run(args: Show, ctx: &Ctx) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     let mut next = events_from_now(ctx).await?;
-    let mut concerned = Concerned { name: args.name, sessions: BTreeSet::new() };
+    let mut concerned = LockWithSessions { name: args.name, sessions: BTreeSet::new() };
     loop {
         if let Some(lock) = get(ctx, &concerned.name).await? {
             ctx.out.show_next(&show(&lock))?;
@@ -37,12 +37,12 @@ pub(super) async fn run(args: Show, ctx: &Ctx) -> Result<Exit> {
 }
 
 /// One lock, and the sessions that hold it or wait for it.
-struct Concerned {
+struct LockWithSessions {
     name: Name,
     sessions: BTreeSet<SessionId>,
 }
 
-impl Concerned {
+impl LockWithSessions {
     /// Records the current holders and waiters.
     fn see(&mut self, lock: Option<&LockView>) {
         let Some(lock) = lock else { return };
@@ -51,7 +51,7 @@ impl Concerned {
     }
 }
 
-impl Wanted for Concerned {
+impl EventFilter for LockWithSessions {
     fn wants(&mut self, event: &Event) -> bool {
         match &event.kind {
             EventKind::Granted { grant, session, .. } if grant.lock == self.name => {
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn only_what_concerns_the_lock_is_wanted() {
-        let mut concerned = Concerned { name: name("x"), sessions: BTreeSet::new() };
+        let mut concerned = LockWithSessions { name: name("x"), sessions: BTreeSet::new() };
         let expired = |session| {
             event(EventKind::SessionExpired { session: SessionId(session), owner: name("a@x") })
         };

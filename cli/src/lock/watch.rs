@@ -15,7 +15,7 @@ use super::{Ctx, unexpected};
 const SLICE: Duration = Duration::from_secs(5);
 
 /// Selects events.
-pub(super) trait Wanted {
+pub(super) trait EventFilter {
     /// Whether to print this event.
     fn wants(&mut self, event: &Event) -> bool;
 
@@ -37,14 +37,18 @@ pub(super) async fn events_from_now(ctx: &Ctx) -> Result<u64> {
 
 /// Prints events from this index on. If events were missed, returns the index to continue from;
 /// `None` if stdout has no reader any more.
-pub(super) async fn follow(ctx: &Ctx, from: u64, wanted: &mut impl Wanted) -> Result<Option<u64>> {
+pub(super) async fn follow(
+    ctx: &Ctx,
+    from: u64,
+    filter: &mut impl EventFilter,
+) -> Result<Option<u64>> {
     let mut next = from;
     loop {
         // A watch runs until it is stopped, so the time limit applies to each page.
         ctx.renew_time();
         ctx.extend(SLICE);
         // As for a page, a node that is briefly unreachable does not end the watch.
-        match wanted.refresh(ctx).await {
+        match filter.refresh(ctx).await {
             Err(failure) if !failure.fault.retryable => return Err(failure),
             Ok(()) | Err(_) => {}
         }
@@ -57,7 +61,7 @@ pub(super) async fn follow(ctx: &Ctx, from: u64, wanted: &mut impl Wanted) -> Re
             return Ok(Some(page.next));
         }
         for one in &page.items {
-            if wanted.wants(one) {
+            if filter.wants(one) {
                 ctx.out.show_next(&event(one))?;
             }
         }

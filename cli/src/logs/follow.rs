@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use crate::error::Result;
 use crate::exit::Exit;
 
-use super::source::{self, Source, Wanted, width};
+use super::source::{self, LogFilter, Source, width};
 use super::view::{Logged, next};
 use super::{Ctx, in_order};
 
@@ -20,14 +20,14 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// How long to wait for the lines of other nodes before sorting and printing them.
 const GATHER: Duration = Duration::from_millis(100);
 /// Time between two searches for new nodes.
-const NEWCOMERS: Duration = Duration::from_secs(5);
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Prints new lines until stdout has no reader any more; with `all`, also those of nodes that join
 /// later.
 pub(super) async fn run(
     sources: Vec<Source>,
     all: bool,
-    wanted: Wanted,
+    filter: LogFilter,
     ctx: &Ctx,
 ) -> Result<Exit> {
     let width = width(&sources);
@@ -36,7 +36,7 @@ pub(super) async fn run(
     let reading = async {
         let mut known: Vec<String> = sources.iter().map(|one| one.address().to_owned()).collect();
         let mut reading: FuturesUnordered<_> =
-            sources.into_iter().map(|one| read(one, wanted, &sender, ctx)).collect();
+            sources.into_iter().map(|one| read(one, filter, &sender, ctx)).collect();
         loop {
             let newcomers = tokio::select! {
                 _ = reading.next() => return,
@@ -45,20 +45,20 @@ pub(super) async fn run(
             for one in newcomers {
                 ctx.out.note(&format!("{} has joined", one.label()));
                 known.push(one.address().to_owned());
-                reading.push(read(one, wanted, &sender, ctx));
+                reading.push(read(one, filter, &sender, ctx));
             }
         }
     };
     tokio::select! {
         () = reading => Ok(Exit::Done),
-        printed = print(arrived, wanted, width, ctx) => printed,
+        printed = print(arrived, filter, width, ctx) => printed,
         () = ctx.out.unread() => Ok(Exit::Done),
     }
 }
 
 /// Waits a while, and returns nodes that answer at addresses not in `known`.
 async fn newcomers(known: &[String], ctx: &Ctx) -> Vec<Source> {
-    tokio::time::sleep(NEWCOMERS).await;
+    tokio::time::sleep(DISCOVERY_INTERVAL).await;
     ctx.renew_time();
     // Nodes that did not answer are asked again in the next round.
     let mut found = source::all(&[], ctx).await.unwrap_or_default();
@@ -67,12 +67,12 @@ async fn newcomers(known: &[String], ctx: &Ctx) -> Vec<Source> {
 }
 
 /// Reads the log of one node, also across restarts.
-async fn read(mut source: Source, wanted: Wanted, to: &mpsc::Sender<Vec<Logged>>, ctx: &Ctx) {
+async fn read(mut source: Source, filter: LogFilter, to: &mpsc::Sender<Vec<Logged>>, ctx: &Ctx) {
     loop {
         // This runs until it is stopped, so the time limit applies to each request.
         ctx.renew_time();
         ctx.extend(SLICE);
-        match source.lines(wanted, SLICE, ctx).await {
+        match source.lines(filter, SLICE, ctx).await {
             Ok(lines) => {
                 if std::mem::take(&mut source.silent) {
                     ctx.out.note(&format!("{} answers again", source.label()));
@@ -95,7 +95,7 @@ async fn read(mut source: Source, wanted: Wanted, to: &mpsc::Sender<Vec<Logged>>
 /// Prints lines as they arrive, sorted by time within each group.
 async fn print(
     mut arrived: mpsc::Receiver<Vec<Logged>>,
-    wanted: Wanted,
+    filter: LogFilter,
     width: usize,
     ctx: &Ctx,
 ) -> Result<Exit> {
@@ -106,7 +106,7 @@ async fn print(
         }
         in_order(&mut lines);
         for one in &lines {
-            ctx.out.show_next(&next(wanted.kind, one, width))?;
+            ctx.out.show_next(&next(filter.kind, one, width))?;
         }
     }
     Ok(Exit::Done)

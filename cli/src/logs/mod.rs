@@ -15,7 +15,7 @@ use crate::error::{Failure, Result};
 use crate::exit::Exit;
 
 use self::args::{Level, Logs, Tail};
-use self::source::Wanted;
+use self::source::LogFilter;
 use self::view::{Kind, Logged, list, next};
 
 /// Default number of lines.
@@ -30,21 +30,21 @@ pub(super) async fn lines(args: Logs, ctx: &Ctx) -> Result<Exit> {
         Level::Debug => LogLevel::Debug,
         Level::Trace => LogLevel::Trace,
     };
-    run(args.tail, Wanted { level, kind: Kind::Lines }, ctx).await
+    run(args.tail, LogFilter { level, kind: Kind::Lines }, ctx).await
 }
 
 /// Shows events.
 pub(super) async fn events(args: Tail, ctx: &Ctx) -> Result<Exit> {
-    run(args, Wanted { level: LogLevel::Trace, kind: Kind::Events }, ctx).await
+    run(args, LogFilter { level: LogLevel::Trace, kind: Kind::Events }, ctx).await
 }
 
-async fn run(args: Tail, wanted: Wanted, ctx: &Ctx) -> Result<Exit> {
+async fn run(args: Tail, filter: LogFilter, ctx: &Ctx) -> Result<Exit> {
     let mut sources = source::all(&args.nodes, ctx).await?;
     let since = args.since;
     let asked = join_all(sources.iter_mut().map(|one| async move {
         match since {
-            Some(age) => one.lines_of_last(age, wanted, ctx).await,
-            None => one.lines(wanted, Duration::ZERO, ctx).await,
+            Some(age) => one.lines_of_last(age, filter, ctx).await,
+            None => one.lines(filter, Duration::ZERO, ctx).await,
         }
     }))
     .await;
@@ -70,13 +70,13 @@ async fn run(args: Tail, wanted: Wanted, ctx: &Ctx) -> Result<Exit> {
     let lines = past(lines, most(&args));
     let width = source::width(&sources);
     if !args.follow {
-        ctx.out.show(&list(wanted.kind, &lines, width))?;
+        ctx.out.show(&list(filter.kind, &lines, width))?;
         return Ok(Exit::Done);
     }
     for one in &lines {
-        ctx.out.show_next(&next(wanted.kind, one, width))?;
+        ctx.out.show_next(&next(filter.kind, one, width))?;
     }
-    follow::run(sources, args.nodes.is_empty(), wanted, ctx).await
+    follow::run(sources, args.nodes.is_empty(), filter, ctx).await
 }
 
 /// Maximum number of lines. --since shows all of that time.

@@ -25,7 +25,7 @@ const SKEW_MS: u64 = 1_000;
 
 /// Selects lines.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Wanted {
+pub(crate) struct LogFilter {
     pub(crate) level: LogLevel,
     pub(crate) kind: Kind,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Source {
     label: String,
     /// Its address as other nodes report it; empty if the user named the node.
     address: String,
-    way: NodeRoute,
+    route: NodeRoute,
     /// It did not answer the last request.
     pub(super) silent: bool,
     /// Why asking it again is useless for now.
@@ -94,9 +94,9 @@ pub(super) fn width(sources: &[Source]) -> usize {
 }
 
 impl Source {
-    const fn new(label: String, way: NodeRoute) -> Self {
+    const fn new(label: String, route: NodeRoute) -> Self {
         let place = LogPosition { incarnation: None, after: 0 };
-        Self { label, address: String::new(), way, silent: false, refusal: None, place }
+        Self { label, address: String::new(), route, silent: false, refusal: None, place }
     }
 
     /// A known node.
@@ -126,14 +126,14 @@ impl Source {
     /// Cancel safe: lines that were not returned are returned by the next call.
     pub(crate) async fn lines(
         &mut self,
-        wanted: Wanted,
+        filter: LogFilter,
         wait: Duration,
         ctx: &Ctx,
     ) -> std::result::Result<Vec<Logged>, Fault> {
         if let Some(fault) = self.refusal.take() {
             return Err(fault);
         }
-        let page = self.page(wanted, wait, ctx).await?;
+        let page = self.page(filter, wait, ctx).await?;
         let page = match self.place.take(&page) {
             Read::On { missed } => {
                 if missed {
@@ -143,7 +143,7 @@ impl Source {
                 page
             }
             Read::Anew => {
-                let page = self.page(wanted, Duration::ZERO, ctx).await?;
+                let page = self.page(filter, Duration::ZERO, ctx).await?;
                 self.place.take(&page);
                 page
             }
@@ -157,16 +157,16 @@ impl Source {
     pub(super) async fn lines_of_last(
         &mut self,
         age: Duration,
-        wanted: Wanted,
+        filter: LogFilter,
         ctx: &Ctx,
     ) -> std::result::Result<Vec<Logged>, Fault> {
-        let mut lines = self.lines(wanted, Duration::ZERO, ctx).await?;
+        let mut lines = self.lines(filter, Duration::ZERO, ctx).await?;
         let ahead_ms = self.clock_ahead_ms(ctx).await;
         let off = ahead_ms.unsigned_abs();
         if off > SKEW_MS {
-            let way = if ahead_ms < 0 { "behind" } else { "ahead of" };
+            let route = if ahead_ms < 0 { "behind" } else { "ahead of" };
             let text =
-                format!("the clock of {} is {} {way} this machine", self.label, human::ms(off));
+                format!("the clock of {} is {} {route} this machine", self.label, human::ms(off));
             ctx.out.note(&text);
         }
         let from = human::since_1970().saturating_sub(age);
@@ -179,8 +179,8 @@ impl Source {
     async fn clock_ahead_ms(&self, ctx: &Ctx) -> i64 {
         let now_ms = || human::millis(human::since_1970());
         let (asked, request) = (now_ms(), AdminRequest::Surroundings { writes: false });
-        let options = ctx.options(CLOCK, self.way.target.clone());
-        match self.way.client.admin(request, options).await.map(|answer| answer.result) {
+        let options = ctx.options(CLOCK, self.route.target.clone());
+        match self.route.client.admin(request, options).await.map(|answer| answer.result) {
             Ok(Ok(AdminReply::Surroundings(around))) => ahead(around.wall_ms, asked, now_ms()),
             _ => 0,
         }
@@ -188,19 +188,19 @@ impl Source {
 
     async fn page(
         &mut self,
-        wanted: Wanted,
+        filter: LogFilter,
         wait: Duration,
         ctx: &Ctx,
     ) -> std::result::Result<LogPage, Fault> {
         let request = AdminRequest::Logs {
             after: self.place.after,
-            level: wanted.level,
-            events_only: wanted.kind == Kind::Events,
+            level: filter.level,
+            events_only: filter.kind == Kind::Events,
             limit: LOGS_MAX,
             wait_ms: human::millis(wait),
         };
-        let options = ctx.options(EACH + wait, self.way.target.clone());
-        let answer = self.way.client.admin(request, options).await?;
+        let options = ctx.options(EACH + wait, self.route.target.clone());
+        let answer = self.route.client.admin(request, options).await?;
         let reply = answer.result?;
         self.label.clone_from(&answer.served_by);
         match reply {

@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use crate::error::{Failure, Result};
 
-use self::style::{Chat, Color, Format, Style};
+use self::style::{Color, Format, Style, Verbosity};
 
 pub(crate) use dsync::documents::ids;
 pub(crate) use view::{Cell, Table, View};
@@ -30,7 +30,7 @@ pub(crate) struct Output {
     format: Format,
     color_out: bool,
     color_err: bool,
-    chat: Chat,
+    verbosity: Verbosity,
     progress: bool,
     closed: Flag<bool>,
 }
@@ -48,8 +48,8 @@ impl Output {
             format,
             color_out: color(io::stdout().is_terminal()),
             color_err: color(err_tty),
-            chat: style.chat,
-            progress: err_tty && !style.no_progress && style.chat != Chat::Quiet,
+            verbosity: style.verbosity,
+            progress: err_tty && !style.no_progress && style.verbosity != Verbosity::Quiet,
             closed: Flag::new(false),
         }
     }
@@ -148,7 +148,7 @@ impl Output {
 
     /// Prints a note for people to stderr, unless --quiet is set.
     pub(crate) fn note(&self, text: &str) {
-        if self.chat != Chat::Quiet {
+        if self.verbosity != Verbosity::Quiet {
             line_to_stderr(&human::printable(text));
         }
     }
@@ -173,14 +173,14 @@ impl Output {
 
     /// Prints a note without waiting for stderr, because it may have no reader.
     pub(crate) fn note_aside(&self, text: String) {
-        if self.chat != Chat::Quiet {
+        if self.verbosity != Verbosity::Quiet {
             drop(tokio::task::spawn_blocking(move || line_to_stderr(&human::printable(&text))));
         }
     }
 
     /// Prints details for people with --verbose.
     pub(crate) fn detail(&self, text: &str) {
-        if self.chat == Chat::Details {
+        if self.verbosity == Verbosity::Details {
             line_to_stderr(&human::printable(text));
         }
     }

@@ -5,7 +5,7 @@ use comfy_table::{
 };
 
 use super::human;
-use super::view::{Cell, Mood, Section, Table, View};
+use super::view::{Cell, Section, Severity, Table, View};
 
 /// Columns with headings, without borders, and not cut to the width of the terminal.
 pub(crate) fn table(view: &View, color: bool) -> String {
@@ -118,8 +118,8 @@ fn finish(mut drawing: Drawing) -> String {
 fn drawn(cell: &Cell, side: CellAlignment, color: bool) -> Drawn {
     let drawn = Drawn::new(human_cell(cell)).set_alignment(side);
     match cell {
-        Cell::State(_, Mood::Good) if color => drawn.fg(Color::Green),
-        Cell::State(_, Mood::Bad) if color => drawn.fg(Color::Red),
+        Cell::State(_, Severity::Good) if color => drawn.fg(Color::Green),
+        Cell::State(_, Severity::Bad) if color => drawn.fg(Color::Red),
         Cell::State(..)
         | Cell::Text(_)
         | Cell::Padded(..)

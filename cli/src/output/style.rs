@@ -52,13 +52,13 @@ pub(crate) enum Color {
 pub(crate) struct Style {
     pub(crate) color: Color,
     pub(crate) no_color: bool,
-    pub(crate) chat: Chat,
+    pub(crate) verbosity: Verbosity,
     pub(crate) no_progress: bool,
 }
 
 /// How much is printed to stderr besides errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Chat {
+pub(crate) enum Verbosity {
     Quiet,
     #[default]
     Notes,

@@ -65,14 +65,14 @@ pub(crate) enum Cell {
     /// A duration in microseconds, aligned to the right.
     Us(u64),
     /// A state that is good, bad or neutral.
-    State(String, Mood),
+    State(String, Severity),
     /// An unknown value.
     None,
 }
 
 /// Whether a state is good or bad, which determines its colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mood {
+pub(crate) enum Severity {
     Good,
     Plain,
     Bad,
@@ -94,9 +94,10 @@ impl Cell {
         match value {
             Value::Null | Value::Object(_) => Self::None,
             Value::Bool(yes) => {
-                let (word, mood) = if *yes { ("yes", Mood::Good) } else { ("no", Mood::Bad) };
+                let (word, severity) =
+                    if *yes { ("yes", Severity::Good) } else { ("no", Severity::Bad) };
                 let is_good = matches!(name, "live" | "valid");
-                Self::State(word.to_owned(), if is_good { mood } else { Mood::Plain })
+                Self::State(word.to_owned(), if is_good { severity } else { Severity::Plain })
             }
             Value::Number(number) => match number.as_u64() {
                 Some(ms) if name.ends_with("_ms") => Self::Ms(ms),

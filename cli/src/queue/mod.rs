@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use dsync::api::{Durability, QueueReply, QueueRequest};
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Outcome, Query, Seen, Stats, check};
+use dsync_core::queue::{Command, Outcome, Query, QueryResult, Stats, check};
 use dsync_core::{Code, Fault};
 
 use crate::ctx::{Ctx, unexpected};
@@ -134,7 +134,7 @@ fn too_much(fault: Fault) -> Failure {
 /// The result of a query.
 #[derive(Debug)]
 struct Looked {
-    seen: Seen,
+    seen: QueryResult,
     owner: Option<String>,
     store: String,
     served_by: String,
@@ -155,7 +155,7 @@ async fn look(ctx: &Ctx, query: Query) -> Result<Looked> {
 async fn find(ctx: &Ctx, queue: &Name) -> Result<Option<stats_view::Seen>> {
     let looked = look(ctx, Query::Stats { queue: queue.clone() }).await?;
     match looked.seen {
-        Seen::Stats(stats) => Ok(stats.map(|stats| stats_view::Seen {
+        QueryResult::Stats(stats) => Ok(stats.map(|stats| stats_view::Seen {
             stats,
             owner: looked.owner,
             store: looked.store,
@@ -199,7 +199,7 @@ pub(super) async fn page(ctx: &Ctx, prefix: &str, after: Option<Name>) -> Result
     let query = Query::Queues { prefix: prefix.to_owned(), after, limit: 1_000 };
     let Looked { seen, owner, store, served_by } = look(ctx, query).await?;
     match seen {
-        Seen::Queues { items, more } => Ok(Page { items, more, owner, store }),
+        QueryResult::Queues { items, more } => Ok(Page { items, more, owner, store }),
         _ => Err(unexpected(&served_by)),
     }
 }

@@ -2,7 +2,7 @@
 
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{JobId, JobView, Query, Seen, State};
+use dsync_core::queue::{JobId, JobView, Query, QueryResult, State};
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -32,9 +32,11 @@ pub(super) async fn run(args: Peek, ctx: &Ctx) -> Result<Exit> {
 pub(super) async fn one(ctx: &Ctx, queue: &Name, id: &JobId) -> Result<JobView> {
     let looked = look(ctx, Query::Job { queue: queue.clone(), id: id.clone() }).await?;
     match looked.seen {
-        Seen::Job(Some(job)) => Ok(job),
-        Seen::Job(None) => Err(Failure::new(Code::NotFound, format!("{queue} has no job {id}"))
-            .hint("it was acknowledged or removed, or never pushed")),
+        QueryResult::Job(Some(job)) => Ok(job),
+        QueryResult::Job(None) => {
+            Err(Failure::new(Code::NotFound, format!("{queue} has no job {id}"))
+                .hint("it was acknowledged or removed, or never pushed"))
+        }
         _ => Err(unexpected(&looked.served_by)),
     }
 }
@@ -64,7 +66,7 @@ pub(super) async fn page(
 ) -> Result<(Vec<JobView>, bool)> {
     let looked = look(ctx, Query::Peek { queue: queue.clone(), state, skip, limit }).await?;
     match looked.seen {
-        Seen::Jobs { items, more } => Ok((items, more)),
+        QueryResult::Jobs { items, more } => Ok((items, more)),
         _ => Err(unexpected(&looked.served_by)),
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync::api::{ACK_WAIT, POP_WAIT_MAX_MS};
 use dsync_core::queue::{Command, Outcome, POP_MEMORY_MS, Popped, Receipt};
-use dsync_core::unknown_outcome::Doubt;
+use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
@@ -46,7 +46,7 @@ pub(super) async fn run(args: Pop, ctx: &Ctx) -> Result<Exit> {
 async fn wait(args: &Pop, ctx: &Ctx) -> Result<Popped> {
     let start = Instant::now();
     let until = start + args.wait;
-    let certain = || Doubt::new(Duration::from_millis(POP_MEMORY_MS));
+    let certain = || UnknownOutcome::new(Duration::from_millis(POP_MEMORY_MS));
     let (mut doubt, mut heard) = (certain(), None);
     loop {
         let left = until.saturating_duration_since(Instant::now());

@@ -5,7 +5,7 @@ use dsync::documents::{Document, queue as document};
 use dsync_core::name::Name;
 use dsync_core::queue::{Limits, Stats};
 
-use crate::output::view::Mood;
+use crate::output::view::Severity;
 use crate::output::{Cell, Table, View, human};
 
 pub(crate) use document::{Rate, Rates, Seen};
@@ -98,12 +98,12 @@ pub(crate) fn exported(queue: &Name, file: &str, jobs: u64) -> View {
 
 /// The result of `queue audit`.
 pub(crate) fn audit(queue: &Name, findings: &[String]) -> View {
-    let (verdict, mood) =
-        if findings.is_empty() { ("healthy", Mood::Good) } else { ("failed", Mood::Bad) };
+    let (verdict, severity) =
+        if findings.is_empty() { ("healthy", Severity::Good) } else { ("failed", Severity::Bad) };
     let document = document::audit(queue, findings);
     let count = u64::try_from(findings.len()).unwrap_or(u64::MAX);
     let table = Table::of(document.records(), "QUEUE:queue,VERDICT,FINDINGS")
-        .fill("VERDICT", [Cell::State(verdict.to_owned(), mood)])
+        .fill("VERDICT", [Cell::State(verdict.to_owned(), severity)])
         .fill("FINDINGS", [Cell::Number(count)]);
     let view = View::from(document).table(table).names(findings.iter().cloned());
     findings.iter().fold(view, |view, finding| view.note(format!("- {finding}")))
@@ -122,8 +122,8 @@ pub(crate) fn ring(ring: &Ring, queue: Option<&Name>) -> View {
 
 pub(crate) fn state(stats: &Stats) -> Cell {
     match &stats.paused {
-        Some(reason) if reason.is_empty() => Cell::State("paused".to_owned(), Mood::Bad),
-        Some(reason) => Cell::State(format!("paused: {reason}"), Mood::Bad),
-        None => Cell::State("open".to_owned(), Mood::Good),
+        Some(reason) if reason.is_empty() => Cell::State("paused".to_owned(), Severity::Bad),
+        Some(reason) => Cell::State(format!("paused: {reason}"), Severity::Bad),
+        None => Cell::State("open".to_owned(), Severity::Good),
     }
 }

@@ -6,7 +6,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{Delivery, JobView, Pushed, Receipt, Settled, State};
 use serde_json::Value;
 
-use crate::output::view::Mood;
+use crate::output::view::Severity;
 use crate::output::{Cell, Table, View};
 
 pub(crate) use document::{Count, headers, is_cut};
@@ -39,7 +39,7 @@ pub(crate) fn settled(queue: &Name, verb: &str, done: &[(&Receipt, Settled)]) ->
     let document = document::settled(queue, verb, done);
     let result = |one: &Value| {
         let word = one.get("result").and_then(Value::as_str).unwrap_or_default();
-        Cell::State(word.to_owned(), if word == "done" { Mood::Good } else { Mood::Bad })
+        Cell::State(word.to_owned(), if word == "done" { Severity::Good } else { Severity::Bad })
     };
     let table = Table::of(document.records(), "RECEIPT:receipt,VERB,RESULT")
         .fill("VERB", std::iter::repeat(Cell::text(verb)))

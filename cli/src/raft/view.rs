@@ -7,7 +7,7 @@ use dsync::documents::raft as document;
 use dsync_core::node::Role;
 use serde_json::Value;
 
-use crate::output::view::Mood;
+use crate::output::view::Severity;
 use crate::output::{Cell, Table, View, human};
 use crate::survey::raft::Group;
 
@@ -55,9 +55,9 @@ pub(crate) fn peers(rows: &[Peer<'_>], summaries: &[String]) -> View {
 
 fn state(row: &Peer<'_>) -> Cell {
     match row.status.map(|status| status.state.as_str()) {
-        Some("leader") => Cell::State("leader".to_owned(), Mood::Good),
-        Some(state) => Cell::State(state.to_owned(), Mood::Plain),
-        None => Cell::State("down".to_owned(), Mood::Bad),
+        Some("leader") => Cell::State("leader".to_owned(), Severity::Good),
+        Some(state) => Cell::State(state.to_owned(), Severity::Plain),
+        None => Cell::State("down".to_owned(), Severity::Bad),
     }
 }
 

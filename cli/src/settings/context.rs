@@ -13,7 +13,7 @@ use crate::exit::Exit;
 
 use super::Vars;
 use super::access::Access;
-use super::files::{Audience, behind_links, hold, replace};
+use super::files::{FileMode, hold, replace, resolve_symlinks};
 
 /// The file: `$XDG_CONFIG_HOME/dsctl/contexts.json`, or below `~/.config`.
 pub(crate) fn path(vars: Vars<'_>) -> Option<PathBuf> {
@@ -74,12 +74,12 @@ impl Contexts {
     /// Changes the file under a lock, so that two programs do not overwrite each other's changes.
     /// The file is replaced atomically, and only its owner may read it.
     pub(crate) fn change<T>(file: &Path, with: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        let file = &behind_links(file);
+        let file = &resolve_symlinks(file);
         let _held = hold(file)?;
         let mut contexts = Self::read(file)?;
         let done = with(&mut contexts)?;
         let text = serde_json::to_string_pretty(&contexts).map_err(|error| broken(file, &error))?;
-        replace(file, &text, Audience::Owner)?;
+        replace(file, &text, FileMode::Owner)?;
         Ok(done)
     }
 

@@ -14,7 +14,7 @@ use crate::exit::Exit;
 
 /// Who may read a new file. One that is replaced keeps its owner and mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Audience<'a> {
+pub(crate) enum FileMode<'a> {
     /// Only its owner.
     Owner,
     /// Only the owner of this other file: nodes may run as another user than this program.
@@ -23,7 +23,7 @@ pub(crate) enum Audience<'a> {
     Everyone,
 }
 
-impl Audience<'_> {
+impl FileMode<'_> {
     const fn mode(self) -> u32 {
         match self {
             Self::Owner | Self::OwnerOf(_) => 0o600,
@@ -35,23 +35,23 @@ impl Audience<'_> {
 /// A lock that prevents other runs of this program from changing the same file. Dropping it
 /// releases the lock.
 #[derive(Debug)]
-pub(crate) struct Held(#[expect(dead_code, reason = "held for its lock")] File);
+pub(crate) struct FileLock(#[expect(dead_code, reason = "held for its lock")] File);
 
 /// Waits for the lock. It is on a separate file, because the file itself is replaced.
-pub(crate) fn hold(file: &Path) -> Result<Held> {
+pub(crate) fn hold(file: &Path) -> Result<FileLock> {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let beside = file.with_file_name(format!(".{name}.lock"));
     let held = fs::create_dir_all(folder(file)).and_then(|()| {
         let mut options = File::options();
         let lock = options.write(true).create(true).truncate(false).mode(0o600).open(&beside)?;
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive)?;
-        Ok(Held(lock))
+        Ok(FileLock(lock))
     });
     held.map_err(|error| failed("written", file, &error))
 }
 
 /// The file that a symbolic link points to.
-pub(crate) fn behind_links(file: &Path) -> PathBuf {
+pub(crate) fn resolve_symlinks(file: &Path) -> PathBuf {
     fs::canonicalize(file).unwrap_or_else(|_| file.to_owned())
 }
 
@@ -71,8 +71,8 @@ pub(crate) fn read(file: &Path) -> Result<Option<String>> {
 }
 
 /// Creates a file with this text. An existing file is kept.
-pub(crate) fn create(file: &Path, text: &str, audience: Audience<'_>) -> Result<()> {
-    let made = draft(file, text, audience).and_then(|draft| match draft.persist_noclobber(file) {
+pub(crate) fn create(file: &Path, text: &str, file_mode: FileMode<'_>) -> Result<()> {
+    let made = draft(file, text, file_mode).and_then(|draft| match draft.persist_noclobber(file) {
         Err(error) if error.error.kind() != io::ErrorKind::AlreadyExists => Err(error.error),
         _ => Ok(()),
     });
@@ -80,8 +80,8 @@ pub(crate) fn create(file: &Path, text: &str, audience: Audience<'_>) -> Result<
 }
 
 /// Replaces the text of a file.
-pub(crate) fn replace(file: &Path, text: &str, audience: Audience<'_>) -> Result<()> {
-    let made = draft(file, text, audience)
+pub(crate) fn replace(file: &Path, text: &str, file_mode: FileMode<'_>) -> Result<()> {
+    let made = draft(file, text, file_mode)
         .and_then(|draft| draft.persist(file).map_err(|error| error.error));
     made.map(drop).map_err(|error| failed("written", file, &error))
 }
@@ -93,15 +93,15 @@ pub(crate) fn swap(one: &Path, other: &Path) -> Result<()> {
 }
 
 /// Creates a new file next to it with a random name, because others may write to the directory.
-fn draft(file: &Path, text: &str, audience: Audience<'_>) -> io::Result<NamedTempFile> {
+fn draft(file: &Path, text: &str, file_mode: FileMode<'_>) -> io::Result<NamedTempFile> {
     let folder = folder(file);
     fs::create_dir_all(folder)?;
     let old = fs::metadata(file).ok();
-    let mode = old.as_ref().map_or_else(|| audience.mode(), |old| old.mode() & 0o777);
+    let mode = old.as_ref().map_or_else(|| file_mode.mode(), |old| old.mode() & 0o777);
     let mode = fs::Permissions::from_mode(mode);
     let mut draft = tempfile::Builder::new().permissions(mode).tempfile_in(folder)?;
     let other =
-        if let Audience::OwnerOf(other) = audience { fs::metadata(other).ok() } else { None };
+        if let FileMode::OwnerOf(other) = file_mode { fs::metadata(other).ok() } else { None };
     if let Some(like) = old.or(other) {
         belong_like(&like, draft.as_file())?;
     }
@@ -143,15 +143,15 @@ mod tests {
     fn a_file_that_is_replaced_keeps_its_owner_and_mode() {
         let folder = tempfile::tempdir().unwrap();
         let [secret, token] = ["secret", "token"].map(|name| folder.path().join(name));
-        create(&secret, "one", Audience::Owner).unwrap();
+        create(&secret, "one", FileMode::Owner).unwrap();
         fs::set_permissions(&secret, fs::Permissions::from_mode(0o640)).unwrap();
         let is_root = rustix::process::geteuid().is_root();
         let owner = if is_root { 65_534 } else { rustix::process::geteuid().as_raw() };
         if is_root {
             std::os::unix::fs::chown(&secret, Some(owner), None).unwrap();
         }
-        replace(&secret, "two", Audience::Owner).unwrap();
-        create(&token, "three", Audience::OwnerOf(&secret)).unwrap();
+        replace(&secret, "two", FileMode::Owner).unwrap();
+        create(&token, "three", FileMode::OwnerOf(&secret)).unwrap();
         let seen = [&secret, &token].map(|file| {
             let data = fs::metadata(file).unwrap();
             (fs::read_to_string(file).unwrap(), data.uid(), data.mode() & 0o777)

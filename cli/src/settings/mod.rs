@@ -14,9 +14,9 @@ use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 
 use crate::args::global::Global;
-use crate::args::settings_scope::Needs;
+use crate::args::settings_scope::SettingsScope;
 use crate::error::{Failure, Result};
-use crate::output::style::{Chat, Color, Format, Style};
+use crate::output::style::{Color, Format, Style, Verbosity};
 use crate::parse;
 
 use self::access::Access;
@@ -71,22 +71,27 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// Combines the sources, in this order: flag, variable, default context, built-in default.
-    pub(crate) fn resolve(global: &Global, vars: Vars<'_>, way: Needs) -> Result<Self> {
+    pub(crate) fn resolve(global: &Global, vars: Vars<'_>, way: SettingsScope) -> Result<Self> {
         let context_file = context::path(vars);
         let place = match way {
-            Needs::None => Place::default(),
-            Needs::Named => Place { named: named_endpoints(global, vars)?, ..Place::default() },
-            Needs::Perhaps => {
-                Place::find(global, vars, context_file.as_deref()).unwrap_or_default()
+            SettingsScope::None => ClusterAddresses::default(),
+            SettingsScope::Named => ClusterAddresses {
+                named: named_endpoints(global, vars)?,
+                ..ClusterAddresses::default()
+            },
+            SettingsScope::Perhaps => {
+                ClusterAddresses::find(global, vars, context_file.as_deref()).unwrap_or_default()
             }
-            Needs::Cluster => Place::find(global, vars, context_file.as_deref())?,
+            SettingsScope::Cluster => {
+                ClusterAddresses::find(global, vars, context_file.as_deref())?
+            }
         };
         let access = match way {
-            Needs::None | Needs::Named => None,
-            Needs::Perhaps => {
+            SettingsScope::None | SettingsScope::Named => None,
+            SettingsScope::Perhaps => {
                 find_access(global, vars, context_file.as_deref()).unwrap_or_default()
             }
-            Needs::Cluster => find_access(global, vars, context_file.as_deref())?,
+            SettingsScope::Cluster => find_access(global, vars, context_file.as_deref())?,
         };
         let timeout = match (global.timeout, parsed(vars, "DSCTL_TIMEOUT", parse::duration)?) {
             (Some(flag), _) => flag,
@@ -105,7 +110,7 @@ impl Settings {
             style: Style {
                 color: color.unwrap_or_default(),
                 no_color: no_color(vars),
-                chat: chat(global, vars)?,
+                verbosity: verbosity(global, vars)?,
                 no_progress: global.no_progress || switch(vars, "DSCTL_NO_PROGRESS")?,
             },
             yes: global.yes || switch(vars, "DSCTL_YES")?,
@@ -194,7 +199,7 @@ fn no_color(vars: Vars<'_>) -> bool {
 
 /// The addresses of the cluster.
 #[derive(Default)]
-struct Place {
+struct ClusterAddresses {
     endpoints: Vec<String>,
     expected: Vec<Expected>,
     timeout: Option<Duration>,
@@ -202,7 +207,7 @@ struct Place {
     context: Option<(String, Option<ClusterId>)>,
 }
 
-impl Place {
+impl ClusterAddresses {
     /// Flags take precedence over variables. Within each of them, endpoints take precedence over
     /// node files, and node files over a context.
     fn find(global: &Global, vars: Vars<'_>, file: Option<&std::path::Path>) -> Result<Self> {
@@ -358,16 +363,16 @@ fn switch(vars: Vars<'_>, name: &str) -> Result<bool> {
 }
 
 /// How much is printed: --quiet takes precedence over --verbose, and a flag over the variables.
-fn chat(global: &Global, vars: Vars<'_>) -> Result<Chat> {
+fn verbosity(global: &Global, vars: Vars<'_>) -> Result<Verbosity> {
     let variables = (switch(vars, "DSCTL_QUIET")?, switch(vars, "DSCTL_VERBOSE")?);
     let (quiet, verbose) = match (global.quiet, global.verbose) {
         (false, false) => variables,
         flags => flags,
     };
     Ok(match (quiet, verbose) {
-        (true, _) => Chat::Quiet,
-        (false, true) => Chat::Details,
-        (false, false) => Chat::Notes,
+        (true, _) => Verbosity::Quiet,
+        (false, true) => Verbosity::Details,
+        (false, false) => Verbosity::Notes,
     })
 }
 

@@ -7,7 +7,7 @@ fn none(_: &str) -> Option<String> {
 
 #[test]
 fn defaults_are_the_local_ports_and_five_seconds() {
-    let settings = Settings::resolve(&Global::default(), &none, Needs::Cluster).unwrap();
+    let settings = Settings::resolve(&Global::default(), &none, SettingsScope::Cluster).unwrap();
     assert_eq!(settings.endpoints.len(), 9);
     assert_eq!(settings.endpoints.first().unwrap(), "127.0.0.1:8001");
     assert_eq!(settings.timeout, Duration::from_secs(5));
@@ -23,7 +23,7 @@ fn a_flag_counts_before_its_variable() {
         "DSCTL_OWNER" => Some("ci@build7".to_owned()),
         _ => None,
     };
-    let settings = Settings::resolve(&Global::default(), &vars, Needs::Cluster).unwrap();
+    let settings = Settings::resolve(&Global::default(), &vars, SettingsScope::Cluster).unwrap();
     assert_eq!(settings.endpoints, ["v:1", "w:2"]);
     assert_eq!(settings.timeout, Duration::from_secs(7));
     assert_eq!(settings.output, Format::Json);
@@ -34,7 +34,7 @@ fn a_flag_counts_before_its_variable() {
         output: Some(Format::Name),
         ..Global::default()
     };
-    let settings = Settings::resolve(&flags, &vars, Needs::Cluster).unwrap();
+    let settings = Settings::resolve(&flags, &vars, SettingsScope::Cluster).unwrap();
     assert_eq!(settings.endpoints, ["f:1", "g:2"]);
     assert_eq!(settings.timeout, Duration::from_secs(1));
     assert_eq!(settings.output, Format::Name);
@@ -52,7 +52,8 @@ fn a_bad_variable_is_named() {
         ("DSCTL_REQUEST_ID", "zz"),
     ] {
         let vars = |asked: &str| (asked == name).then(|| value.to_owned());
-        let failure = Settings::resolve(&Global::default(), &vars, Needs::Cluster).unwrap_err();
+        let failure =
+            Settings::resolve(&Global::default(), &vars, SettingsScope::Cluster).unwrap_err();
         assert_eq!(failure.exit.number(), 64, "{name}");
     }
 }
@@ -84,17 +85,17 @@ fn a_context_gives_endpoints_and_timeout_and_is_private() {
     })
     .unwrap();
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    let settings = Settings::resolve(&Global::default(), &vars, Needs::Cluster).unwrap();
+    let settings = Settings::resolve(&Global::default(), &vars, SettingsScope::Cluster).unwrap();
     assert_eq!(settings.endpoints, ["p:1"]);
     assert_eq!(settings.timeout, Duration::from_secs(9));
 
     let other = Global { context: Some("nope".to_owned()), ..Global::default() };
-    let failure = Settings::resolve(&other, &vars, Needs::Cluster).unwrap_err();
+    let failure = Settings::resolve(&other, &vars, SettingsScope::Cluster).unwrap_err();
     assert_eq!(failure.exit.number(), 66);
     assert_eq!(failure.fault.hint.as_deref(), Some("known: prod"));
 
     std::fs::write(&file, "{").unwrap();
-    let failure = Settings::resolve(&Global::default(), &vars, Needs::Cluster).unwrap_err();
+    let failure = Settings::resolve(&Global::default(), &vars, SettingsScope::Cluster).unwrap_err();
     assert_eq!(failure.exit.number(), 78);
 }
 
@@ -109,20 +110,23 @@ fn a_node_file_gives_endpoints_and_the_expected_nodes() {
     .unwrap();
     let path = file.to_str().unwrap().to_owned();
     let flags = Global { env_file: vec![path.clone()], ..Global::default() };
-    let settings = Settings::resolve(&flags, &none, Needs::Cluster).unwrap();
+    let settings = Settings::resolve(&flags, &none, SettingsScope::Cluster).unwrap();
     assert_eq!(settings.endpoints, ["127.0.0.1:8001", "127.0.0.1:8002"]);
     assert_eq!(settings.expected.len(), 2);
 
     let comma = Global { env_file: vec![format!("{path}, {path}")], ..Global::default() };
-    assert_eq!(Settings::resolve(&comma, &none, Needs::Cluster).unwrap().expected.len(), 2);
+    assert_eq!(Settings::resolve(&comma, &none, SettingsScope::Cluster).unwrap().expected.len(), 2);
 
     let both = Global { endpoints: vec!["x:1".into()], env_file: vec![path], ..Global::default() };
-    let settings = Settings::resolve(&both, &none, Needs::Cluster).unwrap();
+    let settings = Settings::resolve(&both, &none, SettingsScope::Cluster).unwrap();
     assert_eq!(settings.endpoints, ["x:1"]);
     assert_eq!(settings.expected.len(), 2);
 
     let missing = Global { env_file: vec!["/nonexistent/x.env".into()], ..Global::default() };
-    assert_eq!(Settings::resolve(&missing, &none, Needs::Cluster).unwrap_err().exit.number(), 78);
+    assert_eq!(
+        Settings::resolve(&missing, &none, SettingsScope::Cluster).unwrap_err().exit.number(),
+        78
+    );
 }
 
 #[test]
@@ -152,11 +156,11 @@ fn a_command_that_does_not_dial_does_not_look_where_the_cluster_is() {
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
     std::fs::write(&file, "{").unwrap();
     let resolve = |way| Settings::resolve(&Global::default(), &vars, way);
-    assert!(resolve(Needs::None).is_ok());
-    assert_eq!(resolve(Needs::Named).unwrap_err().exit.number(), 64);
-    assert_eq!(resolve(Needs::Cluster).unwrap_err().exit.number(), 64);
+    assert!(resolve(SettingsScope::None).is_ok());
+    assert_eq!(resolve(SettingsScope::Named).unwrap_err().exit.number(), 64);
+    assert_eq!(resolve(SettingsScope::Cluster).unwrap_err().exit.number(), 64);
     let flags = Global { endpoints: vec!["a:1".into()], ..Global::default() };
-    let named = Settings::resolve(&flags, &vars, Needs::Named).unwrap().named_endpoints;
+    let named = Settings::resolve(&flags, &vars, SettingsScope::Named).unwrap().named_endpoints;
     assert_eq!(named, ["a:1"]);
 }
 
@@ -170,7 +174,8 @@ fn what_a_variable_says_is_of_no_cluster_that_a_flag_names() {
         "DSCTL_ENV_FILE" => Some(file.to_str().unwrap().to_owned()),
         _ => None,
     };
-    let resolve = |global: &Global| Settings::resolve(global, &vars, Needs::Cluster).unwrap();
+    let resolve =
+        |global: &Global| Settings::resolve(global, &vars, SettingsScope::Cluster).unwrap();
     let none = Global { context: Some("-".to_owned()), ..Global::default() };
     assert_eq!(resolve(&none).endpoints, ["dev:8001"], "it names no context");
     assert_eq!(resolve(&none).expected.len(), 1);

@@ -12,7 +12,7 @@ use super::{NodeRef, NodeReply, ask};
 
 /// The progress that a node reported for its role.
 #[derive(Debug)]
-pub(crate) struct Told {
+pub(crate) struct UpgradeReport {
     /// The node.
     pub(crate) by: NodeRef,
     /// The progress.
@@ -28,10 +28,10 @@ pub(crate) async fn upgrades(
     ctx: &Ctx,
     said: &[NodeReply<NodeInfo>],
     only: Option<Role>,
-) -> Vec<Result<Told, Fault>> {
+) -> Vec<Result<UpgradeReport, Fault>> {
     let roles = [Role::Lock, Role::Queue, Role::Cache].into_iter();
     let roles = roles.filter(|role| only.is_none_or(|only| only == *role));
-    let told = roles.map(async |role| {
+    let report = roles.map(async |role| {
         let its = said.iter().filter(|one| one.answer.as_ref().is_ok_and(|i| i.role == role));
         let mut failed = None;
         for one in its {
@@ -40,7 +40,7 @@ pub(crate) async fn upgrades(
                     let latest = upgrade.goal();
                     let is_earlier = upgrade.latest < latest;
                     let upgrade = Upgrade { latest, ..*upgrade };
-                    return Some(Ok(Told { by: one.known.clone(), upgrade, is_earlier }));
+                    return Some(Ok(UpgradeReport { by: one.known.clone(), upgrade, is_earlier }));
                 }
                 Err(fault) if is_outage(&fault) => {
                     failed.get_or_insert_with(|| explained(one, fault));
@@ -50,7 +50,7 @@ pub(crate) async fn upgrades(
         }
         failed.map(Err)
     });
-    join_all(told).await.into_iter().flatten().collect()
+    join_all(report).await.into_iter().flatten().collect()
 }
 
 /// The node knows the request, but cannot answer it now.

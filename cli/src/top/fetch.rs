@@ -16,14 +16,14 @@ use crate::lock::view::waiters_of;
 use crate::survey::{self, NodeRef, NodeReply};
 use crate::{cache, lock, queue};
 
-use super::{Caches, Cluster, Locks, Look, Queues};
+use super::{Caches, Cluster, Fetched, Locks, Queues};
 
 /// Fetches a part if it is shown.
 pub(super) async fn if_wanted<T>(
     wanted: bool,
-    look: impl Future<Output = Result<T>>,
-) -> Option<Look<T>> {
-    if wanted { Some(Look::now(look.await)) } else { None }
+    fetched: impl Future<Output = Result<T>>,
+) -> Option<Fetched<T>> {
+    if wanted { Some(Fetched::now(fetched.await)) } else { None }
 }
 
 /// Every node, and the leaders. If no node can list the nodes, those in `before` are asked, so that

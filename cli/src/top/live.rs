@@ -16,7 +16,7 @@ use crate::{cache, queue};
 
 use super::args::Top;
 use super::screen::{Event, Screen, State, Step, step};
-use super::{Look, PartUpdate, Sample, fetch};
+use super::{Fetched, PartUpdate, Sample, fetch};
 
 /// Maximum number of updates that wait to be drawn.
 const WAITING: usize = 4;
@@ -25,8 +25,8 @@ const WAITING: usize = 4;
 pub(super) async fn run(args: &Top, ctx: &Ctx) -> Result<Exit> {
     let mut signals = Signals::ending()?;
     let paused = Cell::new(false);
-    let (news, inbox) = channel(WAITING);
-    let looking = Looking { ctx, interval: args.interval, paused: &paused, news };
+    let (updates, inbox) = channel(WAITING);
+    let looking = FetchContext { ctx, interval: args.interval, paused: &paused, updates };
     let mut screen = Screen::open(ctx.out.colored())?;
     let state = State::new(args.view.unwrap_or_default());
     tokio::select! {
@@ -49,10 +49,10 @@ async fn draw(
     loop {
         let extent = screen.draw(&sample, &state)?;
         let event = tokio::select! {
-            Some(news) = inbox.recv() => {
+            Some(updates) = inbox.recv() => {
                 // An update may arrive just after the view was paused.
                 if !state.paused {
-                    sample.learn(news);
+                    sample.learn(updates);
                 }
                 continue;
             }
@@ -72,14 +72,14 @@ async fn draw(
 }
 
 /// What the fetches of all parts share.
-struct Looking<'a> {
+struct FetchContext<'a> {
     ctx: &'a Ctx,
     interval: Duration,
     paused: &'a Cell<bool>,
-    news: Sender<PartUpdate>,
+    updates: Sender<PartUpdate>,
 }
 
-impl Looking<'_> {
+impl FetchContext<'_> {
     /// Fetches each part independently, so that a slow one does not delay the others.
     async fn at_everything(&self) {
         tokio::join!(
@@ -102,14 +102,14 @@ impl Looking<'_> {
             {
                 known = cluster.nodes.iter().map(|one| one.known.clone()).collect();
             }
-            self.tell(PartUpdate::Cluster(Look::now(found))).await;
+            self.tell(PartUpdate::Cluster(Fetched::now(found))).await;
         }
     }
 
     async fn at_locks(&self) {
         let mut pace = self.pace();
         while let Some(ctx) = self.next(&mut pace).await {
-            self.tell(PartUpdate::Locks(Look::now(fetch::locks(&ctx).await))).await;
+            self.tell(PartUpdate::Locks(Fetched::now(fetch::locks(&ctx).await))).await;
         }
     }
 
@@ -120,7 +120,7 @@ impl Looking<'_> {
             if let Ok(queues) = &mut found {
                 queues.rates = before.rates(&queues.items, Instant::now());
             }
-            self.tell(PartUpdate::Queues(Look::now(found))).await;
+            self.tell(PartUpdate::Queues(Fetched::now(found))).await;
         }
     }
 
@@ -131,7 +131,7 @@ impl Looking<'_> {
             if let Ok(caches) = &mut found {
                 caches.rates = before.rates(&caches.nodes, Instant::now());
             }
-            self.tell(PartUpdate::Caches(Look::now(found))).await;
+            self.tell(PartUpdate::Caches(Fetched::now(found))).await;
         }
     }
 
@@ -146,7 +146,7 @@ impl Looking<'_> {
     async fn next(&self, pace: &mut Interval) -> Option<Ctx> {
         loop {
             pace.tick().await;
-            if self.news.is_closed() {
+            if self.updates.is_closed() {
                 return None;
             }
             if !self.paused.get() {
@@ -156,7 +156,7 @@ impl Looking<'_> {
     }
 
     /// Sends an update. If nobody receives it, fetching ends.
-    async fn tell(&self, news: PartUpdate) {
-        self.news.send(news).await.unwrap_or_default();
+    async fn tell(&self, updates: PartUpdate) {
+        self.updates.send(updates).await.unwrap_or_default();
     }
 }

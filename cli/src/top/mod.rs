@@ -14,7 +14,7 @@ use crate::output::style::Format;
 
 use self::args::{Tab, Top};
 
-pub(crate) use sample::{Caches, Cluster, Locks, Look, PartUpdate, Queues, Sample};
+pub(crate) use sample::{Caches, Cluster, Fetched, Locks, PartUpdate, Queues, Sample};
 
 /// Draws until the user quits; with --once, prints one sample.
 pub(super) async fn run(args: &Top, ctx: &Ctx) -> Result<Exit> {
@@ -45,7 +45,7 @@ async fn once(args: &Top, ctx: &Ctx) -> Result<Exit> {
     let cluster = cluster?;
     let up = cluster.nodes.iter().any(|one| one.answer.is_ok());
     let mut sample = Sample::default();
-    sample.learn(PartUpdate::Cluster(Look::now(Ok(cluster))));
+    sample.learn(PartUpdate::Cluster(Fetched::now(Ok(cluster))));
     let news = [
         locks.map(PartUpdate::Locks),
         queues.map(PartUpdate::Queues),

@@ -21,30 +21,30 @@ use super::args::Tab;
 /// The latest data of each part; `None` if it was not fetched yet.
 #[derive(Debug, Default)]
 pub(crate) struct Sample {
-    pub(crate) cluster: Option<Look<Cluster>>,
-    pub(crate) locks: Option<Look<Locks>>,
-    pub(crate) queues: Option<Look<Queues>>,
-    pub(crate) caches: Option<Look<Caches>>,
+    pub(crate) cluster: Option<Fetched<Cluster>>,
+    pub(crate) locks: Option<Fetched<Locks>>,
+    pub(crate) queues: Option<Fetched<Queues>>,
+    pub(crate) caches: Option<Fetched<Caches>>,
 }
 
 /// New data of one part.
 #[derive(Debug)]
 pub(crate) enum PartUpdate {
-    Cluster(Look<Cluster>),
-    Locks(Look<Locks>),
-    Queues(Look<Queues>),
-    Caches(Look<Caches>),
+    Cluster(Fetched<Cluster>),
+    Locks(Fetched<Locks>),
+    Queues(Fetched<Queues>),
+    Caches(Fetched<Caches>),
 }
 
 /// The data of a part, and when it was fetched.
 #[derive(Debug)]
-pub(crate) struct Look<T> {
+pub(crate) struct Fetched<T> {
     /// Time since 1970, by this machine's clock.
     pub(crate) at: Duration,
     pub(crate) found: Result<T>,
 }
 
-impl<T> Look<T> {
+impl<T> Fetched<T> {
     /// Data that was fetched just now.
     pub(crate) fn now(found: Result<T>) -> Self {
         Self { at: human::since_1970(), found }
@@ -96,20 +96,20 @@ impl Sample {
     /// Replaces the data of a part.
     pub(crate) fn learn(&mut self, news: PartUpdate) {
         match news {
-            PartUpdate::Cluster(look) => self.cluster = Some(look),
-            PartUpdate::Locks(look) => self.locks = Some(look),
-            PartUpdate::Queues(look) => self.queues = Some(look),
-            PartUpdate::Caches(look) => self.caches = Some(look),
+            PartUpdate::Cluster(fetched) => self.cluster = Some(fetched),
+            PartUpdate::Locks(fetched) => self.locks = Some(fetched),
+            PartUpdate::Queues(fetched) => self.queues = Some(fetched),
+            PartUpdate::Caches(fetched) => self.caches = Some(fetched),
         }
     }
 
     /// When a part was last fetched.
     pub(crate) fn at(&self, tab: Tab) -> Option<Duration> {
         match tab {
-            Tab::Cluster => self.cluster.as_ref().map(|look| look.at),
-            Tab::Locks => self.locks.as_ref().map(|look| look.at),
-            Tab::Queues => self.queues.as_ref().map(|look| look.at),
-            Tab::Cache => self.caches.as_ref().map(|look| look.at),
+            Tab::Cluster => self.cluster.as_ref().map(|fetched| fetched.at),
+            Tab::Locks => self.locks.as_ref().map(|fetched| fetched.at),
+            Tab::Queues => self.queues.as_ref().map(|fetched| fetched.at),
+            Tab::Cache => self.caches.as_ref().map(|fetched| fetched.at),
         }
     }
 }

@@ -4,9 +4,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::api::{AdminReply, AdminRequest, Head, NodeInfo};
+use dsync::api::{AdminReply, AdminRequest, NodeInfo, RequestHeader};
 use dsync::net::{Net, TcpNetwork};
-use dsync::preamble::{Hail, Plane};
+use dsync::preamble::{ClientHello, Plane};
 use dsync::{CallError, ConnectError, NodeConnection};
 use dsync_core::Fault;
 use dsync_core::config::{AUTO, NodeConfig};
@@ -100,13 +100,13 @@ pub fn run(args: &HealthcheckArgs) -> ExitCode {
 /// Cancel safe: no connection stays open.
 pub async fn ask(net: &Net, config: &NodeConfig, ready: bool) -> Result<(), Unhealthy> {
     let address = config.dial_self();
-    let hail = Hail {
+    let hello = ClientHello {
         plane: Plane::Client,
         id: "healthcheck".to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         auth: None,
     };
-    let connection = NodeConnection::open(net, &address, &hail, LIMIT).await?;
+    let connection = NodeConnection::open(net, &address, &hello, LIMIT).await?;
     let found = connection.greeting().id.clone();
     if config.node_id != AUTO && found != config.node_id {
         return Err(Unhealthy::Other { address, expected: config.node_id.clone(), found });
@@ -114,7 +114,7 @@ pub async fn ask(net: &Net, config: &NodeConfig, ready: bool) -> Result<(), Unhe
     if !ready {
         return Ok(());
     }
-    let head = Head { target: Some(found), ..Head::default() };
+    let head = RequestHeader { target: Some(found), ..RequestHeader::default() };
     let answer = connection.admin(head, AdminRequest::NodeInfo, LIMIT).await?;
     let AdminReply::Node(info) = answer.result? else { return Err(Unhealthy::Odd) };
     // A node that receives its log needs time, and no restart.

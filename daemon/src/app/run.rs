@@ -98,7 +98,7 @@ pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
 }
 
 /// Why a node stops.
-enum End {
+enum StopReason {
     /// By this signal.
     Asked(&'static str),
     /// The node has failed.
@@ -107,18 +107,18 @@ enum End {
     Called(String),
 }
 
-async fn end_of(node: &RunningNode, signals: &mut Signals) -> End {
+async fn end_of(node: &RunningNode, signals: &mut Signals) -> StopReason {
     tokio::select! {
-        signal = signals.next() => End::Asked(signal),
-        why = node.failed() => End::Failed(why),
-        address = node.service().parts().greeter.called() => End::Called(address),
+        signal = signals.next() => StopReason::Asked(signal),
+        why = node.failed() => StopReason::Failed(why),
+        address = node.service().parts().greeter.observed_address() => StopReason::Called(address),
     }
 }
 
 /// Runs a node until a signal or a failure, then stops it.
 async fn until_stopped(node: RunningNode, signals: &mut Signals) -> ExitCode {
     match end_of(&node, signals).await {
-        End::Asked(signal) => {
+        StopReason::Asked(signal) => {
             tracing::info!(
                 event = %NodeEvent::NodeStopping,
                 signal,
@@ -126,12 +126,12 @@ async fn until_stopped(node: RunningNode, signals: &mut Signals) -> ExitCode {
             );
             stop(node, signals).await
         }
-        End::Failed(why) => {
+        StopReason::Failed(why) => {
             report::failure(format_args!("this node has failed: {why}"));
-            node.last_words(&why).await;
+            node.shutdown_reason(&why).await;
             exit::INTERNAL.into()
         }
-        End::Called(address) => again(node, signals, &address).await,
+        StopReason::Called(address) => again(node, signals, &address).await,
     }
 }
 

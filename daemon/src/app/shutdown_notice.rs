@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::net::Net;
-use dsync::peer::{LEFT, LastWords, WITH_LEFT};
+use dsync::peer::{LEFT, ShutdownReason, WITH_LEFT};
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
 use dsync_core::format::Format;
@@ -59,7 +59,7 @@ impl ShutdownNotice {
     async fn send(&self, to: &[String], why: &str, since: Format) {
         let hail = OwnGreeting::new(self.node.as_str()).hail(Plane::Peer);
         let (node, address) = (self.node.clone(), self.address.clone());
-        let words = LastWords { node, role: self.role, address, why: why.to_owned() };
+        let words = ShutdownReason { node, role: self.role, address, why: why.to_owned() };
         let telling = to.iter().map(|address| async {
             // Unreachable nodes are skipped.
             if let Ok(peer) = PeerConnection::open(&self.net, address, &hail, WITHIN).await
@@ -80,11 +80,11 @@ impl ShutdownNotice {
 /// # Cancel safety
 /// Cancel safe.
 pub async fn unless_started<T>(
-    farewell: Option<&ShutdownNotice>,
+    notice: Option<&ShutdownNotice>,
     started: Result<T, CannotStart>,
 ) -> Result<T, CannotStart> {
-    if let (Err(why), Some(farewell)) = (&started, farewell) {
-        farewell.tell(&why.what).await;
+    if let (Err(why), Some(notice)) = (&started, notice) {
+        notice.tell(&why.what).await;
     }
     started
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use dsync::preamble::{Hail, Plane};
+use dsync::preamble::{ClientHello, Plane};
 use dsync_core::node::{Directory, DirectoryEntry, Role};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -89,8 +89,8 @@ impl OwnGreeting {
     }
 
     /// The first line of a connection.
-    pub fn hail(&self, plane: Plane) -> Hail {
+    pub fn hail(&self, plane: Plane) -> ClientHello {
         let (id, version) = (self.node.clone(), self.version.clone());
-        Hail { plane, id, version, auth: None }
+        ClientHello { plane, id, version, auth: None }
     }
 }

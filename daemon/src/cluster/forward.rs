@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync::api::{AdminRequest, Answer, HOPS_MAX, Head, ServiceRequest};
+use dsync::api::{AdminRequest, Answer, HOPS_MAX, RequestHeader, ServiceRequest};
 use dsync::net::Net;
 use dsync::preamble::Plane;
 use dsync::{CallError, NodeConnection};
@@ -44,18 +44,23 @@ impl Route {
 #[derive(Debug)]
 pub struct Forwarder {
     net: Net,
-    hailer: OwnGreeting,
+    own_greeting: OwnGreeting,
     node: String,
     address: String,
     nodes: Arc<Nodes>,
-    ways: Mutex<VecMap<(String, bool), Arc<Route>>>,
+    routes: Mutex<VecMap<(String, bool), Arc<Route>>>,
 }
 
 impl Forwarder {
     /// Forwards requests in the name of this node.
-    pub fn new(net: Net, hailer: OwnGreeting, config: &NodeConfig, nodes: Arc<Nodes>) -> Self {
+    pub fn new(
+        net: Net,
+        own_greeting: OwnGreeting,
+        config: &NodeConfig,
+        nodes: Arc<Nodes>,
+    ) -> Self {
         let (node, address) = (config.node_id.clone(), config.advertise.clone());
-        Self { net, hailer, node, address, nodes, ways: Mutex::default() }
+        Self { net, own_greeting, node, address, nodes, routes: Mutex::default() }
     }
 
     /// NODE_ID of this node.
@@ -77,10 +82,10 @@ impl Forwarder {
     ///
     /// # Errors
     /// `Unavailable`, with effect `None` if it was not sent, and `Unknown` if the answer was lost.
-    pub async fn hand_on<R: ServiceRequest>(
+    pub async fn forward_request<R: ServiceRequest>(
         &self,
         address: &str,
-        head: &Head,
+        head: &RequestHeader,
         request: R,
         until: Instant,
     ) -> Result<Answer<R::Reply>, Fault> {
@@ -139,7 +144,7 @@ impl Forwarder {
     async fn answers(&self, address: &str, node: &str, waits: bool, until: Instant) -> bool {
         let way = self.way(address, waits);
         let was_used = way.answered.swap(false, Ordering::Relaxed) && way.usable().is_some();
-        let ready = self.prepare(address, &way, &Head::default(), until).await;
+        let ready = self.prepare(address, &way, &RequestHeader::default(), until).await;
         let Ok((client, head, left)) = ready else { return false };
         if client.greeting().id != node {
             return false;
@@ -162,23 +167,23 @@ impl Forwarder {
     }
 
     fn way(&self, address: &str, waits: bool) -> Arc<Route> {
-        let mut ways = self.ways.lock();
-        Arc::clone(ways.get_or_default((address.to_owned(), waits)))
+        let mut routes = self.routes.lock();
+        Arc::clone(routes.get_or_default((address.to_owned(), waits)))
     }
 
     /// Sends no more requests on the connections to this address, because the node may never answer
     /// there.
     pub fn forget(&self, address: &str) {
-        self.ways.lock().retain(|(known, _), _| known != address);
+        self.routes.lock().retain(|(known, _), _| known != address);
     }
 
     async fn prepare(
         &self,
         address: &str,
         way: &Route,
-        head: &Head,
+        head: &RequestHeader,
         until: Instant,
-    ) -> Result<(NodeConnection, Head, Duration), Fault> {
+    ) -> Result<(NodeConnection, RequestHeader, Duration), Fault> {
         if head.hops >= HOPS_MAX {
             return Err(Fault::unavailable(format!(
                 "the request was forwarded {HOPS_MAX} times: the nodes disagree about which one \
@@ -191,7 +196,7 @@ impl Forwarder {
             None => Box::pin(self.dial(address, way, until)).await?,
         };
         let left = until.saturating_duration_since(Instant::now());
-        Ok((client, Head { hops: head.hops + 1, ..head.clone() }, left))
+        Ok((client, RequestHeader { hops: head.hops + 1, ..head.clone() }, left))
     }
 
     /// Opens a connection, unless another request already does.
@@ -212,7 +217,7 @@ impl Forwarder {
         if let Some(open) = way.usable() {
             return Ok(open);
         }
-        let hail = self.hailer.hail(Plane::Forward);
+        let hail = self.own_greeting.hail(Plane::Forward);
         let within = DIAL.min(until.saturating_duration_since(Instant::now()));
         let opened = NodeConnection::open(&self.net, address, &hail, within).await;
         let client = opened.map_err(|error| cannot(error.detail))?;

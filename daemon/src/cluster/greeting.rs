@@ -8,13 +8,13 @@ use std::time::Duration;
 use dsync::PeerConnection;
 use dsync::api::PeerView;
 use dsync::net::Net;
-use dsync::peer::{LEFT, LastWords};
+use dsync::peer::{LEFT, ShutdownReason};
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
 use dsync_core::doctor::ENDED;
 use dsync_core::format::{Format, Member};
 use dsync_core::node::{DirectoryEntry, Hello, Role};
-use dsync_core::raft::advertise::{called, is_itself};
+use dsync_core::raft::advertise::{is_itself, observed_address};
 use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
@@ -51,7 +51,7 @@ pub struct Greeter {
 #[derive(Debug)]
 struct Inner {
     net: Net,
-    hailer: OwnGreeting,
+    own_greeting: OwnGreeting,
     /// Role and address of this node.
     me: (Role, String),
     peers: Vec<String>,
@@ -61,17 +61,22 @@ struct Inner {
     /// Current addresses of members that have moved and are in no list.
     moved: Mutex<BTreeSet<String>>,
     /// Why and when nodes stopped, by NODE_ID, until they are back.
-    ended: Mutex<VecMap<String, (Instant, LastWords)>>,
+    ended: Mutex<VecMap<String, (Instant, ShutdownReason)>>,
     /// The address that the others use for this node, once it was verified.
     called: watch::Sender<Option<String>>,
 }
 
 impl Greeter {
     /// Creates a greeter for the configured nodes.
-    pub fn new(net: Net, hailer: OwnGreeting, config: &NodeConfig, nodes: Arc<Nodes>) -> Self {
+    pub fn new(
+        net: Net,
+        own_greeting: OwnGreeting,
+        config: &NodeConfig,
+        nodes: Arc<Nodes>,
+    ) -> Self {
         let inner = Inner {
             net,
-            hailer,
+            own_greeting,
             me: (config.role, config.advertise.clone()),
             peers: config.peers.clone(),
             others: config.cluster.clone(),
@@ -166,7 +171,7 @@ impl Greeter {
             let client = if let Some(client) = open.filter(|open| !open.is_closed()) {
                 client
             } else {
-                let hail = inner.hailer.hail(Plane::Peer);
+                let hail = inner.own_greeting.hail(Plane::Peer);
                 PeerConnection::open(&inner.net, address, &hail, HELLO_TIMEOUT)
                     .await
                     // Callers add the address to the message.
@@ -191,7 +196,7 @@ impl Greeter {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn learn_address(&self, me: &Hello, answers: &[PeerAnswer]) {
-        let Some(address) = called(me, answers) else { return };
+        let Some(address) = observed_address(me, answers) else { return };
         let found = self.ask(&address, None, me).await;
         if found.is_ok_and(|(_, hello)| is_itself(me, &hello)) {
             self.inner.called.send_replace(Some(address));
@@ -202,7 +207,7 @@ impl Greeter {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn called(&self) -> String {
+    pub async fn observed_address(&self) -> String {
         let mut called = self.inner.called.subscribe();
         let address = called.wait_for(Option::is_some).await.ok().and_then(|one| one.clone());
         // `None` means that the greeter itself was dropped.
@@ -227,7 +232,7 @@ impl Greeter {
     }
 
     /// Handles the notice of a known or configured node that it has stopped, with the reason.
-    pub fn ended(&self, words: &LastWords) {
+    pub fn ended(&self, words: &ShutdownReason) {
         let (node, inner) = (words.node.as_str(), &self.inner);
         if words.why == LEFT {
             inner.nodes.leave(node, &words.address);
@@ -246,7 +251,7 @@ impl Greeter {
             tracing::warn!(node, why = words.why, "a node has ended");
             let short = |text: &str| text.chars().take(WORDS_MAX).collect();
             let (address, why) = (short(&words.address), short(&words.why));
-            let words = LastWords { address, why, ..words.clone() };
+            let words = ShutdownReason { address, why, ..words.clone() };
             let mut ended = inner.ended.lock();
             // Keep one entry per address, whatever the names are.
             ended.retain(|_, (_, before)| before.address != words.address);
@@ -262,9 +267,9 @@ impl Greeter {
     }
 
     /// The reason that the node at that address reported when it stopped.
-    pub fn last_words(&self, address: &str) -> Option<String> {
+    pub fn shutdown_reason(&self, address: &str) -> Option<String> {
         let met = self.inner.nodes.find(address);
-        let is_it = |words: &LastWords| {
+        let is_it = |words: &ShutdownReason| {
             words.address == address || met.as_ref().is_some_and(|met| met.node == words.node)
         };
         let ended = self.inner.ended.lock();
@@ -292,7 +297,7 @@ impl Greeter {
 
     /// NODE_ID of this node.
     pub fn node(&self) -> &str {
-        self.inner.hailer.node()
+        self.inner.own_greeting.node()
     }
 
     /// The last announced format of each configured peer.
@@ -305,7 +310,7 @@ impl Greeter {
     /// `node` is its NODE_ID, or its address if the name is unknown.
     pub fn announced(&self, role: Role, node: &str, address: &str) -> Member {
         let (my_role, my_address) = &self.inner.me;
-        if role == *my_role && node == self.inner.hailer.node() {
+        if role == *my_role && node == self.inner.own_greeting.node() {
             return Member {
                 role,
                 node: node.to_owned(),
@@ -344,7 +349,8 @@ impl Greeter {
                 last_hello_ms_ago: hello
                     .map(|(at, _)| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
                 last_error: slot.and_then(|s| s.error.clone()).map(|why| {
-                    self.last_words(address).map_or(why.clone(), |words| format!("{why}; {words}"))
+                    self.shutdown_reason(address)
+                        .map_or(why.clone(), |words| format!("{why}; {words}"))
                 }),
             }
         };
@@ -384,8 +390,8 @@ mod tests {
             voters: Vec::new(),
             directory: Vec::new(),
         };
-        let hailer = OwnGreeting::new(&config.node_id);
-        let greeter = Greeter::new(Arc::new(TcpNetwork), hailer, &config, Nodes::new());
+        let own_greeting = OwnGreeting::new(&config.node_id);
+        let greeter = Greeter::new(Arc::new(TcpNetwork), own_greeting, &config, Nodes::new());
         let answers = greeter.round(&me, &BTreeSet::new(), BTreeSet::new()).await;
         let Decision::Wait(why) = formation::decide(&me, &answers) else { panic!("{answers:?}") };
         let reason = "connection refused: nothing listens there";

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dsync::api::Surroundings;
+use dsync::api::NodeEnvironment;
 use dsync_core::config::{NodeConfig, Redis, Store};
-use dsync_core::doctor::RedisSeen;
+use dsync_core::doctor::RedisObservation;
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
 
@@ -21,21 +21,21 @@ const FRESH: Duration = Duration::from_millis(300);
 
 /// The last result for Redis, and whether a write was tested.
 #[derive(Debug, Default)]
-pub struct Looks(tokio::sync::Mutex<Option<(Instant, bool, RedisSeen)>>);
+pub struct RedisProbeCache(tokio::sync::Mutex<Option<(Instant, bool, RedisObservation)>>);
 
-impl Looks {
+impl RedisProbeCache {
     /// One examination at a time.
-    async fn redis(&self, redis: &Redis, servers: &[String], writes: bool) -> RedisSeen {
+    async fn redis(&self, redis: &Redis, servers: &[String], writes: bool) -> RedisObservation {
         let mut last = self.0.lock().await;
-        if let Some((at, wrote, seen)) = &*last
+        if let Some((at, wrote, observed)) = &*last
             && at.elapsed() < FRESH
             && (*wrote || !writes)
         {
-            return seen.clone();
+            return observed.clone();
         }
-        let seen = inspect(redis, servers, writes, REDIS).await;
-        *last = Some((Instant::now(), writes, seen.clone()));
-        seen
+        let observed = inspect(redis, servers, writes, REDIS).await;
+        *last = Some((Instant::now(), writes, observed.clone()));
+        observed
     }
 }
 
@@ -48,13 +48,13 @@ pub async fn look(
     config: &NodeConfig,
     servers: &[String],
     writes: bool,
-    looks: &Looks,
-) -> Surroundings {
+    redis_probes: &RedisProbeCache,
+) -> NodeEnvironment {
     let redis = match (&config.redis, config.store) {
-        (Some(redis), Store::Redis) => Some(looks.redis(redis, servers, writes).await),
+        (Some(redis), Store::Redis) => Some(redis_probes.redis(redis, servers, writes).await),
         _ => None,
     };
-    Surroundings {
+    NodeEnvironment {
         container: is_container(),
         host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
         disk: space(Path::new(&config.data_dir)).map(|disk| (disk.free, disk.total)),

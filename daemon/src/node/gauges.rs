@@ -95,7 +95,7 @@ async fn refresh(service: &NodeService, now: &Leadership) {
         (None, true, true) if !parts.raft.has_caught_up() => {
             readiness.set_not_ready("it is still receiving the log that it missed");
         }
-        (None, true, true) => match parts.role.holds_back() {
+        (None, true, true) => match parts.role.not_ready_reason() {
             Some(why) => readiness.set_not_ready(why),
             // Reads and commands that free memory still work, so load balancers must not exclude
             // the node.

@@ -1,10 +1,12 @@
 //! The request handlers of all connections.
 
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
-    QueueReply, QueueRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, RequestHeader,
 };
-use dsync::peer::{CacheAnswer, CacheCall, CacheFrom, Destination, LastWords, RaftCall, RaftReply};
+use dsync::peer::{
+    CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
+};
 use dsync_core::node::{Hello, Role};
 use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
@@ -18,7 +20,7 @@ impl NodeService {
     /// Forwarded requests are counted by the node that received them from the client.
     fn account<T: Reply>(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         kind: RequestKind,
         begun: Instant,
         answer: &Answer<T>,
@@ -33,7 +35,12 @@ impl NodeService {
 }
 
 impl NodeHandler for NodeService {
-    async fn lock(&self, call: Call, head: Head, request: LockRequest) -> Answer<LockReply> {
+    async fn lock(
+        &self,
+        call: Call,
+        head: RequestHeader,
+        request: LockRequest,
+    ) -> Answer<LockReply> {
         let begun = Instant::now();
         let kind = RequestKind::from(&request);
         // Boxed, so that the large future is not moved by each caller.
@@ -43,7 +50,12 @@ impl NodeHandler for NodeService {
         answer
     }
 
-    async fn queue(&self, call: Call, head: Head, request: QueueRequest) -> Answer<QueueReply> {
+    async fn queue(
+        &self,
+        call: Call,
+        head: RequestHeader,
+        request: QueueRequest,
+    ) -> Answer<QueueReply> {
         let begun = Instant::now();
         let kind = RequestKind::from(&request);
         let answer = Box::pin(self.serve_queue(&head, request, &call)).await;
@@ -52,7 +64,12 @@ impl NodeHandler for NodeService {
         answer
     }
 
-    async fn cache(&self, call: Call, head: Head, request: CacheRequest) -> Answer<CacheReply> {
+    async fn cache(
+        &self,
+        call: Call,
+        head: RequestHeader,
+        request: CacheRequest,
+    ) -> Answer<CacheReply> {
         let begun = Instant::now();
         let kind = RequestKind::from(&request);
         let answer = Box::pin(self.serve_cache(&head, request, &call)).await;
@@ -61,7 +78,12 @@ impl NodeHandler for NodeService {
         answer
     }
 
-    async fn admin(&self, call: Call, head: Head, request: AdminRequest) -> Answer<AdminReply> {
+    async fn admin(
+        &self,
+        call: Call,
+        head: RequestHeader,
+        request: AdminRequest,
+    ) -> Answer<AdminReply> {
         let begun = Instant::now();
         let kind = RequestKind::from(&request);
         // Use the timeout of the caller: replacing a node or a backup may take minutes.
@@ -76,7 +98,7 @@ impl NodeHandler for NodeService {
     }
 }
 
-fn warn_of_unknown<T>(head: &Head, call: &Call, answer: &Answer<T>) {
+fn warn_of_unknown<T>(head: &RequestHeader, call: &Call, answer: &Answer<T>) {
     if let Err(fault) = &answer.result
         && fault.effect == Effect::Unknown
     {
@@ -113,7 +135,7 @@ impl PeerHandler for NodeService {
         Ok(me)
     }
 
-    async fn ends(&self, call: Call, words: LastWords) -> Result<(), Fault> {
+    async fn ends(&self, call: Call, words: ShutdownReason) -> Result<(), Fault> {
         vouch(&call, words.node.as_str(), words.role)?;
         self.parts.greeter.ended(&words);
         Ok(())
@@ -133,7 +155,7 @@ impl PeerHandler for NodeService {
     async fn cache(
         &self,
         call: Call,
-        from: CacheFrom,
+        from: CacheSender,
         request: CacheCall,
     ) -> Result<CacheAnswer, Fault> {
         vouch(&call, from.node.as_str(), Role::Cache)?;

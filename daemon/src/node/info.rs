@@ -30,7 +30,7 @@ impl NodeService {
         let hail = OwnGreeting::new(&self.parts.me.config.node_id).hail(HailPlane::Client);
         let mut report = dsync::dial::check(&self.parts.net, address, &hail, DIAL_CHECK).await;
         if report.node.is_none()
-            && let Some(words) = self.parts.greeter.last_words(address)
+            && let Some(words) = self.parts.greeter.shutdown_reason(address)
         {
             report.detail = format!("{}; {words}", report.detail);
         }
@@ -51,7 +51,7 @@ impl NodeService {
         let state = match (hello.initialized && votes, parts.raft.has_leader()) {
             (false, _) => "forming",
             (true, false) => parts.raft.idle_state(),
-            (true, true) if parts.role.holds_back().is_some() => "joining",
+            (true, true) if parts.role.not_ready_reason().is_some() => "joining",
             (true, true) if !parts.raft.has_caught_up() => CATCHING_UP,
             (true, true) => "serving",
         };

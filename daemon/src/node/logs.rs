@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-use dsync::api::{AdminReply, AdminRequest, Answer, Head, LOGS_WAIT_MAX_MS, LogPage};
+use dsync::api::{AdminReply, AdminRequest, Answer, LOGS_WAIT_MAX_MS, LogPage, RequestHeader};
 use dsync_core::Fault;
 use tokio::time::Instant;
 
 use super::NodeService;
-use crate::telemetry::Wanted;
+use crate::telemetry::LogFilter;
 
 impl NodeService {
     /// Returns log lines of this node; waits for the first one.
-    pub(super) async fn logs(&self, wanted: Wanted, wait_ms: u64, until: Instant) -> LogPage {
+    pub(super) async fn logs(&self, filter: LogFilter, wait_ms: u64, until: Instant) -> LogPage {
         let me = &self.parts.me;
         let wait = Duration::from_millis(wait_ms.min(LOGS_WAIT_MAX_MS));
         let until = until.min(Instant::now() + wait);
         let (lines, node) = (self.parts.telemetry.recent.lines(), &me.config.node_id);
         let page = tokio::select! {
-            page = lines.page(node, wanted, until) => page,
+            page = lines.page(node, filter, until) => page,
             // This includes the last line, which says that the node is stopping.
-            () = self.parts.stop.cancelled() => lines.page(node, wanted, Instant::now()).await,
+            () = self.parts.stop.cancelled() => lines.page(node, filter, Instant::now()).await,
         };
         LogPage { incarnation: me.incarnation, ..page }
     }
@@ -28,7 +28,7 @@ impl NodeService {
     /// stops, so that it does not delay the stop.
     pub(super) async fn serve_logs(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: AdminRequest,
         until: Instant,
     ) -> Answer<AdminReply> {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
-    QueueReply, QueueRequest, ServiceRequest, Setting,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, RequestHeader, ServiceRequest, Setting,
 };
 use dsync::net::Net;
 use dsync_core::config::NodeConfig;
@@ -18,7 +18,7 @@ use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::environment::Looks;
+use self::environment::RedisProbeCache;
 use crate::cluster::directory::Nodes;
 use crate::cluster::forward::Forwarder;
 use crate::cluster::greeting::Greeter;
@@ -30,7 +30,7 @@ use crate::roles::queue::QueueRole;
 use crate::security::Security;
 use crate::server::{Call, Counters};
 use crate::store::redis::RedisLink;
-use crate::telemetry::{Telemetry, Wanted};
+use crate::telemetry::{LogFilter, Telemetry};
 
 mod discovered_nodes;
 pub mod environment;
@@ -77,10 +77,10 @@ pub enum RunningRole {
 
 impl RunningRole {
     /// Why it does not serve requests yet, although its store is available.
-    pub fn holds_back(&self) -> Option<&'static str> {
+    pub fn not_ready_reason(&self) -> Option<&'static str> {
         match self {
             Self::Lock(_) | Self::Queue(_) => None,
-            Self::Cache(role) => role.holds_back(),
+            Self::Cache(role) => role.not_ready_reason(),
         }
     }
 
@@ -115,7 +115,7 @@ pub struct Parts {
     /// Its connections.
     pub counters: Arc<Counters>,
     /// The last checks of its Redis.
-    pub looks: Looks,
+    pub redis_probes: RedisProbeCache,
     /// Who may connect; `None`: everybody.
     pub security: Option<Arc<Security>>,
     /// Cancelled when the node stops accepting requests. Long polls end then.
@@ -202,7 +202,7 @@ impl NodeService {
 
     async fn serve_admin(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: AdminRequest,
         until: Instant,
     ) -> Answer<AdminReply> {
@@ -211,7 +211,7 @@ impl NodeService {
             return match self.address_of_target(target) {
                 // A request about one node must fail fast if that node does not answer.
                 Ok(address) => {
-                    let mut answer = self.hand_on(&address, head, request, until).await;
+                    let mut answer = self.forward_request(&address, head, request, until).await;
                     if let Err(fault) = answer.result.as_mut() {
                         fault.retryable = false;
                     }
@@ -223,9 +223,9 @@ impl NodeService {
         if needs_leader(&request) {
             if let Some(leader) = self.leader_elsewhere(&request) {
                 // With the target set, the leader would send the request back.
-                let head = Head { target: None, ..head.clone() };
+                let head = RequestHeader { target: None, ..head.clone() };
                 let known = forwarder.address_of(&leader);
-                let answer = self.hand_on(&known, &head, request.clone(), until).await;
+                let answer = self.forward_request(&known, &head, request.clone(), until).await;
                 let unsent = |fault: &Fault| fault.retryable && fault.effect == Effect::None;
                 let reached = answer.served_by != forwarder.node();
                 if reached || leader.address == known || !answer.result.as_ref().is_err_and(unsent)
@@ -233,7 +233,7 @@ impl NodeService {
                     return answer;
                 }
                 // The directory may still have the address of an earlier process.
-                return self.hand_on(&leader.address, &head, request, until).await;
+                return self.forward_request(&leader.address, &head, request, until).await;
             }
             // This request also works without a leader.
             if !self.parts.raft.has_leader() && request != AdminRequest::Formats {
@@ -243,15 +243,15 @@ impl NodeService {
         forwarder.answer(self.admin_here(request, until).await)
     }
 
-    async fn hand_on(
+    async fn forward_request(
         &self,
         address: &str,
-        head: &Head,
+        head: &RequestHeader,
         request: AdminRequest,
         until: Instant,
     ) -> Answer<AdminReply> {
         let forwarder = &self.parts.forwarder;
-        let sent = forwarder.hand_on(address, head, request, until).await;
+        let sent = forwarder.forward_request(address, head, request, until).await;
         sent.unwrap_or_else(|fault| forwarder.answer(Err(fault)))
     }
 
@@ -338,12 +338,13 @@ impl NodeService {
             AdminRequest::Surroundings { writes } => {
                 let servers = parts.raft.redis().map(RedisLink::servers).unwrap_or_default();
                 let seen =
-                    environment::look(&parts.me.config, &servers, writes, &parts.looks).await;
+                    environment::look(&parts.me.config, &servers, writes, &parts.redis_probes)
+                        .await;
                 Ok(AdminReply::Surroundings(Box::new(seen)))
             }
             AdminRequest::Logs { after, level, events_only, limit, wait_ms } => {
-                let wanted = Wanted { after, level, events_only, limit };
-                Ok(AdminReply::Logs(self.logs(wanted, wait_ms, until).await))
+                let filter = LogFilter { after, level, events_only, limit };
+                Ok(AdminReply::Logs(self.logs(filter, wait_ms, until).await))
             }
             AdminRequest::Formats => self.upgrade().await,
             AdminRequest::FinishUpgrade => self.finish_upgrade(within).await,
@@ -352,7 +353,7 @@ impl NodeService {
 
     async fn serve_lock(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: LockRequest,
         call: &Call,
     ) -> Answer<LockReply> {
@@ -370,7 +371,7 @@ impl NodeService {
 
     async fn serve_queue(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: QueueRequest,
         call: &Call,
     ) -> Answer<QueueReply> {
@@ -382,7 +383,7 @@ impl NodeService {
         }
         // The first node names such a request itself, for the repetitions of the nodes.
         let named = (head.hops == 0 && request.may_share_its_id())
-            .then(|| Head { request_id: rand::random(), ..Head::default() });
+            .then(|| RequestHeader { request_id: rand::random(), ..RequestHeader::default() });
         let head = named.as_ref().unwrap_or(head);
         if let RunningRole::Queue(role) = &self.parts.role {
             return role.call(head, request, call.time_left()).await;
@@ -392,7 +393,7 @@ impl NodeService {
 
     async fn serve_cache(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: CacheRequest,
         call: &Call,
     ) -> Answer<CacheReply> {
@@ -407,7 +408,7 @@ impl NodeService {
                 let sent = match self.address_of_target(target) {
                     Ok(address) => {
                         let forwarder = &self.parts.forwarder;
-                        forwarder.hand_on(&address, head, request, call.deadline).await
+                        forwarder.forward_request(&address, head, request, call.deadline).await
                     }
                     Err(fault) => Err(fault),
                 };
@@ -431,7 +432,7 @@ impl NodeService {
     async fn elsewhere<R: ServiceRequest>(
         &self,
         role: Role,
-        head: &Head,
+        head: &RequestHeader,
         request: R,
         call: &Call,
     ) -> Answer<R::Reply> {
@@ -455,8 +456,12 @@ impl NodeService {
         for node in known.iter().take(ELSEWHERE_MAX) {
             let left = until.saturating_duration_since(Instant::now());
             // A dead node that does not answer must leave time to try another one.
-            let sent =
-                parts.forwarder.hand_on(&node.address, head, request.clone(), until - left / 10);
+            let sent = parts.forwarder.forward_request(
+                &node.address,
+                head,
+                request.clone(),
+                until - left / 10,
+            );
             match sent.await {
                 Ok(answer) => return answer,
                 Err(fault) if fault.retryable && fault.effect == Effect::None => last = fault,

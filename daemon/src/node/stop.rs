@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::api::{AdminRequest, Head};
+use dsync::api::{AdminRequest, RequestHeader};
 use tokio::time::Instant;
 
 use super::NodeService;
@@ -22,7 +22,7 @@ impl NodeService {
             return;
         }
         // A probe is an empty entry, and leaders of every version write one.
-        let (head, until) = (Head::default(), Instant::now() + NOTED_WITHIN);
+        let (head, until) = (RequestHeader::default(), Instant::now() + NOTED_WITHIN);
         let probe = Box::pin(self.serve_admin(&head, AdminRequest::RaftProbe, until));
         if !tokio::time::timeout_at(until, probe).await.is_ok_and(|answer| answer.result.is_ok()) {
             tracing::debug!("the time of the stop may not be in the log");

@@ -14,14 +14,14 @@ use dsync::backup::{FORMAT, HEADER_MAX, Header};
 use dsync::documents::raft::Restored;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 use dsync_core::{Code, Fault};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::transfer_slots::{Place, Places};
-use super::chunks::Pieces;
-use super::engine::{Core, NotDone};
+use self::transfer_slots::{TransferSlot, TransferSlots};
+use super::chunks::Chunks;
+use super::engine::{Core, ProposeError};
 use super::machine::Encode;
 use super::replica::{Piece, restore_id};
 use crate::telemetry::wall_ms;
@@ -31,7 +31,7 @@ mod transfer_slots;
 /// Size of a piece on the network: well below the frame limit for clients.
 const PIECE: usize = 256 * 1024;
 /// Size of a piece in the log: below the maximum size of a command.
-static LOG_PIECE: Bound = Bound::new("raft: piece of a restore", 1_024, 96 * 1024);
+static LOG_PIECE: TunableLimit = TunableLimit::new("raft: piece of a restore", 1_024, 96 * 1024);
 /// Timeout for a quorum to confirm the leader, however long the backup itself may take.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 
@@ -51,14 +51,14 @@ pub struct Upload {
 /// Backups that are being transferred.
 #[derive(Debug, Default)]
 pub struct Transfers {
-    out: Places<Vec<u8>>,
-    into: Places<Pieces>,
+    out: TransferSlots<Vec<u8>>,
+    into: TransferSlots<Chunks>,
 }
 
-fn not_done(error: &NotDone) -> Fault {
+fn not_done(error: &ProposeError) -> Fault {
     match error {
-        NotDone::Refused(why) => Fault::new(Code::InvalidArgument, why.clone()),
-        NotDone::NotLeader(_) | NotDone::NoQuorum(_) | NotDone::Stopped(_) => {
+        ProposeError::Refused(why) => Fault::new(Code::InvalidArgument, why.clone()),
+        ProposeError::NotLeader(_) | ProposeError::NoQuorum(_) | ProposeError::Stopped(_) => {
             Fault::unavailable(error.to_string())
         }
     }
@@ -70,23 +70,25 @@ fn interrupted(why: &str) -> Fault {
         .hint("run the command again")
 }
 
-fn interrupted_by(error: &NotDone) -> Fault {
+fn interrupted_by(error: &ProposeError) -> Fault {
     match error {
-        NotDone::NotLeader(_) => interrupted("the leader has changed"),
-        NotDone::Refused(why) | NotDone::NoQuorum(why) | NotDone::Stopped(why) => interrupted(why),
+        ProposeError::NotLeader(_) => interrupted("the leader has changed"),
+        ProposeError::Refused(why) | ProposeError::NoQuorum(why) | ProposeError::Stopped(why) => {
+            interrupted(why)
+        }
     }
 }
 
 /// The last piece may have replaced the state, although there was no answer.
-fn in_doubt(error: &NotDone) -> Fault {
+fn in_doubt(error: &ProposeError) -> Fault {
     match error {
-        NotDone::NotLeader(_) | NotDone::Stopped(_) => {
+        ProposeError::NotLeader(_) | ProposeError::Stopped(_) => {
             let text =
                 format!("the state may have been restored, but the last step failed: {error}");
             Fault { code: Code::Unavailable, ..Fault::unknown(text) }
                 .hint("check the state; it is safe to restore again")
         }
-        NotDone::Refused(_) | NotDone::NoQuorum(_) => not_done(error),
+        ProposeError::Refused(_) | ProposeError::NoQuorum(_) => not_done(error),
     }
 }
 
@@ -105,9 +107,9 @@ impl Transfers {
     ) -> Result<AdminReply, Fault> {
         if id == 0 {
             // First of all, because a backup takes memory as soon as it is being encoded.
-            let place = self.out.take(rand::random::<u64>() | 1).await?;
-            let (place, data) = take(engine, role, place, within).await?;
-            return begin(place, data);
+            let slot = self.out.take(rand::random::<u64>() | 1).await?;
+            let (slot, data) = take(engine, role, slot, within).await?;
+            return begin(slot, data);
         }
         let reply = self.out.with(id, |data| piece_of(id, data, offset)).ok_or_else(|| {
             let why = "the node was restarted, or nobody asked for the backup for a while";
@@ -153,12 +155,12 @@ impl Transfers {
     ) -> Result<String, Fault> {
         let (id, done, until) = (upload.id, upload.done, Instant::now() + within);
         if upload.offset == 0 {
-            self.into.take(id).await?.begin(Pieces::default());
+            self.into.take(id).await?.begin(Chunks::default());
         }
         engine.check_room_for(self.collect(upload)?)?;
         let whole = if done { self.into.end(id) } else { None };
         let Some((_place, whole)) = whole else { return Ok("taken".to_owned()) };
-        let opened = engine.aside(move || open(whole, role)).await;
+        let opened = engine.run_blocking(move || open(whole, role)).await;
         let (header, state) = opened.map_err(|error| failed(&error))??;
         let count = replicate(engine, state, until).await?;
         let text = Restored { role, count }.report(header.index);
@@ -168,7 +170,7 @@ impl Transfers {
 
     /// Adds a piece; returns the size of all so far.
     fn collect(&self, upload: Upload) -> Result<u64, Fault> {
-        let size = |pieces: &Pieces| u64::try_from(pieces.len()).unwrap_or(u64::MAX);
+        let size = |pieces: &Chunks| u64::try_from(pieces.len()).unwrap_or(u64::MAX);
         let added = self.into.with(upload.id, |pieces| {
             let is_next = size(pieces) == upload.offset;
             if is_next {
@@ -212,7 +214,7 @@ async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<u6
 /// Waits for an entry that restores nothing yet.
 async fn before_the_end<T>(
     until: Instant,
-    written: impl Future<Output = Result<T, NotDone>>,
+    written: impl Future<Output = Result<T, ProposeError>>,
 ) -> Result<T, Fault> {
     tokio::time::timeout_at(until, written)
         .await
@@ -221,10 +223,10 @@ async fn before_the_end<T>(
 }
 
 /// The first piece of a new backup. If the backup fits in it, the transfer is complete.
-fn begin(place: Place<Vec<u8>>, data: Vec<u8>) -> Result<AdminReply, Fault> {
-    let reply = piece_of(place.id(), &data, 0)?;
+fn begin(slot: TransferSlot<Vec<u8>>, data: Vec<u8>) -> Result<AdminReply, Fault> {
+    let reply = piece_of(slot.id(), &data, 0)?;
     if data.len() > PIECE {
-        place.begin(data);
+        slot.begin(data);
     }
     Ok(reply)
 }
@@ -242,15 +244,16 @@ fn piece_of(id: u64, whole: &[u8], offset: u64) -> Result<AdminReply, Fault> {
 async fn take(
     engine: &Core,
     role: Role,
-    place: Place<Vec<u8>>,
+    slot: TransferSlot<Vec<u8>>,
     within: Duration,
-) -> Result<(Place<Vec<u8>>, Vec<u8>), Fault> {
+) -> Result<(TransferSlot<Vec<u8>>, Vec<u8>), Fault> {
     engine.catch_up(within.min(CONFIRMED_WITHIN)).await.map_err(|e| not_done(&e))?;
     let (index, t_ms, state) = engine.backup();
     let header = Header { format: FORMAT, role, index, t_ms };
     // Encoding a large state takes long, so it must block neither the state nor the runtime. The
     // place is taken until that ends, even if the client has gone.
-    let encoded = engine.aside(move || whole(&header, state).map(|whole| (place, whole))).await;
+    let encoded =
+        engine.run_blocking(move || whole(&header, state).map(|whole| (slot, whole))).await;
     encoded.map_err(|error| failed(&error))?
 }
 
@@ -271,12 +274,12 @@ pub(super) fn whole(header: &Header, state: Encode) -> Result<Vec<u8>, Fault> {
 /// The state in a backup.
 #[derive(Debug)]
 struct State {
-    pieces: Pieces,
+    pieces: Chunks,
     checksum: u64,
 }
 
 /// Verifies a backup and returns its state.
-fn open(mut whole: Pieces, role: Role) -> Result<(Header, State), Fault> {
+fn open(mut whole: Chunks, role: Role) -> Result<(Header, State), Fault> {
     let bad = |why: &str| {
         Fault::new(Code::InvalidArgument, format!("this backup cannot be restored: {why}"))
             .hint("use a file that `dsctl raft snapshot save` wrote")
@@ -298,7 +301,7 @@ fn open(mut whole: Pieces, role: Role) -> Result<(Header, State), Fault> {
             header.role
         )));
     }
-    let mut pieces = Pieces::default();
+    let mut pieces = Chunks::default();
     pieces.push(Bytes::copy_from_slice(rest));
     while whole.len() > 0 {
         pieces.push(whole.take(usize::MAX));
@@ -309,7 +312,7 @@ fn open(mut whole: Pieces, role: Role) -> Result<(Header, State), Fault> {
 
 #[cfg(test)]
 mod tests {
-    use super::transfer_slots::PLACES;
+    use super::transfer_slots::SLOTS;
     use super::*;
 
     fn sample() -> Vec<u8> {
@@ -318,8 +321,8 @@ mod tests {
     }
 
     /// As it arrives, in pieces of that size.
-    fn pieces(of: &[u8], size: usize) -> Pieces {
-        let mut pieces = Pieces::default();
+    fn pieces(of: &[u8], size: usize) -> Chunks {
+        let mut pieces = Chunks::default();
         of.chunks(size).for_each(|piece| pieces.push(Bytes::copy_from_slice(piece)));
         pieces
     }
@@ -344,15 +347,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_backup_of_one_piece_is_not_on_its_way_any_more() {
-        let out = Places::default();
-        let places = u64::try_from(PLACES).unwrap();
-        for id in 0..=places {
+        let out = TransferSlots::default();
+        let slots = u64::try_from(SLOTS).unwrap();
+        for id in 0..=slots {
             begin(out.take(id).await.unwrap(), vec![7; PIECE]).unwrap();
         }
-        for id in 0..places {
+        for id in 0..slots {
             begin(out.take(id).await.unwrap(), vec![8; PIECE + 1]).unwrap();
         }
-        assert!((0..places).all(|id| out.end(id).is_some()));
+        assert!((0..slots).all(|id| out.end(id).is_some()));
     }
 
     #[tokio::test]
@@ -361,7 +364,7 @@ mod tests {
         let piece = |offset| Upload { id: 7, offset, data: vec![1, 2, 3], done: false };
         let refused = transfers.collect(piece(0)).unwrap_err();
         assert!(refused.message.contains("nothing was restored: the leader has changed"));
-        transfers.into.take(7).await.unwrap().begin(Pieces::default());
+        transfers.into.take(7).await.unwrap().begin(Chunks::default());
         assert_eq!(transfers.collect(piece(0)).unwrap(), 3);
         assert_eq!(transfers.collect(piece(9)).unwrap_err().code, Code::Unavailable);
         assert_eq!(transfers.collect(piece(3)).unwrap(), 6);

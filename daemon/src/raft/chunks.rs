@@ -8,12 +8,12 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 /// Pieces that follow each other. A copy shares them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Pieces {
+pub(super) struct Chunks {
     list: VecDeque<Bytes>,
     bytes: usize,
 }
 
-impl Pieces {
+impl Chunks {
     /// Adds a piece at the end.
     pub(super) fn push(&mut self, piece: Bytes) {
         self.bytes += piece.len();
@@ -78,12 +78,12 @@ impl Pieces {
 mod tests {
     use super::*;
 
-    fn pieces(of: &[&'static str]) -> Pieces {
-        let mut pieces = Pieces::default();
+    fn pieces(of: &[&'static str]) -> Chunks {
+        let mut chunks = Chunks::default();
         for piece in of {
-            pieces.push(Bytes::from_static(piece.as_bytes()));
+            chunks.push(Bytes::from_static(piece.as_bytes()));
         }
-        pieces
+        chunks
     }
 
     #[test]

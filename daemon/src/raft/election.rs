@@ -14,7 +14,7 @@ use crate::telemetry::{ElectionReason, Metrics};
 /// Number of remembered elections, for the rate per minute.
 const REMEMBERED: usize = 256;
 /// A round without a majority is logged again after this time.
-const SAY_AGAIN: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The elections that this node took part in.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl Elections {
 
     /// Handles repeated pre-votes in the same term, while there is no majority.
     fn still_asking(&self, round: &mut Round) {
-        if round.said.elapsed() > SAY_AGAIN && !round.answers.is_empty() {
+        if round.said.elapsed() > LOG_INTERVAL && !round.answers.is_empty() {
             round.said = Instant::now();
             let (term, text) = (round.term, round.text());
             tracing::warn!(node = self.node, term, "no majority would follow: {text}");

@@ -21,11 +21,11 @@ mod disk;
 mod format;
 mod hashes;
 
-pub use self::core::{Core, Metrics, Reached};
+pub use self::core::{Core, Metrics, Progress};
 
 /// Why a proposal or a read was not executed here.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum NotDone {
+pub enum ProposeError {
     /// Another node leads, or none does. A proposal may still be executed.
     #[error("not the leader")]
     NotLeader(Option<(u64, RaftNode)>),
@@ -97,7 +97,7 @@ impl<M: Machine> Engine<M> {
     /// Accesses the state after all proposals that were answered before the call.
     ///
     /// # Errors
-    /// [`NotDone::NotLeader`] here, [`NotDone::NoQuorum`] without an acknowledgement within
+    /// [`ProposeError::NotLeader`] here, [`ProposeError::NoQuorum`] without an acknowledgement within
     /// `timeout`.
     ///
     /// # Cancel safety
@@ -106,7 +106,7 @@ impl<M: Machine> Engine<M> {
         &self,
         timeout: Duration,
         look: impl FnOnce(&M) -> R,
-    ) -> Result<R, NotDone> {
+    ) -> Result<R, ProposeError> {
         self.core.catch_up(timeout).await?;
         Ok(look(&self.shared.machine.lock().machine))
     }
@@ -114,12 +114,12 @@ impl<M: Machine> Engine<M> {
     /// Proposes a command and waits until it is applied here.
     ///
     /// # Errors
-    /// After [`NotDone::NotLeader`] and [`NotDone::Stopped`], it is unknown whether the command is
+    /// After [`ProposeError::NotLeader`] and [`ProposeError::Stopped`], it is unknown whether the command is
     /// executed; if callers repeat commands, the machine must recognise repetitions.
     ///
     /// # Cancel safety
     /// If the future is dropped, the command may or may not be executed.
-    pub async fn propose(&self, command: &M::Command) -> Result<M::Response, NotDone> {
+    pub async fn propose(&self, command: &M::Command) -> Result<M::Response, ProposeError> {
         match self.core.write(encode(Kind::Command, command)?).await? {
             Response::Command(response) => {
                 response.downcast().map(|response| *response).map_err(|_| core::other_answer())

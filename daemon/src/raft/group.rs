@@ -16,11 +16,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::backup::{Transfers, Upload};
-use super::engine::{Core, Engine, NotDone};
+use super::engine::{Core, Engine, ProposeError};
 use super::identity::Identity;
 use super::machine::Machine;
 use super::membership::Members;
-use super::metrics::Figures;
+use super::metrics::EngineStats;
 use super::monitor::Leadership;
 use super::replica::{Kind, encode};
 use super::service::RaftService;
@@ -75,7 +75,7 @@ pub trait Group: fmt::Debug + Send + Sync {
     /// Current problems.
     fn problems(&self) -> Vec<String>;
     /// The state for metrics.
-    fn figures(&self, initialized: bool) -> Figures;
+    fn figures(&self, initialized: bool) -> EngineStats;
     /// Proposes an empty entry and measures its stages.
     async fn probe(&self, within: Duration) -> Result<Probe, Fault>;
     /// Transfers leadership to that voter.
@@ -125,7 +125,7 @@ pub struct RaftGroup {
     leadership: watch::Receiver<Leadership>,
     role: Role,
     /// An entry without effect.
-    noop: Result<Vec<u8>, NotDone>,
+    noop: Result<Vec<u8>, ProposeError>,
 }
 
 impl RaftGroup {
@@ -139,7 +139,7 @@ impl RaftGroup {
         noop: &M::Command,
     ) -> Self {
         let (engine, noop) = (Core::clone(engine), encode(Kind::Command, noop));
-        engine.standings().begin(identity.lock().seen());
+        engine.peer_reports().begin(identity.lock().seen());
         Self {
             identity: Arc::clone(identity),
             members: Members::new(engine.clone(), Arc::clone(identity), seed),
@@ -222,7 +222,7 @@ impl Group for RaftGroup {
         status::problems(&self.engine, &self.members.waiting_for())
     }
 
-    fn figures(&self, initialized: bool) -> Figures {
+    fn figures(&self, initialized: bool) -> EngineStats {
         self.engine.figures(initialized)
     }
 
@@ -287,12 +287,12 @@ impl Group for RaftGroup {
     /// Returns when the log is closed: its last record shows the next start that it is complete.
     async fn shutdown(&self) {
         self.engine.learn();
-        let seen = self.engine.standings().of(&self.members.voters());
+        let seen = self.engine.peer_reports().of(&self.members.voters());
         self.engine.shutdown().await;
         if tokio::time::timeout(CLOSED_WITHIN, self.engine.log().closed()).await.is_err() {
             tracing::warn!("the log was not closed in time");
         }
-        self.engine.stand_last().await;
+        self.engine.report_final_position().await;
         if let Err(error) = self.identity.lock().remember(seen) {
             tracing::warn!(%error, "cannot save the log positions of the other nodes");
         }

@@ -14,7 +14,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::machine::{AnyMachine, stand_back};
+use super::machine::{AnyMachine, lower_priority};
 
 /// Returns xxh3 of the encoded state, as it was at the time this was created.
 pub type Digest = Box<dyn FnOnce() -> io::Result<u64> + Send>;
@@ -119,7 +119,7 @@ impl Hashes {
             return work();
         }
         let started = std::thread::Builder::new().name("raft-hash".to_owned()).spawn(|| {
-            stand_back();
+            lower_priority();
             work();
         });
         if let Err(error) = started {

@@ -12,7 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dsync::peer::Extent;
+use dsync::peer::LogRange;
 use dsync_core::node::{ClusterId, RaftId, Role};
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::stored::{Stored, decode, encode};
 use super::fs::{Fs, FsLock, REJOIN, advice, read_all, replace, sync_above};
-use super::log::{self, EndKeeper, LogEnd, holds_log};
+use super::log::{self, LogEnd, LogEndFile, holds_log};
 use super::snapshot;
 
 mod stored;
@@ -268,7 +268,7 @@ impl Identity {
     }
 
     /// The log positions of other nodes when this one stopped, by raft id.
-    pub fn seen(&self) -> &VecMap<RaftId, Extent> {
+    pub fn seen(&self) -> &VecMap<RaftId, LogRange> {
         &self.stored.seen
     }
 
@@ -276,7 +276,7 @@ impl Identity {
     ///
     /// # Errors
     /// [`IdentityError::Io`].
-    pub fn remember(&mut self, seen: VecMap<RaftId, Extent>) -> Result<(), IdentityError> {
+    pub fn remember(&mut self, seen: VecMap<RaftId, LogRange>) -> Result<(), IdentityError> {
         if seen == self.stored.seen {
             return Ok(());
         }
@@ -316,7 +316,7 @@ impl Identity {
 
 /// The identity file is always rewritten as a whole. So the end of the log needs no separate file,
 /// and a program that does not know this line drops it.
-impl EndKeeper for Mutex<Identity> {
+impl LogEndFile for Mutex<Identity> {
     fn known(&self) -> Option<LogEnd> {
         self.lock().stored.log
     }

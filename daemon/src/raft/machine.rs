@@ -10,9 +10,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use dsync_core::format::Format;
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use dsync_core::node::ClusterId;
-use dsync_core::raft::TimeSeen;
+use dsync_core::raft::ObservedTime;
 use futures::{Stream, TryStreamExt};
 use openraft::OptionalSend;
 use openraft::entry::EntryPayload;
@@ -24,7 +24,7 @@ use super::hashes::Hashes;
 use super::problems::ProblemKind;
 use super::replica::{self, Replica, Response, Step};
 use super::snapshot::{Snapshot, SnapshotStore};
-use super::snapshot_maintenance::SnapshotKeeper;
+use super::snapshot_maintenance::SnapshotMaintenance;
 use super::types::{Entry, LogId, Proposal, SnapshotMeta, StoredMembership, TypeConfig};
 
 mod contract;
@@ -82,11 +82,11 @@ impl Pending {
 pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     pub(super) pending: Pending,
     /// Cluster time, from applied entries and the leader's appends.
-    pub(super) time: Mutex<TimeSeen>,
+    pub(super) time: Mutex<ObservedTime>,
     pub(super) applied: watch::Sender<AppliedState>,
     /// The cluster, whose id contains the format at which it was formed.
     cluster: watch::Receiver<Option<ClusterId>>,
-    pub(super) snapshots: SnapshotKeeper,
+    pub(super) snapshots: SnapshotMaintenance,
     pub(super) hashes: Hashes,
     /// Why this machine has failed, as a message for operators.
     pub(super) failed: OnceLock<String>,
@@ -112,7 +112,7 @@ impl<M: Machine> Shared<M> {
             time: Mutex::default(),
             applied: watch::Sender::new(AppliedState { last, membership, format: Format::FIRST }),
             cluster,
-            snapshots: SnapshotKeeper::new(snapshots),
+            snapshots: SnapshotMaintenance::new(snapshots),
             hashes: Hashes::default(),
             failed: OnceLock::new(),
             in_place,
@@ -167,7 +167,7 @@ impl Shared {
             }
             EntryPayload::Normal(Proposal { t_ms, nonce, data }) => {
                 let term = id.committed_leader_id().term;
-                let at = At { index: id.index(), term, t_ms };
+                let at = LogPosition { index: id.index(), term, t_ms };
                 let before_ms = machine.machine.now_ms();
                 let response = match machine.step(at, &data)? {
                     Step::Done(response) => response,
@@ -253,8 +253,9 @@ impl Shared {
             Ok(current) => return Ok(current),
             Err(error) => error,
         };
-        let troubles = &self.snapshots.troubles;
-        troubles.set(ProblemKind::Snapshot, format!("its disk returned corrupted data: {error}"));
+        let active_problems = &self.snapshots.active_problems;
+        active_problems
+            .set(ProblemKind::Snapshot, format!("its disk returned corrupted data: {error}"));
         let snapshot = self.encode(|| {})?;
         self.snapshots.keep(&snapshot)?;
         Ok(Some(snapshot))
@@ -270,7 +271,7 @@ impl Shared {
 const BEHIND: i32 = 5;
 
 /// Lets those who are served come before this thread, which needs seconds of a core for a large state.
-pub(super) fn stand_back() {
+pub(super) fn lower_priority() {
     if let Err(error) = rustix::process::setpriority_process(None, BEHIND) {
         tracing::debug!(%error, "a snapshot is built with the usual priority");
     }
@@ -283,7 +284,7 @@ pub(super) struct StateMachine(pub(super) Arc<Shared>);
 impl StateMachine {
     /// Runs slow work (encoding, syncing) on another thread; in a simulation, runs it in place, so
     /// that a run is reproducible.
-    pub(super) async fn aside<T: Send + 'static>(
+    pub(super) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Shared) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
@@ -315,11 +316,13 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
         }
         let (done, built) = oneshot::channel();
         let builder = std::thread::Builder::new().name("raft-snapshot".to_owned());
-        let started = builder.spawn(move || drop(done.send(machine.take_snapshot(stand_back))));
+        let started = builder.spawn(move || drop(done.send(machine.take_snapshot(lower_priority))));
         match started {
             Ok(_) => built.await.map_err(io::Error::other)?.map(to_openraft),
             // This process may have no more threads, but it has those that wait for such work.
-            Err(_) => self.aside(|machine| machine.take_snapshot(|| {})).await.map(to_openraft),
+            Err(_) => {
+                self.run_blocking(|machine| machine.take_snapshot(|| {})).await.map(to_openraft)
+            }
         }
     }
 }
@@ -340,7 +343,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some((entry, responder)) = entries.try_next().await? {
             let applied = if replica::is_restore(&entry) {
                 // The last piece of a large backup takes seconds. Heartbeats must not wait for it.
-                self.aside(|machine| machine.apply(entry)).await
+                self.run_blocking(|machine| machine.apply(entry)).await
             } else {
                 self.0.apply(entry)
             };
@@ -353,7 +356,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self> {
-        (force || !self.0.snapshots.is_resting()).then(|| self.clone())
+        (force || !self.0.snapshots.is_backing_off()).then(|| self.clone())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -362,13 +365,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Vec<u8>) -> io::Result<()> {
         let snapshot = Snapshot { meta: meta.clone(), data };
-        let installed = self.aside(|machine| machine.install(snapshot)).await;
+        let installed = self.run_blocking(|machine| machine.install(snapshot)).await;
         self.note(installed)
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf>> {
         // This reads a whole file and computes its checksum.
-        let current = self.aside(Shared::current_snapshot).await?;
+        let current = self.run_blocking(Shared::current_snapshot).await?;
         Ok(current.map(to_openraft))
     }
 }

@@ -31,7 +31,7 @@ impl Machine for Nothing {
     type Response = ();
     type State = bool;
 
-    fn apply(&mut self, _: At, (): ()) {}
+    fn apply(&mut self, _: LogPosition, (): ()) {}
     fn frozen(&self) -> Encode {
         let is_free = self.is_free();
         Box::new(move |mut bytes| {
@@ -46,7 +46,7 @@ impl Machine for Nothing {
     fn read(_: &[u8]) -> io::Result<bool> {
         Ok(false)
     }
-    fn read_backup(&self, _: At, _: u64) -> Read<bool> {
+    fn read_backup(&self, _: LogPosition, _: u64) -> Read<bool> {
         let is_free = self.is_free();
         Box::new(|_| Ok(is_free().unwrap_or_default()))
     }
@@ -167,7 +167,7 @@ async fn a_damaged_snapshot_is_made_anew_from_memory() {
     let current = machine.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!(current.meta, built.meta);
     assert!(shared.snapshots.store.current().unwrap().is_some());
-    assert_eq!(shared.snapshots.troubles.list(), [""; 0], "it is mended");
+    assert_eq!(shared.snapshots.active_problems.list(), [""; 0], "it is mended");
 }
 
 #[tokio::test]
@@ -179,8 +179,11 @@ async fn a_snapshot_without_room_is_put_off_and_told() {
     fs.limit(40);
     let none = machine.build_snapshot().await.unwrap();
     assert_eq!(none.meta, SnapshotMeta::default(), "openraft keeps the log");
-    let troubles = shared.snapshots.troubles.list();
-    assert!(troubles[0].starts_with("its disk is nearly full: a snapshot"), "{troubles:?}");
+    let active_problems = shared.snapshots.active_problems.list();
+    assert!(
+        active_problems[0].starts_with("its disk is nearly full: a snapshot"),
+        "{active_problems:?}"
+    );
     assert!(machine.try_create_snapshot_builder(false).await.is_none());
     assert!(machine.try_create_snapshot_builder(true).await.is_some());
     assert!(shared.snapshots.store.current().unwrap().is_some(), "the one before is there");

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::engine::Core;
 use super::identity::Identity;
-use super::replace::{MembershipFix, PendingVoter, mend, replace};
+use super::replace::{MembershipFix, PendingVoter, repair, replace};
 use super::types::RaftNode;
 use crate::task::spawn;
 
@@ -73,7 +73,7 @@ impl Members {
     pub async fn step(&self, me: &Hello, peers: &[PeerAnswer]) {
         if self.initialized().await {
             self.say(String::new());
-            self.mend(me, peers);
+            self.repair(me, peers);
             return;
         }
         match formation::decide(me, peers) {
@@ -136,7 +136,7 @@ impl Members {
 
     /// For the leader: finishes the changes of a previous leader, and replaces a voter that lost
     /// its data; one at a time, and in parallel to the greetings.
-    fn mend(&self, me: &Hello, peers: &[PeerAnswer]) {
+    fn repair(&self, me: &Hello, peers: &[PeerAnswer]) {
         let leads = self.engine.leader_time().is_some() && self.engine.quorum_lost_for().is_none();
         if !leads {
             return;
@@ -146,7 +146,7 @@ impl Members {
         let Some(what) = self.to_mend(me, peers) else { return self.tell_format(turn) };
         let (engine, taken_in) = (self.engine.clone(), self.taken_in.clone());
         let work = async move {
-            match mend(&engine, &what, &taken_in).await {
+            match repair(&engine, &what, &taken_in).await {
                 Ok(text) => tracing::warn!(event = %NodeEvent::MembersChanged, "{text}"),
                 Err(fault) => {
                     tracing::warn!(%fault, "cannot {what} yet");

@@ -10,7 +10,7 @@ use crate::telemetry::RaftState;
 
 /// The state of the engine in numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Figures {
+pub struct EngineStats {
     /// Term.
     pub term: u64,
     /// Committed index as known here; 0 if there is none.
@@ -24,12 +24,12 @@ pub struct Figures {
     /// The state of this node.
     pub state: RaftState,
     /// The state of its Redis, if it uses one.
-    pub redis: Option<RedisFigures>,
+    pub redis: Option<RedisStats>,
 }
 
 /// The state of a Redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RedisFigures {
+pub struct RedisStats {
     /// It can be used.
     pub up: bool,
     /// It has free memory.
@@ -60,7 +60,7 @@ impl Core {
     }
 
     /// The current state; `initialized` if the log contains a membership.
-    pub fn figures(&self, initialized: bool) -> Figures {
+    pub fn figures(&self, initialized: bool) -> EngineStats {
         let raft = self.metrics();
         let index = |id: Option<&LogId>| id.map_or(0, LogId::index);
         let stopped = raft.running_state.is_err();
@@ -73,7 +73,7 @@ impl Core {
             (true, ServerState::Follower) => RaftState::Follower,
             (true, ServerState::Learner | ServerState::Shutdown) => RaftState::Learner,
         };
-        Figures {
+        EngineStats {
             term: raft.current_term,
             committed: index(raft.local_committed.as_ref()),
             applied: index(raft.last_applied.as_ref()),

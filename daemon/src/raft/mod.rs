@@ -50,12 +50,12 @@ mod validate;
 
 pub use compact::keep_short;
 pub use election::Elections;
-pub use engine::{Core, Engine, Metrics, NotDone, Reached};
+pub use engine::{Core, Engine, Metrics, Progress, ProposeError};
 pub use group::{Group, RaftGroup};
 pub use hashes::{Digest, hash_later};
 pub use machine::{AppliedState, Count, Encode, Machine, Read, encode_later};
 pub use membership::Members;
-pub use metrics::{Figures, RedisFigures};
+pub use metrics::{EngineStats, RedisStats};
 pub use monitor::{Leadership, follow};
 pub use no_raft::{NoGroup, Problems};
 pub use options::{COMMAND_MAX, EngineOptions};

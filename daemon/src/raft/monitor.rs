@@ -16,7 +16,7 @@ use super::types::RaftNode;
 use crate::task::spawn;
 
 /// Maximum interval of the checks.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The reason of a requested stop.
 const ON_REQUEST: &str = "it was asked to stop";
 
@@ -58,7 +58,7 @@ pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
                 return;
             }
             // A leader counts once it was heard, and openraft does not report this.
-            let pause = tokio::time::sleep(LOOK_AGAIN);
+            let pause = tokio::time::sleep(RECHECK_INTERVAL);
             has_ended = tokio::select! {
                 changed = changes.changed() => changed.is_err(),
                 () = pause => false,

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dsync::PeerConnection;
 use dsync::peer::{self, Destination, RaftCall, RaftReply};
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::OptionalSend;
@@ -36,7 +36,8 @@ use super::types::{
 use super::validate;
 
 /// Size of a piece of a snapshot.
-static SNAPSHOT_PIECE: Bound = Bound::new("raft: piece of a snapshot", 1_024, 512 * 1024);
+static SNAPSHOT_PIECE: TunableLimit =
+    TunableLimit::new("raft: piece of a snapshot", 1_024, 512 * 1024);
 
 /// An append waits for the follower's disk; openraft's own timeout is only a fraction of the
 /// heartbeat interval.

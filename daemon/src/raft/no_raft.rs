@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::backup::Upload;
 use super::group::Group;
-use super::metrics::{Figures, RedisFigures};
+use super::metrics::{EngineStats, RedisStats};
 use super::monitor::Leadership;
 use super::types::RaftNode;
 use crate::cluster::greeting::Greeter;
@@ -48,7 +48,7 @@ pub struct NoGroup {
     /// Since when there are such peers.
     differs_since: Mutex<Option<Instant>>,
     /// Set while more peers have a different store than the same one.
-    apart: Arc<AtomicBool>,
+    store_mismatch: Arc<AtomicBool>,
     /// Nodes of this store that answer, but do not support its format: they have no heartbeat.
     behind: Mutex<Vec<String>>,
 }
@@ -62,7 +62,8 @@ impl NoGroup {
         role: Role,
     ) -> Self {
         let (leadership, others) = (watch::Sender::default(), Mutex::default());
-        let (differs_since, apart, behind) = (Mutex::default(), Arc::default(), Mutex::default());
+        let (differs_since, store_mismatch, behind) =
+            (Mutex::default(), Arc::default(), Mutex::default());
         Self {
             cluster,
             leadership,
@@ -72,15 +73,15 @@ impl NoGroup {
             role,
             others,
             differs_since,
-            apart,
+            store_mismatch,
             behind,
         }
     }
 
     /// Uses this flag to report that more peers have a different store than the same one.
     #[must_use]
-    pub fn telling(self, apart: Arc<AtomicBool>) -> Self {
-        Self { apart, ..self }
+    pub fn with_mismatch_flag(self, store_mismatch: Arc<AtomicBool>) -> Self {
+        Self { store_mismatch, ..self }
     }
 
     fn refusal() -> Fault {
@@ -157,7 +158,7 @@ impl Group for NoGroup {
         let found: Vec<String> =
             peers.filter_map(|peer| me.other_store(peer, &self.store)).collect();
         let is_apart = found.len() > all.saturating_sub(found.len());
-        self.apart.store(is_apart, Ordering::Relaxed);
+        self.store_mismatch.store(is_apart, Ordering::Relaxed);
         if is_apart {
             self.link.leave_if_emptied();
         }
@@ -185,10 +186,10 @@ impl Group for NoGroup {
         all
     }
 
-    fn figures(&self, _: bool) -> Figures {
+    fn figures(&self, _: bool) -> EngineStats {
         let up = self.link.problem().is_none();
-        let redis = Some(RedisFigures { up, has_room: !self.link.is_full() });
-        Figures {
+        let redis = Some(RedisStats { up, has_room: !self.link.is_full() });
+        EngineStats {
             term: 0,
             committed: 0,
             applied: 0,
@@ -227,13 +228,13 @@ impl Group for NoGroup {
         self.link.forget_outdated(&users).await;
         let peers = heard.peers();
         self.link.announce_waits(users.waits_for(&peers)).await;
-        if !self.link.is_young() {
+        if !self.link.auto_upgrades() {
             return;
         }
         let Ok(upgrade) = self.upgrade(heard).await else { return };
         match first_format(&upgrade.members, &peers) {
             None => {}
-            Some(Format::FIRST) => self.link.grow_up().await,
+            Some(Format::FIRST) => self.link.stop_auto_upgrade().await,
             Some(format) => {
                 if let Err(fault) = self.link.set_format(format).await {
                     tracing::debug!(%fault, "cannot raise the format of the store yet");
@@ -249,7 +250,7 @@ impl Group for NoGroup {
         mine.extend(self.behind.lock().iter().cloned());
         let announced = |role, node: &str, address: &str| heard.announced(role, node, address);
         let members = users.members((self.role, &mine), announced);
-        let (in_force, by_itself) = (self.link.format(), self.link.is_young());
+        let (in_force, by_itself) = (self.link.format(), self.link.auto_upgrades());
         Ok(Upgrade { role: self.role, in_force, latest: Format::LATEST, by_itself, members })
     }
 

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use dsync::backup::{FORMAT, Header};
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use dsync_core::node::{ClusterId, Role};
 use openraft::entry::EntryPayload;
 
@@ -56,7 +56,7 @@ pub fn backup(fs: &dyn Fs, dir: &Path) -> Result<(Owner, Vec<u8>), String> {
     if let Some(purged) = purged.map(|id| id.index()).filter(|purged| covered < Some(*purged)) {
         return Err(format!("{at}: the snapshot of the entries up to {purged} is missing"));
     }
-    let held = Held { cluster, snapshot: found, entries };
+    let held = StoredData { cluster, snapshot: found, entries };
     let state = match owner.role {
         Role::Lock => held.replay(&mut Replica::new(LockState::new(Metrics::new()))),
         Role::Queue => held.replay(&mut Replica::new(QueueState::new())),
@@ -70,13 +70,13 @@ pub fn backup(fs: &dyn Fs, dir: &Path) -> Result<(Owner, Vec<u8>), String> {
 }
 
 /// The data on disk.
-struct Held {
+struct StoredData {
     cluster: ClusterId,
     snapshot: Option<Snapshot>,
     entries: Vec<Entry>,
 }
 
-impl Held {
+impl StoredData {
     /// Index and time of the last entry, and the state after all entries.
     fn replay(self, replica: &mut Replica) -> io::Result<(u64, u64, Encode)> {
         replica.enter(self.cluster.format())?;
@@ -90,7 +90,10 @@ impl Held {
             let id = entry.log_id;
             if let EntryPayload::Normal(proposal) = entry.payload {
                 let (index, term) = (id.index(), id.committed_leader_id().term);
-                drop(replica.apply(At { index, term, t_ms: proposal.t_ms }, &proposal.data)?);
+                drop(
+                    replica
+                        .apply(LogPosition { index, term, t_ms: proposal.t_ms }, &proposal.data)?,
+                );
             }
             last = id.index();
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::Timers;
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 use dsync_core::unique_numbers::CountFrom;
 use openraft::{Config, SnapshotPolicy};
 
@@ -18,12 +18,14 @@ const KEPT_BYTES: usize = 4 << 20;
 /// Maximum size of the entries in one append, below the frame limit of 16 MiB between nodes.
 const APPEND_MAX: usize = 13 << 20;
 /// Maximum number of entries in one append.
-static ENTRIES_PER_APPEND: Bound = Bound::new("raft: entries sent at once", 1, 100);
+static ENTRIES_PER_APPEND: TunableLimit = TunableLimit::new("raft: entries sent at once", 1, 100);
 /// Number of entries between two snapshots.
-static SNAPSHOT_EVERY: Bound = Bound::new("raft: entries between snapshots", 16, 20_000);
+static SNAPSHOT_EVERY: TunableLimit =
+    TunableLimit::new("raft: entries between snapshots", 16, 20_000);
 
 /// Interval of disk checks in seconds.
-static SCRUB_EVERY: Bound = Bound::new("raft: seconds between disk checks", 3, 6 * 3_600);
+static SCRUB_EVERY: TunableLimit =
+    TunableLimit::new("raft: seconds between disk checks", 3, 6 * 3_600);
 
 /// Options of the engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -45,7 +45,7 @@ impl fmt::Display for MembershipFix {
 }
 
 /// Executes it.
-pub(super) async fn mend(
+pub(super) async fn repair(
     engine: &Core,
     what: &MembershipFix,
     taken_in: &PendingVoter,
@@ -119,7 +119,7 @@ pub(super) async fn replace(
     voters.remove(&old);
     voters.insert(hello.raft_id);
     change(engine, ChangeMembers::ReplaceAllVoters(voters)).await.map_err(failed)?;
-    let ghosts = formation::ghosts(&members_of(engine), hello.node.as_str(), hello.raft_id);
+    let ghosts = formation::stale_learners(&members_of(engine), hello.node.as_str(), hello.raft_id);
     if !ghosts.is_empty() {
         change(engine, ChangeMembers::RemoveNodes(ghosts)).await.map_err(failed)?;
     }

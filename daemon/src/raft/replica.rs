@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dsync_core::format::Format;
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use dsync_core::unique_numbers::{self, Origin, SECOND_BITS, WITH_ORIGIN};
 use serde::{Deserialize, Serialize};
 
-use super::chunks::Pieces;
-use super::engine::NotDone;
+use super::chunks::Chunks;
+use super::engine::ProposeError;
 use super::machine::{AnyMachine, AnyState, Encode, Machine, Read};
 use super::types::{Entry, EntryPayload, LogId};
 
@@ -36,18 +36,18 @@ pub(super) enum Kind {
 /// The data of a log entry.
 ///
 /// # Errors
-/// [`NotDone::Refused`].
-pub(super) fn encode(kind: Kind, content: &impl Serialize) -> Result<Vec<u8>, NotDone> {
+/// [`ProposeError::Refused`].
+pub(super) fn encode(kind: Kind, content: &impl Serialize) -> Result<Vec<u8>, ProposeError> {
     postcard::to_stdvec(&(kind, content))
-        .map_err(|error| NotDone::Refused(format!("cannot encode the command: {error}")))
+        .map_err(|error| ProposeError::Refused(format!("cannot encode the command: {error}")))
 }
 
 /// Puts an origin before the data of a log entry. Not before a piece of a backup: nothing may change
 /// while that is read.
 ///
 /// # Errors
-/// [`NotDone::Refused`].
-pub(super) fn with_origin(origin: Origin, entry: Vec<u8>) -> Result<Vec<u8>, NotDone> {
+/// [`ProposeError::Refused`].
+pub(super) fn with_origin(origin: Origin, entry: Vec<u8>) -> Result<Vec<u8>, ProposeError> {
     if is_piece(&entry) {
         return Ok(entry);
     }
@@ -98,7 +98,7 @@ fn is_piece(data: &[u8]) -> bool {
 #[derive(Debug, Clone, Default)]
 struct Restoring {
     id: u64,
-    pieces: Pieces,
+    pieces: Chunks,
 }
 
 impl Restoring {
@@ -113,7 +113,7 @@ impl Restoring {
     fn read(bytes: &[u8]) -> io::Result<(Self, &[u8])> {
         let ((id, data), rest): ((u64, &[u8]), _) =
             postcard::take_from_bytes(bytes).map_err(invalid)?;
-        let mut pieces = Pieces::default();
+        let mut pieces = Chunks::default();
         if !data.is_empty() {
             pieces.push(Bytes::copy_from_slice(data));
         }
@@ -227,7 +227,7 @@ impl Replica {
     ///
     /// # Errors
     /// This program cannot read it. Skipping it would give this node a different state.
-    pub(super) fn apply(&mut self, at: At, entry: &Bytes) -> io::Result<Response> {
+    pub(super) fn apply(&mut self, at: LogPosition, entry: &Bytes) -> io::Result<Response> {
         Ok(match self.step(at, entry)? {
             Step::Done(response) => response,
             Step::Restore(backup) => self.restored(at, backup.read()).0,
@@ -239,7 +239,7 @@ impl Replica {
     ///
     /// # Errors
     /// See [`apply`](Self::apply).
-    pub(super) fn step(&mut self, at: At, entry: &Bytes) -> io::Result<Step> {
+    pub(super) fn step(&mut self, at: LogPosition, entry: &Bytes) -> io::Result<Step> {
         let unreadable = |error| invalid(unreadable(at.index, &error));
         // The sender has gone.
         let is_over =
@@ -286,7 +286,7 @@ impl Replica {
     }
 
     /// The answer to a piece of a backup.
-    fn answer(&mut self, at: At, done: Result<u64, String>) -> Response {
+    fn answer(&mut self, at: LogPosition, done: Result<u64, String>) -> Response {
         if self.format > Format::FIRST {
             self.piece_ms = self.piece_ms.max(at.t_ms);
         }
@@ -294,7 +294,7 @@ impl Replica {
     }
 
     /// Keeps a piece. The last one changes nothing: it returns the whole backup.
-    fn take(&mut self, at: At, piece: Piece) -> Result<Option<Backup>, String> {
+    fn take(&mut self, at: LogPosition, piece: Piece) -> Result<Option<Backup>, String> {
         let begun = if piece.offset == 0 {
             Arc::new(Restoring { id: piece.id, ..Restoring::default() })
         } else {
@@ -322,7 +322,7 @@ impl Replica {
     /// may take long to drop.
     pub(super) fn restored(
         &mut self,
-        at: At,
+        at: LogPosition,
         read: Result<(AnyState, u64), String>,
     ) -> (Response, Option<AnyState>) {
         self.restoring = Arc::default();
@@ -448,7 +448,7 @@ fn preface(format: Format) -> io::Result<Vec<u8>> {
     if format == Format::FIRST {
         return Ok(Vec::new());
     }
-    let none = Restoring { id: NO_RESTORE, pieces: Pieces::default() };
+    let none = Restoring { id: NO_RESTORE, pieces: Chunks::default() };
     let bytes = none.write(Vec::new())?;
     let mut bytes = postcard::to_extend(&format, bytes).map_err(io::Error::other)?;
     bytes.extend(EMPTY_STATE);

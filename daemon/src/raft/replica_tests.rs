@@ -13,7 +13,7 @@ fn new() -> Box<Replica> {
 }
 
 fn apply(replica: &mut Replica, t_ms: u64, kind: Kind, content: &impl Serialize) -> io::Result<()> {
-    let at = At { index: 1, term: 1, t_ms };
+    let at = LogPosition { index: 1, term: 1, t_ms };
     replica.apply(at, &encode(kind, content).unwrap().into()).map(drop)
 }
 
@@ -129,7 +129,7 @@ fn while_a_backup_is_read_the_state_is_the_one_before_it() {
         let before = bytes_of(replica.frozen());
         let checksum = xxhash_rust::xxh3::xxh3_64(&backup);
         let last = encode(Kind::Restore, &piece(begin.len(), end, Some(checksum))).unwrap().into();
-        let at = At { index: 2, term: 1, t_ms: 9 };
+        let at = LogPosition { index: 2, term: 1, t_ms: 9 };
         let Step::Restore(read) = replica.step(at, &last).unwrap() else { panic!("{format}") };
         assert_eq!(bytes_of(replica.frozen()), before, "{format}");
 
@@ -172,7 +172,7 @@ fn the_first_origin_counts_and_comes_back_with_a_snapshot() {
     for base in [5_000, 9_000] {
         let tick = encode(Kind::Command, &lock::Batch::default()).unwrap();
         let entry = with_origin(Origin { cluster, base }, tick).unwrap();
-        replica.apply(At { index: 1, term: 1, t_ms: 0 }, &entry.into()).unwrap();
+        replica.apply(LogPosition { index: 1, term: 1, t_ms: 0 }, &entry.into()).unwrap();
     }
     let bytes = bytes_of(replica.frozen());
     let mut fresh = Replica::new(LockState::new(Metrics::new()));

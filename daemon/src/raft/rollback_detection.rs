@@ -14,11 +14,11 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dsync::peer::{Extent, RaftCall, RaftReply, WITH_STANDING};
+use dsync::peer::{LogRange, RaftCall, RaftReply, WITH_STANDING};
 use dsync::{PeerConnection, peer};
 use dsync_core::format::Format;
 use dsync_core::node::RaftId;
-use dsync_core::raft::disk_space::Rooms;
+use dsync_core::raft::disk_space::VoterDiskSpace;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -35,12 +35,12 @@ const ALL_WITHIN: Duration = Duration::from_millis(200);
 /// After this time without contact to any member, a node votes without confirmation.
 const LONG_ENOUGH: Duration = Duration::from_secs(10);
 /// Pause after a leader could not be asked.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The last report of a member.
 #[derive(Debug, Clone, Copy)]
-struct Told {
-    kept: Extent,
+struct PeerReport {
+    kept: LogRange,
     /// Whether its disk was nearly full; `None`: no report since this node started.
     short: Option<(bool, Instant)>,
 }
@@ -48,9 +48,9 @@ struct Told {
 /// What this node and the others know about each other.
 #[derive(Debug, Default)]
 pub(super) struct PeerReports {
-    told: Mutex<VecMap<RaftId, Told>>,
+    reports: Mutex<VecMap<RaftId, PeerReport>>,
     /// Members that have confirmed this node's position since it started.
-    vouched: Mutex<BTreeSet<RaftId>>,
+    confirmed_by: Mutex<BTreeSet<RaftId>>,
     /// The last one of them, because most calls come from the leader.
     last: AtomicU64,
     /// When the last attempt to ask a leader failed: it may reach this node, but not the other way
@@ -59,30 +59,30 @@ pub(super) struct PeerReports {
     /// Since when this node's disk is nearly full.
     short: Mutex<Option<Instant>>,
     /// The disk space of all voters, with the time of the last check.
-    pub(super) rooms: Mutex<Option<(Instant, Rooms)>>,
+    pub(super) disk_space: Mutex<Option<(Instant, VoterDiskSpace)>>,
 }
 
 /// True if entries are missing.
-fn is_behind(has: Extent, before: Extent) -> bool {
+fn is_behind(has: LogRange, before: LogRange) -> bool {
     has.term < before.term || has.index < before.index
 }
 
-fn most(one: Extent, other: Extent) -> Extent {
-    Extent { term: one.term.max(other.term), index: one.index.max(other.index) }
+fn most(one: LogRange, other: LogRange) -> LogRange {
+    LogRange { term: one.term.max(other.term), index: one.index.max(other.index) }
 }
 
 impl PeerReports {
     /// Restores the positions stored when this node stopped.
-    pub(super) fn begin(&self, seen: &VecMap<RaftId, Extent>) {
-        let told = seen.iter().map(|(id, kept)| (*id, Told { kept: *kept, short: None }));
-        self.told.lock().extend(told);
+    pub(super) fn begin(&self, seen: &VecMap<RaftId, LogRange>) {
+        let reports = seen.iter().map(|(id, kept)| (*id, PeerReport { kept: *kept, short: None }));
+        self.reports.lock().extend(reports);
     }
 
     /// The positions of these members to store.
-    pub(super) fn of(&self, members: &VecMap<RaftId, RaftNode>) -> VecMap<RaftId, Extent> {
-        let told = self.told.lock();
-        let of_member = told.iter().filter(|(id, _)| members.contains_key(id));
-        of_member.map(|(id, told)| (*id, told.kept)).collect()
+    pub(super) fn of(&self, members: &VecMap<RaftId, RaftNode>) -> VecMap<RaftId, LogRange> {
+        let reports = self.reports.lock();
+        let of_member = reports.iter().filter(|(id, _)| members.contains_key(id));
+        of_member.map(|(id, reports)| (*id, reports.kept)).collect()
     }
 
     /// True if this node's disk is nearly full.
@@ -102,25 +102,29 @@ impl PeerReports {
 
     /// How many voters have nearly full disks. Similar disks fill up together, so reports from
     /// before this node's own disk became full are ignored.
-    pub(super) fn rooms(&self, me: RaftId, voters: &VecMap<RaftId, RaftNode>) -> Rooms {
-        let told = self.told.lock();
+    pub(super) fn disk_space(
+        &self,
+        me: RaftId,
+        voters: &VecMap<RaftId, RaftNode>,
+    ) -> VoterDiskSpace {
+        let reports = self.reports.lock();
         let mine = *self.short.lock();
-        let mut rooms = Rooms { voters: voters.len(), short: 0, unsure: 0 };
+        let mut disk_space = VoterDiskSpace { voters: voters.len(), short: 0, unsure: 0 };
         for id in voters.keys() {
-            match told.get(id).and_then(|one| one.short) {
-                _ if *id == me => rooms.short += usize::from(mine.is_some()),
-                Some((_, at)) if mine.is_some_and(|since| at < since) => rooms.unsure += 1,
-                Some((short, _)) => rooms.short += usize::from(short),
+            match reports.get(id).and_then(|one| one.short) {
+                _ if *id == me => disk_space.short += usize::from(mine.is_some()),
+                Some((_, at)) if mine.is_some_and(|since| at < since) => disk_space.unsure += 1,
+                Some((short, _)) => disk_space.short += usize::from(short),
                 None => {}
             }
         }
-        rooms
+        disk_space
     }
 }
 
 impl Core {
     /// The end of this node's log, and the committed part of it that is on disk.
-    fn extents(&self) -> (Extent, Extent) {
+    fn extents(&self) -> (LogRange, LogRange) {
         let log = self.log().status();
         let term = log.vote.map_or(0, |vote| vote.leader_id().term);
         let index = |id: Option<&LogId>| id.map_or(0, LogId::index);
@@ -128,17 +132,18 @@ impl Core {
         let kept = index(log.flushed.as_ref()).min(committed);
         // Right after a snapshot was installed, it may cover more than the log has.
         let last = index(log.last.as_ref()).max(self.reached().applied);
-        (Extent { term, index: last }, Extent { term, index: kept })
+        (LogRange { term, index: last }, LogRange { term, index: kept })
     }
 
     /// The highest position that a member is known to have had.
-    fn known_of(&self, id: RaftId) -> Extent {
-        let told = self.standings().told.lock().get(&id).map(|one| one.kept).unwrap_or_default();
+    fn known_of(&self, id: RaftId) -> LogRange {
+        let reports =
+            self.peer_reports().reports.lock().get(&id).map(|one| one.kept).unwrap_or_default();
         let metrics = self.metrics();
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.as_ref());
         let committed = metrics.local_committed.as_ref().map_or(0, LogId::index);
         let acknowledged = matched.map_or(0, LogId::index).min(committed);
-        Extent { index: told.index.max(acknowledged), ..told }
+        LogRange { index: reports.index.max(acknowledged), ..reports }
     }
 
     /// Keeps the positions that a leader knows from its followers, for the time after its
@@ -148,28 +153,29 @@ impl Core {
         let membership = metrics.membership_config.membership();
         for (id, _) in membership.nodes().filter(|(id, _)| **id != self.transport().raft_id()) {
             let kept = self.known_of(*id);
-            let mut told = self.standings().told.lock();
-            told.get_or_insert_with(*id, || Told { kept, short: None }).kept = kept;
+            let mut reports = self.peer_reports().reports.lock();
+            reports.get_or_insert_with(*id, || PeerReport { kept, short: None }).kept = kept;
         }
     }
 
     /// Reports this node's final position when it stops.
-    pub(super) async fn stand_last(&self) {
+    pub(super) async fn report_final_position(&self) {
         let metrics = self.metrics();
-        let vouched = self.standings().vouched.lock().clone();
+        let confirmed_by = self.peer_reports().confirmed_by.lock().clone();
         let members = metrics.membership_config.membership().nodes();
-        let told = members.filter(|(id, _)| vouched.contains(id));
-        let told = told.map(|(id, member)| self.stand_before(*id, member));
-        drop(tokio::time::timeout(ALL_WITHIN, join_few(told)).await);
+        let reports = members.filter(|(id, _)| confirmed_by.contains(id));
+        let reports = reports.map(|(id, member)| self.stand_before(*id, member));
+        drop(tokio::time::timeout(ALL_WITHIN, join_few(reports)).await);
     }
 
     /// Handles the report of a member; returns its previously known position.
-    pub(super) fn heard_of(&self, id: RaftId, kept: Extent, short: bool) -> Extent {
+    pub(super) fn heard_of(&self, id: RaftId, kept: LogRange, short: bool) -> LogRange {
         let known = self.known_of(id);
         let is_member = self.metrics().membership_config.membership().get_node(&id).is_some();
         if is_member {
-            let told = Told { kept: most(kept, known), short: Some((short, Instant::now())) };
-            self.standings().told.lock().insert(id, told);
+            let reports =
+                PeerReport { kept: most(kept, known), short: Some((short, Instant::now())) };
+            self.peer_reports().reports.lock().insert(id, reports);
         }
         known
     }
@@ -196,8 +202,8 @@ impl Core {
     ///
     /// # Errors
     /// The candidate does not answer, or this node stops.
-    pub(super) async fn is_vouched(&self, by: RaftId) -> Result<(), String> {
-        if self.standings().vouched.lock().contains(&by) {
+    pub(super) async fn is_position_confirmed(&self, by: RaftId) -> Result<(), String> {
+        if self.peer_reports().confirmed_by.lock().contains(&by) {
             return Ok(());
         }
         let metrics = self.metrics();
@@ -221,7 +227,7 @@ impl Core {
         }
         // If only one direction of the connection works, another member may confirm it; and after
         // some time, an election is more important.
-        let is_heard = !self.standings().vouched.lock().is_empty();
+        let is_heard = !self.peer_reports().confirmed_by.lock().is_empty();
         if is_heard || self.uptime() > LONG_ENOUGH {
             return Ok(());
         }
@@ -235,19 +241,19 @@ impl Core {
     /// # Errors
     /// This node stops.
     pub(super) async fn may_follow(&self, leader: RaftId) -> Result<(), String> {
-        let standings = self.standings();
-        let in_vain = || standings.in_vain.lock().is_some_and(|at| at.elapsed() < ASK_AGAIN);
-        if standings.last.load(Ordering::Relaxed) == leader || in_vain() {
+        let peer_reports = self.peer_reports();
+        let in_vain = || peer_reports.in_vain.lock().is_some_and(|at| at.elapsed() < RETRY_PAUSE);
+        if peer_reports.last.load(Ordering::Relaxed) == leader || in_vain() {
             return Ok(());
         }
-        let asked = self.is_vouched(leader).await;
+        let asked = self.is_position_confirmed(leader).await;
         if let Some(why) = self.ended() {
             return Err(why.clone());
         }
         if asked.is_ok() {
-            standings.last.store(leader, Ordering::Relaxed);
+            peer_reports.last.store(leader, Ordering::Relaxed);
         } else {
-            *standings.in_vain.lock() = Some(Instant::now());
+            *peer_reports.in_vain.lock() = Some(Instant::now());
         }
         Ok(())
     }
@@ -282,12 +288,12 @@ impl Core {
         };
         if link.format() >= WITH_STANDING {
             let (has, kept) = self.extents();
-            let short = self.standings().is_short();
+            let short = self.peer_reports().is_short();
             let call = RaftCall::Standing { has, kept, short };
-            let told = link.raft(self.transport().destination(id)?, call, WITHIN).await;
-            let told =
-                told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
-            let RaftReply::Known(before) = told else { return Err("another answer".to_owned()) };
+            let reports = link.raft(self.transport().destination(id)?, call, WITHIN).await;
+            let reports =
+                reports.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
+            let RaftReply::Known(before) = reports else { return Err("another answer".to_owned()) };
             // Entries may have been added and acknowledged while the request was in flight.
             let (has, _) = self.extents();
             if is_behind(has, before) {
@@ -301,7 +307,7 @@ impl Core {
             }
         }
         self.transport().links().keep(id, link.clone());
-        self.standings().vouched.lock().insert(id);
+        self.peer_reports().confirmed_by.lock().insert(id);
         Ok(link)
     }
 }
@@ -312,7 +318,7 @@ mod tests {
 
     #[test]
     fn a_log_is_behind_by_its_end_or_by_its_vote() {
-        let at = |term, index| Extent { term, index };
+        let at = |term, index| LogRange { term, index };
         assert!(!is_behind(at(3, 10), at(3, 10)) && !is_behind(at(4, 11), at(3, 10)));
         assert!(is_behind(at(4, 9), at(3, 10)) && is_behind(at(2, 11), at(3, 10)));
         assert_eq!(most(at(4, 9), at(3, 10)), at(4, 10));
@@ -320,24 +326,30 @@ mod tests {
 
     #[test]
     fn only_members_are_remembered_and_counted() {
-        let standings = PeerReports::default();
-        let kept = Extent { term: 1, index: 5 };
-        standings.begin(&VecMap::from_iter([(1, kept), (2, kept), (9, kept)]));
+        let peer_reports = PeerReports::default();
+        let kept = LogRange { term: 1, index: 5 };
+        peer_reports.begin(&VecMap::from_iter([(1, kept), (2, kept), (9, kept)]));
         let member = |node: &str| RaftNode { node: node.to_owned(), address: String::new() };
         let voters = VecMap::from_iter([(1, member("a")), (2, member("b")), (3, member("c"))]);
-        assert_eq!(standings.of(&voters), VecMap::from_iter([(1, kept), (2, kept)]));
-        assert_eq!(standings.rooms(3, &voters), Rooms { voters: 3, short: 0, unsure: 0 });
+        assert_eq!(peer_reports.of(&voters), VecMap::from_iter([(1, kept), (2, kept)]));
+        assert_eq!(
+            peer_reports.disk_space(3, &voters),
+            VoterDiskSpace { voters: 3, short: 0, unsure: 0 }
+        );
         let tell = |id, short| {
             let short = Some((short, Instant::now()));
-            standings.told.lock().insert(id, Told { kept, short });
+            peer_reports.reports.lock().insert(id, PeerReport { kept, short });
         };
         tell(1, false);
-        assert!(standings.set_short(true) && !standings.set_short(true));
-        let rooms = standings.rooms(3, &voters);
-        assert_eq!((rooms.short, rooms.unsure), (1, 1), "what it said before is old");
+        assert!(peer_reports.set_short(true) && !peer_reports.set_short(true));
+        let disk_space = peer_reports.disk_space(3, &voters);
+        assert_eq!((disk_space.short, disk_space.unsure), (1, 1), "what it said before is old");
         tell(1, false);
-        assert_eq!(standings.rooms(3, &voters), Rooms { unsure: 0, ..rooms });
+        assert_eq!(peer_reports.disk_space(3, &voters), VoterDiskSpace { unsure: 0, ..disk_space });
         tell(1, true);
-        assert_eq!((standings.rooms(3, &voters).short, standings.rooms(7, &voters).short), (2, 1));
+        assert_eq!(
+            (peer_reports.disk_space(3, &voters).short, peer_reports.disk_space(7, &voters).short),
+            (2, 1)
+        );
     }
 }

@@ -16,7 +16,7 @@ use super::problems::ProblemKind;
 /// Interval of checks after a damaged log file was found.
 const SOON: Duration = Duration::from_secs(10);
 /// Timeout for the snapshot that replaces it.
-const MENDED_WITHIN: Duration = Duration::from_secs(120);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Checks the snapshot and the log in that folder periodically until `stop`. A damaged snapshot is
 /// replaced, and damaged log entries are made obsolete by a new snapshot.
@@ -34,7 +34,7 @@ pub async fn scrub(
                 tracing::warn!(%error, "cannot replace the damaged snapshot");
             }
             let (fs, dir) = (Arc::clone(&fs), dir.clone());
-            let read = engine.aside(move || log::verify(fs.as_ref(), &dir)).await;
+            let read = engine.run_blocking(move || log::verify(fs.as_ref(), &dir)).await;
             let read = read.unwrap_or_else(|source| {
                 Err(LogError::Io { doing: "read", path: PathBuf::new(), source })
             });
@@ -42,7 +42,7 @@ pub async fn scrub(
                 // Disks and file systems with their own checksums return an error for damaged data.
                 Err(error) if is_damage(&error) => {
                     let text = format!("its disk returned corrupted data: {error}");
-                    engine.troubles().set(ProblemKind::Log, text);
+                    engine.active_problems().set(ProblemKind::Log, text);
                     replace_log(&engine).await;
                     SOON
                 }
@@ -51,7 +51,7 @@ pub async fn scrub(
                     every
                 }
                 Ok(()) => {
-                    engine.troubles().clear(ProblemKind::Log);
+                    engine.active_problems().clear(ProblemKind::Log);
                     every
                 }
             };
@@ -80,7 +80,7 @@ fn is_damage(error: &LogError) -> bool {
 async fn replace_log(engine: &Core) {
     let trigger = engine.raft().trigger();
     let (_, wanted) = engine.covered();
-    let until = Instant::now() + MENDED_WITHIN;
+    let until = Instant::now() + REPAIR_TIMEOUT;
     while engine.covered().0 < wanted && Instant::now() < until {
         // Refused while another snapshot is being taken.
         if trigger.snapshot().await.is_err() {

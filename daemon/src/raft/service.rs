@@ -14,7 +14,7 @@ use openraft::raft::{
 use parking_lot::Mutex;
 use tokio::task::unconstrained;
 
-use super::chunks::Pieces;
+use super::chunks::Chunks;
 use super::engine::Core;
 use super::identity::Identity;
 use super::replica::check_format;
@@ -31,7 +31,7 @@ use crate::task::spawn;
 struct Incoming {
     from: u64,
     id: u64,
-    pieces: Pieces,
+    pieces: Chunks,
 }
 
 /// One piece of a snapshot, with information about the whole.
@@ -116,7 +116,7 @@ impl RaftService {
             }
             RaftCall::Vote { vote, last, pre, transfer } => {
                 self.engine.check_candidate(to.from, last).map_err(unusable)?;
-                self.engine.is_vouched(to.from).await.map_err(internal)?;
+                self.engine.is_position_confirmed(to.from).await.map_err(internal)?;
                 let mut request = VoteRequest::<TypeConfig>::new(
                     vote_from_peer(&vote).map_err(unusable)?,
                     last.map(log_id_from_peer),
@@ -260,10 +260,10 @@ impl RaftService {
             if piece.offset == 0 {
                 // The first bytes show whether this version can read the snapshot.
                 check_format(&piece.data).map_err(unusable)?;
-                if self.engine.rests() {
+                if self.engine.retry_at() {
                     return Err(Fault::unavailable("this node's disk has no space for a snapshot"));
                 }
-                *incoming = Incoming { from, id: piece.id, pieces: Pieces::default() };
+                *incoming = Incoming { from, id: piece.id, pieces: Chunks::default() };
             }
             let expected = u64::try_from(incoming.pieces.len()).unwrap_or(u64::MAX);
             if (incoming.from, incoming.id, expected) != (from, piece.id, piece.offset) {
@@ -301,7 +301,7 @@ impl RaftService {
         let (engine, turn) = (self.engine.clone(), Arc::clone(&self.installing));
         let work = async move {
             let _turn = turn.lock().await;
-            let data = engine.aside(|| pieces.joined()).await.map_err(internal)?;
+            let data = engine.run_blocking(|| pieces.joined()).await.map_err(internal)?;
             install(&engine, vote, Snapshot { meta, data }).await
         };
         let reply = spawn(work).await.map_err(internal)??;

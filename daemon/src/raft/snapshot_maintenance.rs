@@ -17,13 +17,13 @@ const REST: Duration = Duration::from_secs(10);
 
 /// The snapshots of a node, and their problems.
 #[derive(Debug)]
-pub(super) struct SnapshotKeeper {
+pub(super) struct SnapshotMaintenance {
     pub(super) store: SnapshotStore,
-    pub(super) troubles: Problems,
+    pub(super) active_problems: Problems,
     /// Size of the last encoded state in bytes.
     state: AtomicU64,
     /// No snapshot is attempted before this time, because there was no space for the last one.
-    rests: Mutex<Option<Instant>>,
+    retry_at: Mutex<Option<Instant>>,
     /// The snapshot received from the leader, on disk next to the latest one.
     received: Mutex<Option<(SnapshotMeta, Written)>>,
 }
@@ -32,11 +32,12 @@ fn length(snapshot: &Snapshot) -> u64 {
     u64::try_from(snapshot.data.len()).unwrap_or(u64::MAX)
 }
 
-impl SnapshotKeeper {
+impl SnapshotMaintenance {
     pub(super) fn new(store: SnapshotStore) -> Self {
         let state = AtomicU64::new(store.size());
-        let (troubles, rests, received) = (Problems::default(), Mutex::default(), Mutex::default());
-        Self { store, troubles, state, rests, received }
+        let (active_problems, retry_at, received) =
+            (Problems::default(), Mutex::default(), Mutex::default());
+        Self { store, active_problems, state, retry_at, received }
     }
 
     /// Approximate size of the state in bytes.
@@ -45,8 +46,8 @@ impl SnapshotKeeper {
     }
 
     /// True if there was recently no space for a snapshot.
-    pub(super) fn is_resting(&self) -> bool {
-        self.rests.lock().is_some_and(|until| Instant::now() < until)
+    pub(super) fn is_backing_off(&self) -> bool {
+        self.retry_at.lock().is_some_and(|until| Instant::now() < until)
     }
 
     /// Writes a snapshot if there is space. `None`: there is not enough, which is reported.
@@ -56,18 +57,18 @@ impl SnapshotKeeper {
         if space.is_none_or(|space| space.takes(bytes)) {
             match self.store.write(snapshot) {
                 Ok(written) => {
-                    self.troubles.clear(about);
+                    self.active_problems.clear(about);
                     return Ok(Some(written));
                 }
                 Err(error) if error.is_full() => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        *self.rests.lock() = Some(Instant::now() + REST);
+        *self.retry_at.lock() = Some(Instant::now() + REST);
         let free = space.map_or(0, |space| space.free);
         let whose =
             if about == ProblemKind::Received { "the leader's snapshot" } else { "a snapshot" };
-        self.troubles.set(
+        self.active_problems.set(
             about,
             format!(
                 "its disk is nearly full: {whose} of {} MB does not fit, {} MB are free; free \
@@ -86,7 +87,7 @@ impl SnapshotKeeper {
             Some(written) => {
                 self.store.publish(written)?;
                 // This also solves problems of the previous one.
-                self.troubles.clear(ProblemKind::Snapshot);
+                self.active_problems.clear(ProblemKind::Snapshot);
                 Ok(true)
             }
             None => Ok(false),

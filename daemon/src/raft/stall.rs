@@ -18,7 +18,7 @@ use super::types::RaftNode;
 use crate::task::join_few;
 
 /// Interval of the checks.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Size of the message: more than a jumbo frame.
 const LARGE: usize = 10_000;
 /// Time for the message and its connection, or longer with a longer election timeout.
@@ -45,7 +45,7 @@ pub(super) async fn watch_stalls(engine: Core) {
     let (mut waiting, mut since) = (None, Instant::now());
     let (mut lost, mut checked) = (Vec::new(), Instant::now());
     loop {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         let now = engine.uncommitted();
         if now != waiting {
             (waiting, since) = (now, Instant::now());
@@ -126,11 +126,11 @@ impl Core {
 
     fn report_lost(&self, lost: &[Member]) {
         if lost.is_empty() {
-            self.troubles().clear(ProblemKind::Packets);
+            self.active_problems().clear(ProblemKind::Packets);
             return;
         }
         let names: Vec<&str> = lost.iter().map(|(_, member)| member.node.as_str()).collect();
         let text = format!("{LARGE_PACKETS_LOST} {}: check the MTU", names.join(", "));
-        self.troubles().set(ProblemKind::Packets, text);
+        self.active_problems().set(ProblemKind::Packets, text);
     }
 }

@@ -9,7 +9,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
 
-use super::engine::{Core, Metrics, NotDone};
+use super::engine::{Core, Metrics, ProposeError};
 use super::types::LogId;
 
 /// A flush that takes longer than this counts as hanging, not as slow.
@@ -131,7 +131,7 @@ pub fn problems(engine: &Core, waiting_for: &str) -> Vec<String> {
     if engine.is_short() {
         found.push("its disk is nearly full: free space on the disk of DATA_DIR".to_owned());
     }
-    found.extend(engine.troubles().list());
+    found.extend(engine.active_problems().list());
     found.extend(engine.differences());
     let patience = Duration::from_millis(2 * engine.timers().election_max_ms);
     if m.state == ServerState::Leader {
@@ -162,7 +162,7 @@ pub fn problems(engine: &Core, waiting_for: &str) -> Vec<String> {
 /// `Unavailable` if this node is not the leader, or there is no quorum in time.
 pub async fn probe(
     engine: &Core,
-    noop: Result<Vec<u8>, NotDone>,
+    noop: Result<Vec<u8>, ProposeError>,
     within: Duration,
 ) -> Result<Probe, Fault> {
     let begun = Instant::now();

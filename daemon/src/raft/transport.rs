@@ -49,7 +49,7 @@ impl Contact {
 /// Access to the peers, shared by all connections.
 pub struct Transport {
     net: Net,
-    hailer: OwnGreeting,
+    own_greeting: OwnGreeting,
     raft_id: RaftId,
     timers: Timers,
     nodes: Arc<Nodes>,
@@ -65,10 +65,10 @@ pub struct Transport {
     elections: Elections,
     transfers: AtomicU64,
     /// Addresses in the directory at which another node answered, perhaps an old instance.
-    astray: Mutex<VecMap<RaftId, String>>,
+    wrong_addresses: Mutex<VecMap<RaftId, String>>,
     /// A leader that this node cannot connect to, and the follower that can. Without an id: this
     /// node hears no leader, but that member has one.
-    around: watch::Sender<Option<(Option<RaftId>, String)>>,
+    relay_route: watch::Sender<Option<(Option<RaftId>, String)>>,
     /// The term in which this node has resigned as the leader, and until when.
     resigned: Mutex<Option<(u64, Instant)>>,
     links: Links,
@@ -86,16 +86,16 @@ impl Transport {
     /// Creates the transport of one node.
     pub fn new(
         net: Net,
-        hailer: OwnGreeting,
+        own_greeting: OwnGreeting,
         raft_id: RaftId,
         timers: Timers,
         nodes: Arc<Nodes>,
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
-        let elections = Elections::new(hailer.node(), metrics);
+        let elections = Elections::new(own_greeting.node(), metrics);
         Arc::new(Self {
             net,
-            hailer,
+            own_greeting,
             raft_id,
             timers,
             nodes,
@@ -109,8 +109,8 @@ impl Transport {
             led: Mutex::new(None),
             elections,
             transfers: AtomicU64::new(1),
-            astray: Mutex::default(),
-            around: watch::Sender::new(None),
+            wrong_addresses: Mutex::default(),
+            relay_route: watch::Sender::new(None),
             unfollowed: Mutex::default(),
             resigned: Mutex::default(),
             links: Links::default(),
@@ -186,8 +186,8 @@ impl Transport {
 
     /// Sends requests to that leader, or without an id to any, through the node at that address
     /// from now on; `None`: directly.
-    pub fn goes_around(&self, way: Option<(Option<RaftId>, String)>) {
-        if *self.around.borrow() == way {
+    pub fn set_relay(&self, way: Option<(Option<RaftId>, String)>) {
+        if *self.relay_route.borrow() == way {
             return;
         }
         if let Some((leader, by)) = &way {
@@ -195,32 +195,38 @@ impl Transport {
                 || "hears no leader".to_owned(),
                 |leader| format!("cannot connect to leader {}", self.name_of(leader)),
             );
-            tracing::warn!(node = self.hailer.node(), "this node {why}: requests go through {by}");
+            tracing::warn!(
+                node = self.own_greeting.node(),
+                "this node {why}: requests go through {by}"
+            );
         }
-        self.around.send_replace(way);
+        self.relay_route.send_replace(way);
     }
 
     /// Returns when requests to that leader go through another node.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn gone_around(&self, leader: RaftId) {
-        let mut around = self.around.subscribe();
-        while self.way_around(leader).is_none() {
+    pub async fn await_relay(&self, leader: RaftId) {
+        let mut relay_route = self.relay_route.subscribe();
+        while self.relay_route_address(leader).is_none() {
             // `self` contains the sender.
-            drop(around.changed().await);
+            drop(relay_route.changed().await);
         }
     }
 
     /// The address to use for that leader, if it is not its own.
-    pub fn way_around(&self, leader: RaftId) -> Option<String> {
-        let around = self.around.borrow();
-        around.as_ref().filter(|(of, _)| of.is_none_or(|of| of == leader)).map(|(_, by)| by.clone())
+    pub fn relay_route_address(&self, leader: RaftId) -> Option<String> {
+        let relay_route = self.relay_route.borrow();
+        relay_route
+            .as_ref()
+            .filter(|(of, _)| of.is_none_or(|of| of == leader))
+            .map(|(_, by)| by.clone())
     }
 
     /// The address of a member that has a leader, while this node hears none.
     pub fn relay(&self) -> Option<String> {
-        self.around.borrow().as_ref().filter(|(of, _)| of.is_none()).map(|(_, by)| by.clone())
+        self.relay_route.borrow().as_ref().filter(|(of, _)| of.is_none()).map(|(_, by)| by.clone())
     }
 
     /// Stops following a leader that no node can connect to, until there was time for an election.
@@ -229,7 +235,7 @@ impl Transport {
         if self.unfollowed.lock().replace((leader, until)).is_none_or(|(of, _)| of != leader) {
             let leader = self.name_of(leader);
             tracing::warn!(
-                node = self.hailer.node(),
+                node = self.own_greeting.node(),
                 "no node can connect to leader {leader}, although it still reaches this node: \
                  another leader must be elected"
             );
@@ -248,7 +254,7 @@ impl Transport {
         let until = Instant::now() + Duration::from_millis(8 * self.timers.election_max_ms);
         *self.resigned.lock() = Some((term, until));
         tracing::warn!(
-            node = self.hailer.node(),
+            node = self.own_greeting.node(),
             "the heartbeats of this leader arrive, but its entries do not: another leader must be \
              elected"
         );
@@ -340,10 +346,10 @@ impl Transport {
         within: Duration,
     ) -> Result<PeerConnection, String> {
         let plane = if bulk { Plane::Bulk } else { Plane::Peer };
-        let hail = self.hailer.hail(plane);
-        let astray = self.astray.lock().get(&id).cloned();
+        let hail = self.own_greeting.hail(plane);
+        let wrong_addresses = self.wrong_addresses.lock().get(&id).cloned();
         let known = self.nodes.address_of(&member.node);
-        let known = known.filter(|a| *a != member.address && Some(a) != astray.as_ref());
+        let known = known.filter(|a| *a != member.address && Some(a) != wrong_addresses.as_ref());
         if let Some(address) = known
             && let Ok(open) = PeerConnection::open(&self.net, &address, &hail, within).await
             && open.greeting().id == member.node
@@ -353,7 +359,7 @@ impl Transport {
         let open = PeerConnection::open(&self.net, &member.address, &hail, within).await;
         if open.is_err() {
             // So neither address is right, or the member answers by now at the other one.
-            self.astray.lock().remove(&id);
+            self.wrong_addresses.lock().remove(&id);
         }
         // Callers add the node and its address to the message.
         open.map_err(|error| error.detail)
@@ -362,7 +368,7 @@ impl Transport {
     /// Handles a refused call: perhaps the node at that address is not this member.
     pub(super) fn refused(&self, id: RaftId, address: &str, fault: &Fault) -> String {
         if fault.code == Code::WrongCluster {
-            self.astray.lock().insert(id, address.to_owned());
+            self.wrong_addresses.lock().insert(id, address.to_owned());
         }
         fault.to_string()
     }
@@ -385,7 +391,7 @@ impl Transport {
         };
         if first {
             tracing::warn!(
-                node = self.hailer.node(),
+                node = self.own_greeting.node(),
                 peer = %node.node,
                 address = %node.address,
                 reason = why,

@@ -7,7 +7,7 @@
 //! node's own. So a single call can never use up the range, and a cluster that reaches the half
 //! continues to work.
 
-use dsync::peer::{Entry, Extent, LogId, Payload, RaftCall, Vote};
+use dsync::peer::{Entry, LogId, LogRange, Payload, RaftCall, Vote};
 
 /// Terms and indexes up to this are always accepted.
 const NUMBER: u64 = u64::MAX / 2;
@@ -45,7 +45,7 @@ pub(super) enum BadNumber {
 /// Checks all numbers of a call before it is processed. `own` is only called if a number is
 /// unusually large.
 pub(super) fn check(call: &RaftCall, own: impl Fn() -> OwnNumbers) -> Result<(), BadNumber> {
-    let judge = Judge { own };
+    let judge = Validator { own };
     match call {
         RaftCall::Append { vote, prev, commit, entries, t_ms } => {
             judge.vote(vote)?;
@@ -69,7 +69,7 @@ pub(super) fn check(call: &RaftCall, own: impl Fn() -> OwnNumbers) -> Result<(),
             judge.place("the last entry", *last)
         }
         RaftCall::Standing { has, kept, .. } => {
-            let place = |of: &Extent| Some(LogId { term: of.term, index: of.index });
+            let place = |of: &LogRange| Some(LogId { term: of.term, index: of.index });
             judge.place("the end of its log", place(has))?;
             judge.place("the start of its log", place(kept))
         }
@@ -105,11 +105,11 @@ fn not_later(what: &'static str, id: Option<LogId>, vote: &Vote) -> Result<(), B
     }
 }
 
-struct Judge<F> {
+struct Validator<F> {
     own: F,
 }
 
-impl<F: Fn() -> OwnNumbers> Judge<F> {
+impl<F: Fn() -> OwnNumbers> Validator<F> {
     fn vote(&self, vote: &Vote) -> Result<(), BadNumber> {
         near("term", vote.term, NUMBER, || (self.own)().term)
     }

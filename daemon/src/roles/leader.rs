@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use dsync::api::Answer;
 use dsync_core::node::{RaftId, Role};
-use dsync_core::unknown_outcome::Doubt;
+use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect, Fault};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::leader_route::{LOOK, watch_way};
+use super::leader_route::{POLL_INTERVAL, monitor_route};
 use crate::cluster::forward::Forwarder;
-use crate::raft::{Core, Engine, Leadership, Machine, NotDone, RaftNode};
+use crate::raft::{Core, Engine, Leadership, Machine, ProposeError, RaftNode};
 use crate::task::spawn;
 
 /// Time between two checks for a leader that was elected without a notification.
@@ -100,7 +100,8 @@ impl<M: Machine> LeaderClient<M> {
         role: Role,
         stopping: CancellationToken,
     ) -> Self {
-        let way = watch_way(Core::clone(&engine), Arc::clone(&forwarder), role, stopping.clone());
+        let way =
+            monitor_route(Core::clone(&engine), Arc::clone(&forwarder), role, stopping.clone());
         spawn(way);
         Self { engine, leadership, forwarder, role, stopping }
     }
@@ -148,7 +149,7 @@ impl<M: Machine> LeaderClient<M> {
         // The directory may have the address of the leader's earlier process. Then the address in
         // the log is used.
         let mut astray = false;
-        let (begun, mut doubt) = (Instant::now(), Doubt::new(call.known_for()));
+        let (begun, mut unknown) = (Instant::now(), UnknownOutcome::new(call.known_for()));
         loop {
             let sent = begun.elapsed();
             let outcome = match self.route() {
@@ -172,7 +173,7 @@ impl<M: Machine> LeaderClient<M> {
                 }
                 Route::Alone(age) => Err(Some(self.alone(age))),
                 Route::Through(_) | Route::Nowhere if call.was_handed_on() => {
-                    return self.forwarder.answer(Err(doubt.worst(or_no_leader(last))));
+                    return self.forwarder.answer(Err(unknown.worst(or_no_leader(last))));
                 }
                 Route::Through(by) => match self.relay(call, &by, until).await {
                     Ok(answer) if !asks_elsewhere(&answer) => return answer,
@@ -184,14 +185,14 @@ impl<M: Machine> LeaderClient<M> {
                 Ok(reply) => return self.forwarder.answer(Ok(reply)),
                 Err(Some(fault)) if !fault.retryable => return self.forwarder.answer(Err(fault)),
                 Err(Some(fault)) => {
-                    doubt.add(sent, &fault);
+                    unknown.add(sent, &fault);
                     last = Some(fault);
                 }
                 Err(None) => {}
             }
-            until = begun + doubt.deadline(until.saturating_duration_since(begun));
+            until = begun + unknown.deadline(until.saturating_duration_since(begun));
             if Instant::now() + RETRY >= until {
-                return self.forwarder.answer(Err(doubt.worst(or_no_leader(last))));
+                return self.forwarder.answer(Err(unknown.worst(or_no_leader(last))));
             }
             // A new leader ends the pause immediately. Temporary errors are retried soon.
             let pause = tokio::time::sleep(RETRY);
@@ -213,7 +214,7 @@ impl<M: Machine> LeaderClient<M> {
         until: Instant,
     ) -> Result<Answer<C::Reply>, Fault> {
         let transport = self.engine.transport();
-        let around = transport.way_around(leader).filter(|_| !call.was_handed_on());
+        let around = transport.relay_route_address(leader).filter(|_| !call.was_handed_on());
         let may_go_around = around.is_none() && !call.was_handed_on();
         let address = around.unwrap_or(address);
         let told = tokio::select! {
@@ -223,9 +224,9 @@ impl<M: Machine> LeaderClient<M> {
             // nevertheless, and the next leader recognises it by its key.
             () = self.deposed(leader, leadership) => {
                 self.forwarder.forget(&address);
-                Err(fault_of(NotDone::NotLeader(None)))
+                Err(fault_of(ProposeError::NotLeader(None)))
             }
-            () = transport.gone_around(leader), if may_go_around => Err(unanswered()),
+            () = transport.await_relay(leader), if may_go_around => Err(unanswered()),
         };
         // The cache has connections of its own. If it cannot open one, old ones that still answer
         // pings must not hide it.
@@ -245,10 +246,10 @@ impl<M: Machine> LeaderClient<M> {
     ) -> Result<Answer<C::Reply>, Fault> {
         let lost = async {
             while matches!(self.route(), Route::Through(now) if now == by) {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             // The leader may only be heard again: an answer that is on its way still counts.
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
         // This is rare. The box keeps the future of every request small.
         tokio::select! {
@@ -309,24 +310,24 @@ pub fn answer_by(until: Instant) -> Instant {
 }
 
 /// The fault for a proposal that was not executed, or may not have been.
-pub fn fault_of(error: NotDone) -> Fault {
+pub fn fault_of(error: ProposeError) -> Fault {
     match error {
         // It may be in the log of a deposed leader. The key decides, not this node.
-        NotDone::NotLeader(_) => Fault {
+        ProposeError::NotLeader(_) => Fault {
             code: Code::Unavailable,
             ..Fault::unknown("the leader changed while the request was being processed")
         },
-        NotDone::NoQuorum(why) => Fault::unavailable(format!("no quorum: {why}")),
-        NotDone::Stopped(why) => Fault {
+        ProposeError::NoQuorum(why) => Fault::unavailable(format!("no quorum: {why}")),
+        ProposeError::Stopped(why) => Fault {
             code: Code::Unavailable,
             ..Fault::unknown(format!("this node has stopped: {why}"))
         },
-        NotDone::Refused(why) => Fault::new(Code::InvalidArgument, why),
+        ProposeError::Refused(why) => Fault::new(Code::InvalidArgument, why),
     }
 }
 
 /// The fault for a read, which has no effect in any case.
-pub fn read_fault(error: NotDone) -> Fault {
+pub fn read_fault(error: ProposeError) -> Fault {
     Fault { effect: Effect::None, ..fault_of(error) }
 }
 

@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::api::{AdminReply, AdminRequest, Head};
+use dsync::api::{AdminReply, AdminRequest, RequestHeader};
 use dsync_core::node::{RaftId, Role};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -24,35 +24,35 @@ use crate::raft::{Core, RaftNode};
 use crate::task::join_few;
 
 /// Minimum time between the starts of two checks.
-pub(super) const LOOK: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for the answer to a ping, or the election timeout if that is longer.
 const PING: Duration = Duration::from_millis(500);
 /// Pause between two checks of the connections to the members that do not lead.
 const KEEP: Duration = Duration::from_secs(2);
 
 /// Monitors the connections to the leader until `stop`.
-pub(super) async fn watch_way(
+pub(super) async fn monitor_route(
     engine: Core,
     forwarder: Arc<Forwarder>,
     role: Role,
     stop: CancellationToken,
 ) {
-    let patience = PING.max(Duration::from_millis(engine.timers().election_min_ms));
+    let ping_timeout = PING.max(Duration::from_millis(engine.timers().election_min_ms));
     let keeping = keep_others(engine.clone(), Arc::clone(&forwarder));
     let started = Instant::now();
     let mut way = LeaderRoute {
         engine,
         forwarder,
         role,
-        patience,
+        ping_timeout,
         started,
         answered_at: None,
         failing: None,
     };
     let looking = async {
         loop {
-            let next = Instant::now() + LOOK;
-            way.look().await;
+            let next = Instant::now() + POLL_INTERVAL;
+            way.check_route().await;
             tokio::time::sleep_until(next).await;
         }
     };
@@ -84,7 +84,7 @@ struct LeaderRoute {
     forwarder: Arc<Forwarder>,
     role: Role,
     /// Time for the answer to a ping.
-    patience: Duration,
+    ping_timeout: Duration,
     started: Instant,
     /// The address at which a leader answered the last check.
     answered_at: Option<(RaftId, String)>,
@@ -93,17 +93,17 @@ struct LeaderRoute {
 }
 
 impl LeaderRoute {
-    async fn look(&mut self) {
+    async fn check_route(&mut self) {
         let transport = Arc::clone(self.engine.transport());
         let leader = self.engine.leader().filter(|(id, _)| *id != transport.raft_id());
         let Some((id, leader)) = leader.filter(|_| self.engine.hears_leader()) else {
             self.failing = None;
             let relay = self.find_relay().await;
-            transport.goes_around(relay.map(|by| (None, by)));
+            transport.set_relay(relay.map(|by| (None, by)));
             return;
         };
         if transport.relay().is_some() {
-            transport.goes_around(None);
+            transport.set_relay(None);
         }
         // One failure may be that of an old connection: the others are asked from the second on.
         let since = self.failing.filter(|(of, _)| *of == id).map(|(_, since)| since);
@@ -117,15 +117,16 @@ impl LeaderRoute {
         self.answered_at = address.map(|address| (id, address));
         if self.answered_at.is_some() {
             self.failing = None;
-            transport.goes_around(None);
+            transport.set_relay(None);
             return;
         }
         let since = since.unwrap_or_else(Instant::now);
         self.failing = Some((id, since));
         // The last heartbeats of a leader that has died may arrive just after the first failure.
-        let lives = transport.leader_heard().is_some_and(|(of, at)| of == id && at > since + LOOK);
+        let lives =
+            transport.leader_heard().is_some_and(|(of, at)| of == id && at > since + POLL_INTERVAL);
         match others {
-            FollowerAnswers::Reach(address) => transport.goes_around(Some((Some(id), address))),
+            FollowerAnswers::Reach(address) => transport.set_relay(Some((Some(id), address))),
             FollowerAnswers::Fail if lives => transport.unfollow(id),
             FollowerAnswers::Fail | FollowerAnswers::Silent => {}
         }
@@ -136,14 +137,15 @@ impl LeaderRoute {
     async fn find_relay(&self) -> Option<String> {
         let is_needed = || self.engine.leader_time().is_none() && !self.engine.hears_leader();
         // After a start, the leader needs a moment to connect.
-        let is_new = self.started.elapsed() < self.patience * 2;
+        let is_new = self.started.elapsed() < self.ping_timeout * 2;
         // A cache node would stay the home of keys, although other nodes cannot reach it.
         if !is_needed() || is_new || self.role == Role::Cache {
             return None;
         }
         let serves = |address: String| async move {
-            let (head, until) = (Head::default(), Instant::now() + self.patience);
-            let asked = self.forwarder.hand_on(&address, &head, AdminRequest::NodeInfo, until);
+            let (head, until) = (RequestHeader::default(), Instant::now() + self.ping_timeout);
+            let asked =
+                self.forwarder.forward_request(&address, &head, AdminRequest::NodeInfo, until);
             let Ok(AdminReply::Node(info)) = asked.await.ok()?.result else { return None };
             let is_ours = info.cluster == self.engine.transport().cluster();
             (is_ours && info.state == "serving").then_some(address)
@@ -168,7 +170,10 @@ impl LeaderRoute {
         let mut addresses = known.map_or_else(both, |(_, address)| vec![address.clone()]);
         addresses.dedup();
         let tried = join_few(addresses.into_iter().map(|address| async move {
-            self.forwarder.keep_open(&address, &leader.node, self.patience).await.then_some(address)
+            self.forwarder
+                .keep_open(&address, &leader.node, self.ping_timeout)
+                .await
+                .then_some(address)
         }));
         tried.await.into_iter().flatten().next()
     }
@@ -176,17 +181,17 @@ impl LeaderRoute {
     /// Sends a ping to the leader through each of the other followers.
     async fn ask_others(&self, id: RaftId, leader: &RaftNode) -> FollowerAnswers {
         let others = others(&self.engine).into_iter().filter(|(other, _)| *other != id);
-        let head = &Head { target: Some(leader.node.clone()), ..Head::default() };
+        let head = &RequestHeader { target: Some(leader.node.clone()), ..RequestHeader::default() };
         // It has two hops.
-        let until = Instant::now() + self.patience * 3 / 2;
+        let until = Instant::now() + self.ping_timeout * 3 / 2;
         let tried = join_few(others.map(|(_, other)| async move {
             let address = self.forwarder.address_of(&other);
             // A follower whose packets to the leader are dropped says nothing in this time, like
             // one that is down. Its own ping tells them apart.
             let (is_up, answer) = tokio::join!(
                 biased;
-                self.forwarder.is_up(&address, &other.node, self.patience),
-                self.forwarder.hand_on(&address, head, AdminRequest::Ping, until),
+                self.forwarder.is_up(&address, &other.node, self.ping_timeout),
+                self.forwarder.forward_request(&address, head, AdminRequest::Ping, until),
             );
             let reaches = answer.is_ok_and(|answer| answer.result.is_ok());
             (is_up || reaches).then_some((reaches, address))

@@ -12,21 +12,21 @@ use std::time::Duration;
 
 use dsync_core::Fault;
 use dsync_core::raft::{Ticks, pause_ms};
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::leader::fault_of;
-use crate::raft::{Engine, Leadership, Machine, NotDone};
+use crate::raft::{Engine, Leadership, Machine, ProposeError};
 use crate::task::spawn;
 use crate::telemetry::Metrics;
 
 /// Maximum number of entries in progress: one being written, and the next one.
 const IN_FLIGHT: usize = 2;
 /// Requests of one entry, beside those that linger.
-static BATCH_REQUESTS: Bound = Bound::new("requests of an entry", 1, 1_024);
+static BATCH_REQUESTS: TunableLimit = TunableLimit::new("requests of an entry", 1, 1_024);
 /// Maximum size of an entry: a full one, plus a last command with a thousand jobs.
 pub const COMMAND_MAX: usize = 3 * 512 * 1024;
 /// What lingers is collected for so long.
@@ -67,14 +67,14 @@ pub trait Batched: Machine {
     fn deadlines(&self) -> watch::Receiver<Option<u64>>;
 }
 
-type Reply<M> = oneshot::Sender<Result<<M as Batched>::Outcome, NotDone>>;
+type Reply<M> = oneshot::Sender<Result<<M as Batched>::Outcome, ProposeError>>;
 
 struct Job<M: Batched> {
     item: M::Item,
     size: usize,
     reply: Reply<M>,
     /// Its share of the memory limit, until its entry was answered.
-    room: tokio::sync::OwnedSemaphorePermit,
+    memory: tokio::sync::OwnedSemaphorePermit,
 }
 
 /// Why a request was not carried out.
@@ -85,7 +85,7 @@ pub enum NotProposed {
     QueueFull,
     /// The engine's error.
     #[error(transparent)]
-    NotDone(#[from] NotDone),
+    NotDone(#[from] ProposeError),
 }
 
 impl From<NotProposed> for Fault {
@@ -102,12 +102,12 @@ impl From<NotProposed> for Fault {
 /// A handle for the proposer. Cheap to clone.
 pub struct Proposer<M: Batched> {
     jobs: mpsc::Sender<Job<M>>,
-    room: Arc<tokio::sync::Semaphore>,
+    memory: Arc<tokio::sync::Semaphore>,
 }
 
 impl<M: Batched> Clone for Proposer<M> {
     fn clone(&self) -> Self {
-        Self { jobs: self.jobs.clone(), room: Arc::clone(&self.room) }
+        Self { jobs: self.jobs.clone(), memory: Arc::clone(&self.memory) }
     }
 }
 
@@ -144,7 +144,7 @@ impl<M: Batched> Proposer<M> {
             metrics,
         };
         spawn(task.run());
-        Self { jobs, room: Arc::new(tokio::sync::Semaphore::new(QUEUE_BYTES)) }
+        Self { jobs, memory: Arc::new(tokio::sync::Semaphore::new(QUEUE_BYTES)) }
     }
 
     /// Has a request carried out.
@@ -159,11 +159,11 @@ impl<M: Batched> Proposer<M> {
         let (reply, answer) = oneshot::channel();
         let size = M::size(&item);
         let permits = u32::try_from(size).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.room);
-        let room = room.try_acquire_many_owned(permits).map_err(|_| NotProposed::QueueFull)?;
-        let job = Job { item, size, reply, room };
+        let memory = Arc::clone(&self.memory);
+        let memory = memory.try_acquire_many_owned(permits).map_err(|_| NotProposed::QueueFull)?;
+        let job = Job { item, size, reply, memory };
         self.jobs.try_send(job).map_err(|_| NotProposed::QueueFull)?;
-        Ok(answer.await.map_err(|_| NotDone::NotLeader(None))??)
+        Ok(answer.await.map_err(|_| ProposeError::NotLeader(None))??)
     }
 }
 
@@ -207,7 +207,7 @@ impl<M: Batched> Task<M> {
             tokio::select! {
                 biased;
                 Some((done, deadline)) = in_flight.next(), if !in_flight.is_empty() => if done {
-                    self.ticks.carried_out(deadline);
+                    self.ticks.on_commit(deadline);
                 } else {
                     // The first entries of a new leader may be refused. Then the first entry of the
                     // term must be proposed again.
@@ -301,7 +301,7 @@ async fn propose<M: Batched>(
     metrics: Arc<Metrics>,
 ) -> bool {
     let (items, waiting): (Vec<_>, Vec<_>) =
-        jobs.map(|job| (job.item, (job.reply, job.room))).unzip();
+        jobs.map(|job| (job.item, (job.reply, job.memory))).unzip();
     // If the caller is gone, it repeats the command or its lease ends, so nothing is lost.
     match engine.propose(&M::entry(items, &settings)).await {
         Ok(response) => {

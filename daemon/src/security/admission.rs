@@ -41,7 +41,7 @@ impl Admission {
 
 /// The token of a caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Shown {
+pub(super) enum PresentedToken {
     /// None.
     Nothing,
     /// An invalid token.
@@ -51,18 +51,18 @@ pub(super) enum Shown {
 }
 
 /// Accepts or rejects a client by its token.
-pub(super) fn of_client(token: Shown) -> Result<Admission, Refusal> {
+pub(super) fn of_client(token: PresentedToken) -> Result<Admission, Refusal> {
     let denied = |why: &str| Err(Refusal::new("denied", why));
     match token {
-        Shown::ValidToken(known) => Ok(Admission {
+        PresentedToken::ValidToken(known) => Ok(Admission {
             right: known.right,
             member: None,
             who: known.name.clone().into(),
             prefixes: known.prefixes.clone(),
             token: Some(known),
         }),
-        Shown::Unknown => denied("this token is unknown or has expired"),
-        Shown::Nothing => {
+        PresentedToken::Unknown => denied("this token is unknown or has expired"),
+        PresentedToken::Nothing => {
             denied("a token is required: set DSCTL_TOKEN, or use `dsctl context import`")
         }
     }
@@ -73,7 +73,7 @@ pub(super) fn admit(
     plane: Plane,
     id: &str,
     member: Option<Member>,
-    token: Shown,
+    token: PresentedToken,
 ) -> Result<Admission, Refusal> {
     let denied = |why: String| Err(Refusal::new("denied", why));
     match (plane, member) {

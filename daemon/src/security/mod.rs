@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use dsync::api::Setting;
 use dsync::net::Net;
-use dsync::preamble::{Hail, Refusal};
+use dsync::preamble::{ClientHello, Refusal};
 use dsync::secure::{Acceptor, ClusterSecret, Credentials, SecureNetwork, Trust};
 use dsync_core::access::{Member, TOKENS_FAILURE, TOKENS_LISTED};
 use dsync_core::config::{NodeConfig, Secret, TlsFiles};
@@ -32,11 +32,11 @@ use tokio_util::sync::CancellationToken;
 
 pub use admission::Admission;
 
-use self::admission::Shown;
+use self::admission::PresentedToken;
 use self::tokens::Tokens;
 
 /// Interval at which the clock is checked for the renewal of certificates.
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The security state of a node with a secret.
 #[derive(Debug)]
@@ -126,9 +126,9 @@ impl Security {
     ///
     /// # Errors
     /// The reason, for the caller.
-    pub fn admit(&self, member: Option<Member>, hail: &Hail) -> Result<Admission, Refusal> {
-        let token = self.shown(hail.auth.as_deref());
-        admission::admit(hail.plane, &hail.id, member, token)
+    pub fn admit(&self, member: Option<Member>, hello: &ClientHello) -> Result<Admission, Refusal> {
+        let token = self.shown(hello.auth.as_deref());
+        admission::admit(hello.plane, &hello.id, member, token)
     }
 
     /// Accepts or rejects an HTTP client.
@@ -139,9 +139,9 @@ impl Security {
         admission::of_client(self.shown(token))
     }
 
-    fn shown(&self, token: Option<&str>) -> Shown {
-        let Some(token) = token else { return Shown::Nothing };
-        self.tokens.find(token).map_or(Shown::Unknown, Shown::ValidToken)
+    fn shown(&self, token: Option<&str>) -> PresentedToken {
+        let Some(token) = token else { return PresentedToken::Nothing };
+        self.tokens.find(token).map_or(PresentedToken::Unknown, PresentedToken::ValidToken)
     }
 
     /// True for a valid token of any role.
@@ -153,7 +153,7 @@ impl Security {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn dismissed(&self, caller: &Admission) {
+    pub async fn token_invalidated(&self, caller: &Admission) {
         match &caller.token {
             Some(known) => self.tokens.revoked(known).await,
             None => std::future::pending().await,
@@ -166,7 +166,7 @@ impl Security {
             let Some(mut made) = self.made else { return std::future::pending().await };
             loop {
                 // Short sleeps, because the clock may be changed or the machine suspended.
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 let now = OffsetDateTime::now_utc();
                 if !node_cert::is_due(made, now) {
                     continue;

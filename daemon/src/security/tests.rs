@@ -47,7 +47,7 @@ async fn shake(server: &Security, client: Net) -> (Option<Member>, Result<Option
         seen
     };
     let dialing = async {
-        let words = |error: std::io::Error| dsync::secure::Trouble::explain(&error);
+        let words = |error: std::io::Error| dsync::secure::TlsError::explain(&error);
         let mut stream = client.connect(&address, WITHIN).await.map_err(words)?;
         // A server that refuses a certificate says so only after the handshake.
         stream.read_u8().await.map_err(words)?;
@@ -117,7 +117,7 @@ async fn a_certificate_of_another_time_is_a_clock_that_is_wrong() {
 #[test]
 fn tokens_are_worth_what_they_were_made_for() {
     let a = security("a", 1, Some(2));
-    let hail = |plane, auth: Option<String>| Hail {
+    let hail = |plane, auth: Option<String>| ClientHello {
         plane,
         id: "someone".to_owned(),
         version: "1".to_owned(),

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dsync::secure::{ClusterSecret, Token};
-use dsync_core::access::{Entry, Right, TokenList, limited_beside};
+use dsync_core::access::{Entry, Right, TokenList, scoped_tokens_file};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Interval at which the file is checked for changes.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which the clock is checked for expired tokens, because it may be changed or the
 /// machine suspended.
 const CLOCK: Duration = Duration::from_secs(5);
@@ -96,9 +96,9 @@ impl Tokens {
             let prefixes = known.prefixes.as_deref().unwrap_or_default();
             let as_then = (known.right, prefixes);
             let time = match what_is_left(&list.borrow_and_update(), &hash, as_then, now_s()) {
-                Left::Nothing => return,
-                Left::AtLeast(time) => Some(time),
-                Left::Forever => None,
+                Validity::Nothing => return,
+                Validity::AtLeast(time) => Some(time),
+                Validity::Forever => None,
             };
             let over = async {
                 match time {
@@ -119,7 +119,7 @@ impl Tokens {
         let Some(file) = self.file.as_deref() else { return };
         let mut seen = self.stamp;
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = Some(stamp(file));
             if now == seen {
                 continue;
@@ -145,7 +145,7 @@ impl Tokens {
 
 /// How long a token is still valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Left {
+enum Validity {
     /// It is not valid any more.
     Nothing,
     /// At least for this time; then the clock must be checked again, because it may have been
@@ -161,13 +161,15 @@ fn what_is_left(
     hash: &[u8; 32],
     (right, prefixes): (Right, &[String]),
     now_s: u64,
-) -> Left {
+) -> Validity {
     let same = |entry: &&Entry| entry.right == right && entry.prefixes == prefixes;
     let entry = list.find(hash, now_s).filter(same);
     match entry.map(|entry| entry.ends_s) {
-        None => Left::Nothing,
-        Some(None) => Left::Forever,
-        Some(Some(end)) => Left::AtLeast(Duration::from_secs(end.saturating_sub(now_s)).min(CLOCK)),
+        None => Validity::Nothing,
+        Some(None) => Validity::Forever,
+        Some(Some(end)) => {
+            Validity::AtLeast(Duration::from_secs(end.saturating_sub(now_s)).min(CLOCK))
+        }
     }
 }
 
@@ -183,7 +185,7 @@ fn stamp(file: &Path) -> Stamp {
 
 /// The file with the tokens for some names. It lies beside the real file, if `file` is a link.
 fn limited(file: &Path) -> PathBuf {
-    limited_beside(&file.canonicalize().unwrap_or_else(|_| file.to_owned()))
+    scoped_tokens_file(&file.canonicalize().unwrap_or_else(|_| file.to_owned()))
 }
 
 fn read(file: &Path) -> Result<TokenList, String> {
@@ -245,12 +247,19 @@ mod tests {
         };
         let list = TokenList { entries: vec![entry(1, Some(1_000)), entry(2, None)] };
         let at = |now_s| what_is_left(&list, &[1; 32], (Right::Writer, &[]), now_s);
-        assert_eq!(at(10), Left::AtLeast(CLOCK), "an hour's sleep would miss a clock that is set");
-        assert_eq!(at(998), Left::AtLeast(Duration::from_secs(2)));
-        assert_eq!([at(1_000), at(90_000)], [Left::Nothing; 2]);
-        assert_eq!(what_is_left(&list, &[2; 32], (Right::Writer, &[]), u64::MAX), Left::Forever);
+        assert_eq!(
+            at(10),
+            Validity::AtLeast(CLOCK),
+            "an hour's sleep would miss a clock that is set"
+        );
+        assert_eq!(at(998), Validity::AtLeast(Duration::from_secs(2)));
+        assert_eq!([at(1_000), at(90_000)], [Validity::Nothing; 2]);
+        assert_eq!(
+            what_is_left(&list, &[2; 32], (Right::Writer, &[]), u64::MAX),
+            Validity::Forever
+        );
         // It was made anew with another right, or taken out.
-        assert_eq!(what_is_left(&list, &[2; 32], (Right::Admin, &[]), 0), Left::Nothing);
-        assert_eq!(what_is_left(&list, &[3; 32], (Right::Writer, &[]), 0), Left::Nothing);
+        assert_eq!(what_is_left(&list, &[2; 32], (Right::Admin, &[]), 0), Validity::Nothing);
+        assert_eq!(what_is_left(&list, &[3; 32], (Right::Writer, &[]), 0), Validity::Nothing);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dsync::net::{Listener, Stream};
 use dsync::secure::Acceptor;
-use dsync::transport::Arrivals;
+use dsync::transport::InboundBudget;
 use dsync_core::access::Right;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -18,7 +18,7 @@ use super::connect::connect;
 use super::counters::{Counters, count};
 use super::greeting::Identity;
 use super::handler::{Handlers, NodeHandler, PeerHandler};
-use super::handshake_slots::{Place, Room};
+use super::handshake_slots::{HandshakeSlots, Slot};
 use super::limits::Limits;
 use super::log_throttle::LogThrottle;
 use crate::security::Security;
@@ -60,17 +60,17 @@ pub(super) struct ConnectionSlots {
 /// separate part, so that they delay only each other.
 #[derive(Debug, Clone)]
 pub(crate) struct MessageBudget {
-    readers: Arc<Arrivals>,
-    writers: Arc<Arrivals>,
+    readers: Arc<InboundBudget>,
+    writers: Arc<InboundBudget>,
 }
 
 impl MessageBudget {
-    fn new(bytes: usize, counters: &Arc<Counters>, seldom: &Arc<LogThrottle>) -> Self {
-        let arrivals = |bytes: usize| {
-            let (counters, seldom) = (Arc::clone(counters), Arc::clone(seldom));
-            Arrivals::new(bytes, move || {
+    fn new(bytes: usize, counters: &Arc<Counters>, log_throttle: &Arc<LogThrottle>) -> Self {
+        let inbound_budget = |bytes: usize| {
+            let (counters, log_throttle) = (Arc::clone(counters), Arc::clone(log_throttle));
+            InboundBudget::new(bytes, move || {
                 count(&counters.waited);
-                if seldom.now("arriving") {
+                if log_throttle.now("arriving") {
                     tracing::warn!(
                         "{bytes} bytes of long messages are being received (MAX_ARRIVING_BYTES): \
                          further long messages wait"
@@ -78,10 +78,10 @@ impl MessageBudget {
                 }
             })
         };
-        Self { readers: arrivals(bytes / 4), writers: arrivals(bytes) }
+        Self { readers: inbound_budget(bytes / 4), writers: inbound_budget(bytes) }
     }
 
-    pub(crate) fn of(&self, right: Right) -> Arc<Arrivals> {
+    pub(crate) fn of(&self, right: Right) -> Arc<InboundBudget> {
         Arc::clone(match right {
             Right::Reader => &self.readers,
             Right::Writer | Right::Admin => &self.writers,
@@ -90,12 +90,12 @@ impl MessageBudget {
 }
 
 /// Access control.
-pub(super) struct Lock {
+pub(super) struct AccessControl {
     pub(super) acceptor: Acceptor,
     pub(super) security: Arc<Security>,
 }
 
-impl Lock {
+impl AccessControl {
     fn of(security: Arc<Security>) -> Self {
         Self { acceptor: security.acceptor(), security }
     }
@@ -106,12 +106,12 @@ pub(super) struct Shared<N, P> {
     pub(super) identity: Arc<Identity>,
     pub(super) limits: Limits,
     pub(super) counters: Arc<Counters>,
-    pub(super) lock: Option<Lock>,
+    pub(super) lock: Option<AccessControl>,
     pub(super) handlers: Handlers<N, P>,
-    pub(super) room: Arc<Room>,
-    pub(super) seats: ConnectionSlots,
+    pub(super) handshake_slots: Arc<HandshakeSlots>,
+    pub(super) connection_slots: ConnectionSlots,
     pub(super) intake: MessageBudget,
-    pub(super) seldom: Arc<LogThrottle>,
+    pub(super) log_throttle: Arc<LogThrottle>,
     /// Cancelled when the server should stop.
     pub(super) stop: CancellationToken,
     /// Cancelled when the time for stopping is over.
@@ -133,24 +133,27 @@ impl Server {
         let limits = self.limits;
         let kill = CancellationToken::new();
         let _killed_on_drop = kill.clone().drop_guard();
-        let room =
-            Room::new(limits.ungreeted, limits.ungreeted_per_address, limits.ungreeted_grace);
-        let seldom = Arc::new(LogThrottle::default());
+        let handshake_slots = HandshakeSlots::new(
+            limits.ungreeted,
+            limits.ungreeted_per_address,
+            limits.ungreeted_grace,
+        );
+        let log_throttle = Arc::new(LogThrottle::default());
         let shared = Arc::new(Shared {
-            intake: MessageBudget::new(limits.arriving, &self.counters, &seldom),
+            intake: MessageBudget::new(limits.arriving, &self.counters, &log_throttle),
             identity: Arc::new(self.identity),
             limits,
             counters: self.counters,
-            lock: self.security.map(Lock::of),
+            lock: self.security.map(AccessControl::of),
             handlers,
-            room,
-            seats: ConnectionSlots {
+            handshake_slots,
+            connection_slots: ConnectionSlots {
                 clients: Arc::new(Semaphore::new(limits.clients)),
                 forwards: Arc::new(Semaphore::new(limits.nodes.div_ceil(2))),
                 peers: Arc::new(Semaphore::new(limits.nodes.div_ceil(2))),
                 waits: Arc::new(Semaphore::new(limits.clients.div_ceil(2))),
             },
-            seldom,
+            log_throttle,
             stop: stop.clone(),
             kill,
         });
@@ -193,12 +196,12 @@ async fn accept<N: NodeHandler, P: PeerHandler>(
             continue;
         };
         count(&shared.counters.accepted);
-        let Some(place) = find_place(shared, from).await else { continue };
+        let Some(slot) = find_place(shared, from).await else { continue };
         number += 1;
         let (shared, connection) = (Arc::clone(shared), number);
         let connecting = async move {
             tokio::select! {
-                () = connect(&shared, stream, from, place, connection) => {}
+                () = connect(&shared, stream, from, slot, connection) => {}
                 () = shared.kill.cancelled() => {}
             }
         };
@@ -216,9 +219,9 @@ fn note(failing: &mut bool, accepted: &io::Result<(Stream, SocketAddr)>) {
     *failing = accepted.is_err();
 }
 
-async fn find_place<N, P>(shared: &Shared<N, P>, from: SocketAddr) -> Option<Place> {
+async fn find_place<N, P>(shared: &Shared<N, P>, from: SocketAddr) -> Option<Slot> {
     // An address with too many connections must not displace others.
-    if !shared.room.is_open_to(from.ip()) {
+    if !shared.handshake_slots.is_open_to(from.ip()) {
         count(&shared.counters.refused);
         let most = shared.limits.ungreeted_per_address;
         let why = format!(
@@ -228,7 +231,7 @@ async fn find_place<N, P>(shared: &Shared<N, P>, from: SocketAddr) -> Option<Pla
         warn_seldom(shared, from, "address", &why);
         return None;
     }
-    if shared.room.make_place().await {
+    if shared.handshake_slots.make_slot().await {
         count(&shared.counters.evicted);
         let most = shared.limits.ungreeted;
         let why = format!(
@@ -238,11 +241,11 @@ async fn find_place<N, P>(shared: &Shared<N, P>, from: SocketAddr) -> Option<Pla
         // Its descriptor is closed when its task has run.
         tokio::task::yield_now().await;
     }
-    shared.room.enter(from.ip()).ok()
+    shared.handshake_slots.enter(from.ip()).ok()
 }
 
 fn warn_seldom<N, P>(shared: &Shared<N, P>, from: SocketAddr, kind: &'static str, why: &str) {
-    if shared.seldom.now(kind) {
+    if shared.log_throttle.now(kind) {
         tracing::warn!(%from, "{why}");
     }
 }

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
-    QueueReply, QueueRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
 use futures::future::BoxFuture;
@@ -28,7 +28,7 @@ pub(crate) trait NodeAccess: Send + Sync {
     fn lock(
         &self,
         until: Instant,
-        head: Head,
+        head: RequestHeader,
         request: LockRequest,
     ) -> BoxFuture<'_, Answer<LockReply>>;
 
@@ -36,7 +36,7 @@ pub(crate) trait NodeAccess: Send + Sync {
     fn queue(
         &self,
         until: Instant,
-        head: Head,
+        head: RequestHeader,
         request: QueueRequest,
     ) -> BoxFuture<'_, Answer<QueueReply>>;
 
@@ -44,7 +44,7 @@ pub(crate) trait NodeAccess: Send + Sync {
     fn cache(
         &self,
         until: Instant,
-        head: Head,
+        head: RequestHeader,
         request: CacheRequest,
     ) -> BoxFuture<'_, Answer<CacheReply>>;
 
@@ -52,7 +52,7 @@ pub(crate) trait NodeAccess: Send + Sync {
     fn admin(
         &self,
         until: Instant,
-        head: Head,
+        head: RequestHeader,
         request: AdminRequest,
     ) -> BoxFuture<'_, Answer<AdminReply>>;
 }
@@ -65,7 +65,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     fn lock(
         &self,
         until: Instant,
-        head: Head,
+        head: RequestHeader,
         request: LockRequest,
     ) -> BoxFuture<'_, Answer<LockReply>> {
         let call = self.scope.call(until);
@@ -76,7 +76,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     fn queue(
         &self,
         until: Instant,
-        head: Head,
+        head: RequestHeader,
         request: QueueRequest,
     ) -> BoxFuture<'_, Answer<QueueReply>> {
         let call = self.scope.call(until);
@@ -87,7 +87,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     fn cache(
         &self,
         until: Instant,
-        head: Head,
+        head: RequestHeader,
         request: CacheRequest,
     ) -> BoxFuture<'_, Answer<CacheReply>> {
         let call = self.scope.call(until);
@@ -98,7 +98,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     fn admin(
         &self,
         until: Instant,
-        head: Head,
+        head: RequestHeader,
         request: AdminRequest,
     ) -> BoxFuture<'_, Answer<AdminReply>> {
         let call = self.scope.call(until);
@@ -108,7 +108,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
 }
 
 /// Lets in the callers on one connection, each by its own token.
-pub(crate) trait Entrance: Send + Sync {
+pub(crate) trait Authenticator: Send + Sync {
     /// The node, for a caller with this token.
     ///
     /// # Errors
@@ -129,11 +129,11 @@ pub(crate) trait Entrance: Send + Sync {
 }
 
 /// The entrance to a node with this handler.
-pub(super) struct NodeEntrance<N> {
+pub(super) struct NodeAuthenticator<N> {
     pub(super) handler: N,
     pub(super) identity: Arc<Identity>,
     pub(super) counters: Arc<Counters>,
-    pub(super) seldom: Arc<LogThrottle>,
+    pub(super) log_throttle: Arc<LogThrottle>,
     /// `None`: everybody is let in.
     pub(super) security: Option<Arc<Security>>,
     pub(super) address: SocketAddr,
@@ -146,7 +146,7 @@ pub(super) struct NodeEntrance<N> {
 /// What callers are called in logs.
 const NAME: &str = "http";
 
-impl<N: NodeHandler> NodeEntrance<N> {
+impl<N: NodeHandler> NodeAuthenticator<N> {
     fn access(&self, admission: Admission) -> Arc<dyn NodeAccess> {
         let caller = Caller {
             id: NAME.to_owned(),
@@ -162,7 +162,7 @@ impl<N: NodeHandler> NodeEntrance<N> {
     }
 }
 
-impl<N: NodeHandler> Entrance for NodeEntrance<N> {
+impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
     fn admit(&self, token: Option<&str>) -> Result<Arc<dyn NodeAccess>, Refusal> {
         let Some(security) = &self.security else {
             let open = self.open.get_or_init(|| self.access(Admission::OPEN));
@@ -172,7 +172,7 @@ impl<N: NodeHandler> Entrance for NodeEntrance<N> {
     }
 
     fn turned_away(&self, refusal: &Refusal) {
-        note_refusal(&self.counters, &self.seldom, self.address, refusal);
+        note_refusal(&self.counters, &self.log_throttle, self.address, refusal);
     }
 
     fn denied(&self) {

@@ -7,19 +7,19 @@ use std::sync::{Arc, OnceLock};
 use bytes::BytesMut;
 use dsync::codec::{FRAME_MAX_CLIENT, FRAME_MAX_PEER};
 use dsync::net::Stream;
-use dsync::preamble::{Hail, Plane, Refusal};
+use dsync::preamble::{ClientHello, Plane, Refusal};
 use dsync::secure::member_of;
-use dsync::transport::Pace;
-use dsync::transport::serve::{Link, Room};
+use dsync::transport::StallTimeouts;
+use dsync::transport::serve::{ConnectionLimits, Link};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::accept::Shared;
-use super::access::NodeEntrance;
+use super::access::NodeAuthenticator;
 use super::counters::{Counters, Gauge, count};
-use super::greeting::{self, Beginning};
+use super::greeting::{self, HandshakeResult};
 use super::handler::{Caller, NodeHandler, PeerHandler};
-use super::handshake_slots::Place;
+use super::handshake_slots::Slot;
 use super::log_throttle::LogThrottle;
 use super::serve::{NodeService, PeerService, Scope};
 use crate::gateways::http;
@@ -30,49 +30,49 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
     shared: &Shared<N, P>,
     stream: Stream,
     from: SocketAddr,
-    place: Place,
+    slot: Slot,
     connection: u64,
 ) {
     let began = {
         let _ungreeted = Gauge::up(&shared.counters.ungreeted);
         tokio::select! {
             began = greet(shared, stream, from) => began,
-            () = place.must_leave() => return,
+            () = slot.must_leave() => return,
         }
     };
     let Some(began) = began else { return };
-    drop(place);
+    drop(slot);
     match began {
-        Began::Greeted(welcome) => stay(shared, *welcome, from, connection).await,
-        Began::Http(visitor) => visit(shared, visitor, from, connection).await,
+        Accepted::Greeted(welcome) => stay(shared, *welcome, from, connection).await,
+        Accepted::Http(http_connection) => visit(shared, http_connection, from, connection).await,
     }
 }
 
 /// Serves HTTP requests until the connection ends.
 async fn visit<N: NodeHandler, P>(
     shared: &Shared<N, P>,
-    visitor: Visitor,
+    http_connection: HttpConnection,
     from: SocketAddr,
     connection: u64,
 ) {
-    let Visitor { stream, head, seat } = visitor;
+    let HttpConnection { stream, head, slot_permit } = http_connection;
     tracing::debug!(%from, connection, "connected by HTTP");
     let _open = Gauge::up(&shared.counters.clients);
-    let entrance = NodeEntrance {
+    let authenticator = NodeAuthenticator {
         handler: shared.handlers.node.clone(),
         identity: Arc::clone(&shared.identity),
         counters: Arc::clone(&shared.counters),
-        seldom: Arc::clone(&shared.seldom),
+        log_throttle: Arc::clone(&shared.log_throttle),
         security: shared.lock.as_ref().map(|lock| Arc::clone(&lock.security)),
         address: from,
         connection,
         open: OnceLock::new(),
     };
     let door = http::Door {
-        entrance: Arc::new(entrance),
+        authenticator: Arc::new(authenticator),
         node: Arc::clone(&shared.identity),
         limits: shared.limits,
-        waits: Arc::clone(&shared.seats.waits),
+        waits: Arc::clone(&shared.connection_slots.waits),
         intake: shared.intake.clone(),
         stop: shared.stop.clone(),
     };
@@ -82,18 +82,18 @@ async fn visit<N: NodeHandler, P>(
         }
         tracing::debug!(%from, connection, %error, "HTTP connection ended");
     }
-    drop(seat);
+    drop(slot_permit);
 }
 
 /// Serves a connection after its greeting, until it ends.
 async fn stay<N: NodeHandler, P: PeerHandler>(
     shared: &Shared<N, P>,
-    welcome: Welcome,
+    welcome: RpcConnection,
     from: SocketAddr,
     connection: u64,
 ) {
-    let Welcome { stream, hail, admission, leftover, seat } = welcome;
-    let Hail { plane, id, version, .. } = hail;
+    let RpcConnection { stream, hail, admission, leftover, slot_permit } = welcome;
+    let ClientHello { plane, id, version, .. } = hail;
     let caller = Arc::new(Caller { id, version, plane, address: from, connection, admission });
     tracing::debug!(%from, id = %caller.id, %plane, connection, "connected");
     let limits = &shared.limits;
@@ -102,18 +102,18 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
         // Connections between nodes may be idle. Keepalive detects dead nodes.
         Plane::Forward | Plane::Peer | Plane::Bulk => None,
     };
-    let pace = Pace { write_stall: limits.write_stall, idle };
+    let stall_timeouts = StallTimeouts { write_stall: limits.write_stall, idle };
     let _open = Gauge::up(match plane {
         Plane::Client | Plane::Forward => &shared.counters.clients,
         Plane::Peer | Plane::Bulk => &shared.counters.peers,
     });
-    let arrivals = (plane == Plane::Client).then(|| shared.intake.of(caller.admission.right));
+    let inbound_budget = (plane == Plane::Client).then(|| shared.intake.of(caller.admission.right));
     let ended = tokio::select! {
-        ended = talk(shared, Link { stream, leftover, pace, arrivals }, &caller) => ended,
-        () = dismissed(shared, &caller) => Ok(()),
+        ended = talk(shared, Link { stream, leftover, stall_timeouts, inbound_budget }, &caller) => ended,
+        () = token_invalidated(shared, &caller) => Ok(()),
     };
     note_end(&shared.counters, &caller, ended);
-    drop(seat);
+    drop(slot_permit);
 }
 
 async fn talk<N: NodeHandler, P: PeerHandler>(
@@ -127,9 +127,9 @@ async fn talk<N: NodeHandler, P: PeerHandler>(
     Ok(())
 }
 
-async fn dismissed<N, P>(shared: &Shared<N, P>, caller: &Caller) {
+async fn token_invalidated<N, P>(shared: &Shared<N, P>, caller: &Caller) {
     match &shared.lock {
-        Some(lock) => lock.security.dismissed(&caller.admission).await,
+        Some(lock) => lock.security.token_invalidated(&caller.admission).await,
         None => std::future::pending().await,
     }
     let Caller { address, id, .. } = caller;
@@ -137,101 +137,109 @@ async fn dismissed<N, P>(shared: &Shared<N, P>, caller: &Caller) {
 }
 
 /// How an accepted connection continues.
-enum Began {
+enum Accepted {
     /// With dsync's own protocol.
-    Greeted(Box<Welcome>),
+    Greeted(Box<RpcConnection>),
     /// With HTTP.
-    Http(Visitor),
+    Http(HttpConnection),
 }
 
 /// A connection with an HTTP request.
-struct Visitor {
+struct HttpConnection {
     stream: Stream,
     head: BytesMut,
-    seat: OwnedSemaphorePermit,
+    slot_permit: OwnedSemaphorePermit,
 }
 
 /// A connection that was accepted.
-struct Welcome {
+struct RpcConnection {
     stream: Stream,
-    hail: Hail,
+    hail: ClientHello,
     admission: Admission,
     leftover: BytesMut,
-    seat: OwnedSemaphorePermit,
+    slot_permit: OwnedSemaphorePermit,
 }
 
 /// Reads the greeting, and accepts the connection if it is valid, the caller is authorised, and
 /// there is a free slot.
-async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) -> Option<Began> {
+async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) -> Option<Accepted> {
     let received = receive(shared, stream);
-    let beginning = tokio::select! {
-        beginning = tokio::time::timeout(shared.limits.greet, received) => beginning,
+    let handshake = tokio::select! {
+        handshake = tokio::time::timeout(shared.limits.greet, received) => handshake,
         () = shared.stop.cancelled() => return None,
     };
-    let refused = match beginning {
-        Ok((Some(mut stream), Beginning::Hail(hail, leftover))) => {
+    let refused = match handshake {
+        Ok((Some(mut stream), HandshakeResult::Hail(hail, leftover))) => {
             let admitted = admit(shared, &stream, &hail);
             let seated = admitted.and_then(|a| Ok((a, reserve_slot(shared, hail.plane)?)));
             match seated {
-                Ok((admission, seat)) => {
+                Ok((admission, slot_permit)) => {
                     greeting::welcome(&mut stream, &shared.identity).await.ok()?;
-                    let welcome = Welcome { stream, hail, admission, leftover, seat };
-                    return Some(Began::Greeted(Box::new(welcome)));
+                    let welcome = RpcConnection { stream, hail, admission, leftover, slot_permit };
+                    return Some(Accepted::Greeted(Box::new(welcome)));
                 }
                 Err(refusal) => {
-                    greeting::turn_away(&mut stream, refusal.encode().as_bytes()).await;
+                    greeting::refuse_busy(&mut stream, refusal.encode().as_bytes()).await;
                     refusal
                 }
             }
         }
-        Ok((Some(mut stream), Beginning::Http(_))) if !shared.limits.http => {
+        Ok((Some(mut stream), HandshakeResult::Http(_))) if !shared.limits.http => {
             let refusal = Refusal::new("http", "this node does not answer HTTP: it has HTTP=false");
-            greeting::turn_away(&mut stream, &http::refuse(&refusal, false)).await;
+            greeting::refuse_busy(&mut stream, &http::refuse(&refusal, false)).await;
             refusal
         }
-        Ok((Some(mut stream), Beginning::Http(head))) => {
+        Ok((Some(mut stream), HandshakeResult::Http(head))) => {
             match reserve_slot(shared, Plane::Client) {
-                Ok(seat) => return Some(Began::Http(Visitor { stream, head, seat })),
+                Ok(slot_permit) => {
+                    return Some(Accepted::Http(HttpConnection { stream, head, slot_permit }));
+                }
                 Err(refusal) => {
-                    greeting::turn_away(&mut stream, &http::refuse(&refusal, true)).await;
+                    greeting::refuse_busy(&mut stream, &http::refuse(&refusal, true)).await;
                     refusal
                 }
             }
         }
-        Ok((_, Beginning::Refused(refusal))) => refusal,
-        Ok((_, Beginning::Foreign(protocol))) => {
+        Ok((_, HandshakeResult::Refused(refusal))) => refusal,
+        Ok((_, HandshakeResult::Foreign(protocol))) => {
             Refusal::new("foreign", format!("it uses {protocol:?}"))
         }
-        Ok((_, Beginning::Gone | Beginning::Hail(..) | Beginning::Http(_))) => return None,
+        Ok((_, HandshakeResult::Gone | HandshakeResult::Hail(..) | HandshakeResult::Http(_))) => {
+            return None;
+        }
         Err(_) => {
             count(&shared.counters.silent);
-            if shared.seldom.now("silent") {
+            if shared.log_throttle.now("silent") {
                 let limit = shared.limits.greet;
                 tracing::info!(%from, "clients do not greet within {limit:?} (GREET_TIMEOUT_MS)");
             }
             return None;
         }
     };
-    note_refusal(&shared.counters, &shared.seldom, from, &refused);
+    note_refusal(&shared.counters, &shared.log_throttle, from, &refused);
     None
 }
 
 /// Does the TLS handshake if the cluster is closed, then reads the greeting.
-async fn receive<N, P>(shared: &Shared<N, P>, stream: Stream) -> (Option<Stream>, Beginning) {
+async fn receive<N, P>(shared: &Shared<N, P>, stream: Stream) -> (Option<Stream>, HandshakeResult) {
     let unlocked = match &shared.lock {
         Some(lock) => greeting::unlock(&lock.acceptor, stream).await,
         None => Ok(stream),
     };
     match unlocked {
         Ok(mut stream) => {
-            let beginning = greeting::receive(&mut stream, &shared.identity.node).await;
-            (Some(stream), beginning)
+            let handshake = greeting::receive(&mut stream, &shared.identity.node).await;
+            (Some(stream), handshake)
         }
-        Err(beginning) => (None, beginning),
+        Err(handshake) => (None, handshake),
     }
 }
 
-fn admit<N, P>(shared: &Shared<N, P>, stream: &Stream, hail: &Hail) -> Result<Admission, Refusal> {
+fn admit<N, P>(
+    shared: &Shared<N, P>,
+    stream: &Stream,
+    hail: &ClientHello,
+) -> Result<Admission, Refusal> {
     match &shared.lock {
         Some(lock) => lock.security.admit(member_of(stream), hail),
         None => Ok(Admission::OPEN),
@@ -247,22 +255,24 @@ fn reserve_slot<N, P>(
         return Err(Refusal::new("stopping", "this node is stopping; try another"));
     }
     let limits = &shared.limits;
-    let (seats, most, whose, key) = match plane {
-        Plane::Client => (&shared.seats.clients, limits.clients, "clients", "MAX_CLIENTS"),
+    let (connection_slots, most, whose, key) = match plane {
+        Plane::Client => {
+            (&shared.connection_slots.clients, limits.clients, "clients", "MAX_CLIENTS")
+        }
         Plane::Forward => {
             let half = limits.nodes.div_ceil(2);
             (
-                &shared.seats.forwards,
+                &shared.connection_slots.forwards,
                 half,
                 "nodes that forward requests of clients",
                 "half of MAX_NODES",
             )
         }
         Plane::Peer | Plane::Bulk => {
-            (&shared.seats.peers, limits.nodes.div_ceil(2), "nodes", "half of MAX_NODES")
+            (&shared.connection_slots.peers, limits.nodes.div_ceil(2), "nodes", "half of MAX_NODES")
         }
     };
-    Arc::clone(seats).try_acquire_owned().map_err(|_| {
+    Arc::clone(connection_slots).try_acquire_owned().map_err(|_| {
         let text = format!(
             "the limit of {most} connections of {whose} is reached ({key}); try another node"
         );
@@ -275,12 +285,12 @@ fn reserve_slot<N, P>(
 /// Until then a connection needs little more than its socket: its buffers and tasks are created for
 /// the first request.
 async fn first_bytes<N, P>(shared: &Shared<N, P>, link: &mut Link) -> io::Result<bool> {
-    let Link { stream, leftover, pace, .. } = link;
+    let Link { stream, leftover, stall_timeouts, .. } = link;
     if !leftover.is_empty() {
         return Ok(true);
     }
     let idle = async {
-        match pace.idle {
+        match stall_timeouts.idle {
             Some(limit) => tokio::time::sleep(limit).await,
             None => std::future::pending().await,
         }
@@ -310,7 +320,7 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
         Plane::Client => (FRAME_MAX_CLIENT, limits.in_flight_client),
         Plane::Forward | Plane::Peer | Plane::Bulk => (FRAME_MAX_PEER, limits.in_flight_peer),
     };
-    let room = Room { frame_max, in_flight, drain: limits.drain };
+    let handshake_slots = ConnectionLimits { frame_max, in_flight, drain: limits.drain };
     let busy = || {
         if caller.plane == Plane::Client {
             note_busy(shared, caller);
@@ -319,11 +329,11 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
     match caller.plane {
         Plane::Client | Plane::Forward => {
             let service = NodeService { handler: shared.handlers.node.clone(), scope };
-            link.serve_client(&service, room, &busy, &shared.stop).await
+            link.serve_client(&service, handshake_slots, &busy, &shared.stop).await
         }
         Plane::Peer | Plane::Bulk => {
             let service = PeerService { handler: shared.handlers.peer.clone(), scope };
-            link.serve_peer(&service, room, &shared.stop).await
+            link.serve_peer(&service, handshake_slots, &shared.stop).await
         }
     }
 }
@@ -331,7 +341,7 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
 /// Notes that a client has the maximum number of requests in flight, so that further ones wait.
 fn note_busy<N, P>(shared: &Shared<N, P>, caller: &Caller) {
     count(&shared.counters.full);
-    if shared.seldom.now("in flight") {
+    if shared.log_throttle.now("in flight") {
         let most = shared.limits.in_flight_client;
         tracing::info!(
             from = %caller.address,
@@ -344,7 +354,7 @@ fn note_busy<N, P>(shared: &Shared<N, P>, caller: &Caller) {
 
 pub(super) fn note_refusal(
     counters: &Counters,
-    seldom: &LogThrottle,
+    log_throttle: &LogThrottle,
     from: SocketAddr,
     refusal: &Refusal,
 ) {
@@ -357,7 +367,7 @@ pub(super) fn note_refusal(
     };
     count(counter);
     // Thousands of attempts must not fill the log.
-    if worth_a_line.is_some_and(|kind| seldom.now(kind)) {
+    if worth_a_line.is_some_and(|kind| log_throttle.now(kind)) {
         tracing::warn!(%from, %refusal, "refusing connections");
     } else {
         tracing::debug!(%from, %refusal, "refused a connection");

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dsync::greet::{Line, read_line};
 use dsync::net::Stream;
-use dsync::preamble::{Greeting, Hail, Malformed, PROTO, Refusal};
+use dsync::preamble::{ClientHello, Greeting, Malformed, PROTO, Refusal};
 use dsync::protocol_sniff::{self, HttpHead, Protocol};
-use dsync::secure::{Acceptor, Trouble};
+use dsync::secure::{Acceptor, TlsError};
 use dsync_core::node::{ClusterId, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
@@ -52,9 +52,9 @@ impl Identity {
 }
 
 /// The result of reading the greeting.
-pub(super) enum Beginning {
+pub(super) enum HandshakeResult {
     /// A valid greeting, and the bytes that were read after it. The client waits for [`welcome`].
-    Hail(Hail, BytesMut),
+    Hail(ClientHello, BytesMut),
     /// The head of an HTTP request, and what was read after it.
     Http(BytesMut),
     /// Another protocol. The client got an answer.
@@ -74,26 +74,28 @@ const CLOSED: &str = "this cluster requires TLS and a token: run `dsctl context 
 ///
 /// # Cancel safety
 /// The connection is closed.
-pub(super) async fn unlock(acceptor: &Acceptor, mut stream: Stream) -> Result<Stream, Beginning> {
+pub(super) async fn unlock(
+    acceptor: &Acceptor,
+    mut stream: Stream,
+) -> Result<Stream, HandshakeResult> {
     let mut head = BytesMut::with_capacity(1_024);
     match stream.read_buf(&mut head).await {
-        Ok(0) | Err(_) => return Err(Beginning::Gone),
+        Ok(0) | Err(_) => return Err(HandshakeResult::Gone),
         Ok(_) => {}
     }
     if protocol_sniff::begins_tls(&head) {
-        return acceptor
-            .accept(head, stream)
-            .await
-            .map_err(|error| Beginning::Refused(Refusal::new("tls", Trouble::explain(&error))));
+        return acceptor.accept(head, stream).await.map_err(|error| {
+            HandshakeResult::Refused(Refusal::new("tls", TlsError::explain(&error)))
+        });
     }
     if protocol_sniff::may_be_ours(&head) {
         let refusal = Refusal::new("denied", CLOSED);
         refuse(&mut stream, &refusal).await;
-        return Err(Beginning::Refused(refusal));
+        return Err(HandshakeResult::Refused(refusal));
     }
     let protocol = protocol_sniff::client_protocol(&head);
     say_and_close(&mut stream, &protocol_sniff::answer(protocol, "")).await;
-    Err(Beginning::Foreign(protocol))
+    Err(HandshakeResult::Foreign(protocol))
 }
 
 /// Reads on while this may be the head of an HTTP request; false: it is none.
@@ -112,28 +114,28 @@ async fn is_http(stream: &mut Stream, buffer: &mut BytesMut) -> std::io::Result<
 ///
 /// # Cancel safety
 /// Drop the stream too.
-pub(super) async fn receive(stream: &mut Stream, node: &str) -> Beginning {
+pub(super) async fn receive(stream: &mut Stream, node: &str) -> HandshakeResult {
     let mut buffer = BytesMut::with_capacity(1_024);
     match read_line(stream, &mut buffer).await {
-        Err(_) => Beginning::Gone,
-        Ok(Line::Closed) if buffer.is_empty() => Beginning::Gone,
+        Err(_) => HandshakeResult::Gone,
+        Ok(Line::Closed) if buffer.is_empty() => HandshakeResult::Gone,
         Ok(Line::Closed | Line::Foreign) => match is_http(stream, &mut buffer).await {
-            Ok(true) => Beginning::Http(buffer),
+            Ok(true) => HandshakeResult::Http(buffer),
             Ok(false) => {
                 let protocol = protocol_sniff::client_protocol(&buffer);
                 say_and_close(stream, &protocol_sniff::answer(protocol, node)).await;
-                Beginning::Foreign(protocol)
+                HandshakeResult::Foreign(protocol)
             }
-            Err(_) => Beginning::Gone,
+            Err(_) => HandshakeResult::Gone,
         },
-        Ok(Line::Ours(line)) => match Hail::parse(&line) {
-            Ok(hail) => Beginning::Hail(hail, buffer),
+        Ok(Line::Ours(line)) => match ClientHello::parse(&line) {
+            Ok(hello) => HandshakeResult::Hail(hello, buffer),
             Err(error) => {
                 let code =
                     if matches!(error, Malformed::Version(_)) { "version" } else { "malformed" };
                 let refusal = Refusal::new(code, error.to_string());
                 refuse(stream, &refusal).await;
-                Beginning::Refused(refusal)
+                HandshakeResult::Refused(refusal)
             }
         },
     }
@@ -153,18 +155,18 @@ pub(super) async fn refuse(stream: &mut Stream, refusal: &Refusal) {
 
 /// Refuses a client for which there is no slot, without waiting until it has read that: clients
 /// above the limit must not take the places of others that have not greeted yet.
-pub(super) async fn turn_away(stream: &mut Stream, answer: &[u8]) {
+pub(super) async fn refuse_busy(stream: &mut Stream, answer: &[u8]) {
     let talk = async {
         stream.write_all(answer).await?;
         stream.shutdown().await
     };
-    if !matches!(tokio::time::timeout(LAST_WORDS, talk).await, Ok(Ok(()))) {
+    if !matches!(tokio::time::timeout(REFUSAL_LINGER, talk).await, Ok(Ok(()))) {
         tracing::debug!("could not send the reason to a refused client");
     }
 }
 
 /// How long a client has to read a refusal.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+const REFUSAL_LINGER: Duration = Duration::from_millis(500);
 /// Maximum number of bytes from the client that are read and ignored meanwhile.
 const LAST_BYTES: usize = 64 * 1024;
 
@@ -185,7 +187,7 @@ async fn say_and_close(stream: &mut Stream, bytes: &[u8]) {
         Ok::<(), std::io::Error>(())
     };
     // The connection ends here, whether the message was received or not.
-    if !matches!(tokio::time::timeout(LAST_WORDS, talk).await, Ok(Ok(()))) {
+    if !matches!(tokio::time::timeout(REFUSAL_LINGER, talk).await, Ok(Ok(()))) {
         tracing::debug!("a refused client closed the connection before the reason was sent");
     }
 }

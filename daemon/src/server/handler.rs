@@ -11,10 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
-    QueueReply, QueueRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, RequestHeader,
 };
-use dsync::peer::{CacheAnswer, CacheCall, CacheFrom, Destination, LastWords, RaftCall, RaftReply};
+use dsync::peer::{
+    CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
+};
 use dsync::preamble::Plane;
 use dsync_core::Fault;
 use dsync_core::node::Hello;
@@ -65,7 +67,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
     fn lock(
         &self,
         call: Call,
-        head: Head,
+        head: RequestHeader,
         request: LockRequest,
     ) -> impl Future<Output = Answer<LockReply>> + Send;
 
@@ -73,7 +75,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
     fn admin(
         &self,
         call: Call,
-        head: Head,
+        head: RequestHeader,
         request: AdminRequest,
     ) -> impl Future<Output = Answer<AdminReply>> + Send;
 
@@ -81,7 +83,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
     fn queue(
         &self,
         call: Call,
-        head: Head,
+        head: RequestHeader,
         request: QueueRequest,
     ) -> impl Future<Output = Answer<QueueReply>> + Send;
 
@@ -89,7 +91,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
     fn cache(
         &self,
         call: Call,
-        head: Head,
+        head: RequestHeader,
         request: CacheRequest,
     ) -> impl Future<Output = Answer<CacheReply>> + Send;
 }
@@ -111,12 +113,16 @@ pub trait PeerHandler: Clone + Send + Sync + 'static {
     fn cache(
         &self,
         call: Call,
-        from: CacheFrom,
+        from: CacheSender,
         request: CacheCall,
     ) -> impl Future<Output = Result<CacheAnswer, Fault>> + Send;
 
     /// Another node stops, and reports why.
-    fn ends(&self, call: Call, words: LastWords) -> impl Future<Output = Result<(), Fault>> + Send;
+    fn ends(
+        &self,
+        call: Call,
+        words: ShutdownReason,
+    ) -> impl Future<Output = Result<(), Fault>> + Send;
 }
 
 /// The handlers for all kinds of connections.

@@ -17,36 +17,36 @@ const OWN_GRACE: Duration = Duration::from_secs(1);
 
 /// The room.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct HandshakeSlots {
     limit: usize,
     per_address: usize,
     grace: Duration,
-    inside: Mutex<Inside>,
+    inside: Mutex<SlotsState>,
     freed: tokio::sync::Notify,
 }
 
 #[derive(Debug, Default)]
-struct Inside {
+struct SlotsState {
     next: u64,
     /// The places, in order of entry.
-    places: VecDeque<Silent>,
+    slots: VecDeque<PendingHandshake>,
     by_address: HashMap<IpAddr, usize>,
 }
 
 /// A connection in the room.
 #[derive(Debug)]
-struct Silent {
+struct PendingHandshake {
     number: u64,
     since: Instant,
     address: IpAddr,
     leave: CancellationToken,
 }
 
-impl Inside {
+impl SlotsState {
     /// Closes the connection at this place, if its protected time is over.
     fn evict(&mut self, at: usize, grace: Duration) -> bool {
-        let over = self.places.get(at).is_some_and(|one| one.since.elapsed() >= grace);
-        let Some(one) = over.then(|| self.places.remove(at)).flatten() else { return false };
+        let over = self.slots.get(at).is_some_and(|one| one.since.elapsed() >= grace);
+        let Some(one) = over.then(|| self.slots.remove(at)).flatten() else { return false };
         self.left(one.address);
         one.leave.cancel();
         true
@@ -64,8 +64,8 @@ impl Inside {
 
 /// A place in the room, which is released when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
-    room: Arc<Room>,
+pub(crate) struct Slot {
+    handshake_slots: Arc<HandshakeSlots>,
     number: u64,
     leave: CancellationToken,
 }
@@ -74,7 +74,7 @@ pub(crate) struct Place {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct TooMany;
 
-impl Room {
+impl HandshakeSlots {
     pub(crate) fn new(limit: usize, per_address: usize, grace: Duration) -> Arc<Self> {
         let (inside, freed) = (Mutex::default(), tokio::sync::Notify::new());
         Arc::new(Self { limit, per_address, grace, inside, freed })
@@ -84,18 +84,18 @@ impl Room {
     /// closes it to make room.
     ///
     /// Returns whether a connection was closed.
-    pub(crate) async fn make_place(&self) -> bool {
+    pub(crate) async fn make_slot(&self) -> bool {
         loop {
             let freed = self.freed.notified();
             let wait = {
                 let mut inside = self.inside.lock();
-                if inside.places.len() < self.limit {
+                if inside.slots.len() < self.limit {
                     return false;
                 }
                 if inside.evict(0, self.grace) {
                     return true;
                 }
-                let Some(first) = inside.places.front() else { return false };
+                let Some(first) = inside.slots.front() else { return false };
                 self.grace.saturating_sub(first.since.elapsed())
             };
             tokio::select! {
@@ -115,11 +115,11 @@ impl Room {
         if from_there < self.per_address {
             return true;
         }
-        let oldest = inside.places.iter().position(|one| one.address == address);
+        let oldest = inside.slots.iter().position(|one| one.address == address);
         oldest.is_some_and(|at| inside.evict(at, self.grace.max(OWN_GRACE)))
     }
 
-    pub(crate) fn enter(self: &Arc<Self>, address: IpAddr) -> Result<Place, TooMany> {
+    pub(crate) fn enter(self: &Arc<Self>, address: IpAddr) -> Result<Slot, TooMany> {
         // A listener on `::` sees IPv4 clients as ::ffff:127.0.0.1.
         let address = address.to_canonical();
         let mut inside = self.inside.lock();
@@ -133,30 +133,30 @@ impl Room {
         let (number, leave) = (inside.next, CancellationToken::new());
         inside.next += 1;
         let since = Instant::now();
-        inside.places.push_back(Silent { number, since, address, leave: leave.clone() });
+        inside.slots.push_back(PendingHandshake { number, since, address, leave: leave.clone() });
         drop(inside);
-        Ok(Place { room: Arc::clone(self), number, leave })
+        Ok(Slot { handshake_slots: Arc::clone(self), number, leave })
     }
 }
 
-impl Place {
+impl Slot {
     /// Waits until this connection must be closed to make room.
     pub(crate) async fn must_leave(&self) {
         self.leave.cancelled().await;
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        let mut inside = self.room.inside.lock();
+        let mut inside = self.handshake_slots.inside.lock();
         // They are sorted by number, because they enter in that order.
-        if let Ok(at) = inside.places.binary_search_by_key(&self.number, |one| one.number)
-            && let Some(one) = inside.places.remove(at)
+        if let Ok(at) = inside.slots.binary_search_by_key(&self.number, |one| one.number)
+            && let Some(one) = inside.slots.remove(at)
         {
             inside.left(one.address);
         }
         drop(inside);
-        self.room.freed.notify_one();
+        self.handshake_slots.freed.notify_one();
     }
 }
 
@@ -169,23 +169,23 @@ mod tests {
 
     #[tokio::test]
     async fn the_longest_silent_makes_place() {
-        let room = Room::new(2, 1, Duration::from_millis(50));
-        let first = room.enter(HERE).unwrap();
-        let second = room.enter(HERE).unwrap();
+        let handshake_slots = HandshakeSlots::new(2, 1, Duration::from_millis(50));
+        let first = handshake_slots.enter(HERE).unwrap();
+        let second = handshake_slots.enter(HERE).unwrap();
         let began = Instant::now();
-        assert!(room.make_place().await, "someone had to leave");
+        assert!(handshake_slots.make_slot().await, "someone had to leave");
         assert!(began.elapsed() >= Duration::from_millis(50), "not before its grace was over");
         first.must_leave().await;
         assert!(!second.leave.is_cancelled());
         drop(first);
-        assert!(!room.make_place().await, "there is place now");
+        assert!(!handshake_slots.make_slot().await, "there is place now");
     }
 
     #[tokio::test]
     async fn a_place_given_back_is_used_at_once() {
-        let room = Room::new(1, 1, Duration::from_secs(3_600));
-        let only = room.enter(HERE).unwrap();
-        let (evicted, ()) = tokio::join!(room.make_place(), async {
+        let handshake_slots = HandshakeSlots::new(1, 1, Duration::from_secs(3_600));
+        let only = handshake_slots.enter(HERE).unwrap();
+        let (evicted, ()) = tokio::join!(handshake_slots.make_slot(), async {
             tokio::time::sleep(Duration::from_millis(1)).await;
             drop(only);
         });
@@ -194,33 +194,34 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_oldest_of_an_address_makes_place_for_another_of_it() {
-        let room = Room::new(10, 2, Duration::ZERO);
-        let [first, second] = [THERE; 2].map(|from| room.enter(from).unwrap());
-        assert!(!room.is_open_to(THERE), "both have just come");
+        let handshake_slots = HandshakeSlots::new(10, 2, Duration::ZERO);
+        let [first, second] = [THERE; 2].map(|from| handshake_slots.enter(from).unwrap());
+        assert!(!handshake_slots.is_open_to(THERE), "both have just come");
         tokio::time::advance(OWN_GRACE).await;
-        assert!(room.is_open_to(THERE));
+        assert!(handshake_slots.is_open_to(THERE));
         first.must_leave().await;
         assert!(!second.leave.is_cancelled());
-        let third = room.enter(THERE).unwrap();
+        let third = handshake_slots.enter(THERE).unwrap();
         drop((first, second, third));
-        let inside = room.inside.lock();
-        assert!(inside.places.is_empty() && inside.by_address.is_empty());
+        let inside = handshake_slots.inside.lock();
+        assert!(inside.slots.is_empty() && inside.by_address.is_empty());
     }
 
     #[test]
     fn one_address_cannot_fill_it() {
-        let room = Room::new(10, 1, Duration::from_secs(60));
-        let there = room.enter(THERE).unwrap();
-        assert!(!room.is_open_to(THERE) && room.is_open_to(HERE));
-        assert_eq!(room.enter(THERE).unwrap_err(), TooMany);
+        let handshake_slots = HandshakeSlots::new(10, 1, Duration::from_secs(60));
+        let there = handshake_slots.enter(THERE).unwrap();
+        assert!(!handshake_slots.is_open_to(THERE) && handshake_slots.is_open_to(HERE));
+        assert_eq!(handshake_slots.enter(THERE).unwrap_err(), TooMany);
         drop(there);
-        assert!(room.is_open_to(THERE));
-        assert!(room.enter(THERE).is_ok());
+        assert!(handshake_slots.is_open_to(THERE));
+        assert!(handshake_slots.enter(THERE).is_ok());
         let here_too = IpAddr::V6(std::net::Ipv4Addr::LOCALHOST.to_ipv6_mapped());
-        let many: Vec<_> =
-            [HERE, HERE, here_too, here_too].map(|from| room.enter(from).unwrap()).into();
+        let many: Vec<_> = [HERE, HERE, here_too, here_too]
+            .map(|from| handshake_slots.enter(from).unwrap())
+            .into();
         drop(many);
-        let inside = room.inside.lock();
-        assert!(inside.places.is_empty() && inside.by_address.is_empty());
+        let inside = handshake_slots.inside.lock();
+        assert!(inside.slots.is_empty() && inside.by_address.is_empty());
     }
 }

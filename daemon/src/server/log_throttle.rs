@@ -31,10 +31,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_line_in_ten_seconds() {
-        let seldom = LogThrottle::default();
-        assert!(seldom.now("a") && seldom.now("b"));
-        assert!(!seldom.now("a"));
+        let log_throttle = LogThrottle::default();
+        assert!(log_throttle.now("a") && log_throttle.now("b"));
+        assert!(!log_throttle.now("a"));
         tokio::time::advance(PAUSE).await;
-        assert!(seldom.now("a"));
+        assert!(log_throttle.now("a"));
     }
 }

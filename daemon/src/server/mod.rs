@@ -37,7 +37,7 @@ mod serve;
 
 pub(crate) use accept::MessageBudget;
 pub use accept::Server;
-pub(crate) use access::{Entrance, NodeAccess};
+pub(crate) use access::{Authenticator, NodeAccess};
 pub use counters::{Counters, Reading};
 pub use greeting::Identity;
 pub use handler::{Call, Caller, Handlers, NodeHandler, PeerHandler};

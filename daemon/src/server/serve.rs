@@ -6,7 +6,7 @@ use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-use dsync::api::{Answer, Head, NodeRequest, NodeResponse, ServiceRequest};
+use dsync::api::{Answer, NodeRequest, NodeResponse, RequestHeader, ServiceRequest};
 use dsync::peer::{PeerRequest, PeerResponse};
 use dsync::preamble::Plane;
 use dsync::transport::serve::Service;
@@ -36,7 +36,7 @@ impl Scope {
     }
 
     /// Refuses requests that the caller's role does not allow, and writes the audit log.
-    fn allow(&self, head: &Head, request: &impl ServiceRequest) -> Result<(), Fault> {
+    fn allow(&self, head: &RequestHeader, request: &impl ServiceRequest) -> Result<(), Fault> {
         let (has, needs) = (self.caller.admission.right, request.rules().needs);
         if has >= needs {
             // Forwarded requests were already logged by the first node.
@@ -93,9 +93,9 @@ impl Scope {
     pub(super) async fn answer<R: ServiceRequest, F: Future<Output = Answer<R::Reply>>>(
         &self,
         what: &str,
-        head: Head,
+        head: RequestHeader,
         request: R,
-        handle: impl FnOnce(Head, R) -> F,
+        handle: impl FnOnce(RequestHeader, R) -> F,
     ) -> Answer<R::Reply> {
         if let Err(fault) = self.allow(&head, &request) {
             return self.refuse(fault);

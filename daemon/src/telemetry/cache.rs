@@ -58,7 +58,7 @@ pub struct CacheMetrics {
 
 /// The counters of the cache role.
 #[derive(Debug)]
-pub struct CacheNow {
+pub struct CacheCounters {
     /// The statistics that are also available to operators.
     pub stats: CacheStats,
     /// Cache lines by state.
@@ -127,7 +127,7 @@ impl CacheMetrics {
     }
 
     /// Updates the metrics.
-    pub fn show(&self, now: &CacheNow) {
+    pub fn show(&self, now: &CacheCounters) {
         let stats = &now.stats;
         for (state, count) in &now.states {
             self.lines.get_or_create(&ByState { state: State(*state) }).set(*count);

@@ -27,7 +27,7 @@ use tokio_util::task::TaskTracker;
 
 use super::Telemetry;
 use crate::security::Security;
-use crate::server::handshake_slots::{Place, Room};
+use crate::server::handshake_slots::{HandshakeSlots, Slot};
 
 /// Maximum number of silent connections, and of active ones: half of all connections each.
 const CONNECTIONS_MAX: usize = 32;
@@ -99,8 +99,8 @@ impl HttpServer {
         let address = listener.local_addr().map_err(cannot)?;
         let listener = Limited {
             listener,
-            silent: Room::new(CONNECTIONS_MAX, PER_ADDRESS, SILENT_GRACE),
-            speaking: Room::new(CONNECTIONS_MAX, PER_ADDRESS, GRACE),
+            silent: HandshakeSlots::new(CONNECTIONS_MAX, PER_ADDRESS, SILENT_GRACE),
+            speaking: HandshakeSlots::new(CONNECTIONS_MAX, PER_ADDRESS, GRACE),
             acceptor: security.as_ref().map(|it| it.http_acceptor()),
             beginning: FuturesUnordered::new(),
         };
@@ -240,18 +240,18 @@ fn with(mut page: Page, (name, value): (HeaderName, HeaderValue)) -> Page {
 }
 
 /// A connection that is being prepared.
-type Beginning = Pin<Box<dyn Future<Output = Option<ExpiringStream>> + Send>>;
+type PendingConnection = Pin<Box<dyn Future<Output = Option<ExpiringStream>> + Send>>;
 
 /// A listener that limits the number of its connections.
 struct Limited {
     listener: TcpListener,
     /// Limit of silent connections.
-    silent: Arc<Room>,
+    silent: Arc<HandshakeSlots>,
     /// Limit of active connections.
-    speaking: Arc<Room>,
+    speaking: Arc<HandshakeSlots>,
     /// Performs TLS handshakes if clients start them.
     acceptor: Option<Acceptor>,
-    beginning: FuturesUnordered<Beginning>,
+    beginning: FuturesUnordered<PendingConnection>,
 }
 
 /// Detects how a connection starts; `None` after a timeout, or if it is closed in favour of newer
@@ -259,8 +259,8 @@ struct Limited {
 async fn begin(
     acceptor: Option<Acceptor>,
     stream: TcpStream,
-    silent: Place,
-    speaking: Arc<Room>,
+    silent: Slot,
+    speaking: Arc<HandshakeSlots>,
     from: SocketAddr,
 ) -> Option<ExpiringStream> {
     let mut first = [0];
@@ -272,16 +272,16 @@ async fn begin(
         return None;
     }
     drop(silent);
-    speaking.make_place().await;
-    let place = speaking.enter(from.ip()).ok()?;
+    speaking.make_slot().await;
+    let slot = speaking.enter(from.ip()).ok()?;
     let Some(acceptor) = acceptor else {
-        return Some(ExpiringStream::new(Box::new(stream), place));
+        return Some(ExpiringStream::new(Box::new(stream), slot));
     };
     let shaken = tokio::select! {
         shaken = tokio::time::timeout(BEGIN_MAX, acceptor.accept_either(Box::new(stream))) => shaken,
-        () = place.must_leave() => return None,
+        () = slot.must_leave() => return None,
     };
-    Some(ExpiringStream::new(shaken.ok()?.ok()?, place))
+    Some(ExpiringStream::new(shaken.ok()?.ok()?, slot))
 }
 
 impl Limited {
@@ -305,10 +305,10 @@ impl Limited {
                     if !self.silent.is_open_to(from.ip()) {
                         continue;
                     }
-                    self.silent.make_place().await;
-                    let Ok(place) = self.silent.enter(from.ip()) else { continue };
+                    self.silent.make_slot().await;
+                    let Ok(slot) = self.silent.enter(from.ip()) else { continue };
                     let (acceptor, speaking) = (self.acceptor.clone(), Arc::clone(&self.speaking));
-                    self.beginning.push(Box::pin(begin(acceptor, stream, place, speaking, from)));
+                    self.beginning.push(Box::pin(begin(acceptor, stream, slot, speaking, from)));
                 }
                 Err(error) => {
                     tracing::debug!(%error, "metrics: accept failed");
@@ -327,10 +327,10 @@ struct ExpiringStream {
 }
 
 impl ExpiringStream {
-    fn new(stream: Stream, place: Place) -> Self {
+    fn new(stream: Stream, slot: Slot) -> Self {
         let end = Box::pin(async move {
             tokio::select! {
-                () = place.must_leave() => {}
+                () = slot.must_leave() => {}
                 () = tokio::time::sleep(LIFE_MAX) => {}
             }
         });

@@ -33,7 +33,7 @@ const BYTES: usize = 512 * 1024;
 /// Maximum length of a message or a field value, in characters.
 const LONGEST: usize = 2_048;
 /// Overhead of a line or a field in bytes.
-const BESIDE: usize = 32;
+const OVERHEAD: usize = 32;
 /// The name of the tracing span of a node.
 const NODE_SPAN: &str = "node";
 
@@ -62,13 +62,13 @@ struct Rings {
 
 #[derive(Debug, Clone, Default)]
 struct Ring {
-    lines: Kept,
-    events: Kept,
+    lines: LineBuffer,
+    events: LineBuffer,
 }
 
 /// A buffer for one kind of lines.
 #[derive(Debug, Clone, Default)]
-struct Kept {
+struct LineBuffer {
     lines: VecDeque<Arc<LogLine>>,
     bytes: usize,
     /// Number of the last deleted line.
@@ -77,7 +77,7 @@ struct Kept {
 
 /// A request for lines.
 #[derive(Debug, Clone, Copy)]
-pub struct Wanted {
+pub struct LogFilter {
     /// Only lines with a higher number.
     pub after: u64,
     /// Minimum level.
@@ -94,20 +94,20 @@ impl Lines {
     ///
     /// # Cancel safety
     /// Cancel safe: no lines are removed.
-    pub async fn page(&self, node: &str, mut wanted: Wanted, until: Instant) -> LogPage {
+    pub async fn page(&self, node: &str, mut filter: LogFilter, until: Instant) -> LogPage {
         let mut news = self.shared.newest.subscribe();
         let mut missed = false;
         loop {
-            let mut page = self.shared.rings.lock().page(node, &wanted);
+            let mut page = self.shared.rings.lock().page(node, &filter);
             missed |= page.missed;
             // A number that does not exist yet comes from an earlier run, which the client must
             // learn.
-            let earlier_run = page.next < wanted.after;
+            let earlier_run = page.next < filter.after;
             if !page.lines.is_empty() || earlier_run || Instant::now() >= until {
                 page.missed = missed;
                 return page;
             }
-            wanted.after = page.next;
+            filter.after = page.next;
             // `self` contains the sender. After the timeout, check once more.
             drop(tokio::time::timeout_at(until, news.changed()).await);
         }
@@ -142,18 +142,18 @@ impl Rings {
         self.last
     }
 
-    fn page(&self, node: &str, wanted: &Wanted) -> LogPage {
+    fn page(&self, node: &str, filter: &LogFilter) -> LogPage {
         let ring = self.nodes.get(node).unwrap_or(&self.outside);
-        let kept = if wanted.events_only { &ring.events } else { &ring.lines };
-        let first = kept.lines.partition_point(|line| line.seq <= wanted.after);
-        let fitting = kept.lines.range(first..).filter(|line| line.level <= wanted.level);
-        let limit = usize::try_from(wanted.limit.clamp(1, LOGS_MAX)).unwrap_or(LINES);
+        let kept = if filter.events_only { &ring.events } else { &ring.lines };
+        let first = kept.lines.partition_point(|line| line.seq <= filter.after);
+        let fitting = kept.lines.range(first..).filter(|line| line.level <= filter.level);
+        let limit = usize::try_from(filter.limit.clamp(1, LOGS_MAX)).unwrap_or(LINES);
         let mut lines: Vec<LogLine> =
             fitting.take(limit + 1).map(|line| LogLine::clone(line)).collect();
         let more = lines.len() > limit;
         lines.truncate(limit);
         let end = lines.last().filter(|_| more).map_or(self.last, |line| line.seq);
-        LogPage { incarnation: 0, lines, next: end, missed: wanted.after < kept.gone }
+        LogPage { incarnation: 0, lines, next: end, missed: filter.after < kept.gone }
     }
 }
 
@@ -166,7 +166,7 @@ impl Ring {
     }
 }
 
-impl Kept {
+impl LineBuffer {
     fn push(&mut self, line: &Arc<LogLine>, most: usize) {
         self.lines.push_back(Arc::clone(line));
         self.bytes += size(line);
@@ -180,8 +180,8 @@ impl Kept {
 
 /// Maximum size of a line in a reply.
 fn size(line: &LogLine) -> usize {
-    let fields = line.fields.iter().map(|(name, value)| name.len() + value.len() + BESIDE);
-    line.target.len() + line.message.len() + BESIDE + fields.sum::<usize>()
+    let fields = line.fields.iter().map(|(name, value)| name.len() + value.len() + OVERHEAD);
+    line.target.len() + line.message.len() + OVERHEAD + fields.sum::<usize>()
 }
 
 /// The node of a span.
@@ -239,8 +239,8 @@ mod tests {
 
     use super::*;
 
-    const ALL: Wanted =
-        Wanted { after: 0, level: LogLevel::Trace, events_only: false, limit: LOGS_MAX };
+    const ALL: LogFilter =
+        LogFilter { after: 0, level: LogLevel::Trace, events_only: false, limit: LOGS_MAX };
 
     fn line(level: LogLevel, message: &str, event: Option<&str>) -> LogLine {
         let fields = event.map(|name| ("event".to_owned(), name.to_owned()));
@@ -267,18 +267,18 @@ mod tests {
         rings.push(None, line(LogLevel::Info, "after", None));
         assert_eq!(texts(&rings.page("a", &ALL)), ["before", "of a", "after"]);
         assert_eq!(texts(&rings.page("b", &ALL)), ["before", "of b", "after"]);
-        assert_eq!(texts(&rings.page("b", &Wanted { after: 3, ..ALL })), ["after"]);
+        assert_eq!(texts(&rings.page("b", &LogFilter { after: 3, ..ALL })), ["after"]);
         for (node, message) in [("a", "names a"), ("elsewhere", "names another")] {
             let fields = vec![("node".to_owned(), node.to_owned())];
             rings.push(None, LogLine { fields, ..line(LogLevel::Debug, message, None) });
         }
-        let last = Wanted { after: 4, ..ALL };
+        let last = LogFilter { after: 4, ..ALL };
         assert_eq!(texts(&rings.page("a", &last)), ["names a", "names another"]);
         assert_eq!(texts(&rings.page("b", &last)), ["names another"]);
-        let bad = Wanted { level: LogLevel::Warn, ..ALL };
+        let bad = LogFilter { level: LogLevel::Warn, ..ALL };
         assert_eq!(texts(&rings.page("b", &bad)), ["of b"]);
         assert!(rings.page("a", &bad).lines.is_empty());
-        let events = Wanted { events_only: true, ..ALL };
+        let events = LogFilter { events_only: true, ..ALL };
         assert_eq!(texts(&rings.page("b", &events)), ["of b"]);
     }
 
@@ -288,9 +288,9 @@ mod tests {
         for number in 1..=5 {
             rings.push(None, line(LogLevel::Info, &number.to_string(), None));
         }
-        let first = rings.page("a", &Wanted { limit: 3, ..ALL });
+        let first = rings.page("a", &LogFilter { limit: 3, ..ALL });
         assert_eq!((texts(&first), first.next, first.missed), (vec!["1", "2", "3"], 3, false));
-        let rest = rings.page("a", &Wanted { after: first.next, limit: 3, ..ALL });
+        let rest = rings.page("a", &LogFilter { after: first.next, limit: 3, ..ALL });
         assert_eq!((texts(&rest), rest.next), (vec!["4", "5"], 5));
     }
 
@@ -303,8 +303,8 @@ mod tests {
         }
         let page = rings.page("a", &ALL);
         assert_eq!((page.lines.len(), page.missed), (LINES, true));
-        assert!(!rings.page("a", &Wanted { after: page.next, ..ALL }).missed);
-        let events = Wanted { events_only: true, ..ALL };
+        assert!(!rings.page("a", &LogFilter { after: page.next, ..ALL }).missed);
+        let events = LogFilter { events_only: true, ..ALL };
         assert_eq!(texts(&rings.page("a", &events)), ["an event"], "noise drives out no event");
     }
 
@@ -333,12 +333,12 @@ mod tests {
         writes.push(Some("a"), line(LogLevel::Info, "mine", None));
         assert_eq!(texts(&waiting.await.unwrap()), ["mine"]);
         assert!(Instant::now() < until);
-        let nothing = lines.page("a", Wanted { after: 2, ..ALL }, until).await;
+        let nothing = lines.page("a", LogFilter { after: 2, ..ALL }, until).await;
         assert_eq!((nothing.lines.len(), nothing.next), (0, 2));
         assert!(Instant::now() >= until);
         // Of an earlier run of the process: that is told at once.
         let late = until + Duration::from_secs(60);
-        assert_eq!(lines.page("a", Wanted { after: 99, ..ALL }, late).await.next, 2);
+        assert_eq!(lines.page("a", LogFilter { after: 99, ..ALL }, late).await.next, 2);
         assert!(Instant::now() < late);
     }
 }

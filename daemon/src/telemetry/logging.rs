@@ -113,7 +113,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::telemetry::Wanted;
+    use crate::telemetry::LogFilter;
 
     /// What a subscriber with these settings writes while `events` runs, and what it keeps.
     fn logged(settings: &[(&str, &str)], events: impl FnOnce()) -> (String, Recent) {
@@ -235,7 +235,7 @@ mod tests {
                 tracing::warn!(event = %"x", term = 7, "refused {HOSTILE}");
             });
         });
-        let all = Wanted { after: 0, level: LogLevel::Trace, events_only: false, limit: 10 };
+        let all = LogFilter { after: 0, level: LogLevel::Trace, events_only: false, limit: 10 };
         let page = async |node| recent.lines().page(node, all, Instant::now()).await;
         let lines = page("a").await.lines;
         let of_a = &lines[1];

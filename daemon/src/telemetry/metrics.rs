@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use dsync_core::lock::{Applied, EventKind, MAX_HOLD, Outcome as Decided};
-use dsync_core::queue::Happened;
+use dsync_core::queue::JobEventCounts;
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -327,12 +327,12 @@ impl Metrics {
     }
 
     /// Counts the job events that a store reported.
-    pub fn happened(&self, happened: &Happened) {
+    pub fn happened(&self, events: &JobEventCounts) {
         for (event, count) in [
-            (JobEvent::Acked, happened.acked),
-            (JobEvent::Expired, happened.expired),
-            (JobEvent::Dead, happened.died),
-            (JobEvent::Outlived, happened.outlived),
+            (JobEvent::Acked, events.acked),
+            (JobEvent::Expired, events.expired),
+            (JobEvent::Dead, events.died),
+            (JobEvent::Outlived, events.outlived),
         ] {
             if count > 0 {
                 self.jobs.get_or_create(&ByJobEvent { event }).inc_by(count);

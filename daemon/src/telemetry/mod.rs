@@ -15,13 +15,13 @@ mod recent;
 
 use std::sync::Arc;
 
-pub use cache::{CacheMetrics, CacheNow};
+pub use cache::{CacheCounters, CacheMetrics};
 pub use http::{CannotListen, HttpServer};
 pub use labels::{CacheRead, CallTo, State};
 pub use labels::{
     ElectionReason, Expired, HeldBack, JobEvent, Outcome, Plane, RaftState, RequestKind, TurnedAway,
 };
-pub use lines::{Lines, Wanted};
+pub use lines::{Lines, LogFilter};
 pub use logging::{ADMIN, CannotLog, init};
 pub use metrics::Metrics;
 pub use readiness::Readiness;

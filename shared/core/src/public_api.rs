@@ -4,7 +4,9 @@
 //! are internal to this repository and may change.
 
 pub use crate::access::{Member, Right};
-pub use crate::doctor::{DialClass as Class, RedisClass, RedisSeen};
+/// The former name of [`RedisObservation`].
+pub use crate::doctor::RedisObservation as RedisSeen;
+pub use crate::doctor::{DialClass as Class, RedisClass, RedisObservation};
 pub use crate::fault::{Code, Effect, Fault};
 pub use crate::format::{Format, Member as Upgrading, Upgrade};
 pub use crate::name::Name;
@@ -12,17 +14,24 @@ pub use crate::node::{ClusterId, DirectoryEntry, RaftId, Role};
 
 /// Locks.
 pub mod lock {
+    /// The former name of [`GrantStatus`].
+    pub use crate::lock::GrantStatus as Holding;
+    /// The former name of [`LockSpec`].
+    pub use crate::lock::LockSpec as Want;
     pub use crate::lock::{
-        Command, CycleStep, Delay, Event, EventKind, Grant, Holder, Holding, LockView, Lookup,
-        Mode, Outcome, Policy, Request, RequestKey, SessionId, SessionView, Token, Waiter, Want,
+        Command, CycleStep, Delay, Event, EventKind, Grant, GrantStatus, Holder, LockSpec,
+        LockView, Lookup, Mode, Outcome, Policy, Request, RequestKey, SessionId, SessionView,
+        Token, Waiter,
     };
 }
 
 /// Job queues.
 pub mod queue {
+    /// The former name of [`QueryResult`].
+    pub use crate::queue::QueryResult as Seen;
     pub use crate::queue::{
         Backoff, Command, Delivery, JobId, JobView, Limits, NewJob, Outcome, Overflow, Popped,
-        Pushed, Query, Receipt, Seen, Settled, State, Stats, Totals,
+        Pushed, Query, QueryResult, Receipt, Settled, State, Stats, Totals,
     };
 }
 

@@ -13,12 +13,12 @@ type Block<K, V> = VecDeque<(K, V)>;
 
 /// The map: its keys in order, cut into blocks of which none is empty.
 #[derive(Clone)]
-pub(crate) struct Ranked<K, V> {
+pub(crate) struct RankMap<K, V> {
     blocks: VecDeque<Block<K, V>>,
     len: usize,
 }
 
-impl<K, V> Ranked<K, V> {
+impl<K, V> RankMap<K, V> {
     /// Number of keys.
     pub(crate) fn len(&self) -> usize {
         self.len
@@ -79,7 +79,7 @@ impl<K, V> Ranked<K, V> {
     }
 }
 
-impl<K: Ord, V> Ranked<K, V> {
+impl<K: Ord, V> RankMap<K, V> {
     /// The block that the key belongs to, and its place there: where it is, or would be.
     fn find(&self, key: &K) -> (usize, Result<usize, usize>) {
         let begins = |block: &Block<K, V>| block.front().is_some_and(|(first, _)| first <= key);
@@ -167,22 +167,22 @@ fn pair<K, V>((key, value): &(K, V)) -> (&K, &V) {
     (key, value)
 }
 
-impl<K, V> Default for Ranked<K, V> {
+impl<K, V> Default for RankMap<K, V> {
     fn default() -> Self {
         Self { blocks: VecDeque::new(), len: 0 }
     }
 }
 
 /// Wherever they are cut.
-impl<K: PartialEq, V: PartialEq> PartialEq for Ranked<K, V> {
+impl<K: PartialEq, V: PartialEq> PartialEq for RankMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }
 }
 
-impl<K: Eq, V: Eq> Eq for Ranked<K, V> {}
+impl<K: Eq, V: Eq> Eq for RankMap<K, V> {}
 
-impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for Ranked<K, V> {
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for RankMap<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }
@@ -195,14 +195,14 @@ mod tests {
     use super::*;
 
     /// What is looked at to find a place: all blocks, and one of them.
-    fn steps(map: &Ranked<u64, u64>) -> usize {
+    fn steps(map: &RankMap<u64, u64>) -> usize {
         assert!(map.blocks.iter().all(|block| (1..=BLOCK).contains(&block.len())));
         map.blocks.len() + BLOCK
     }
 
     #[test]
     fn it_is_a_map_and_knows_the_rank_of_each_key() {
-        let (mut map, mut plain) = (Ranked::default(), BTreeMap::new());
+        let (mut map, mut plain) = (RankMap::default(), BTreeMap::new());
         let mut random = 7_u64;
         for step in 0..60_000_u64 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -228,8 +228,8 @@ mod tests {
                 assert!(map.ranks_from(skip).eq(plain.iter().skip(skip)));
             }
         }
-        let same: Ranked<u64, u64> = {
-            let mut other = Ranked::default();
+        let same: RankMap<u64, u64> = {
+            let mut other = RankMap::default();
             for (key, value) in &plain {
                 other.insert(*key, *value);
             }
@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn a_place_far_behind_is_found_in_few_steps() {
         const KEYS: u64 = 300_000;
-        let mut map = Ranked::default();
+        let mut map = RankMap::default();
         (0..KEYS).for_each(|key| map.insert(key, key));
         (1..=KEYS).for_each(|key| map.insert(u64::MAX - key, key));
         assert!(steps(&map) < 2_500, "{}", steps(&map));

@@ -10,7 +10,7 @@ use std::marker::PhantomData;
 
 /// A limit with a normal value.
 #[derive(Debug)]
-pub struct Bound {
+pub struct TunableLimit {
     name: &'static str,
     least: usize,
     usual: usize,
@@ -21,7 +21,7 @@ thread_local! {
     static SEED: Cell<u64> = const { Cell::new(0) };
 }
 
-impl Bound {
+impl TunableLimit {
     /// A limit that can have any value from `least` on.
     pub const fn new(name: &'static str, least: usize, usual: usize) -> Self {
         Self { name, least, usual }
@@ -51,19 +51,19 @@ impl Bound {
 
 /// Derives all limits on this thread from a seed, until the returned guard is dropped.
 #[must_use]
-pub fn draw(seed: u64) -> Drawn {
+pub fn draw(seed: u64) -> LimitOverride {
     let before = SEED.replace(seed.max(1));
-    Drawn { before, on_this_thread: PhantomData }
+    LimitOverride { before, on_this_thread: PhantomData }
 }
 
 /// Keeps the derived limits active; dropping it restores the normal values.
 #[derive(Debug)]
-pub struct Drawn {
+pub struct LimitOverride {
     before: u64,
     on_this_thread: PhantomData<*const ()>,
 }
 
-impl Drop for Drawn {
+impl Drop for LimitOverride {
     fn drop(&mut self) {
         SEED.set(self.before);
     }
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn a_seed_draws_small_limits_and_gives_them_back() {
-        let bound = Bound::new("test", 2, 1_000);
+        let bound = TunableLimit::new("test", 2, 1_000);
         let drawn: Vec<usize> = (1..200)
             .map(|seed| {
                 let _drawn = draw(seed);

@@ -10,13 +10,13 @@ const MARGIN: Duration = Duration::from_secs(2);
 
 /// What is unknown about a command. Times are relative to its first attempt.
 #[derive(Debug)]
-pub struct Doubt {
+pub struct UnknownOutcome {
     known_for: Duration,
     /// The first attempt that may have been executed: its time and its error.
     first: Option<(Duration, Fault)>,
 }
 
-impl Doubt {
+impl UnknownOutcome {
     /// For a command whose answer is kept for at least this long after it was executed.
     pub const fn new(known_for: Duration) -> Self {
         Self { known_for: known_for.saturating_sub(MARGIN), first: None }
@@ -64,7 +64,7 @@ mod tests {
     fn what_may_have_been_done_is_repeated_while_its_answer_is_known() {
         let (unknown, away) = (Fault::unknown("no answer"), Fault::unavailable("it is away"));
         let at = Duration::from_secs;
-        let mut doubt = Doubt::new(at(5) + MARGIN);
+        let mut doubt = UnknownOutcome::new(at(5) + MARGIN);
         doubt.add(at(1), &away);
         assert!(doubt.may_repeat(at(100)), "nothing was done");
         doubt.add(at(100), &unknown);
@@ -72,7 +72,7 @@ mod tests {
         assert!(doubt.may_repeat(at(104)) && !doubt.may_repeat(at(105)));
         assert_eq!([103, 200].map(|wanted| doubt.deadline(at(wanted))), [at(103), at(105)]);
         assert_eq!(doubt.worst(away), unknown, "it may have been done");
-        let mut never = Doubt::new(Duration::ZERO);
+        let mut never = UnknownOutcome::new(Duration::ZERO);
         never.add(at(1), &unknown);
         assert!(!never.may_repeat(at(1)));
     }

@@ -5,8 +5,8 @@
 use dsync_core::Fault;
 use dsync_core::format::Upgrade;
 use dsync_core::lock::{
-    CycleStep, Event, Holder, Holding, LockView, Lookup, Outcome, Request, RequestKey, SessionId,
-    SessionView, Token,
+    CycleStep, Event, GrantStatus, Holder, LockView, Lookup, Outcome, Request, RequestKey,
+    SessionId, SessionView, Token,
 };
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DirectoryEntry, RaftId, Role};
@@ -20,32 +20,32 @@ mod request;
 mod request_rules;
 
 pub use cache::{
-    CacheReply, CacheRequest, CacheStats, Changed, Got, INVALIDATION_KNOWN, Inspected, KEYS_MAX,
-    LineView, LostKey, Source, ViewMember, ViewReport,
+    CacheReply, CacheRequest, CacheStats, Changed, GetResult, INVALIDATION_KNOWN, Inspected,
+    KEYS_MAX, LineView, LostKey, Source, ViewMember, ViewReport,
 };
 pub use logs::{LOGS_MAX, LOGS_WAIT_MAX_MS, LogLevel, LogLine, LogPage};
-pub use node_environment::Surroundings;
+pub use node_environment::NodeEnvironment;
 pub use queue::{
     ACK_WAIT, Durability, POP_WAIT_MAX_MS, QueueReply, QueueRequest, Ring, RingMember,
 };
-pub use request::{Affinity, Repetition, Rules, ServiceRequest};
+pub use request::{Affinity, Idempotency, Rules, ServiceRequest};
 
 /// Requests of clients.
 #[tarpc::service]
 pub trait Node {
     /// Locks. Any node accepts the request, and forwards it if it cannot serve it.
-    async fn lock(head: Head, request: LockRequest) -> Answer<LockReply>;
+    async fn lock(head: RequestHeader, request: LockRequest) -> Answer<LockReply>;
     /// Nodes, Raft and membership.
-    async fn admin(head: Head, request: AdminRequest) -> Answer<AdminReply>;
+    async fn admin(head: RequestHeader, request: AdminRequest) -> Answer<AdminReply>;
     /// Job queues. Any node accepts the request, and forwards it if it cannot serve it.
-    async fn queue(head: Head, request: QueueRequest) -> Answer<QueueReply>;
+    async fn queue(head: RequestHeader, request: QueueRequest) -> Answer<QueueReply>;
     /// The coherent cache. Any node accepts the request; nodes of other roles forward it.
-    async fn cache(head: Head, request: CacheRequest) -> Answer<CacheReply>;
+    async fn cache(head: RequestHeader, request: CacheRequest) -> Answer<CacheReply>;
 }
 
 /// The header of every request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Head {
+pub struct RequestHeader {
     /// Identifies the request, also in the logs of all nodes that it passes.
     pub request_id: u128,
     /// How often it was forwarded. Nodes refuse more than [`HOPS_MAX`].
@@ -132,7 +132,7 @@ pub enum LockRequest {
         /// The grant's token.
         token: Token,
         /// The state that the client knows.
-        known: Holding,
+        known: GrantStatus,
         /// Maximum wait (up to 5 s).
         wait_ms: u64,
     },
@@ -184,8 +184,8 @@ pub enum LockReply {
         /// Events are missing, before these or from the last entry: start again with a listing.
         gap: bool,
     },
-    /// Reply to `Holding`.
-    Holding(Holding),
+    /// Reply to `GrantStatus`.
+    Holding(GrantStatus),
 }
 
 /// Requests about nodes.
@@ -286,8 +286,8 @@ pub enum AdminReply {
     },
     /// Reply to `DialCheck`.
     Dial(DialReport),
-    /// Reply to `Surroundings`.
-    Surroundings(Box<Surroundings>),
+    /// Reply to `NodeEnvironment`.
+    Surroundings(Box<NodeEnvironment>),
     /// Reply to `Logs`.
     Logs(LogPage),
     /// Reply to `Formats` and `FinishUpgrade`.

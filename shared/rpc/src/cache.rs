@@ -50,7 +50,9 @@ mod inspect;
 mod set;
 
 pub use crate::api::{CacheStats, Inspected, LineView, LostKey, Source, ViewMember, ViewReport};
-pub use answer::{Changed, Deleted, Page, Read, Sum};
+/// The former name of [`IncrementResult`].
+pub use answer::IncrementResult as Sum;
+pub use answer::{Changed, Deleted, IncrementResult, Page, Read};
 pub use client::CacheClient;
 pub use dsync_core::public_api::cache::{
     Bytes, Key, KeyView, Selector, Size, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX,

@@ -20,12 +20,12 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use crate::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
-    QueueReply, QueueRequest, ServiceRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, RequestHeader, ServiceRequest,
 };
 use crate::connection::CallError;
 use crate::net::Net;
-use crate::preamble::{Hail, Plane};
+use crate::preamble::{ClientHello, Plane};
 
 mod connect;
 mod link;
@@ -33,7 +33,7 @@ mod retry;
 mod route;
 
 pub use connect::{endpoint, endpoints};
-use retry::{CallInProgress, Failed, Verdict, no_endpoints};
+use retry::{AttemptError, CallInProgress, Verdict, no_endpoints};
 use route::Routes;
 
 /// Timeout of a call without one.
@@ -142,7 +142,7 @@ impl Client {
     }
 
     /// Its greeting, for [`NodeConnection::open`](crate::NodeConnection::open).
-    pub fn hail(&self) -> &Hail {
+    pub fn hail(&self) -> &ClientHello {
         &self.routes.hail
     }
 
@@ -224,7 +224,7 @@ impl Client {
     /// Like [`Self::lock`].
     pub fn hand_on_lock(
         &self,
-        head: Head,
+        head: RequestHeader,
         request: LockRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<LockReply>, Fault>> {
@@ -240,7 +240,7 @@ impl Client {
     /// Like [`Self::lock`].
     pub fn hand_on_admin(
         &self,
-        head: Head,
+        head: RequestHeader,
         request: AdminRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<AdminReply>, Fault>> {
@@ -256,7 +256,7 @@ impl Client {
     /// Like [`Self::lock`].
     pub fn hand_on_queue(
         &self,
-        head: Head,
+        head: RequestHeader,
         request: QueueRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<QueueReply>, Fault>> {
@@ -265,7 +265,7 @@ impl Client {
 
     fn hand_on_cache(
         &self,
-        head: Head,
+        head: RequestHeader,
         request: CacheRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<CacheReply>, Fault>> {
@@ -276,13 +276,13 @@ impl Client {
     async fn run<R: ServiceRequest>(
         &self,
         request: R,
-        head: Head,
+        head: RequestHeader,
         timeout: Duration,
     ) -> Result<Answer<R::Reply>, Fault> {
         let mut trip = CallInProgress::new(self, &request, head, timeout);
         loop {
             if self.fail_fast
-                && let Err(errors) = trip.meet().await
+                && let Err(errors) = trip.connect_any().await
             {
                 for error in errors {
                     trip.note(error);
@@ -296,10 +296,10 @@ impl Client {
                 return Err(no_endpoints());
             };
             let failed = match trip.attempt(&link, &request).await {
-                Ok(answer) => match trip.judge(answer) {
+                Ok(answer) => match trip.classify(answer) {
                     Verdict::Final(answer) => return Ok(answer),
                     Verdict::Again(answer) => {
-                        self.routes.disappointed(&link);
+                        self.routes.mark_failed(&link);
                         if !trip.pause().await {
                             return Ok(trip.mark_uncertain(answer));
                         }
@@ -308,22 +308,22 @@ impl Client {
                 },
                 Err(failed) => failed,
             };
-            self.routes.disappointed(&link);
+            self.routes.mark_failed(&link);
             match failed {
-                Failed::Connect(error) => trip.note(error),
-                Failed::Call(CallError::NotSent) => {}
-                Failed::Call(CallError::TooLarge(why)) => {
+                AttemptError::Connect(error) => trip.note(error),
+                AttemptError::Call(CallError::NotSent) => {}
+                AttemptError::Call(CallError::TooLarge(why)) => {
                     return Err(Fault::new(Code::LimitReached, why)
                         .hint("send less at once: a shorter text or a smaller part"));
                 }
-                Failed::Call(CallError::Unreadable(why)) => {
+                AttemptError::Call(CallError::Unreadable(why)) => {
                     return Err(Fault::new(
                         Code::Incompatible,
                         format!("{}: {why}", link.address()),
                     )
                     .hint("the node runs another version: upgrade the older of the two"));
                 }
-                Failed::Call(error @ (CallError::Lost(_) | CallError::TimedOut(_))) => {
+                AttemptError::Call(error @ (CallError::Lost(_) | CallError::TimedOut(_))) => {
                     trip.no_reply(&link, &error);
                 }
             }
@@ -334,7 +334,7 @@ impl Client {
     }
 }
 
-fn head(options: &CallOptions) -> Head {
+fn head(options: &CallOptions) -> RequestHeader {
     let request_id = if options.request_id == 0 { rand::random() } else { options.request_id };
-    Head { request_id, hops: 0, target: options.target.clone() }
+    RequestHeader { request_id, hops: 0, target: options.target.clone() }
 }

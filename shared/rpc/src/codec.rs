@@ -110,7 +110,7 @@ pub struct ClientCodec<Req, Resp> {
 pub struct ServerCodec<Req, Resp> {
     frame_max: usize,
     /// True if the current long message was already reported.
-    told: bool,
+    reported: bool,
     kinds: PhantomData<fn(Req) -> Resp>,
 }
 
@@ -124,7 +124,7 @@ impl<Req, Resp> ClientCodec<Req, Resp> {
 impl<Req, Resp> ServerCodec<Req, Resp> {
     /// Creates a codec with this maximum frame size.
     pub const fn new(frame_max: usize) -> Self {
-        Self { frame_max, told: false, kinds: PhantomData }
+        Self { frame_max, reported: false, kinds: PhantomData }
     }
 }
 
@@ -180,11 +180,11 @@ impl<Req: DeserializeOwned, Resp> Decoder for ServerCodec<Req, Resp> {
     type Error = io::Error;
     fn decode(&mut self, from: &mut BytesMut) -> io::Result<Option<Self::Item>> {
         let Some(frame) = frame(from, self.frame_max)? else {
-            let long = length(from).filter(|length| *length > LONG && !self.told);
-            self.told |= long.is_some();
+            let long = length(from).filter(|length| *length > LONG && !self.reported);
+            self.reported |= long.is_some();
             return Ok(long.map(|length| Inbound::Long(HEADER + length - from.len())));
         };
-        self.told = false;
+        self.reported = false;
         let decoded = body(from, &frame).and_then(request);
         from.advance(HEADER + frame.length);
         decoded.map(Some)
@@ -194,7 +194,7 @@ impl<Req: DeserializeOwned, Resp> Decoder for ServerCodec<Req, Resp> {
 /// Size of the length field.
 const LENGTH: usize = 4;
 /// Initial capacity for a frame.
-const ROOM: usize = 8 * 1024;
+const INITIAL_CAPACITY: usize = 8 * 1024;
 /// Size of the header: length and checksum.
 const HEADER: usize = LENGTH + 4;
 
@@ -226,7 +226,7 @@ fn frame(from: &mut BytesMut, max: usize) -> io::Result<Option<Frame>> {
         Some(checksum) if from.len() >= HEADER + length => Ok(Some(Frame { length, checksum })),
         _ => {
             // The announced length may be wrong, so the buffer grows only with the received data.
-            from.reserve((HEADER + length - from.len()).min(from.len().max(ROOM)));
+            from.reserve((HEADER + length - from.len()).min(from.len().max(INITIAL_CAPACITY)));
             Ok(None)
         }
     }

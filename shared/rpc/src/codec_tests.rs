@@ -3,7 +3,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::api::{AdminRequest, Head, LockReply, NodeRequest};
+use crate::api::{AdminRequest, LockReply, NodeRequest, RequestHeader};
 
 type Server = ServerCodec<NodeRequest, NodeResponse>;
 type Client = ClientCodec<NodeRequest, NodeResponse>;
@@ -27,7 +27,8 @@ fn request_bytes(seconds: u64, nanos: u32, message: &[u8]) -> BytesMut {
 }
 
 fn ping() -> Vec<u8> {
-    let message = NodeRequest::Admin { head: Head::default(), request: AdminRequest::Ping };
+    let message =
+        NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping };
     postcard::to_stdvec(&message).unwrap()
 }
 
@@ -207,7 +208,7 @@ fn a_reply_that_is_too_large_becomes_a_fault() {
 
 #[test]
 fn a_request_that_is_too_large_leaves_the_buffer_alone() {
-    let head = Head { target: Some("x".repeat(200)), ..Head::default() };
+    let head = RequestHeader { target: Some("x".repeat(200)), ..RequestHeader::default() };
     let message = NodeRequest::Admin { head, request: AdminRequest::Ping };
     let request = tarpc::Request { context: tarpc::context::current(), id: 1, message };
     let mut bytes = BytesMut::from(&b"before"[..]);

@@ -20,18 +20,18 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
-    NodeClient, QueueReply, QueueRequest, ServiceRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, NodeClient,
+    QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use crate::codec::{ClientCodec, FRAME_MAX_CLIENT, FRAME_MAX_PEER};
 use crate::dial::{ConnectError, Greeted, dial, whole_ms};
 use crate::net::Net;
 use crate::peer::{
-    CacheAnswer, CacheCall, CacheFrom, Destination, LastWords, PeerClient, PeerRequest,
-    PeerResponse, RaftCall, RaftReply, WITH_STANDING,
+    CacheAnswer, CacheCall, CacheSender, Destination, PeerClient, PeerRequest, PeerResponse,
+    RaftCall, RaftReply, ShutdownReason, WITH_STANDING,
 };
-use crate::preamble::{Greeting, Hail, Plane};
-use crate::transport::{Pace, Transport, Turns};
+use crate::preamble::{ClientHello, Greeting, Plane};
+use crate::transport::{PollCount, StallTimeouts, Transport};
 
 /// Maximum number of requests in flight on a client connection; further ones wait.
 pub const IN_FLIGHT_CLIENT: usize = 128;
@@ -187,13 +187,13 @@ impl NodeConnection {
     pub fn open<'a>(
         net: &'a Net,
         address: &'a str,
-        hail: &'a Hail,
+        client_hello: &'a ClientHello,
         limit: Duration,
     ) -> BoxFuture<'a, Result<Self, ConnectError>> {
         // Boxed here, it is compiled here alone, and not in every crate that awaits it.
         let opening = async move {
-            let greeted = dial(net, address, hail, limit).await?;
-            Ok(start(address, greeted, hail.plane, NodeClient::new))
+            let greeted = dial(net, address, client_hello, limit).await?;
+            Ok(start(address, greeted, client_hello.plane, NodeClient::new))
         };
         opening.boxed()
     }
@@ -209,7 +209,7 @@ impl NodeConnection {
     #[doc(hidden)]
     pub async fn send<R: ServiceRequest>(
         &self,
-        head: Head,
+        head: RequestHeader,
         request: R,
         limit: Duration,
     ) -> Result<Answer<R::Reply>, CallError> {
@@ -232,7 +232,7 @@ impl NodeConnection {
     /// Dropping the future cancels the request at the node, but it may have been executed.
     pub async fn lock(
         &self,
-        head: Head,
+        head: RequestHeader,
         request: LockRequest,
         limit: Duration,
     ) -> Result<Answer<LockReply>, CallError> {
@@ -249,7 +249,7 @@ impl NodeConnection {
     /// Like [`Self::lock`].
     pub async fn admin(
         &self,
-        head: Head,
+        head: RequestHeader,
         request: AdminRequest,
         limit: Duration,
     ) -> Result<Answer<AdminReply>, CallError> {
@@ -265,7 +265,7 @@ impl NodeConnection {
     /// Like [`Self::lock`].
     pub async fn queue(
         &self,
-        head: Head,
+        head: RequestHeader,
         request: QueueRequest,
         limit: Duration,
     ) -> Result<Answer<QueueReply>, CallError> {
@@ -281,7 +281,7 @@ impl NodeConnection {
     /// Like [`Self::lock`].
     pub async fn cache(
         &self,
-        head: Head,
+        head: RequestHeader,
         request: CacheRequest,
         limit: Duration,
     ) -> Result<Answer<CacheReply>, CallError> {
@@ -300,13 +300,13 @@ impl PeerConnection {
     pub fn open<'a>(
         net: &'a Net,
         address: &'a str,
-        hail: &'a Hail,
+        client_hello: &'a ClientHello,
         limit: Duration,
     ) -> BoxFuture<'a, Result<Self, ConnectError>> {
         // Boxed here, it is compiled here alone, and not in every crate that awaits it.
         let opening = async move {
-            let greeted = dial(net, address, hail, limit).await?;
-            Ok(start(address, greeted, hail.plane, PeerClient::new))
+            let greeted = dial(net, address, client_hello, limit).await?;
+            Ok(start(address, greeted, client_hello.plane, PeerClient::new))
         };
         opening.boxed()
     }
@@ -364,7 +364,7 @@ impl PeerConnection {
     #[doc(hidden)]
     pub async fn cache(
         &self,
-        from: CacheFrom,
+        from: CacheSender,
         call: CacheCall,
         limit: Duration,
     ) -> Result<Result<CacheAnswer, Fault>, CallError> {
@@ -382,7 +382,7 @@ impl PeerConnection {
     #[doc(hidden)]
     pub async fn ends(
         &self,
-        words: LastWords,
+        words: ShutdownReason,
         limit: Duration,
     ) -> Result<Result<(), Fault>, CallError> {
         if self.format() < WITH_STANDING {
@@ -414,10 +414,10 @@ where
         Plane::Client => (FRAME_MAX_CLIENT, IN_FLIGHT_CLIENT),
         Plane::Peer | Plane::Bulk | Plane::Forward => (FRAME_MAX_PEER, IN_FLIGHT_PEER),
     };
-    let turns = Turns::default();
+    let turns = PollCount::default();
     let codec = ClientCodec::new(frame_max);
     let Greeted { stream, leftover, greeting, format } = greeted;
-    let wire = Transport::new(stream, leftover, codec, Pace::default(), turns.clone());
+    let wire = Transport::new(stream, leftover, codec, StallTimeouts::default(), turns.clone());
     let mut config = Config::default();
     config.max_in_flight_requests = in_flight;
     config.pending_request_buffer = in_flight;

@@ -15,9 +15,9 @@ use crate::greet::{Line, read_line};
 pub use crate::net::absolute::with_absolute_names;
 pub use crate::net::resolver::{Query, Resolver};
 use crate::net::{NameError, Net, Stream, split_address};
-use crate::preamble::{Greeting, Hail, Malformed, PROTO, format_of, parse_reply};
+use crate::preamble::{ClientHello, Greeting, Malformed, PROTO, format_of, parse_reply};
 use crate::protocol_sniff::{Protocol, server_protocol};
-use crate::secure::{NoHandshake, Trouble, member_of};
+use crate::secure::{NoHandshake, TlsError, member_of};
 
 /// A failed connection attempt. No request was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -62,9 +62,9 @@ pub(crate) fn whole_ms(time: Duration) -> String {
 ///
 /// # Cancel safety
 /// Cancel safe.
-pub async fn check(net: &Net, address: &str, hail: &Hail, limit: Duration) -> DialReport {
+pub async fn check(net: &Net, address: &str, hello: &ClientHello, limit: Duration) -> DialReport {
     let started = Instant::now();
-    let mut report = match dial(net, address, hail, limit).await {
+    let mut report = match dial(net, address, hello, limit).await {
         Ok(Greeted { greeting, .. }) => DialReport {
             class: Class::Ok.as_str().to_owned(),
             detail: format!("{} node {}, version {}", greeting.role, greeting.id, greeting.version),
@@ -94,16 +94,16 @@ pub(crate) struct Greeted {
 }
 
 /// A failure: its kind, details and the node.
-type Failed = (Class, String, Option<String>);
+type DialError = (Class, String, Option<String>);
 
 pub(crate) async fn dial(
     net: &Net,
     address: &str,
-    hail: &Hail,
+    hello: &ClientHello,
     limit: Duration,
 ) -> Result<Greeted, ConnectError> {
     let started = Instant::now();
-    try_dial(net, address, hail, limit).await.map_err(|(class, detail, node)| ConnectError {
+    try_dial(net, address, hello, limit).await.map_err(|(class, detail, node)| ConnectError {
         address: address.to_owned(),
         class,
         detail,
@@ -115,18 +115,19 @@ pub(crate) async fn dial(
 async fn try_dial(
     net: &Net,
     address: &str,
-    hail: &Hail,
+    hello: &ClientHello,
     limit: Duration,
-) -> Result<Greeted, Failed> {
+) -> Result<Greeted, DialError> {
     let started = Instant::now();
-    let shown = hail.auth.clone().or_else(|| Some(net.token()?.expose().to_owned()));
-    let line = Hail { auth: shown, ..hail.clone() };
+    let shown = hello.auth.clone().or_else(|| Some(net.token()?.expose().to_owned()));
+    let line = ClientHello { auth: shown, ..hello.clone() };
     let line = line.encode().map_err(|error| (Class::Parse, error.to_string(), None))?;
     let late = || (Class::Timeout, format!("no answer within {}", whole_ms(limit)), None);
     let slow = |_| unresolved(address, format!("DNS gave no answer in {}", whole_ms(limit)));
     let found = timeout(limit, net.addresses(address)).await.map_err(slow)?;
     let found = found.map_err(|error| dial_failure(&error))?;
-    let (mut left, mut failed) = (u32::try_from(found.len()).unwrap_or(u32::MAX), None::<Failed>);
+    let (mut left, mut failed) =
+        (u32::try_from(found.len()).unwrap_or(u32::MAX), None::<DialError>);
     for one in &found {
         // Rounded down to milliseconds, so that messages show the configured limit.
         let spent = Duration::from_millis(millis(started.elapsed()));
@@ -151,7 +152,7 @@ async fn try_dial(
     Err(failed)
 }
 
-fn unresolved(address: &str, why: String) -> Failed {
+fn unresolved(address: &str, why: String) -> DialError {
     let host = split_address(address).map_or(address, |(host, _)| host).to_owned();
     (Class::Dns, NameError { host, why }.to_string(), None)
 }
@@ -168,10 +169,10 @@ const WORDS: [(&str, Class); 15] = [
     ("HTTP server answers at this address", Class::Http),
     ("TLS server answers at this address", Class::Tls),
     ("answers at this address", Class::Foreign),
-    (Trouble::Plain.as_str(), Class::Plain),
-    (Trouble::Stranger.as_str(), Class::Secret),
-    (Trouble::Refused.as_str(), Class::Secret),
-    (Trouble::Clock.as_str(), Class::Clock),
+    (TlsError::Plain.as_str(), Class::Plain),
+    (TlsError::Stranger.as_str(), Class::Secret),
+    (TlsError::Refused.as_str(), Class::Secret),
+    (TlsError::Clock.as_str(), Class::Clock),
     ("(os error", Class::Unreachable),
 ];
 
@@ -188,7 +189,12 @@ fn is_answer(class: Class) -> bool {
     )
 }
 
-async fn greet(net: &Net, address: &str, line: &str, limit: Duration) -> Result<Greeted, Failed> {
+async fn greet(
+    net: &Net,
+    address: &str,
+    line: &str,
+    limit: Duration,
+) -> Result<Greeted, DialError> {
     let started = Instant::now();
     let mut stream = net.connect(address, limit).await.map_err(|error| dial_failure(&error))?;
     let left = limit.saturating_sub(started.elapsed());
@@ -213,7 +219,7 @@ async fn greet(net: &Net, address: &str, line: &str, limit: Duration) -> Result<
         Ok(Ok(Line::Closed)) => Err(dropped("end of stream")),
         Ok(Ok(Line::Foreign)) => Err(foreign(&buffer)),
         Ok(Ok(Line::Ours(line))) => {
-            let greeting = judge(&line)?;
+            let greeting = parse_greeting(&line)?;
             vouch(&stream, &greeting)?;
             let format = format_of(&line).map_err(|error| senseless(&error))?;
             Ok(Greeted { stream, leftover: buffer, greeting, format })
@@ -222,7 +228,7 @@ async fn greet(net: &Net, address: &str, line: &str, limit: Duration) -> Result<
 }
 
 /// Checks that the node's greeting matches its certificate.
-fn vouch(stream: &Stream, greeting: &Greeting) -> Result<(), Failed> {
+fn vouch(stream: &Stream, greeting: &Greeting) -> Result<(), DialError> {
     let Some(member) = member_of(stream) else { return Ok(()) };
     if member.node == greeting.id && member.role == greeting.role {
         return Ok(());
@@ -234,17 +240,17 @@ fn vouch(stream: &Stream, greeting: &Greeting) -> Result<(), Failed> {
 }
 
 /// The failure of a TLS connection. A client certificate is refused only after the handshake.
-fn secure_failure(error: &io::Error) -> Option<Failed> {
-    let trouble = Trouble::of(error)?;
-    let class = match trouble {
-        Trouble::Plain => Class::Plain,
-        Trouble::Stranger | Trouble::Refused => Class::Secret,
-        Trouble::Clock => Class::Clock,
+fn secure_failure(error: &io::Error) -> Option<DialError> {
+    let tls_error = TlsError::of(error)?;
+    let class = match tls_error {
+        TlsError::Plain => Class::Plain,
+        TlsError::Stranger | TlsError::Refused => Class::Secret,
+        TlsError::Clock => Class::Clock,
     };
-    Some((class, Trouble::explain(error), None))
+    Some((class, TlsError::explain(error), None))
 }
 
-fn dial_failure(error: &io::Error) -> Failed {
+fn dial_failure(error: &io::Error) -> DialError {
     if let Some(failed) = secure_failure(error) {
         return failed;
     }
@@ -269,7 +275,7 @@ fn dial_failure(error: &io::Error) -> Failed {
     (class, detail, None)
 }
 
-fn dropped(why: &str) -> Failed {
+fn dropped(why: &str) -> DialError {
     (
         Class::Reset,
         format!("the connection was accepted and closed without an answer ({why})"),
@@ -277,7 +283,7 @@ fn dropped(why: &str) -> Failed {
     )
 }
 
-fn foreign(bytes: &[u8]) -> Failed {
+fn foreign(bytes: &[u8]) -> DialError {
     let (class, name) = match server_protocol(bytes) {
         Protocol::Redis => (Class::Redis, "Redis"),
         Protocol::Http => (Class::Http, "an HTTP server"),
@@ -289,7 +295,7 @@ fn foreign(bytes: &[u8]) -> Failed {
     (class, format!("{name} answers at this address, not a dsd: \"{begin}\""), None)
 }
 
-fn judge(line: &[u8]) -> Result<Greeting, Failed> {
+fn parse_greeting(line: &[u8]) -> Result<Greeting, DialError> {
     let version = |node, text: String| (Class::Version, text, node);
     match parse_reply(line) {
         Ok(Ok(greeting)) => {
@@ -321,7 +327,7 @@ fn judge(line: &[u8]) -> Result<Greeting, Failed> {
     }
 }
 
-fn senseless(error: &Malformed) -> Failed {
+fn senseless(error: &Malformed) -> DialError {
     (Class::Foreign, format!("its greeting is not valid: {error}"), None)
 }
 
@@ -340,11 +346,11 @@ mod tests {
         let hung = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
         let address = hung.local_addr().unwrap().to_string();
         let (id, version) = ("me".to_owned(), "1".to_owned());
-        let hail = Hail { plane: Plane::Client, id, version, auth: None };
+        let hello = ClientHello { plane: Plane::Client, id, version, auth: None };
         let plain: Net = Arc::new(TcpNetwork);
         let closed: Net = Arc::new(SecureNetwork::new(Arc::clone(&plain), Trust::default(), None));
         for net in [plain, closed] {
-            let report = check(&net, &address, &hail, Duration::from_secs(1)).await;
+            let report = check(&net, &address, &hello, Duration::from_secs(1)).await;
             assert_eq!(report.class, Class::Silent.as_str(), "{}", report.detail);
             assert!(report.detail.ends_with("or it hangs"), "{}", report.detail);
             assert_eq!(class_of(&report.detail), Some(Class::Silent), "{}", report.detail);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dsync_core::lock::{Holding, Lease, SessionId, Token};
+use dsync_core::lock::{GrantStatus, Lease, SessionId, Token};
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
 
@@ -44,14 +44,14 @@ pub async fn await_change(
     client: &Client,
     lock: &Name,
     token: Token,
-    known: &Holding,
-) -> Option<Holding> {
+    known: &GrantStatus,
+) -> Option<GrantStatus> {
     let (lock, known) = (lock.clone(), known.clone());
     let request = LockRequest::Holding { lock, token, known, wait_ms: millis(SLICE) };
     let options = CallOptions { timeout: 2 * SLICE, ..CallOptions::default() };
     let answer = client.lock(request, options).await;
-    if let Ok(LockReply::Holding(holding)) = answer.and_then(|answer| answer.result) {
-        return Some(holding);
+    if let Ok(LockReply::Holding(status)) = answer.and_then(|answer| answer.result) {
+        return Some(status);
     }
     tokio::time::sleep(RETRY).await;
     None

@@ -19,8 +19,12 @@
 //! # Ok(()) }
 //! ```
 
-pub use crate::api::{Answer, HOPS_MAX, Head};
-pub use crate::preamble::{Greeting, Hail, LINE_MAX, Malformed, Plane};
+/// The former name of [`RequestHeader`].
+pub use crate::api::RequestHeader as Head;
+pub use crate::api::{Answer, HOPS_MAX, RequestHeader};
+/// The former name of [`ClientHello`].
+pub use crate::preamble::ClientHello as Hail;
+pub use crate::preamble::{ClientHello, Greeting, LINE_MAX, Malformed, Plane};
 
 /// Messages of [`Client::lock`](crate::Client::lock).
 pub mod lock {
@@ -36,20 +40,26 @@ pub mod queue {
 
 /// Messages of [`Client::cache`](crate::Client::cache).
 pub mod cache {
+    /// The former name of [`GetResult`].
+    pub use crate::api::GetResult as Got;
     pub use crate::api::{
-        CacheReply, CacheRequest, CacheStats, Changed, Got, Inspected, KEYS_MAX, LineView, Source,
-        ViewMember, ViewReport,
+        CacheReply, CacheRequest, CacheStats, Changed, GetResult, Inspected, KEYS_MAX, LineView,
+        Source, ViewMember, ViewReport,
     };
     pub use dsync_core::public_api::cache::*;
 }
 
 /// Messages of [`Client::admin`](crate::Client::admin), about the nodes themselves.
 pub mod admin {
+    /// The former name of [`NodeEnvironment`].
+    pub use crate::api::NodeEnvironment as Surroundings;
     pub use crate::api::{
         AdminReply, AdminRequest, DialReport, LOGS_MAX, LOGS_WAIT_MAX_MS, LogLevel, LogLine,
-        LogPage, NodeInfo, PeerView, Probe, RaftStatus, Replication, Setting, Surroundings,
+        LogPage, NodeEnvironment, NodeInfo, PeerView, Probe, RaftStatus, Replication, Setting,
     };
+    /// The former name of [`RedisObservation`].
+    pub use dsync_core::public_api::RedisObservation as RedisSeen;
     pub use dsync_core::public_api::{
-        DirectoryEntry, Format, RaftId, RedisClass, RedisSeen, Upgrade, Upgrading,
+        DirectoryEntry, Format, RaftId, RedisClass, RedisObservation, Upgrade, Upgrading,
     };
 }

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use dsync_core::lock::{
-    Command, Grant, Holder, Outcome, Policy, Request, RequestKey, SessionId, Want,
+    Command, Grant, Holder, LockSpec, Outcome, Policy, Request, RequestKey, SessionId,
 };
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
@@ -80,9 +80,9 @@ pub async fn keep_alive<S: Service>(
 
 /// A request for one lock, or for several of which all or none are granted.
 #[derive(Debug, Clone)]
-pub struct Ask {
+pub struct AcquireRequest {
     /// The locks.
-    pub wants: Vec<Want>,
+    pub wants: Vec<LockSpec>,
     /// A label for people.
     pub owner: Name,
     /// Description of the session.
@@ -98,12 +98,12 @@ pub struct Ask {
     /// Ids of the commands around this one, and its own.
     pub line: Vec<u128>,
     /// The caller renews the session itself, until it closes it.
-    pub stays: bool,
+    pub self_renewing: bool,
 }
 
 /// A request that was granted, or waits.
 #[derive(Debug)]
-pub struct Begun {
+pub struct PendingAcquire {
     /// Names the request.
     pub key: RequestKey,
     /// Its session.
@@ -132,7 +132,7 @@ pub fn new_key() -> RequestKey {
     RequestKey::Detached(rand::random::<u128>().max(1))
 }
 
-impl Ask {
+impl AcquireRequest {
     /// The names of the locks, for messages.
     pub fn what(&self) -> String {
         let names: Vec<_> = self.wants.iter().map(|want| want.lock.as_str()).collect();
@@ -149,22 +149,22 @@ impl Ask {
         service: &S,
         id: u128,
         opened: impl Fn(SessionId),
-    ) -> Result<Begun, S::Failure> {
+    ) -> Result<PendingAcquire, S::Failure> {
         // A cluster that has not finished an upgrade knows only the earlier ways to ask.
-        let ways: &[bool] = if self.stays { &[true, false] } else { &[false] };
-        for stays in ways {
-            match self.begin_at_once(service, id, *stays).await {
+        let ways: &[bool] = if self.self_renewing { &[true, false] } else { &[false] };
+        for self_renewing in ways {
+            match self.begin_at_once(service, id, *self_renewing).await {
                 Err(failure) if failure.as_ref().code == Code::Incompatible => {}
-                begun => return begun.inspect(|begun| opened(begun.session)),
+                pending => return pending.inspect(|pending| opened(pending.session)),
             }
         }
         self.begin_in_steps(service, id, opened).await
     }
 
-    fn command(&self, stays: bool) -> Command {
+    fn command(&self, self_renewing: bool) -> Command {
         let Self { wants, owner, meta, policy, line, .. } = self.clone();
         let [ttl_ms, waiting_ttl_ms, wait_ms] = [self.ttl, self.waiting, self.wait].map(millis);
-        if stays {
+        if self_renewing {
             Command::TakeAndKeep {
                 wants,
                 owner,
@@ -184,10 +184,10 @@ impl Ask {
         &self,
         service: &S,
         id: u128,
-        stays: bool,
-    ) -> Result<Begun, S::Failure> {
+        self_renewing: bool,
+    ) -> Result<PendingAcquire, S::Failure> {
         let key = RequestKey::Detached(id);
-        let (outcome, served_by) = change(service, key, self.command(stays)).await?;
+        let (outcome, served_by) = change(service, key, self.command(self_renewing)).await?;
         let (session, ttl_ms, grants) = if let Outcome::Taken { session, ttl_ms, grants } = outcome
         {
             (session, ttl_ms, Ok(grants))
@@ -197,7 +197,7 @@ impl Ask {
             return Err(service.refusal(&outcome, &self.what()));
         };
         let ttl = Duration::from_millis(ttl_ms);
-        Ok(Begun { key, session, ttl, by_itself: true, grants, served_by })
+        Ok(PendingAcquire { key, session, ttl, by_itself: true, grants, served_by })
     }
 
     /// The same in two steps, which all versions know. The request is named by its session, so whoever knows
@@ -210,7 +210,7 @@ impl Ask {
         service: &S,
         id: u128,
         opened: impl Fn(SessionId),
-    ) -> Result<Begun, S::Failure> {
+    ) -> Result<PendingAcquire, S::Failure> {
         let lease = if self.wait.is_zero() { self.ttl } else { self.waiting };
         let command = Command::OpenSession {
             ttl_ms: millis(lease),
@@ -241,7 +241,7 @@ impl Ask {
             return Err(service.refusal(&outcome, &self.what()));
         };
         let ttl = Duration::from_millis(ttl_ms);
-        Ok(Begun { key, session, ttl, by_itself: lease == self.ttl, grants, served_by })
+        Ok(PendingAcquire { key, session, ttl, by_itself: lease == self.ttl, grants, served_by })
     }
 
     /// Begins the lease that was asked for, once the request was granted after a wait, and returns how long it
@@ -252,11 +252,11 @@ impl Ask {
     pub async fn begin_lease<S: Service>(
         &self,
         service: &S,
-        begun: &Begun,
+        pending: &PendingAcquire,
         grants: &[Grant],
     ) -> Result<Option<Duration>, S::Failure> {
-        let Some(grant) = grants.first().filter(|_| !begun.by_itself) else {
-            return keep_alive(service, begun.session).await;
+        let Some(grant) = grants.first().filter(|_| !pending.by_itself) else {
+            return keep_alive(service, pending.session).await;
         };
         let (lock, ttl_ms) = (grant.lock.clone(), Some(millis(self.ttl)));
         let command = Command::Renew { lock, token: grant.token, ttl_ms };
@@ -269,7 +269,7 @@ impl Ask {
     }
 }
 
-/// The key of the only request in a session that [`Ask::begin_in_steps`] has opened.
+/// The key of the only request in a session that [`AcquireRequest::begin_in_steps`] has opened.
 pub const fn only_request(session: SessionId) -> RequestKey {
     RequestKey::Session { session, seq: 1 }
 }

@@ -17,7 +17,7 @@ use tarpc::context::Context;
 
 mod cache;
 
-pub use cache::{CacheAnswer, CacheCall, CacheFrom};
+pub use cache::{CacheAnswer, CacheCall, CacheSender};
 
 /// Requests between nodes.
 #[tarpc::service]
@@ -27,9 +27,9 @@ pub trait Peer {
     /// A Raft call for one particular node.
     async fn raft(to: Destination, call: RaftCall) -> Result<RaftReply, Fault>;
     /// A call between cache nodes.
-    async fn cache(from: CacheFrom, call: CacheCall) -> Result<CacheAnswer, Fault>;
+    async fn cache(from: CacheSender, call: CacheCall) -> Result<CacheAnswer, Fault>;
     /// Reports why a node stops or cannot start. Since [`WITH_STANDING`].
-    async fn ends(words: LastWords) -> Result<(), Fault>;
+    async fn ends(words: ShutdownReason) -> Result<(), Fault>;
 }
 
 impl PeerClient {
@@ -45,7 +45,7 @@ impl PeerClient {
 
 /// Why a node is down, as it reported itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastWords {
+pub struct ShutdownReason {
     /// NODE_ID.
     pub node: Name,
     /// Its role.
@@ -74,7 +74,7 @@ pub struct Destination {
 
 /// How far a node's log reaches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Extent {
+pub struct LogRange {
     /// Term of its vote.
     pub term: u64,
     /// Index of an entry.
@@ -205,9 +205,9 @@ pub enum RaftCall {
     /// How far the sender's log reaches. Since [`WITH_STANDING`].
     Standing {
         /// The end of its log.
-        has: Extent,
+        has: LogRange,
         /// What is committed and on its disk, so it can never be lost.
-        kept: Extent,
+        kept: LogRange,
         /// Its disk is nearly full.
         short: bool,
     },
@@ -245,7 +245,7 @@ pub enum RaftReply {
     /// Reply to `Transfer`.
     Transferring,
     /// Reply to `Standing`: the maximum that the sender was ever known to have on disk.
-    Known(Extent),
+    Known(LogRange),
     /// Reply to `Hashes`.
     Hashes(Vec<StateHash>),
 }

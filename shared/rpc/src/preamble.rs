@@ -67,7 +67,7 @@ impl fmt::Display for Plane {
 
 /// The greeting of the connecting side.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Hail {
+pub struct ClientHello {
     /// The purpose of the connection.
     pub plane: Plane,
     /// Who connects: a NODE_ID, or the name of a client.
@@ -128,7 +128,7 @@ fn rule(text: impl Into<String>) -> Malformed {
     Malformed::Rule(text.into())
 }
 
-impl Hail {
+impl ClientHello {
     /// Formats the line, including CRLF.
     ///
     /// # Errors

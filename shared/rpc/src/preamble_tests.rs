@@ -2,9 +2,9 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn hail(id: &str) -> Hail {
+fn hail(id: &str) -> ClientHello {
     let (plane, version) = (Plane::Client, "0.1.0".into());
-    Hail { plane, id: id.into(), version, auth: None }
+    ClientHello { plane, id: id.into(), version, auth: None }
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn what_is_refused() {
         (b"DSYNC/1 plane=client id ver=1", "\"id\" is not key=value"),
     ];
     for (line, why) in cases {
-        let error = Hail::parse(line).unwrap_err().to_string();
+        let error = ClientHello::parse(line).unwrap_err().to_string();
         assert!(error.starts_with(why), "{error:?} should be {why:?}");
     }
     assert!(hail(&"x".repeat(600)).encode().is_err());
@@ -62,15 +62,15 @@ fn what_is_refused() {
 fn a_later_version_may_add_fields() {
     let line = b"DSYNC/1  plane=bulk id=a ver=1 zone=eu\r\n";
     assert_eq!(
-        Hail::parse(line).unwrap(),
-        Hail { plane: Plane::Bulk, version: "1".into(), ..hail("a") }
+        ClientHello::parse(line).unwrap(),
+        ClientHello { plane: Plane::Bulk, version: "1".into(), ..hail("a") }
     );
 }
 
 #[test]
 fn nodes_say_which_format_they_know() {
     let latest = Format::LATEST;
-    let line = Hail { plane: Plane::Peer, ..hail("a") }.encode().unwrap();
+    let line = ClientHello { plane: Plane::Peer, ..hail("a") }.encode().unwrap();
     assert_eq!(line, format!("DSYNC/1 plane=peer id=a ver=0.1.0 format={latest}\r\n"));
     assert_eq!(format_of(line.as_bytes()), Ok(latest));
     let line = b"DSYNC/1 OK id=a role=lock cluster=- proto=1..1 ver=0.1.0";
@@ -84,20 +84,20 @@ fn nodes_say_which_format_they_know() {
 proptest! {
     #[test]
     fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
-        drop(Hail::parse(&bytes));
+        drop(ClientHello::parse(&bytes));
         drop(parse_reply(&bytes));
-        drop(Hail::parse(&[b"DSYNC/1 ".as_slice(), &bytes].concat()));
+        drop(ClientHello::parse(&[b"DSYNC/1 ".as_slice(), &bytes].concat()));
         drop(parse_reply(&[b"DSYNC/1 OK ".as_slice(), &bytes].concat()));
     }
 
     #[test]
     fn every_name_survives(id in "\\PC{0,60}|[ %=\\r\\n\\x00]{0,60}", auth in proptest::option::of("\\PC{0,20}")) {
-        let sent = Hail { auth, ..hail(&id) };
+        let sent = ClientHello { auth, ..hail(&id) };
         let line = sent.encode();
         if let Ok(line) = line {
             prop_assert!(line.len() <= LINE_MAX);
             prop_assert_eq!(line.matches('\n').count(), 1);
-            prop_assert_eq!(Hail::parse(line.as_bytes()).unwrap(), sent);
+            prop_assert_eq!(ClientHello::parse(line.as_bytes()).unwrap(), sent);
         }
     }
 }

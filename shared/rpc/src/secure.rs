@@ -40,4 +40,6 @@ pub(crate) use network::NoHandshake;
 pub use network::{Acceptor, Credentials, SecureNetwork, member_of};
 pub use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 pub use secret::{ClusterSecret, Fingerprint, Token};
-pub use trust::{Trouble, Trust, authorities_in, cluster_in, member_in};
+/// The former name of [`TlsError`].
+pub use trust::TlsError as Trouble;
+pub use trust::{TlsError, Trust, authorities_in, cluster_in, member_in};

@@ -4,14 +4,14 @@
 //!   of that client; after a clean end, it would let them continue.
 //! - A flush waits for one turn of the scheduler, so that replies that become ready together are
 //!   sent in one write.
-//! - Nothing is read while [`Gate`] reports too many requests in flight, or while too much data
+//! - Nothing is read while [`InFlightLimit`] reports too many requests in flight, or while too much data
 //!   waits to be sent. So TCP slows down a client that sends faster than it reads, and the node's
 //!   memory does not fill up. Requests that were already read but not started wait too:
-//!   [`Gate::writable`].
-//! - If many connections send long messages at the same time, they wait for space: [`Arrivals`]. A
+//!   [`InFlightLimit::writable`].
+//! - If many connections send long messages at the same time, they wait for space: [`InboundBudget`]. A
 //!   message keeps its space until it is answered.
-//! - A connection is closed if the peer reads almost nothing for [`Pace::write_stall`], or sends no
-//!   message for [`Pace::idle`]. A peer with an idle limit must also not leave a message
+//! - A connection is closed if the peer reads almost nothing for [`StallTimeouts::write_stall`], or sends no
+//!   message for [`StallTimeouts::idle`]. A peer with an idle limit must also not leave a message
 //!   incomplete, because this uses memory.
 
 mod backpressure;
@@ -32,8 +32,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tokio_util::codec::{Decoder, Encoder, Framed, FramedParts};
 
-pub use self::backpressure::{Gate, Pass};
-pub use self::inbound_budget::Arrivals;
+pub use self::backpressure::{InFlightLimit, Permit};
+pub use self::inbound_budget::InboundBudget;
 use self::inbound_budget::Share;
 use crate::codec::Inbound;
 use crate::net::Stream;
@@ -44,7 +44,7 @@ const BUFFER: usize = 64 * 1024;
 /// need this.
 const BUFFER_AT_FIRST: usize = 8 * 1024;
 
-/// Minimum amount of data that a peer must accept within [`Pace::write_stall`], if there is that
+/// Minimum amount of data that a peer must accept within [`StallTimeouts::write_stall`], if there is that
 /// much to send.
 const ACCEPTED_MIN: usize = 64 * 1024;
 
@@ -53,14 +53,14 @@ const WHOLE: Duration = Duration::from_secs(20);
 
 /// How long a connection may make no progress.
 #[derive(Debug, Clone, Copy)]
-pub struct Pace {
+pub struct StallTimeouts {
     /// Maximum time in which the peer accepts less than 64 KiB of waiting data.
     pub write_stall: Duration,
     /// Maximum time without a message; `None`: no limit.
     pub idle: Option<Duration>,
 }
 
-impl Default for Pace {
+impl Default for StallTimeouts {
     fn default() -> Self {
         Self { write_stall: Duration::from_secs(10), idle: None }
     }
@@ -68,9 +68,9 @@ impl Default for Pace {
 
 /// Counts how often the scheduler has run the task of a connection.
 #[derive(Debug, Clone, Default)]
-pub struct Turns(Arc<AtomicU64>);
+pub struct PollCount(Arc<AtomicU64>);
 
-impl Turns {
+impl PollCount {
     /// Runs `future`, which contains the connection, and counts its turns.
     pub async fn drive<F: Future>(self, future: F) -> F::Output {
         let mut future = std::pin::pin!(future);
@@ -86,20 +86,20 @@ impl Turns {
     }
 }
 
-/// An established connection. Its task must run in [`Turns::drive`] of the same `turns`.
+/// An established connection. Its task must run in [`PollCount::drive`] of the same `turns`.
 #[derive(Debug)]
 pub struct Transport<C, Out> {
-    framed: Framed<Paced, C>,
-    gate: Option<Arc<Gate>>,
+    framed: Framed<WriteTimeoutStream, C>,
+    gate: Option<Arc<InFlightLimit>>,
     share: Option<Share>,
-    turns: Turns,
+    turns: PollCount,
     flush: Flush,
     answer: Option<Out>,
     idle: Option<Idle>,
     /// The reader that waits until enough data is sent.
     held: Option<Waker>,
     /// The buffer has grown larger than most connections need.
-    swollen: bool,
+    oversized: bool,
     ended: bool,
 }
 
@@ -116,11 +116,20 @@ enum Flush {
 
 impl<C, Out> Transport<C, Out> {
     /// Wraps a stream; `leftover` was already read after the greeting.
-    pub fn new(stream: Stream, leftover: BytesMut, codec: C, pace: Pace, turns: Turns) -> Self
+    pub fn new(
+        stream: Stream,
+        leftover: BytesMut,
+        codec: C,
+        stall_timeouts: StallTimeouts,
+        turns: PollCount,
+    ) -> Self
     where
         C: Encoder<Out>,
     {
-        let mut parts = FramedParts::new::<Out>(Paced::new(stream, pace.write_stall), codec);
+        let mut parts = FramedParts::new::<Out>(
+            WriteTimeoutStream::new(stream, stall_timeouts.write_stall),
+            codec,
+        );
         parts.read_buf = leftover;
         parts.read_buf.reserve(BUFFER_AT_FIRST);
         parts.write_buf.reserve(BUFFER_AT_FIRST);
@@ -133,24 +142,24 @@ impl<C, Out> Transport<C, Out> {
             turns,
             flush: Flush::Clean,
             answer: None,
-            idle: pace.idle.map(Idle::new),
+            idle: stall_timeouts.idle.map(Idle::new),
             held: None,
-            swollen: false,
+            oversized: false,
             ended: false,
         }
     }
 
     /// Stops reading while the gate is closed.
     #[must_use]
-    pub fn gated(mut self, gate: Arc<Gate>) -> Self {
+    pub fn gated(mut self, gate: Arc<InFlightLimit>) -> Self {
         self.gate = Some(gate);
         self
     }
 
     /// Makes long messages wait until there is space for them.
     #[must_use]
-    pub fn sharing(mut self, arrivals: Arc<Arrivals>) -> Self {
-        self.share = Some(Share::of(arrivals));
+    pub fn sharing(mut self, inbound_budget: Arc<InboundBudget>) -> Self {
+        self.share = Some(Share::of(inbound_budget));
         self
     }
 }
@@ -271,7 +280,7 @@ impl<C, Out> Transport<C, Out> {
             idle.last = Instant::now();
         }
         let waiting = self.framed.write_buffer().len();
-        self.swollen |= waiting > 2 * BUFFER;
+        self.oversized |= waiting > 2 * BUFFER;
         if let Some(gate) = self.gate.as_ref().filter(|_| waiting >= BUFFER) {
             gate.set_full(true);
         }
@@ -325,7 +334,7 @@ where
         self.let_read();
         ready!(flushed)?;
         self.flush = Flush::Clean;
-        if std::mem::take(&mut self.swollen) {
+        if std::mem::take(&mut self.oversized) {
             *self.framed.write_buffer_mut() = BytesMut::with_capacity(BUFFER_AT_FIRST);
         }
         Poll::Ready(Ok(()))
@@ -382,7 +391,7 @@ impl Idle {
 }
 
 /// A stream whose writes fail if the peer accepts almost nothing for a while.
-struct Paced {
+struct WriteTimeoutStream {
     stream: Stream,
     limit: Duration,
     stalled: Option<Pin<Box<Sleep>>>,
@@ -390,13 +399,13 @@ struct Paced {
     accepted: usize,
 }
 
-impl std::fmt::Debug for Paced {
+impl std::fmt::Debug for WriteTimeoutStream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Paced").field("stalled", &self.stalled.is_some()).finish_non_exhaustive()
     }
 }
 
-impl Paced {
+impl WriteTimeoutStream {
     fn new(stream: Stream, limit: Duration) -> Self {
         Self { stream, limit, stalled: None, accepted: 0 }
     }
@@ -421,7 +430,7 @@ impl Paced {
     }
 }
 
-impl AsyncRead for Paced {
+impl AsyncRead for WriteTimeoutStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -431,7 +440,7 @@ impl AsyncRead for Paced {
     }
 }
 
-impl AsyncWrite for Paced {
+impl AsyncWrite for WriteTimeoutStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -1,11 +1,11 @@
 //! The machine and the scripts, asked the same.
 
-use dsync_core::cache::command::{Ask, Done, Found, Query, Told};
+use dsync_core::cache::command::{CommandResult, Query, QueryResult, StoreReply, StoreRequest};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::Key;
 use dsync_core::cache::redis::{COMMANDS, READS, decode, encode};
-use dsync_core::cache::view::Seen;
-use dsync_core::lock::At;
+use dsync_core::cache::view::HeartbeatReply;
+use dsync_core::lock::LogPosition;
 use redis::{Connection, Value};
 
 use super::random::Now;
@@ -13,7 +13,7 @@ use crate::process::Redis;
 use crate::queue::scripts::{evalsha, reply};
 
 /// Both, with the machine's clock.
-pub struct Twins {
+pub struct Differential {
     /// The machine.
     pub machine: BackingMachine,
     /// Its time.
@@ -24,13 +24,13 @@ pub struct Twins {
     index: u64,
 }
 
-impl std::fmt::Debug for Twins {
+impl std::fmt::Debug for Differential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Twins").field("machine", &self.machine).finish_non_exhaustive()
     }
 }
 
-impl Twins {
+impl Differential {
     /// With nothing in them.
     pub fn new(server: &Redis) -> Self {
         Self::with(server, COMMANDS)
@@ -45,9 +45,9 @@ impl Twins {
         };
         let (commands, reads) = (load(commands), load(READS));
         let machine = BackingMachine::new();
-        let mut twins = Self { machine, now_ms: 1_000, connection, commands, reads, index: 0 };
-        twins.begin();
-        twins
+        let mut both = Self { machine, now_ms: 1_000, connection, commands, reads, index: 0 };
+        both.begin();
+        both
     }
 
     /// Empties both.
@@ -69,8 +69,8 @@ impl Twins {
     /// The version of a key at the machine.
     pub fn version(&self, key: &Key) -> u64 {
         match self.machine.look(self.now_ms, &Query::Get(key.clone())) {
-            Found::Item { item, .. } => item.version,
-            Found::Keys { .. } | Found::Size(_) => 0,
+            QueryResult::Item { item, .. } => item.version,
+            QueryResult::Keys { .. } | QueryResult::Size(_) => 0,
         }
     }
 
@@ -78,24 +78,25 @@ impl Twins {
     ///
     /// # Errors
     /// What Redis or the decoder said.
-    pub fn redis(&mut self, ask: &Ask) -> Result<Told, String> {
-        let sha = if matches!(ask, Ask::Look(_)) { &self.reads } else { &self.commands };
-        let value: Result<Value, _> = evalsha(sha, &encode(ask)).query(&mut self.connection);
-        decode(ask, "r", reply(value.map_err(|error| format!("{ask:?}: {error}"))?))
+    pub fn redis(&mut self, request: &StoreRequest) -> Result<StoreReply, String> {
+        let sha =
+            if matches!(request, StoreRequest::Look(_)) { &self.reads } else { &self.commands };
+        let value: Result<Value, _> = evalsha(sha, &encode(request)).query(&mut self.connection);
+        decode(request, "r", reply(value.map_err(|error| format!("{request:?}: {error}"))?))
     }
 
     /// What the machine says.
-    pub fn machine(&mut self, ask: &Ask) -> Told {
-        match ask {
-            Ask::Do(command) => {
+    pub fn machine(&mut self, request: &StoreRequest) -> StoreReply {
+        match request {
+            StoreRequest::Do(command) => {
                 self.index += 1;
-                let at = At { index: self.index, term: 1, t_ms: self.now_ms };
+                let at = LogPosition { index: self.index, term: 1, t_ms: self.now_ms };
                 let batch = Batch { commands: vec![command.clone()], limit: 0 };
                 let done = self.machine.apply(at, &batch).pop();
-                Told::Done(done.expect("one answer per command"))
+                StoreReply::Done(done.expect("one answer per command"))
             }
-            Ask::Look(query) => Told::Found(self.machine.look(self.now_ms, query)),
-            Ask::Live(_) => Told::Seen(Seen {
+            StoreRequest::Look(query) => StoreReply::Found(self.machine.look(self.now_ms, query)),
+            StoreRequest::Live(_) => StoreReply::Seen(HeartbeatReply {
                 view: self.machine.view().clone(),
                 serving: self.machine.serving(),
                 run: "r".to_owned(),
@@ -108,34 +109,34 @@ impl Twins {
     ///
     /// # Errors
     /// They do not say the same.
-    pub fn ask(&mut self, ask: &Ask) -> Result<Told, String> {
-        let (ours, theirs) = (self.machine(ask), self.redis(ask)?);
+    pub fn ask(&mut self, request: &StoreRequest) -> Result<StoreReply, String> {
+        let (ours, theirs) = (self.machine(request), self.redis(request)?);
         if comparable(ours.clone()) == comparable(theirs.clone()) {
             return Ok(ours);
         }
-        Err(format!("{ask:?}:\nthe machine: {ours:?}\nRedis: {theirs:?}"))
+        Err(format!("{request:?}:\nthe machine: {ours:?}\nRedis: {theirs:?}"))
     }
 }
 
 /// Times to the hour, without what is counted otherwise. Values as they are: their bytes are not
 /// shown.
-fn comparable(mut told: Told) -> (Told, Option<Vec<u8>>) {
+fn comparable(mut result: StoreReply) -> (StoreReply, Option<Vec<u8>>) {
     let hours = |ttl: &mut Option<u64>| *ttl = ttl.map(|ms| (ms + 1_800_000) / 3_600_000);
     let mut bytes = None;
-    match &mut told {
-        Told::Done(Done::Written { item, ttl_ms, .. })
-        | Told::Found(Found::Item { item, ttl_ms, .. }) => {
+    match &mut result {
+        StoreReply::Done(CommandResult::Written { item, ttl_ms, .. })
+        | StoreReply::Found(QueryResult::Item { item, ttl_ms, .. }) => {
             hours(ttl_ms);
             bytes = item.value.as_ref().map(|value| value.bytes.as_slice().to_vec());
         }
-        Told::Found(Found::Keys { keys, .. }) => {
+        StoreReply::Found(QueryResult::Keys { keys, .. }) => {
             for key in keys {
                 hours(&mut key.ttl_ms);
             }
         }
-        Told::Found(Found::Size(size)) => (size.bytes, size.limit) = (0, 0),
-        Told::Seen(seen) => seen.beats.clear(),
-        Told::Done(_) => {}
+        StoreReply::Found(QueryResult::Size(size)) => (size.bytes, size.limit) = (0, 0),
+        StoreReply::Seen(heartbeat_reply) => heartbeat_reply.beats.clear(),
+        StoreReply::Done(_) => {}
     }
-    (told, bytes)
+    (result, bytes)
 }

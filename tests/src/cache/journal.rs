@@ -19,7 +19,7 @@ use tokio::time::{Duration, Instant};
 
 /// What came of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Seen {
+pub enum Observed {
     /// A read: the version and the value.
     Read(u64, String),
     /// There was no such key, at that version.
@@ -44,7 +44,7 @@ pub enum Seen {
     PerhapsCounted,
 }
 
-impl Seen {
+impl Observed {
     /// The version that it tells of; not that of an absent key.
     fn version(&self) -> Option<u64> {
         match self {
@@ -73,7 +73,7 @@ pub struct Entry {
     begun: Duration,
     ended: Duration,
     client: String,
-    seen: Seen,
+    seen: Observed,
 }
 
 impl fmt::Display for Entry {
@@ -139,7 +139,7 @@ impl Journal {
     }
 
     /// Something was seen of a key.
-    pub fn note(&self, client: &str, key: &str, begun: Duration, seen: Seen) {
+    pub fn note(&self, client: &str, key: &str, begun: Duration, seen: Observed) {
         let entry = Entry { begun, ended: self.now(), client: client.to_owned(), seen };
         self.keys.lock().entry(key.to_owned()).or_default().push(entry);
     }
@@ -154,11 +154,15 @@ impl Journal {
         let mut sum = Summary::default();
         for entry in self.keys.lock().values().flatten() {
             match entry.seen {
-                Seen::Read(..) | Seen::Absent(_) | Seen::Had(_) => sum.reads += 1,
-                Seen::Wrote(..) | Seen::Deleted(_) | Seen::Counted(..) => sum.writes += 1,
-                Seen::Perhaps(_) | Seen::PerhapsDeleted | Seen::PerhapsCounted => sum.unknown += 1,
-                Seen::Refused(_) => sum.refused += 1,
-                Seen::Ends(..) => {}
+                Observed::Read(..) | Observed::Absent(_) | Observed::Had(_) => sum.reads += 1,
+                Observed::Wrote(..) | Observed::Deleted(_) | Observed::Counted(..) => {
+                    sum.writes += 1
+                }
+                Observed::Perhaps(_) | Observed::PerhapsDeleted | Observed::PerhapsCounted => {
+                    sum.unknown += 1
+                }
+                Observed::Refused(_) => sum.refused += 1,
+                Observed::Ends(..) => {}
             }
         }
         sum
@@ -178,7 +182,8 @@ impl Journal {
 }
 
 fn violations(key: &str, entries: &[Entry]) -> Vec<String> {
-    let counted = |entry: &Entry| matches!(entry.seen, Seen::Counted(..) | Seen::PerhapsCounted);
+    let counted =
+        |entry: &Entry| matches!(entry.seen, Observed::Counted(..) | Observed::PerhapsCounted);
     let mut found = if entries.iter().any(counted) {
         sums(key, entries)
     } else {
@@ -197,7 +202,7 @@ fn values(key: &str, entries: &[Entry]) -> Vec<String> {
     let written: HashMap<&str, &Entry> = entries
         .iter()
         .filter_map(|entry| match &entry.seen {
-            Seen::Wrote(value, _) | Seen::Perhaps(value) | Seen::Refused(value) => {
+            Observed::Wrote(value, _) | Observed::Perhaps(value) | Observed::Refused(value) => {
                 Some((value.as_str(), entry))
             }
             _ => None,
@@ -206,7 +211,9 @@ fn values(key: &str, entries: &[Entry]) -> Vec<String> {
     let mut values: BTreeMap<u64, &str> = BTreeMap::new();
     for entry in entries {
         let (version, value) = match &entry.seen {
-            Seen::Wrote(value, version) | Seen::Read(version, value) => (*version, value.as_str()),
+            Observed::Wrote(value, version) | Observed::Read(version, value) => {
+                (*version, value.as_str())
+            }
             _ => continue,
         };
         let first = *values.entry(version).or_insert(value);
@@ -215,7 +222,7 @@ fn values(key: &str, entries: &[Entry]) -> Vec<String> {
         }
         match written.get(value) {
             None => found.push(format!("{key}: nobody wrote {value}: {entry}")),
-            Some(write) if matches!(write.seen, Seen::Refused(_)) => {
+            Some(write) if matches!(write.seen, Observed::Refused(_)) => {
                 found.push(format!("{key}: {value} was refused and is there: {entry}"));
             }
             Some(write) if write.begun > entry.ended => {
@@ -235,15 +242,15 @@ fn sums(key: &str, entries: &[Entry]) -> Vec<String> {
     let mut counted = BTreeSet::new();
     for entry in entries {
         let (version, sum) = match &entry.seen {
-            Seen::Counted(sum, version) => {
+            Observed::Counted(sum, version) => {
                 told += 1;
                 if !counted.insert(*sum) {
                     found.push(format!("{key}: the sum {sum} is told twice: {entry}"));
                 }
                 (*version, *sum)
             }
-            Seen::Read(version, text) => (*version, text.parse().unwrap_or(i64::MIN)),
-            Seen::PerhapsCounted => {
+            Observed::Read(version, text) => (*version, text.parse().unwrap_or(i64::MIN)),
+            Observed::PerhapsCounted => {
                 perhaps += 1;
                 continue;
             }
@@ -274,7 +281,7 @@ fn order(key: &str, entries: &[Entry]) -> Vec<String> {
     let known: BTreeSet<u64> = entries.iter().filter_map(|entry| entry.seen.version()).collect();
     // An absent key comes behind the last change that is not above its version, whichever that was.
     let place = |entry: &Entry| match entry.seen {
-        Seen::Absent(version) => {
+        Observed::Absent(version) => {
             Some(known.range(..=version).next_back().map_or(0, |last| 2 * last + 1))
         }
         ref other => other.version().map(|version| 2 * version),
@@ -305,46 +312,46 @@ fn order(key: &str, entries: &[Entry]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    pub(super) fn entry(begun: u64, ended: u64, seen: Seen) -> Entry {
+    pub(super) fn entry(begun: u64, ended: u64, seen: Observed) -> Entry {
         let (begun, ended) = (Duration::from_millis(begun), Duration::from_millis(ended));
         Entry { begun, ended, client: "c".to_owned(), seen }
     }
 
-    pub(super) fn read(version: u64, value: &str) -> Seen {
-        Seen::Read(version, value.to_owned())
+    pub(super) fn read(version: u64, value: &str) -> Observed {
+        Observed::Read(version, value.to_owned())
     }
 
-    pub(super) fn wrote(value: &str, version: u64) -> Seen {
-        Seen::Wrote(value.to_owned(), version)
+    pub(super) fn wrote(value: &str, version: u64) -> Observed {
+        Observed::Wrote(value.to_owned(), version)
     }
 
     #[test]
     fn a_good_history_has_no_violation() {
         let entries = [
-            entry(0, 1, Seen::Absent(0)),
+            entry(0, 1, Observed::Absent(0)),
             entry(2, 9, wrote("a", 1)),
-            entry(3, 4, Seen::Absent(0)),
+            entry(3, 4, Observed::Absent(0)),
             entry(3, 5, read(1, "a")),
             entry(6, 7, read(1, "a")),
-            entry(8, 20, Seen::Perhaps("b".to_owned())),
+            entry(8, 20, Observed::Perhaps("b".to_owned())),
             entry(10, 11, read(2, "b")),
-            entry(12, 13, Seen::Refused("c".to_owned())),
-            entry(12, 13, Seen::Had(2)),
-            entry(14, 20, Seen::Deleted(3)),
+            entry(12, 13, Observed::Refused("c".to_owned())),
+            entry(12, 13, Observed::Had(2)),
+            entry(14, 20, Observed::Deleted(3)),
             entry(15, 16, read(2, "b")),
-            entry(17, 18, Seen::Absent(7)),
+            entry(17, 18, Observed::Absent(7)),
             entry(21, 22, wrote("d", 8)),
-            entry(23, 24, Seen::PerhapsDeleted),
-            entry(25, 26, Seen::Absent(10)),
+            entry(23, 24, Observed::PerhapsDeleted),
+            entry(25, 26, Observed::Absent(10)),
             // A copy of before: nothing came between.
-            entry(27, 28, Seen::Absent(9)),
+            entry(27, 28, Observed::Absent(9)),
         ];
         assert_eq!(violations("k", &entries), Vec::<String>::new());
         let entries = [
-            entry(0, 9, Seen::Counted(1, 3)),
-            entry(0, 9, Seen::PerhapsCounted),
+            entry(0, 9, Observed::Counted(1, 3)),
+            entry(0, 9, Observed::PerhapsCounted),
             entry(3, 9, read(5, "2")),
-            entry(6, 9, Seen::Counted(3, 6)),
+            entry(6, 9, Observed::Counted(3, 6)),
         ];
         assert_eq!(violations("n", &entries), Vec::<String>::new());
     }
@@ -353,37 +360,37 @@ mod tests {
     fn each_kind_of_violation_is_found() {
         let a = || entry(0, 1, wrote("a", 1));
         let b = || entry(2, 3, wrote("b", 2));
-        let refused = || entry(0, 1, Seen::Refused("x".to_owned()));
-        let one = || entry(0, 1, Seen::Counted(1, 1));
+        let refused = || entry(0, 1, Observed::Refused("x".to_owned()));
+        let one = || entry(0, 1, Observed::Counted(1, 1));
         for (what, entries) in [
             ("stale read", vec![a(), b(), entry(4, 5, read(1, "a"))]),
-            ("absent again", vec![a(), entry(4, 5, Seen::Absent(0))]),
-            ("gone", vec![a(), entry(4, 5, Seen::Absent(3))]),
-            ("back again", vec![a(), entry(2, 3, Seen::Deleted(2)), entry(4, 5, read(1, "a"))]),
+            ("absent again", vec![a(), entry(4, 5, Observed::Absent(0))]),
+            ("gone", vec![a(), entry(4, 5, Observed::Absent(3))]),
+            ("back again", vec![a(), entry(2, 3, Observed::Deleted(2)), entry(4, 5, read(1, "a"))]),
             (
                 "absent before",
-                vec![a(), entry(2, 3, Seen::Deleted(2)), b(), entry(4, 5, Seen::Absent(0))],
+                vec![a(), entry(2, 3, Observed::Deleted(2)), b(), entry(4, 5, Observed::Absent(0))],
             ),
             (
                 "perhaps deleted, and back",
                 vec![
                     a(),
-                    entry(2, 3, Seen::PerhapsDeleted),
-                    entry(4, 5, Seen::Absent(7)),
+                    entry(2, 3, Observed::PerhapsDeleted),
+                    entry(4, 5, Observed::Absent(7)),
                     entry(6, 7, read(1, "a")),
                 ],
             ),
-            ("a condition on what was", vec![b(), entry(4, 5, Seen::Had(1))]),
+            ("a condition on what was", vec![b(), entry(4, 5, Observed::Had(1))]),
             ("stale write", vec![b(), entry(4, 5, wrote("a", 1))]),
             ("two values", vec![a(), entry(0, 1, wrote("x", 1))]),
             ("of nobody", vec![entry(0, 1, read(1, "x"))]),
             ("refused", vec![refused(), entry(2, 3, read(1, "x"))]),
             ("from the future", vec![entry(0, 1, read(1, "x")), entry(2, 3, wrote("x", 1))]),
-            ("one sum twice", vec![one(), entry(2, 3, Seen::Counted(1, 2))]),
+            ("one sum twice", vec![one(), entry(2, 3, Observed::Counted(1, 2))]),
             ("counted twice", vec![one(), entry(2, 3, read(2, "2"))]),
             (
                 "not counted",
-                vec![one(), entry(2, 3, Seen::Counted(2, 2)), entry(4, 5, read(3, "1"))],
+                vec![one(), entry(2, 3, Observed::Counted(2, 2)), entry(4, 5, read(3, "1"))],
             ),
         ] {
             assert_ne!(violations("k", &entries), Vec::<String>::new(), "{what}");

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use dsync::api::{Changed, Got, Source};
+use dsync::api::{Changed, GetResult, Source};
 use dsync_core::cache::op::{Action, Condition, Outcome};
 use dsync_core::{Effect, Fault};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
-use super::journal::{Journal, Seen};
-use super::test_client::{Hand, set, set_for, set_if, text};
+use super::journal::{Journal, Observed};
+use super::test_client::{CacheTestClient, set, set_for, set_if, text};
 
 /// What clients do.
 #[derive(Debug, Clone, Copy)]
@@ -50,22 +50,22 @@ pub struct Work {
 
 /// Works until it is told to stop: reads mostly, and writes of all kinds. Each request goes to one of
 /// the hands.
-pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<Hand>, work: Arc<Work>) {
+pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<CacheTestClient>, work: Arc<Work>) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number));
     let client = format!("client-{number}");
     let mut serial = 0_u64;
     while !work.stop.load(Ordering::Relaxed) {
         let at = rng.random_range(0..hands.len());
-        let hand = hands.get(at).expect("below the length");
+        let user = hands.get(at).expect("below the length");
         let which = rng.random_range(0..mix.keys + mix.counters);
         let counter = which >= mix.keys;
         let name = mix.name(which);
         let begun = work.journal.now();
         let kind = rng.random_range(0..100);
         let seen = if kind < mix.reads {
-            read(hand, &name, &work).await.into_iter().collect()
+            read(user, &name, &work).await.into_iter().collect()
         } else if counter {
-            count(hand, &name).await.into_iter().collect()
+            count(user, &name).await.into_iter().collect()
         } else {
             serial += 1;
             let rest = 100 - mix.reads;
@@ -73,11 +73,11 @@ pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<Hand>, work: Arc<
             let value = format!("{client}:{serial}");
             if share < 4 && mix.ttl_ms > 0 {
                 let ttl_ms = rng.random_range(1..=mix.ttl_ms);
-                let ends = Seen::Ends(value.clone(), Duration::from_millis(ttl_ms));
+                let ends = Observed::Ends(value.clone(), Duration::from_millis(ttl_ms));
                 work.journal.note(&client, &name, begun, ends);
-                done(hand, &name, value.clone(), set_for(&value, ttl_ms)).await
+                done(user, &name, value.clone(), set_for(&value, ttl_ms)).await
             } else {
-                change(hand, &name, value, (share, mix.deletes)).await
+                change(user, &name, value, (share, mix.deletes)).await
             }
         };
         for seen in seen {
@@ -90,13 +90,13 @@ pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<Hand>, work: Arc<
 
 /// Reads at one node until it is told to stop, with hardly a pause: what others write must be seen
 /// there at once, or nothing.
-pub async fn look_on(number: u32, seed: u64, mix: Mix, hand: Hand, work: Arc<Work>) {
+pub async fn look_on(number: u32, seed: u64, mix: Mix, user: CacheTestClient, work: Arc<Work>) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 8);
     let client = format!("client-{number}");
     while !work.stop.load(Ordering::Relaxed) {
         let name = mix.name(rng.random_range(0..mix.keys + mix.counters));
         let begun = work.journal.now();
-        if let Some(seen) = read(&hand, &name, &work).await {
+        if let Some(seen) = read(&user, &name, &work).await {
             work.journal.note(&client, &name, begun, seen);
         }
         let pause = rng.random_range(0..mix.pause_ms);
@@ -104,8 +104,8 @@ pub async fn look_on(number: u32, seed: u64, mix: Mix, hand: Hand, work: Arc<Wor
     }
 }
 
-async fn read(hand: &Hand, name: &str, work: &Work) -> Option<Seen> {
-    let got = hand.got(name, None).await.ok()?;
+async fn read(user: &CacheTestClient, name: &str, work: &Work) -> Option<Observed> {
+    let got = user.got(name, None).await.ok()?;
     if matches!(got.from, Source::Shared | Source::Exclusive | Source::Modified) {
         work.local.fetch_add(1, Ordering::Relaxed);
     }
@@ -113,64 +113,68 @@ async fn read(hand: &Hand, name: &str, work: &Work) -> Option<Seen> {
 }
 
 /// What was read.
-pub fn seen(got: &Got) -> Seen {
+pub fn seen(got: &GetResult) -> Observed {
     match &got.value {
-        Some(value) => Seen::Read(got.version, text(value)),
-        None => Seen::Absent(got.version),
+        Some(value) => Observed::Read(got.version, text(value)),
+        None => Observed::Absent(got.version),
     }
 }
 
 /// One of twenty kinds of changes.
 async fn change(
-    hand: &Hand,
+    user: &CacheTestClient,
     name: &str,
     value: String,
     (share, deletes): (u32, bool),
-) -> Vec<Seen> {
+) -> Vec<Observed> {
     let action = match share {
         0..=9 => set(&value),
         10 | 11 => set_if(&value, Condition::Present),
         12 | 13 => set_if(&value, Condition::Absent),
         14..=16 => {
             // As of what is there now: somebody may be quicker.
-            let Ok(now) = hand.got(name, None).await else { return Vec::new() };
+            let Ok(now) = user.got(name, None).await else { return Vec::new() };
             set_if(&value, Condition::Version(now.version))
         }
-        _ if deletes => return delete(hand, name).await.into_iter().collect(),
+        _ if deletes => return delete(user, name).await.into_iter().collect(),
         _ => set(&value),
     };
-    done(hand, name, value, action).await
+    done(user, name, value, action).await
 }
 
-async fn done(hand: &Hand, name: &str, value: String, action: Action) -> Vec<Seen> {
-    match hand.act(name, action).await {
-        Ok(Changed { outcome: Outcome::Set, version }) => vec![Seen::Wrote(value, version)],
+async fn done(user: &CacheTestClient, name: &str, value: String, action: Action) -> Vec<Observed> {
+    match user.act(name, action).await {
+        Ok(Changed { outcome: Outcome::Set, version }) => vec![Observed::Wrote(value, version)],
         Ok(Changed { outcome: Outcome::Unmet(now), version }) => {
-            let had = now.map_or(Seen::Absent(version), Seen::Had);
-            vec![Seen::Refused(value), had]
+            let had = now.map_or(Observed::Absent(version), Observed::Had);
+            vec![Observed::Refused(value), had]
         }
-        Ok(_) => vec![Seen::Refused(value)],
-        Err(fault) if fault.effect == Effect::None => vec![Seen::Refused(value)],
-        Err(_) => vec![Seen::Perhaps(value)],
+        Ok(_) => vec![Observed::Refused(value)],
+        Err(fault) if fault.effect == Effect::None => vec![Observed::Refused(value)],
+        Err(_) => vec![Observed::Perhaps(value)],
     }
 }
 
-async fn delete(hand: &Hand, name: &str) -> Option<Seen> {
-    match hand.act(name, Action::Delete { condition: Condition::Always }).await {
-        Ok(Changed { outcome: Outcome::Deleted(true), version }) => Some(Seen::Deleted(version)),
-        Ok(Changed { version, .. }) => Some(Seen::Absent(version)),
+async fn delete(user: &CacheTestClient, name: &str) -> Option<Observed> {
+    match user.act(name, Action::Delete { condition: Condition::Always }).await {
+        Ok(Changed { outcome: Outcome::Deleted(true), version }) => {
+            Some(Observed::Deleted(version))
+        }
+        Ok(Changed { version, .. }) => Some(Observed::Absent(version)),
         Err(Fault { effect: Effect::None, .. }) => None,
-        Err(_) => Some(Seen::PerhapsDeleted),
+        Err(_) => Some(Observed::PerhapsDeleted),
     }
 }
 
-async fn count(hand: &Hand, name: &str) -> Option<Seen> {
-    match hand.act(name, Action::Increment { by: 1 }).await {
-        Ok(Changed { outcome: Outcome::Number(sum), version }) => Some(Seen::Counted(sum, version)),
+async fn count(user: &CacheTestClient, name: &str) -> Option<Observed> {
+    match user.act(name, Action::Increment { by: 1 }).await {
+        Ok(Changed { outcome: Outcome::Number(sum), version }) => {
+            Some(Observed::Counted(sum, version))
+        }
         // A disk had no room, or nobody was there.
         Ok(Changed { outcome: Outcome::Full { .. }, .. })
         | Err(Fault { effect: Effect::None, .. }) => None,
         Ok(other) => panic!("{other:?}"),
-        Err(_) => Some(Seen::PerhapsCounted),
+        Err(_) => Some(Observed::PerhapsCounted),
     }
 }

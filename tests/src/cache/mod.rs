@@ -7,7 +7,7 @@ pub mod nodes;
 pub mod random;
 pub mod test_client;
 
-pub use differential::Twins;
-pub use journal::{Journal, Seen};
+pub use differential::Differential;
+pub use journal::{Journal, Observed};
 pub use random::Random;
-pub use test_client::Hand;
+pub use test_client::CacheTestClient;

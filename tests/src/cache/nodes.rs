@@ -2,7 +2,7 @@
 
 use dsync_core::node::Role;
 
-use super::test_client::Hand;
+use super::test_client::CacheTestClient;
 use crate::process::cluster::client_of;
 use crate::process::{Cluster, Plan, Redis, RedisPlan};
 
@@ -70,14 +70,14 @@ impl Nodes {
     }
 
     /// A hand at one node.
-    pub fn at(&self, node: usize) -> Hand {
+    pub fn at(&self, node: usize) -> CacheTestClient {
         let listen = self.cluster.nodes.get(node).expect("a node of that place").listen.clone();
-        Hand::new(client_of(vec![listen], "hand").fail_fast())
+        CacheTestClient::new(client_of(vec![listen], "hand").fail_fast())
     }
 
     /// A hand at any node.
-    pub fn any(&self) -> Hand {
-        Hand::new(self.cluster.client("hand"))
+    pub fn any(&self) -> CacheTestClient {
+        CacheTestClient::new(self.cluster.client("hand"))
     }
 
     /// The place of the home of a key.

@@ -2,7 +2,9 @@
 //! everything.
 
 use dsync_core::cache::backing::SKIP;
-use dsync_core::cache::command::{Ask, By, Command, Query, Selector, Sign, WriteId, Written};
+use dsync_core::cache::command::{
+    Command, HeartbeatRequest, Query, Selector, StoreRequest, WriteId, WritePayload, Writer,
+};
 use dsync_core::cache::item::Session;
 use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Value, tags_of};
 use dsync_core::cache::view::{Member, View, partition_of};
@@ -81,11 +83,11 @@ impl Random {
     }
 
     /// A question. `version` is that of a key that is asked about.
-    pub fn ask(&mut self, now: Now, version: impl Fn(&Key) -> u64) -> Ask {
+    pub fn ask(&mut self, now: Now, version: impl Fn(&Key) -> u64) -> StoreRequest {
         match self.below(100) {
-            0..=11 => Ask::Look(self.query()),
-            12..=14 => Ask::Live(self.sign()),
-            _ => Ask::Do(self.command(now, version)),
+            0..=11 => StoreRequest::Look(self.query()),
+            12..=14 => StoreRequest::Live(self.sign()),
+            _ => StoreRequest::Do(self.command(now, version)),
         }
     }
 
@@ -140,14 +142,14 @@ impl Random {
         Session { epoch: self.near(serving), generation: 1 + self.below(4) }
     }
 
-    fn by(&mut self, serving: u64) -> By {
+    fn by(&mut self, serving: u64) -> Writer {
         if self.chance(50) {
-            return By::Home(self.near(serving));
+            return Writer::Home(self.near(serving));
         }
-        By::Holder(name(self.one(&NODES)), self.session(serving))
+        Writer::Holder(name(self.one(&NODES)), self.session(serving))
     }
 
-    fn write(&mut self, version: u64) -> Written {
+    fn write(&mut self, version: u64) -> WritePayload {
         let condition = match self.below(10) {
             0 => Condition::Absent,
             1 => Condition::Present,
@@ -160,9 +162,11 @@ impl Random {
             0..=8 => Action::Set { value: self.value(), condition, ttl_ms },
             9..=13 => Action::Delete { condition },
             14..=18 => Action::Increment { by: self.one(&ADDED) },
-            _ => return Written::Put { value: self.value(), version: version + self.below(4) },
+            _ => {
+                return WritePayload::Put { value: self.value(), version: version + self.below(4) };
+            }
         };
-        Written::Apply(Op { request: self.ids, action })
+        WritePayload::Apply(Op { request: self.ids, action })
     }
 
     fn value(&mut self) -> Value {
@@ -192,8 +196,8 @@ impl Random {
         View { epoch, run: "r".to_owned(), members, silent, back: self.chance(50) }
     }
 
-    fn sign(&mut self) -> Sign {
-        Sign { member: self.member(), count: self.below(100), leaves: self.chance(20) }
+    fn sign(&mut self) -> HeartbeatRequest {
+        HeartbeatRequest { member: self.member(), count: self.below(100), leaves: self.chance(20) }
     }
 
     fn query(&mut self) -> Query {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::api::{CacheReply, CacheRequest, Changed, Got, Inspected, ViewReport};
+use dsync::api::{CacheReply, CacheRequest, Changed, GetResult, Inspected, ViewReport};
 use dsync::{CallOptions, Client, Fault};
 use dsync_core::cache::command::Selector;
 use dsync_core::cache::op::{Action, Bytes, Condition, Key, Outcome, Value, tags_of};
@@ -13,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(8);
 
 /// A client that says what it means.
 #[derive(Debug, Clone)]
-pub struct Hand {
+pub struct CacheTestClient {
     client: Client,
     limit: Duration,
 }
@@ -48,7 +48,7 @@ pub fn text(value: &Value) -> String {
     String::from_utf8_lossy(value.bytes.as_slice()).into_owned()
 }
 
-impl Hand {
+impl CacheTestClient {
     /// By that client.
     pub fn new(client: Client) -> Self {
         Self { client, limit: LIMIT }
@@ -73,7 +73,7 @@ impl Hand {
     ///
     /// # Errors
     /// As of [`Self::ask`].
-    pub async fn got(&self, name: &str, max_stale_ms: Option<u64>) -> Result<Got, Fault> {
+    pub async fn got(&self, name: &str, max_stale_ms: Option<u64>) -> Result<GetResult, Fault> {
         let request = CacheRequest::Get { keys: vec![key(name)], max_stale_ms };
         match self.ask(request).await? {
             CacheReply::Read(mut got) => Ok(got.remove(0)),

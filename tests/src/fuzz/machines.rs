@@ -3,8 +3,8 @@
 use std::fmt::Debug;
 
 use dsync_core::cache::machine::{BackingMachine, Batch as CacheBatch};
-use dsync_core::lock::{At, Batch as LockBatch, LockMachine, Request as LockRequest};
-use dsync_core::queue::{Batch as QueueBatch, Query, QueueMachine, Seen};
+use dsync_core::lock::{Batch as LockBatch, LockMachine, LogPosition, Request as LockRequest};
+use dsync_core::queue::{Batch as QueueBatch, Query, QueryResult, QueueMachine};
 use dsync_core::{Fault, cache, queue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 trait Machine: Default + PartialEq + Debug {
     type Command: DeserializeOwned;
     type Snapshot: DeserializeOwned;
-    fn apply(&mut self, at: At, commands: Vec<Self::Command>);
+    fn apply(&mut self, at: LogPosition, commands: Vec<Self::Command>);
     /// Checks what can be checked of a state that commands led to.
     fn assert_sound(&self) {}
     fn bytes(&self) -> Vec<u8>;
@@ -30,7 +30,7 @@ impl Machine for LockMachine {
     type Command = LockRequest;
     type Snapshot = dsync_core::lock::Snapshot;
 
-    fn apply(&mut self, at: At, requests: Vec<LockRequest>) {
+    fn apply(&mut self, at: LogPosition, requests: Vec<LockRequest>) {
         let count = requests.len();
         let applied = self.apply(at, &LockBatch { requests, ..LockBatch::default() });
         assert_eq!(applied.outcomes.len(), count);
@@ -53,17 +53,17 @@ impl Machine for QueueMachine {
     type Command = queue::Request;
     type Snapshot = queue::Snapshot;
 
-    fn apply(&mut self, at: At, requests: Vec<queue::Request>) {
+    fn apply(&mut self, at: LogPosition, requests: Vec<queue::Request>) {
         let count = requests.len();
         assert_eq!(self.apply(at, &QueueBatch { requests }).outcomes.len(), count);
     }
 
     fn assert_sound(&self) {
         let all = Query::Queues { prefix: String::new(), after: None, limit: 100 };
-        let Seen::Queues { items, .. } = self.query(0, &all) else { panic!("no list") };
+        let QueryResult::Queues { items, .. } = self.query(0, &all) else { panic!("no list") };
         for stats in items {
-            let seen = self.query(0, &Query::Audit { queue: stats.queue });
-            assert_eq!(seen, Seen::Audit(Vec::new()));
+            let result = self.query(0, &Query::Audit { queue: stats.queue });
+            assert_eq!(result, QueryResult::Audit(Vec::new()));
         }
     }
 
@@ -84,7 +84,7 @@ impl Machine for BackingMachine {
     type Command = cache::command::Command;
     type Snapshot = cache::snapshot::Snapshot;
 
-    fn apply(&mut self, at: At, commands: Vec<Self::Command>) {
+    fn apply(&mut self, at: LogPosition, commands: Vec<Self::Command>) {
         let count = commands.len();
         assert_eq!(self.apply(at, &CacheBatch { commands, limit: 1 << 16 }).len(), count);
     }
@@ -106,14 +106,14 @@ impl Machine for BackingMachine {
 /// was asked, the state is one that can be written and read.
 pub fn commands(bytes: &[u8]) {
     match bytes.split_first() {
-        Some((0, entries)) => carry_out::<LockMachine>(entries),
-        Some((1, entries)) => carry_out::<QueueMachine>(entries),
-        Some((2, entries)) => carry_out::<BackingMachine>(entries),
+        Some((0, entries)) => execute_command::<LockMachine>(entries),
+        Some((1, entries)) => execute_command::<QueueMachine>(entries),
+        Some((2, entries)) => execute_command::<BackingMachine>(entries),
         _ => {}
     }
 }
 
-fn carry_out<M: Machine>(entries: &[u8]) {
+fn execute_command<M: Machine>(entries: &[u8]) {
     let machine = go_on(M::default(), entries);
     machine.assert_sound();
     let snapshot = postcard::from_bytes(&machine.bytes()).expect("a snapshot can be read");
@@ -121,11 +121,11 @@ fn carry_out<M: Machine>(entries: &[u8]) {
 }
 
 fn go_on<M: Machine>(mut machine: M, mut entries: &[u8]) -> M {
-    let mut at = At { index: 0, term: 1, t_ms: 0 };
+    let mut at = LogPosition { index: 0, term: 1, t_ms: 0 };
     while let Ok(((after_ms, commands), rest)) =
         postcard::take_from_bytes::<(u32, Vec<M::Command>)>(entries)
     {
-        at = At { index: at.index + 1, t_ms: at.t_ms + u64::from(after_ms), ..at };
+        at = LogPosition { index: at.index + 1, t_ms: at.t_ms + u64::from(after_ms), ..at };
         machine.apply(at, commands);
         entries = rest;
     }
@@ -158,7 +158,7 @@ fn restore<M: Machine>(bytes: &[u8]) {
     let Ok(machine) = M::default().restore_backup(backup) else { return };
     let mut machine = go_on(machine, entries);
     for (index, t_ms) in [(1 << 20, 1 << 40), (1 << 21, 1 << 48)] {
-        machine.apply(At { index, term: 1, t_ms }, Vec::new());
+        machine.apply(LogPosition { index, term: 1, t_ms }, Vec::new());
     }
     let snapshot = postcard::from_bytes(&machine.bytes()).expect("a snapshot can be read");
     assert!(M::restore(snapshot).is_ok(), "a state that came out of a backup is refused");

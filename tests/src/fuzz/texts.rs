@@ -6,8 +6,8 @@ use dsync::secure::{ClusterSecret, Fingerprint, Token, member_in};
 use dsync_core::access::{Member, TokenList};
 use dsync_core::config::{Address, Inputs, Key, resolve};
 use dsync_core::doctor::{
-    Build, Compose, DockerSeen, DockerfileSeen, Service, Tool, check_docker, copies, is_ignored,
-    locked,
+    Build, Compose, DockerObservation, DockerfileObservation, Service, Tool, check_docker, copies,
+    is_ignored, locked,
 };
 use rustls_pki_types::CertificateDer;
 
@@ -76,7 +76,7 @@ pub fn dockerfiles(bytes: &[u8]) {
         let ignored = is_ignored(ignore, &copy.source);
         (copy.source, (true, ignored))
     });
-    let file = DockerfileSeen {
+    let file = DockerfileObservation {
         path: "Dockerfile".to_owned(),
         text: Some(text.to_owned()),
         context: true,
@@ -86,19 +86,22 @@ pub fn dockerfiles(bytes: &[u8]) {
     let build = Build { context: ".".to_owned(), dockerfile: "Dockerfile".to_owned() };
     let service = Service { name: "a".to_owned(), build: Some(build), ..Service::default() };
     let compose = Compose { services: vec![service], ..Compose::default() };
-    judge(Ok(compose), BTreeMap::from([("a".to_owned(), file)]));
+    decide_write(Ok(compose), BTreeMap::from([("a".to_owned(), file)]));
 }
 
 /// A compose file.
 pub fn compose_files(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
-        judge(compose::parse(text, &|_| None), BTreeMap::new());
+        decide_write(compose::parse(text, &|_| None), BTreeMap::new());
     }
 }
 
 /// The doctor has something to say of whatever was read.
-fn judge(compose: Result<Compose, String>, dockerfiles: BTreeMap<String, DockerfileSeen>) {
-    let report = check_docker(&DockerSeen {
+fn decide_write(
+    compose: Result<Compose, String>,
+    dockerfiles: BTreeMap<String, DockerfileObservation>,
+) {
+    let report = check_docker(&DockerObservation {
         client: Tool::Missing,
         engine: Tool::Missing,
         compose_tool: Tool::Missing,

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use dsync::api::{NodeRequest, NodeResponse, ServiceRequest};
 use dsync::codec::{ClientCodec, ServerCodec};
 use dsync::peer::{PeerRequest, PeerResponse};
-use dsync::preamble::{Hail, LINE_MAX, MAGIC, parse_reply};
+use dsync::preamble::{ClientHello, LINE_MAX, MAGIC, parse_reply};
 use dsync::protocol_sniff::{
     Protocol, answer, begins_tls, client_protocol, may_be_ours, server_protocol,
 };
@@ -18,11 +18,11 @@ use crate::wire::frame;
 
 /// The greeting lines of both sides: what is read can be written as one line, and is read from it again.
 pub fn greetings(bytes: &[u8]) {
-    if let Ok(hail) = Hail::parse(bytes)
-        && let Ok(line) = hail.encode()
+    if let Ok(hello) = ClientHello::parse(bytes)
+        && let Ok(line) = hello.encode()
     {
         assert_one_line(&line);
-        assert_eq!(Hail::parse(line.as_bytes()), Ok(hail));
+        assert_eq!(ClientHello::parse(line.as_bytes()), Ok(hello));
     }
     match parse_reply(bytes) {
         Ok(Ok(greeting)) => {

@@ -82,7 +82,11 @@ mod tests {
     fn one_who_waits_after_a_timeout_is_found() {
         let mut h = history();
         let refused = asked(2, 2 * S, 3 * S, Answer::Timeout);
-        let seen = super::super::Seen { owner: format!("c1/{S}"), mode: Mode::Exclusive, count: 1 };
+        let seen = super::super::ObservedHolder {
+            owner: format!("c1/{S}"),
+            mode: Mode::Exclusive,
+            count: 1,
+        };
         let ghost = Answer::Holders(vec![seen], vec![refused.owner.clone()]);
         let look = |at| op(3, at, at + 1, Action::Get { lock: "a".to_owned() }, ghost.clone());
         h.ops = vec![acquire(1, S, S + 1, 1), refused, look(3 * S - 5)];

@@ -222,7 +222,7 @@ impl<'a> Operations<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Seen;
+    use super::super::ObservedHolder;
     use super::super::sample::{
         S, acquire, asked, broken, convert, granted, history, op, release, wants,
     };
@@ -231,7 +231,7 @@ mod tests {
     const E: Mode = Mode::Exclusive;
 
     fn see(called: Us, seen: &[(&str, Mode, u32)]) -> Op {
-        let one = |(owner, mode, count): &(&str, Mode, u32)| Seen {
+        let one = |(owner, mode, count): &(&str, Mode, u32)| ObservedHolder {
             owner: (*owner).to_owned(),
             mode: *mode,
             count: *count,

@@ -22,8 +22,8 @@ mod violation;
 mod waits;
 
 pub use fence::Fence;
-pub use op::{Action, Answer, Edge, Granted, Op, Seen, Want, apart};
-pub use recorder::{Asked, Pending, Recorder, SharedHistory};
+pub use op::{Action, Answer, Edge, Granted, LockSpec, ObservedHolder, Op, apart};
+pub use recorder::{Invocation, Pending, Recorder, SharedHistory};
 pub use tokens::rise_in_log_order;
 pub use violation::{Report, Violation};
 

@@ -8,7 +8,7 @@ use super::Us;
 
 /// One lock that was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Want {
+pub struct LockSpec {
     /// Its name.
     pub lock: String,
     /// How it is to be held.
@@ -19,7 +19,7 @@ pub struct Want {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// To hold one lock, or several at once.
-    Acquire(Vec<Want>),
+    Acquire(Vec<LockSpec>),
     /// To hold a grant in another mode.
     Convert {
         /// The lock.
@@ -60,7 +60,7 @@ pub struct Granted {
 
 /// A holder as a reader saw it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Seen {
+pub struct ObservedHolder {
     /// Owner label.
     pub owner: String,
     /// How it holds.
@@ -105,7 +105,7 @@ pub enum Answer {
     /// It did not hold when it wanted to release or convert.
     NotHolder,
     /// Who holds, and the owner labels of who waits.
-    Holders(Vec<Seen>, Vec<String>),
+    Holders(Vec<ObservedHolder>, Vec<String>),
     /// The answer got lost, and repeating the request did not bring it back.
     Unknown,
 }

@@ -29,7 +29,7 @@ pub struct Pending(usize);
 
 /// Who asks for what.
 #[derive(Debug)]
-pub struct Asked<'a> {
+pub struct Invocation<'a> {
     /// The client.
     pub client: u32,
     /// Its session.
@@ -60,7 +60,7 @@ impl Recorder {
     }
 
     /// A request is about to be sent.
-    pub fn called(&self, asked: Asked<'_>) -> Pending {
+    pub fn called(&self, asked: Invocation<'_>) -> Pending {
         let called = self.now();
         let ops = &mut self.inner.lock().history.ops;
         ops.push(Op {

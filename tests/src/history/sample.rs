@@ -2,7 +2,7 @@
 
 use dsync_core::lock::Mode;
 
-use super::{Action, Answer, Granted, History, Lease, Op, Us, Want};
+use super::{Action, Answer, Granted, History, Lease, LockSpec, Op, Us};
 
 /// One second.
 pub(super) const S: Us = 1_000_000;
@@ -40,7 +40,7 @@ pub(super) fn op(client: u32, called: Us, returned: Us, action: Action, answer: 
 
 /// To hold these locks.
 pub(super) fn wants(wants: &[(&str, Mode)]) -> Action {
-    let want = |(lock, mode): &(&str, Mode)| Want { lock: (*lock).to_owned(), mode: *mode };
+    let want = |(lock, mode): &(&str, Mode)| LockSpec { lock: (*lock).to_owned(), mode: *mode };
     Action::Acquire(wants.iter().map(want).collect())
 }
 

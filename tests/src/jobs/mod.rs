@@ -5,5 +5,5 @@ pub mod test_client;
 mod work;
 
 pub use journal::{Findings, Journal};
-pub use test_client::Hand;
+pub use test_client::QueueTestClient;
 pub use work::{Load, Mix, command, dead_ids, drain, ring, stats, wait_for_ring};

@@ -8,7 +8,7 @@ use dsync_core::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::{
     Backoff, Command, Delivery, JobId, JobView, Limits, NewJob, Outcome, Popped, Pushed, Query,
-    Receipt, Seen, Settled, State, Stats,
+    QueryResult, Receipt, Settled, State, Stats,
 };
 
 /// Time for one request beside its wait: an election, or a Redis that is started again, may be in it.
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A user of a queue. Everything that fails in a way that a test did not ask for ends the test.
 #[derive(Debug, Clone)]
-pub struct Hand {
+pub struct QueueTestClient {
     client: Client,
     queue: Name,
 }
@@ -45,7 +45,7 @@ pub fn receipts(jobs: &[Delivery]) -> Vec<Receipt> {
     jobs.iter().map(|job| job.receipt.clone()).collect()
 }
 
-impl Hand {
+impl QueueTestClient {
     /// A user of that queue.
     pub fn new(client: Client, queue: &str) -> Self {
         Self { client, queue: Name::parse("queue", queue).expect("a queue's name") }
@@ -198,7 +198,7 @@ impl Hand {
     }
 
     /// Looks.
-    pub async fn see(&self, query: Query) -> Seen {
+    pub async fn see(&self, query: Query) -> QueryResult {
         let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
         let answer = self.client.queue(QueueRequest::Read(query), options).await;
         let answer = answer.unwrap_or_else(|fault| panic!("{}: {fault:?}", self.queue));
@@ -211,7 +211,7 @@ impl Hand {
     /// Counts; `None`: no such queue.
     pub async fn try_stats(&self) -> Option<Stats> {
         match self.see(Query::Stats { queue: self.queue.clone() }).await {
-            Seen::Stats(stats) => stats,
+            QueryResult::Stats(stats) => stats,
             other => panic!("stats were answered {other:?}"),
         }
     }
@@ -230,7 +230,7 @@ impl Hand {
     /// One page of jobs of that state.
     pub async fn peek(&self, state: State, skip: u32, limit: u32) -> (Vec<JobView>, bool) {
         match self.see(Query::Peek { queue: self.queue.clone(), state, skip, limit }).await {
-            Seen::Jobs { items, more } => (items, more),
+            QueryResult::Jobs { items, more } => (items, more),
             other => panic!("a peek was answered {other:?}"),
         }
     }
@@ -244,7 +244,7 @@ impl Hand {
     pub async fn show(&self, id: &str) -> Option<JobView> {
         let id = JobId::parse(id).expect("an id");
         match self.see(Query::Job { queue: self.queue.clone(), id }).await {
-            Seen::Job(job) => job,
+            QueryResult::Job(job) => job,
             other => panic!("a look was answered {other:?}"),
         }
     }
@@ -252,7 +252,7 @@ impl Hand {
     /// Ends the test unless the counts agree with the jobs.
     pub async fn audit(&self) {
         match self.see(Query::Audit { queue: self.queue.clone() }).await {
-            Seen::Audit(found) => assert!(found.is_empty(), "{}: {found:#?}", self.queue),
+            QueryResult::Audit(found) => assert!(found.is_empty(), "{}: {found:#?}", self.queue),
             other => panic!("an audit was answered {other:?}"),
         }
     }

@@ -10,8 +10,8 @@ use dsync::{CallOptions, Client};
 use dsync_core::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    Backoff, Command, Delivery, JobId, NewJob, Outcome, Pushed, Query, Receipt, Seen, Settled,
-    State, Stats,
+    Backoff, Command, Delivery, JobId, NewJob, Outcome, Pushed, Query, QueryResult, Receipt,
+    Settled, State, Stats,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -282,12 +282,12 @@ impl Worker {
 /// Counts of a queue; `None` while nobody answers or there is no such queue.
 pub async fn stats(client: &Client, queue: &Name) -> Option<Stats> {
     match read(client, Query::Stats { queue: queue.clone() }).await? {
-        Seen::Stats(stats) => stats,
+        QueryResult::Stats(stats) => stats,
         _ => None,
     }
 }
 
-async fn read(client: &Client, query: Query) -> Option<Seen> {
+async fn read(client: &Client, query: Query) -> Option<QueryResult> {
     let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
     match client.queue(QueueRequest::Read(query), options).await.ok()?.result.ok()? {
         QueueReply::Seen { seen, .. } => Some(seen),
@@ -315,7 +315,9 @@ pub async fn dead_ids(client: &Client, queue: &Name) -> BTreeSet<String> {
         let skip = u32::try_from(ids.len()).expect("not so many");
         let peek = Query::Peek { queue: queue.clone(), state: State::Dead, skip, limit: 100 };
         let seen = read(client, peek).await;
-        let Some(Seen::Jobs { items, more }) = seen else { panic!("a peek was answered {seen:?}") };
+        let Some(QueryResult::Jobs { items, more }) = seen else {
+            panic!("a peek was answered {seen:?}")
+        };
         ids.extend(items.into_iter().map(|job| job.id.to_string()));
         if !more {
             return ids;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::{LockReply, LockRequest};
 use dsync::{CallOptions, Client};
 use dsync_core::lock::{
-    Command, LockView, Mode, Outcome, Policy, Request, RequestKey, SessionId, Want,
+    Command, LockSpec, LockView, Mode, Outcome, Policy, Request, RequestKey, SessionId,
 };
 use dsync_core::name::Name;
 use futures::StreamExt;
@@ -14,7 +14,7 @@ use futures::StreamExt;
 const AT_ONCE: usize = 64;
 
 /// One lock without its times: name, holders as (owner, session, token), waiters in order.
-pub type Picture = (String, Vec<(String, u64, u64)>, Vec<(String, u64)>);
+pub type LockSummary = (String, Vec<(String, u64, u64)>, Vec<(String, u64)>);
 
 /// One call with a generous time limit; any failure ends the test.
 pub async fn call(client: &Client, request: LockRequest) -> LockReply {
@@ -49,7 +49,7 @@ pub fn request(session: SessionId, seq: u64, command: Command) -> LockRequest {
 /// An exclusive acquire under its own owner label.
 pub fn acquire(lock: &str, owner: &str, wait_ms: u64) -> Command {
     Command::Acquire {
-        wants: vec![Want { lock: name(lock), mode: Mode::Exclusive }],
+        wants: vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
         owner: name(owner),
         wait_ms,
         policy: Policy::Detect,
@@ -98,7 +98,7 @@ pub async fn list(client: &Client) -> Vec<LockView> {
 }
 
 /// Who holds and who waits, without the times, which pass.
-pub async fn picture(client: &Client) -> Vec<Picture> {
+pub async fn picture(client: &Client) -> Vec<LockSummary> {
     list(client)
         .await
         .into_iter()

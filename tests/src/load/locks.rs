@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
-use dsync_core::lock::{Command, Lookup, Mode, Outcome, Policy, Token, Want};
+use dsync_core::lock::{Command, LockSpec, Lookup, Mode, Outcome, Policy, Token};
 use tokio::time::Instant;
 
 use super::session::{GIVE_UP, Session, name};
-use crate::history::{Action, Answer, Asked, Edge, Granted, Pending, Seen};
+use crate::history::{Action, Answer, Edge, Granted, Invocation, ObservedHolder, Pending};
 
 /// Longest slice of a wait.
 const SLICE_MS: u64 = 2_000;
 
 /// How to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Way {
+pub struct WaitMode {
     /// Longest wait; 0: do not wait.
     pub wait_ms: u64,
     /// Withdraw the request when it has waited for so long.
@@ -25,10 +25,10 @@ pub struct Way {
 
 /// The session is of no more use: it is over, or an outcome stayed unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Useless;
+pub struct SessionEnded;
 
 /// What became of a request that was decided.
-type Decided = Result<Option<Vec<Granted>>, Useless>;
+type Decided = Result<Option<Vec<Granted>>, SessionEnded>;
 
 impl Session {
     /// An owner label that nobody else has.
@@ -44,9 +44,9 @@ impl Session {
         &self,
         owner: &str,
         wants: &[(String, Mode)],
-        way: Way,
-    ) -> Result<Option<Vec<Granted>>, Useless> {
-        let want = |(lock, mode): &(String, Mode)| Want { lock: name(lock), mode: *mode };
+        way: WaitMode,
+    ) -> Result<Option<Vec<Granted>>, SessionEnded> {
+        let want = |(lock, mode): &(String, Mode)| LockSpec { lock: name(lock), mode: *mode };
         let command = Command::Acquire {
             wants: wants.iter().map(want).collect(),
             owner: name(owner),
@@ -55,7 +55,7 @@ impl Session {
             age: 0,
             max_hold_ms: 0,
         };
-        let asked = |(lock, mode): &(String, Mode)| crate::history::Want {
+        let asked = |(lock, mode): &(String, Mode)| crate::history::LockSpec {
             lock: lock.clone(),
             mode: *mode,
         };
@@ -72,8 +72,8 @@ impl Session {
         owner: &str,
         held: &Granted,
         to: Mode,
-        way: Way,
-    ) -> Result<Option<Granted>, Useless> {
+        way: WaitMode,
+    ) -> Result<Option<Granted>, SessionEnded> {
         let lock = name(&held.lock);
         let command = Command::Convert { lock, token: Token(held.token), to, wait_ms: way.wait_ms };
         let action = Action::Convert { lock: held.lock.clone(), token: held.token, to };
@@ -85,7 +85,12 @@ impl Session {
     ///
     /// # Errors
     /// When the session is of no more use.
-    pub async fn release(&self, owner: &str, held: &Granted, all: bool) -> Result<u32, Useless> {
+    pub async fn release(
+        &self,
+        owner: &str,
+        held: &Granted,
+        all: bool,
+    ) -> Result<u32, SessionEnded> {
         let seq = self.next_seq();
         let action = Action::Release { lock: held.lock.clone(), token: held.token, all };
         let pending = self.called(seq, owner, action);
@@ -97,13 +102,13 @@ impl Session {
                 (Answer::Released { remaining }, Ok(remaining))
             }
             Some(LockReply::Outcome(Outcome::NotHolder { .. })) => {
-                (Answer::NotHolder, Err(Useless))
+                (Answer::NotHolder, Err(SessionEnded))
             }
             Some(LockReply::Outcome(Outcome::SessionExpired)) => {
                 self.told_expired();
-                (Answer::NotHolder, Err(Useless))
+                (Answer::NotHolder, Err(SessionEnded))
             }
-            None => (Answer::Unknown, Err(Useless)),
+            None => (Answer::Unknown, Err(SessionEnded)),
             Some(other) => panic!("a release was answered by {other:?}"),
         };
         self.recorder.returned(pending, answer);
@@ -118,7 +123,7 @@ impl Session {
         let answer = match reply {
             Some(LockReply::Lock(view)) => {
                 let (holders, waiters) = view.map(|v| (v.holders, v.waiters)).unwrap_or_default();
-                let seen = holders.iter().map(|h| Seen {
+                let seen = holders.iter().map(|h| ObservedHolder {
                     owner: h.owner.to_string(),
                     mode: h.mode,
                     count: h.count,
@@ -139,17 +144,17 @@ impl Session {
 
     fn called(&self, seq: u64, owner: &str, action: Action) -> Pending {
         let (client, session) = (self.number, self.id.0);
-        self.recorder.called(Asked { client, session, request: seq, owner, action })
+        self.recorder.called(Invocation { client, session, request: seq, owner, action })
     }
 
     /// Sends what may have to wait, sees it decided, and writes down what it was told.
-    async fn ask(&self, owner: &str, action: Action, command: Command, way: Way) -> Decided {
+    async fn ask(&self, owner: &str, action: Action, command: Command, way: WaitMode) -> Decided {
         let seq = self.next_seq();
         let pending = self.called(seq, owner, action);
         let request = self.request(seq, seq, command);
         let Some(outcome) = self.decide(pending, seq, &request, way).await else {
             self.recorder.returned(pending, Answer::Unknown);
-            return Err(Useless);
+            return Err(SessionEnded);
         };
         let over = matches!(outcome, Outcome::SessionExpired);
         if over {
@@ -161,7 +166,7 @@ impl Session {
         let lost = over || answer == Answer::NotHolder;
         self.recorder.returned(pending, answer);
         if lost {
-            return Err(Useless);
+            return Err(SessionEnded);
         }
         if way.ask_again
             && let Some(LockReply::Outcome(again)) = self.insist(&request, GIVE_UP).await
@@ -178,7 +183,7 @@ impl Session {
         pending: Pending,
         seq: u64,
         request: &LockRequest,
-        way: Way,
+        way: WaitMode,
     ) -> Option<Outcome> {
         let deadline = Instant::now() + GIVE_UP + Duration::from_millis(way.wait_ms);
         let mut cancel_at = None;

@@ -5,7 +5,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
-use super::locks::Way;
+use super::locks::WaitMode;
 
 /// Permits of a lock.
 const PERMITS: u32 = 3;
@@ -105,7 +105,7 @@ impl Mix {
         }
     }
 
-    pub(super) fn way(self, random: &mut SmallRng) -> Way {
+    pub(super) fn way(self, random: &mut SmallRng) -> WaitMode {
         let drawn = random.random_range(0.0..1.0);
         let wait_ms = if drawn < self.impatient {
             0
@@ -116,7 +116,7 @@ impl Mix {
         };
         let cancels = random.random_bool(self.cancels);
         let cancel_after_ms = cancels.then(|| random.random_range(0..HASTY_MS / 3));
-        Way { wait_ms, cancel_after_ms, ask_again: random.random_bool(self.ask_again) }
+        WaitMode { wait_ms, cancel_after_ms, ask_again: random.random_bool(self.ask_again) }
     }
 }
 

@@ -10,7 +10,7 @@ mod watch;
 mod worker;
 
 pub use leftovers::left;
-pub use locks::{Useless, Way};
+pub use locks::{SessionEnded, WaitMode};
 pub use mix::Mix;
 pub use session::Session;
 pub use watch::watch;

@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
-use super::locks::Useless;
+use super::locks::SessionEnded;
 use super::mix::Mix;
 use super::session::Session;
 use crate::history::{Granted, SharedHistory};
@@ -45,7 +45,7 @@ pub async fn work(
 
 /// One round under one owner label: some locks, some use of them, and all given back; now and then
 /// a look at who holds.
-async fn round(session: &Session, random: &mut SmallRng, mix: Mix) -> Result<(), Useless> {
+async fn round(session: &Session, random: &mut SmallRng, mix: Mix) -> Result<(), SessionEnded> {
     if random.random_bool(0.2) {
         session.get(&mix.any_lock(random)).await;
     }
@@ -68,7 +68,7 @@ async fn round(session: &Session, random: &mut SmallRng, mix: Mix) -> Result<(),
     }
     use_them(session, random, mix, &held).await;
     if random.random_bool(mix.dies) {
-        return Err(Useless);
+        return Err(SessionEnded);
     }
     while !held.is_empty() {
         let mut grant = held.swap_remove(random.random_range(0..held.len()));
@@ -96,7 +96,7 @@ async fn enter_again(
     random: &mut SmallRng,
     mix: Mix,
     held: &mut [Granted],
-) -> Result<(), Useless> {
+) -> Result<(), SessionEnded> {
     let at = random.random_range(0..held.len());
     let Some(grant) = held.get_mut(at) else { return Ok(()) };
     let want = (grant.lock.clone(), grant.mode);
@@ -114,7 +114,7 @@ async fn convert(
     random: &mut SmallRng,
     mix: Mix,
     held: &mut [Granted],
-) -> Result<(), Useless> {
+) -> Result<(), SessionEnded> {
     let at = random.random_range(0..held.len());
     let Some(grant) = held.get_mut(at) else { return Ok(()) };
     let to = match grant.mode {

@@ -88,7 +88,7 @@ impl Local {
         let node = self.nodes.get_mut(at).and_then(Option::take).expect("it runs");
         let ended = tokio::time::timeout(ELECTION_PATIENCE, node.failed()).await;
         let why = ended.expect("it ends by itself");
-        node.last_words(&why).await;
+        node.shutdown_reason(&why).await;
         // As the end of its process does: nobody listens any more.
         node.stop().await;
         why

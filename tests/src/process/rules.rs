@@ -20,12 +20,12 @@ const BEFORE: u32 = 24;
 const AFTER: u32 = 360;
 
 /// What nodes told at one time, by node and role; `None`: it could not be asked.
-type Look = BTreeMap<(String, String), Option<BTreeMap<String, f64>>>;
+type Scrape = BTreeMap<(String, String), Option<BTreeMap<String, f64>>>;
 
 /// What nodes told, one look after the other.
 #[derive(Debug, Default)]
 pub struct Watch {
-    looks: Vec<Look>,
+    looks: Vec<Scrape>,
 }
 
 /// What comes after a name of our metrics, for `promtool`.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
-use dsync_core::queue::redis::Done;
+use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
     Applied, Batch, Command, JobId, Outcome, Popped, Query, QueueMachine, Receipt, Request, State,
 };
@@ -20,7 +20,7 @@ const CALLS: usize = 200;
 
 /// The machine and Redis. Receipts outside are those of the machine.
 #[derive(Debug)]
-pub struct Twins<'a> {
+pub struct Differential<'a> {
     /// The queue.
     pub queue: Name,
     /// The time of both.
@@ -41,7 +41,7 @@ fn same<T: PartialEq + std::fmt::Debug>(what: &str, machine: &T, redis: &T) -> R
     Err(format!("{what}: the machine says\n  {machine:?}\nRedis says\n  {redis:?}"))
 }
 
-impl<'a> Twins<'a> {
+impl<'a> Differential<'a> {
     /// A queue that is in neither yet.
     pub fn new(queue: &str, now: u64, scripts: &'a mut Scripts) -> Self {
         Self {
@@ -61,7 +61,7 @@ impl<'a> Twins<'a> {
     /// What they do not agree on.
     pub fn run(&mut self, commands: &[Command]) -> Result<Vec<Outcome>, String> {
         self.index += 1;
-        let at = At { index: self.index, term: 1, t_ms: self.now };
+        let at = LogPosition { index: self.index, term: 1, t_ms: self.now };
         let requests = commands
             .iter()
             .map(|command| Request { queue: self.queue.clone(), command: command.clone() })
@@ -76,7 +76,7 @@ impl<'a> Twins<'a> {
 
     /// Redis may have left entries without a job to the next call, which a node makes at once; and may have to be
     /// asked again for a job that stands behind them.
-    fn clear_away(&mut self, commands: &[Command], done: &mut Done) -> Result<(), String> {
+    fn clear_away(&mut self, commands: &[Command], done: &mut ScriptResult) -> Result<(), String> {
         let due = self.machine.next_deadline().is_some_and(|at| at <= self.now);
         for _ in 0..CALLS {
             if due || done.next_due_ms != Some(0) {
@@ -100,7 +100,7 @@ impl<'a> Twins<'a> {
         &mut self,
         commands: &[Command],
         applied: &Applied,
-        done: &mut Done,
+        done: &mut ScriptResult,
     ) -> Result<(), String> {
         let pairs = applied.outcomes.iter().zip(&mut done.outcomes);
         for ((machine, redis), command) in pairs.zip(commands) {

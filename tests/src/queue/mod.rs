@@ -4,6 +4,6 @@ pub mod differential;
 pub mod random;
 pub mod scripts;
 
-pub use differential::Twins;
+pub use differential::Differential;
 pub use random::Random;
 pub use scripts::Scripts;

@@ -3,9 +3,9 @@
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{
-    COMMANDS, Call, Calls, Done, READS, Reply, decode_query, encode_query, go_on,
+    COMMANDS, Call, Calls, READS, Reply, ScriptResult, decode_query, encode_query, go_on,
 };
-use dsync_core::queue::{Command, Query, Seen};
+use dsync_core::queue::{Command, Query, QueryResult};
 use dsync_core::redis::fence::{self, FENCE};
 use redis::{Connection, Value};
 
@@ -57,7 +57,7 @@ impl Scripts {
         queue: &Name,
         commands: &[Command],
         now: Option<u64>,
-    ) -> Result<Done, String> {
+    ) -> Result<ScriptResult, String> {
         let mut calls = Calls::new(Format::LATEST, queue, commands);
         loop {
             let reply = self.call(&self.commands.clone(), &calls.call(now))?;
@@ -78,7 +78,7 @@ impl Scripts {
     ///
     /// # Errors
     /// As of [`run`](Self::run).
-    pub fn ask(&mut self, queries: &[Query], now: Option<u64>) -> Result<Vec<Seen>, String> {
+    pub fn ask(&mut self, queries: &[Query], now: Option<u64>) -> Result<Vec<QueryResult>, String> {
         let mut pipe = redis::pipe();
         let calls: Vec<Vec<Call>> = queries.iter().map(|query| encode_query(query, now)).collect();
         for call in calls.iter().flatten() {

@@ -1,6 +1,8 @@
 //! Nodes of a cache that write to their backing store.
 
-use dsync_core::cache::command::{Ask, By, Command, Done, Found, Query, Written};
+use dsync_core::cache::command::{
+    Command, CommandResult, Query, QueryResult, StoreRequest, WritePayload, Writer,
+};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
 use dsync_core::format::Format;
@@ -12,12 +14,12 @@ use crate::cache::random::Now;
 
 variants! {
     Command { Write Fence Replace TakeOver }
-    Done { Written Fenced Full Is }
-    By { Holder Home }
-    Written { Apply Put }
+    CommandResult { Written Fenced Full Is }
+    Writer { Holder Home }
+    WritePayload { Apply Put }
     Action { Set Delete Increment }
     Condition { Always Absent Present Version }
-    // `Full` is what a node makes of `Done::Full`.
+    // `Full` is what a node makes of `CommandResult::Full`.
     Outcome { Set Deleted Number Unmet NotANumber Overflow; never: Full }
 }
 
@@ -39,7 +41,7 @@ impl Source for Values {
         let now = Now { epoch: machine.view().epoch, serving: machine.serving() };
         let mut commands = Vec::new();
         while self.random.chance(60) {
-            if let Ask::Do(command) = self.random.ask(now, |key| version(machine, key)) {
+            if let StoreRequest::Do(command) = self.random.ask(now, |key| version(machine, key)) {
                 commands.push(command);
             }
         }
@@ -48,17 +50,17 @@ impl Source for Values {
         Batch { commands, limit }
     }
 
-    fn hear(&mut self, batch: &Batch, done: &Vec<Done>) {
+    fn hear(&mut self, batch: &Batch, done: &Vec<CommandResult>) {
         for (command, done) in batch.commands.iter().zip(done) {
             self.covered.saw(command);
             self.covered.saw(done);
-            if let Done::Written { outcome: Some(outcome), .. } = done {
+            if let CommandResult::Written { outcome: Some(outcome), .. } = done {
                 self.covered.saw(outcome);
             }
             if let Command::Write { by, write, .. } = command {
                 self.covered.saw(by);
                 self.covered.saw(write);
-                if let Written::Apply(Op { action, .. }) = write {
+                if let WritePayload::Apply(Op { action, .. }) = write {
                     self.action(action);
                 }
             }
@@ -69,9 +71,9 @@ impl Source for Values {
         let covered = &self.covered;
         [
             covered.missing::<Command>(),
-            covered.missing::<Done>(),
-            covered.missing::<By>(),
-            covered.missing::<Written>(),
+            covered.missing::<CommandResult>(),
+            covered.missing::<Writer>(),
+            covered.missing::<WritePayload>(),
             covered.missing::<Action>(),
             covered.missing::<Condition>(),
             covered.missing::<Outcome>(),
@@ -91,7 +93,7 @@ impl Values {
 
 fn version(machine: &BackingMachine, key: &Key) -> u64 {
     match machine.look(machine.now_ms(), &Query::Get(key.clone())) {
-        Found::Item { item, .. } => item.version,
-        Found::Keys { .. } | Found::Size(_) => 0,
+        QueryResult::Item { item, .. } => item.version,
+        QueryResult::Keys { .. } | QueryResult::Size(_) => 0,
     }
 }

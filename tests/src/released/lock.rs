@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use dsync_core::format::Format;
 use dsync_core::lock::{
-    Applied, Batch, Command, EventKind, GROUP_MAX, LockMachine, Mode, Outcome, Policy, Request,
-    RequestKey, SessionId, Settings, Token, WITH_TAKE, Want,
+    Applied, Batch, Command, EventKind, GROUP_MAX, LockMachine, LockSpec, Mode, Outcome, Policy,
+    Request, RequestKey, SessionId, Settings, Token, WITH_TAKE,
 };
 use dsync_core::name::Name;
 use rand::rngs::StdRng;
@@ -64,9 +64,9 @@ pub struct Locks {
     /// Grants that several commands have had.
     entered: BTreeSet<Token>,
     /// Grants of other clusters.
-    foreign: Vec<Held>,
-    held: Vec<Held>,
-    gone: Vec<Held>,
+    foreign: Vec<HeldGrant>,
+    held: Vec<HeldGrant>,
+    gone: Vec<HeldGrant>,
     sent: Vec<Request>,
     /// Numbers the requests of all sessions.
     serial: u64,
@@ -75,7 +75,7 @@ pub struct Locks {
 
 /// A grant.
 #[derive(Debug, Clone)]
-struct Held {
+struct HeldGrant {
     session: SessionId,
     owner: Name,
     lock: Name,
@@ -222,7 +222,7 @@ impl Locks {
 
     fn happened(&mut self, event: &EventKind) {
         match event {
-            EventKind::Granted { grant, owner, session } => self.held.push(Held {
+            EventKind::Granted { grant, owner, session } => self.held.push(HeldGrant {
                 session: *session,
                 owner: owner.clone(),
                 lock: grant.lock.clone(),
@@ -337,7 +337,7 @@ impl Locks {
         }
     }
 
-    fn about(&mut self, Held { owner, lock, token, .. }: Held, kind: u32) -> Command {
+    fn about(&mut self, HeldGrant { owner, lock, token, .. }: HeldGrant, kind: u32) -> Command {
         match kind {
             62..=68 => {
                 Command::Release { lock, token: None, owner: Some(owner), all: self.chance(50) }
@@ -385,9 +385,9 @@ impl Locks {
         ])
     }
 
-    fn wants(&mut self) -> Vec<Want> {
+    fn wants(&mut self) -> Vec<LockSpec> {
         let count = self.one(&[1, 1, 1, 2, 3]);
-        let mut wants: Vec<Want> = Vec::new();
+        let mut wants: Vec<LockSpec> = Vec::new();
         for _ in 0..count {
             let want = self.want();
             if wants.iter().all(|other| other.lock != want.lock) {
@@ -397,7 +397,7 @@ impl Locks {
         wants
     }
 
-    fn want(&mut self) -> Want {
+    fn want(&mut self) -> LockSpec {
         let lock = self.lock();
         let mode = if lock.as_str() == "pool" {
             let most = if self.chance(5) { 4 } else { 3 };
@@ -405,7 +405,7 @@ impl Locks {
         } else {
             self.one(&[Mode::Exclusive, Mode::Exclusive, Mode::Shared, Mode::Shared])
         };
-        Want { lock, mode }
+        LockSpec { lock, mode }
     }
 
     fn cancel(&mut self, session: SessionId) -> Command {
@@ -422,7 +422,7 @@ impl Locks {
         let Command::Acquire { wants, owner, policy, .. } = self.acquire(session) else {
             return Command::CloseSession;
         };
-        let want = |n| Want { lock: name(&format!("l{n}")), mode: Mode::Shared };
+        let want = |n| LockSpec { lock: name(&format!("l{n}")), mode: Mode::Shared };
         let wants = if self.chance(50) {
             (0..=GROUP_MAX).map(want).collect()
         } else {

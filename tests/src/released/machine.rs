@@ -2,10 +2,10 @@
 
 use std::fmt::Debug;
 
-use dsync_core::cache::command::Done;
+use dsync_core::cache::command::CommandResult;
 use dsync_core::cache::machine::{BackingMachine, Batch as CacheBatch};
 use dsync_core::format::Format;
-use dsync_core::lock::{self, At, LockMachine};
+use dsync_core::lock::{self, LockMachine, LogPosition};
 use dsync_core::queue::{self, Pushed, QueueMachine};
 use dsync_core::{Fault, cache};
 use serde::Serialize;
@@ -23,7 +23,7 @@ pub trait Machine: Default + PartialEq + Debug {
     /// Puts the rules of that format in force.
     fn set_format(&mut self, format: Format);
     /// Applies a log entry.
-    fn apply(&mut self, at: At, batch: &Self::Batch) -> Self::Applied;
+    fn apply(&mut self, at: LogPosition, batch: &Self::Batch) -> Self::Applied;
     /// What clients were answered, without words for people: those may change, and where they are kept
     /// the state has them.
     fn answers(applied: &Self::Applied) -> Vec<u8>;
@@ -60,7 +60,7 @@ impl Machine for LockMachine {
         self.set_format(format);
     }
 
-    fn apply(&mut self, at: At, batch: &lock::Batch) -> lock::Applied {
+    fn apply(&mut self, at: LogPosition, batch: &lock::Batch) -> lock::Applied {
         self.apply(at, batch)
     }
 
@@ -101,7 +101,7 @@ impl Machine for QueueMachine {
         self.set_format(format);
     }
 
-    fn apply(&mut self, at: At, batch: &queue::Batch) -> queue::Applied {
+    fn apply(&mut self, at: LogPosition, batch: &queue::Batch) -> queue::Applied {
         self.apply(at, batch)
     }
 
@@ -143,17 +143,17 @@ impl Machine for QueueMachine {
 impl Machine for BackingMachine {
     const NAME: &'static str = "cache";
     type Batch = CacheBatch;
-    type Applied = Vec<Done>;
+    type Applied = Vec<CommandResult>;
 
     fn set_format(&mut self, format: Format) {
         self.set_format(format);
     }
 
-    fn apply(&mut self, at: At, batch: &CacheBatch) -> Vec<Done> {
+    fn apply(&mut self, at: LogPosition, batch: &CacheBatch) -> Vec<CommandResult> {
         self.apply(at, batch)
     }
 
-    fn answers(done: &Vec<Done>) -> Vec<u8> {
+    fn answers(done: &Vec<CommandResult>) -> Vec<u8> {
         encoded(done)
     }
 

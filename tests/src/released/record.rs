@@ -1,12 +1,12 @@
 //! Records a log: random commands, at random times, with all that befalls a cluster in between.
 
 use dsync_core::format::Format;
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::machine::Machine;
-use super::recording::{Asked, Entry, PART, Part, Recording};
+use super::recording::{Entry, Input, PART, Part, Recording};
 use super::replay::{Outcome, of_format};
 
 /// Entries between a backup and the next one.
@@ -61,7 +61,7 @@ struct Cluster<S: Source> {
     format: Format,
     source: S,
     machine: S::Machine,
-    at: At,
+    at: LogPosition,
     entries: usize,
     backup: Vec<u8>,
     /// Another cluster, which has its first backup.
@@ -76,7 +76,7 @@ impl<S: Source> Cluster<S> {
             format,
             source: S::new(seed, format),
             machine: of_format(S::Machine::default(), format.0),
-            at: At { index: 1, term: 1, t_ms: 10_000 },
+            at: LogPosition { index: 1, term: 1, t_ms: 10_000 },
             entries: 0,
             backup: Vec::new(),
             other: None,
@@ -108,7 +108,7 @@ impl<S: Source> Cluster<S> {
             (_, step @ (OTHER_FIRST | OTHER_LATER | OTHER_AGAIN)) => self.restore_other(step),
             _ => self.commands(),
         };
-        let At { index, term, t_ms } = self.at;
+        let LogPosition { index, term, t_ms } = self.at;
         Entry { index, term, t_ms, asked }
     }
 
@@ -138,12 +138,12 @@ impl<S: Source> Cluster<S> {
         }
     }
 
-    fn commands(&mut self) -> Asked {
+    fn commands(&mut self) -> Input {
         let batch = self.source.batch(&self.machine);
         let applied = self.machine.apply(self.at, &batch);
         self.outcome.answered(&S::Machine::answers(&applied));
         self.source.hear(&batch, &applied);
-        Asked::Batch(postcard::to_stdvec(&batch).expect("a batch can be encoded"))
+        Input::Batch(postcard::to_stdvec(&batch).expect("a batch can be encoded"))
     }
 
     /// As a node that is started again: the machine of its own snapshot is the machine.
@@ -175,7 +175,7 @@ impl<S: Source> Cluster<S> {
         self.machine.snapshot()
     }
 
-    fn restore_other(&mut self, step: usize) -> Asked {
+    fn restore_other(&mut self, step: usize) -> Input {
         let known = self.other.take().filter(|_| step != OTHER_FIRST);
         let mut other = known.unwrap_or_else(|| Box::new(self.another()));
         let state = if step == OTHER_LATER { other.state_after(4) } else { other.backup.clone() };
@@ -184,11 +184,11 @@ impl<S: Source> Cluster<S> {
         self.restore_backup(state)
     }
 
-    fn restore_backup(&mut self, state: Vec<u8>) -> Asked {
+    fn restore_backup(&mut self, state: Vec<u8>) -> Input {
         // As the log gives it: seconds since 1970, times a million or so.
         let floor = (1_700_000_000 + self.at.index) << 20;
         let restored = self.machine.restore_backup(floor, &state);
         self.machine = of_format(restored.expect("a machine takes a backup"), self.format.0);
-        Asked::Backup { floor, state }
+        Input::Backup { floor, state }
     }
 }

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -47,12 +47,12 @@ pub struct Entry {
     /// Cluster time.
     pub t_ms: u64,
     /// What it asks for.
-    pub asked: Asked,
+    pub asked: Input,
 }
 
 /// What a log entry asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Asked {
+pub enum Input {
     /// A batch of commands, as the log has it.
     Batch(Vec<u8>),
     /// The state of a backup in place of the one that there is.
@@ -66,8 +66,8 @@ pub enum Asked {
 
 impl Entry {
     /// Where and when it applies.
-    pub fn at(&self) -> At {
-        At { index: self.index, term: self.term, t_ms: self.t_ms }
+    pub fn at(&self) -> LogPosition {
+        LogPosition { index: self.index, term: self.term, t_ms: self.t_ms }
     }
 }
 

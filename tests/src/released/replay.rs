@@ -7,7 +7,7 @@ use dsync_core::format::Format;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::machine::Machine;
-use super::recording::{Asked, Entry, Part, Recording};
+use super::recording::{Entry, Input, Part, Recording};
 
 /// Where a machine is not as the release had it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,11 +99,11 @@ fn apply<M: Machine>(
     outcome: &mut Outcome,
 ) -> Result<(), String> {
     match &entry.asked {
-        Asked::Batch(bytes) => {
+        Input::Batch(bytes) => {
             let batch = postcard::from_bytes(bytes).map_err(|e| format!("cannot be read: {e}"))?;
             outcome.answered(&M::answers(&machine.apply(entry.at(), &batch)));
         }
-        Asked::Backup { floor, state } => {
+        Input::Backup { floor, state } => {
             let restored = machine.restore_backup(*floor, state);
             let restored = restored.map_err(|fault: Fault| format!("a backup: {fault}"))?;
             *machine = of_format(restored, format);

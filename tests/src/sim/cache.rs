@@ -27,11 +27,11 @@ use super::backups::{restore, save_in_peace};
 use super::faults::{
     Fault, cache_schedule, late_schedule, links_schedule, moves_schedule, stops_schedule,
 };
-use super::hosts::{CLIENTS, Hosts, Told, node_name, simulation, together};
+use super::hosts::{CLIENTS, Hosts, NodeSettings, node_name, simulation, together};
 use super::invariants::ask_and_compare;
 use crate::cache::journal::{Journal, Summary};
 use crate::cache::load::{Mix, Work, look_on, seen, work};
-use crate::cache::test_client::{Hand, set, text};
+use crate::cache::test_client::{CacheTestClient, set, text};
 
 /// Time of one read of who only reads: a node that has the key answers sooner.
 const LOOK_PATIENCE: Duration = Duration::from_millis(120);
@@ -146,14 +146,14 @@ pub struct CacheRun {
     /// Everything that should not be.
     pub violations: Vec<String>,
     /// How much there was.
-    pub figures: CacheFigures,
+    pub figures: CacheRunStats,
     /// What happened, in order.
     pub trace: Vec<String>,
 }
 
 /// How much there was in a run, or in many.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct CacheFigures {
+pub struct CacheRunStats {
     /// Runs.
     pub seeds: u64,
     /// Simulated time.
@@ -170,7 +170,7 @@ pub struct CacheFigures {
     pub faults: BTreeMap<String, u64>,
 }
 
-impl CacheFigures {
+impl CacheRunStats {
     /// Those of another run with these.
     pub fn add(&mut self, other: Self) {
         self.seeds += other.seeds;
@@ -238,7 +238,7 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     let mut sim = simulation(setup.seed, setup.until_ms + 200_000);
     let cache =
         CacheConfig { lease_ms: setup.lease_ms, write: setup.write, ..CacheConfig::default() };
-    let told = Told { role: Role::Cache, cache };
+    let told = NodeSettings { role: Role::Cache, cache };
     let hosts = Hosts::new(setup.seed, setup.nodes, told);
     let hosts = hosts.whose_clocks_differ();
     let leaders = Leaders::default();
@@ -255,7 +255,7 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     });
     together(&mut sim, CLIENTS, clients.chain(lookers(&hosts, setup, &shared)).collect());
     let views = watch(&mut sim, &hosts, &shared);
-    let mut figures = CacheFigures { seeds: 1, ..CacheFigures::default() };
+    let mut figures = CacheRunStats { seeds: 1, ..CacheRunStats::default() };
     let mut plan = setup.plan().into_iter().peekable();
     loop {
         let at = u64::try_from(sim.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -296,36 +296,36 @@ fn lookers(
 ) -> impl Iterator<Item = LocalBoxFuture<'static, ()>> {
     let nodes = if setup.look_ms > 0 { hosts.nodes() } else { 0 };
     (0..nodes).zip(setup.clients..).map(move |(at, number)| {
-        let hand = Hand::new(hosts.client_at(&format!("client-{number}"), at));
+        let user = CacheTestClient::new(hosts.client_at(&format!("client-{number}"), at));
         let mix = Mix { pause_ms: setup.look_ms, ..setup.mix };
-        let hand = hand.within(LOOK_PATIENCE);
-        look_on(number, setup.seed, mix, hand, Arc::clone(shared)).boxed_local()
+        let user = user.within(LOOK_PATIENCE);
+        look_on(number, setup.seed, mix, user, Arc::clone(shared)).boxed_local()
     })
 }
 
-fn count(figures: &mut CacheFigures, fault: Fault) {
+fn count(figures: &mut CacheRunStats, fault: Fault) {
     if let Some(name) = fault.name() {
         *figures.faults.entry(name.to_owned()).or_insert(0) += 1;
     }
 }
 
 /// A hand at each node alone, and one at any.
-fn hands(hosts: &Hosts, name: &str, patience: Duration) -> Vec<Hand> {
+fn hands(hosts: &Hosts, name: &str, patience: Duration) -> Vec<CacheTestClient> {
     let each = (0..hosts.nodes()).map(|at| hosts.client_at(name, at));
     let all = each.chain([hosts.client(name)]);
-    all.map(|client| Hand::new(client).within(patience)).collect()
+    all.map(|client| CacheTestClient::new(client).within(patience)).collect()
 }
 
 /// Looks at the views of all nodes until the work ends.
 fn watch(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>) -> Arc<Mutex<Views>> {
     let views = Arc::new(Mutex::new(Views::default()));
     let watchers = (0..hosts.nodes()).map(|at| {
-        let hand = Hand::new(hosts.client_at(&format!("watcher-{at}"), at));
-        let hand = hand.within(Duration::from_millis(500));
+        let user = CacheTestClient::new(hosts.client_at(&format!("watcher-{at}"), at));
+        let user = user.within(Duration::from_millis(500));
         let (views, shared) = (Arc::clone(&views), Arc::clone(shared));
         let watching = async move {
             while !shared.stop.load(Ordering::Relaxed) {
-                if let Ok(view) = hand.view().await {
+                if let Ok(view) = user.view().await {
                     views.lock().note(&view);
                 }
                 tokio::time::sleep(LOOK).await;
@@ -357,8 +357,8 @@ fn finish(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>, seed: u
             found.extend(come_back(hands, &any).await);
         }
         let mut lost = BTreeSet::new();
-        for hand in hands {
-            match hand.ask(CacheRequest::Lost { from: 0 }).await {
+        for user in hands {
+            match user.ask(CacheRequest::Lost { from: 0 }).await {
                 Ok(CacheReply::Lost { items: keys, more: false }) => {
                     lost.extend(keys.iter().map(|one| one.key.to_string()));
                 }
@@ -377,12 +377,12 @@ fn finish(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>, seed: u
 }
 
 /// A backup brings back what was there, under versions that nobody has seen.
-async fn come_back(hands: &[Hand], any: &Client) -> Vec<String> {
-    let Some(hand) = hands.first() else { return Vec::new() };
+async fn come_back(hands: &[CacheTestClient], any: &Client) -> Vec<String> {
+    let Some(user) = hands.first() else { return Vec::new() };
     let mut seen = Vec::new();
     let mut backup = Vec::new();
     for value in ["old", "new"] {
-        match hand.act("saved", set(value)).await {
+        match user.act("saved", set(value)).await {
             Ok(changed) => seen.push(changed.version),
             Err(fault) => return vec![format!("nothing can be set in peace: {fault}")],
         }
@@ -394,8 +394,8 @@ async fn come_back(hands: &[Hand], any: &Client) -> Vec<String> {
         return vec!["a backup cannot be restored in peace".to_owned()];
     }
     let mut found = Vec::new();
-    for hand in hands {
-        match hand.got("saved", None).await {
+    for user in hands {
+        match user.got("saved", None).await {
             Ok(got) if got.value.as_ref().map(text).as_deref() != Some("old") => {
                 found.push(format!("{got:?} after a restore"));
             }
@@ -404,7 +404,7 @@ async fn come_back(hands: &[Hand], any: &Client) -> Vec<String> {
         }
     }
     // What was written after the backup was seen: its version is not given to anything else.
-    match hand.act("saved", set("newer")).await {
+    match user.act("saved", set("newer")).await {
         Ok(changed) => seen.push(changed.version),
         Err(fault) => found.push(format!("a restored key cannot be set: {fault}")),
     }
@@ -414,12 +414,12 @@ async fn come_back(hands: &[Hand], any: &Client) -> Vec<String> {
     found
 }
 
-async fn one_view(hands: &[Hand]) -> bool {
+async fn one_view(hands: &[CacheTestClient]) -> bool {
     let begun = tokio::time::Instant::now();
     while begun.elapsed() < RECOVERY {
         let mut epochs = Vec::new();
-        for hand in hands {
-            if let Ok(view) = hand.view().await
+        for user in hands {
+            if let Ok(view) = user.view().await
                 && view.serving
                 && view.members.len() == hands.len()
             {
@@ -437,12 +437,12 @@ async fn one_view(hands: &[Hand]) -> bool {
 }
 
 /// Reads every key at every node, twice: the second time it may come from the node's own lines.
-async fn read_all(hands: &[Hand], journal: &Journal) -> Vec<String> {
+async fn read_all(hands: &[CacheTestClient], journal: &Journal) -> Vec<String> {
     let mut found = Vec::new();
     for key in journal.keys() {
-        for (at, hand) in hands.iter().chain(hands).enumerate() {
+        for (at, user) in hands.iter().chain(hands).enumerate() {
             let begun = journal.now();
-            match hand.got(&key, None).await {
+            match user.got(&key, None).await {
                 Ok(got) => journal.note("asker", &key, begun, seen(&got)),
                 Err(fault) => found.push(format!("{key} cannot be read at {at}: {fault}")),
             }

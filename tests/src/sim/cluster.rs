@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 
 use super::backups::save_and_restore;
 use super::faults::{Fault, links_schedule, schedule};
-use super::hosts::{CLIENTS, Hosts, Told, simulation, together};
-use super::invariants::{Invariants, Looks, Watched, ask_and_compare};
+use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation, together};
+use super::invariants::{CheckCounts, Invariants, Watched, ask_and_compare};
 use crate::history::{History, Recorder, SharedHistory, Us};
 use crate::load::{Mix, left, work};
 
@@ -75,7 +75,7 @@ pub struct Run {
     /// Simulated time.
     pub simulated: Duration,
     /// How often the nodes were held against each other.
-    pub looks: Looks,
+    pub looks: CheckCounts,
     /// Backups that were restored while the clients were at work.
     pub restores: u64,
 }
@@ -101,7 +101,7 @@ pub fn run(setup: Setup) -> Run {
     let now = Arc::new(AtomicU64::new(0));
     let recorder = recorder(&now, setup.mix);
     let mut sim = simulation(setup.seed, setup.until_ms + 200_000);
-    let told = Told { role: Role::Lock, cache: CacheConfig::default() };
+    let told = NodeSettings { role: Role::Lock, cache: CacheConfig::default() };
     let world = World {
         setup,
         hosts: Hosts::new(setup.seed, setup.nodes, told),

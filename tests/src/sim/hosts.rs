@@ -18,7 +18,7 @@ use dsync_core::config::{
     CacheConfig, LimitsConfig, LogFormat, NodeConfig, Security, Store, Timers,
 };
 use dsync_core::node::Role;
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -31,7 +31,8 @@ use super::trace::Trace;
 
 const PORT: u16 = 7_000;
 /// Bytes of a segment of the log.
-static SEGMENT: Bound = Bound::new("simulation: segment of a log", 16 << 10, 16 << 20);
+static SEGMENT: TunableLimit =
+    TunableLimit::new("simulation: segment of a log", 16 << 10, 16 << 20);
 /// The simulation's step: as long as a sync takes, and at most what a message does on its way.
 const TICK: Duration = Duration::from_millis(2);
 /// Longest time that a message takes where nothing is wrong.
@@ -79,7 +80,7 @@ fn address(at: usize) -> String {
 
 /// What all nodes are told.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Told {
+pub(super) struct NodeSettings {
     pub(super) role: Role,
     pub(super) cache: CacheConfig,
 }
@@ -98,12 +99,12 @@ struct Life {
     /// Its disk is not what it was: it may refuse to start, or end.
     damaged: bool,
     /// It has ended: its process is gone with the next step.
-    over: Option<Over>,
+    over: Option<NodeExit>,
 }
 
 /// How a node ended by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Over {
+enum NodeExit {
     /// As it was told to, or for want of room.
     Ended,
     /// It does not take its disk, and gets a new one.
@@ -115,7 +116,7 @@ enum Over {
 pub(super) struct Hosts {
     seed: u64,
     nodes: usize,
-    told: Told,
+    told: NodeSettings,
     /// The nodes' clocks show other times and go at other rates.
     clocks_differ: bool,
     trace: Trace,
@@ -128,7 +129,7 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
-    pub(super) fn new(seed: u64, nodes: usize, told: Told) -> Self {
+    pub(super) fn new(seed: u64, nodes: usize, told: NodeSettings) -> Self {
         let disks = (0..nodes).map(|_| SimFs::new()).collect();
         let lives = (0..nodes).map(|_| Arc::default()).collect();
         let trace = Trace::default();
@@ -226,7 +227,7 @@ impl Hosts {
                 let node = match RunningNode::start(config, Vec::new(), telemetry, host).await {
                     Ok(node) => node,
                     Err(_) if damaged => {
-                        life.lock().over = Some(Over::Refused);
+                        life.lock().over = Some(NodeExit::Refused);
                         return std::future::pending().await;
                     }
                     Err(why) => return Err(why.into()),
@@ -240,12 +241,12 @@ impl Hosts {
                     None => node.stop().await,
                     Some(_) if life.lock().may_end => {}
                     Some(_) if damaged => {
-                        life.lock().over = Some(Over::Refused);
+                        life.lock().over = Some(NodeExit::Refused);
                         return std::future::pending().await;
                     }
                     Some(why) => return Err(why.into()),
                 }
-                life.lock().over = Some(Over::Ended);
+                life.lock().over = Some(NodeExit::Ended);
                 std::future::pending().await
             }
         });
@@ -366,10 +367,10 @@ impl Hosts {
             if over.is_some() {
                 self.crash(sim, at, Crash::Process);
             }
-            if over == Some(Over::Ended) && std::mem::take(&mut life.lock().again) {
+            if over == Some(NodeExit::Ended) && std::mem::take(&mut life.lock().again) {
                 self.start(sim, at);
             }
-            if over == Some(Over::Refused)
+            if over == Some(NodeExit::Refused)
                 && let Some(disk) = self.disks.get(at)
             {
                 self.trace.add(&format!("{} gets a new disk", node_name(at)));

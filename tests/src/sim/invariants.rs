@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dsd::app::bootstrap::RunningNode;
-use dsd::raft::{Engine, Leadership, Reached};
+use dsd::raft::{Engine, Leadership, Progress};
 use dsd::roles::lock::LockState;
 use dsync::Client;
 use dsync::api::RaftStatus;
@@ -71,9 +71,9 @@ impl Watched {
         Self { leadership: node.leadership(), engine }
     }
 
-    fn seen(&self) -> Seen {
+    fn seen(&self) -> NodeObservation {
         let view = self.leadership.borrow();
-        Seen {
+        NodeObservation {
             leads: view.mine.then_some(view.term),
             reached: self.engine.reached(),
             token: self.engine.peek(|state| state.last_token().0),
@@ -83,18 +83,18 @@ impl Watched {
 
 /// What a node shows after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Seen {
+pub struct NodeObservation {
     /// The term in which it believes to lead.
     pub leads: Option<u64>,
     /// How far it has come.
-    pub reached: Reached,
+    pub reached: Progress,
     /// The largest token in its state.
     pub token: u64,
 }
 
 /// How often the nodes were looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Looks {
+pub struct CheckCounts {
     /// Steps.
     pub steps: u64,
     /// Log positions that more than one node was seen at.
@@ -110,11 +110,11 @@ pub struct Looks {
 #[derive(Debug)]
 pub struct Invariants {
     seed: u64,
-    looks: Looks,
+    looks: CheckCounts,
     /// Who led in each term.
     leaders: BTreeMap<u64, usize>,
     /// Each node since its last start.
-    last: Vec<Seen>,
+    last: Vec<NodeObservation>,
     /// Log index to the entry's term and the largest token after it.
     positions: BTreeMap<u64, (u64, u64)>,
     /// Log index to the hash of the state after it.
@@ -124,13 +124,13 @@ pub struct Invariants {
 impl Invariants {
     /// Before the first step of a run.
     pub fn new(seed: u64, nodes: usize) -> Self {
-        let last = vec![Seen::default(); nodes];
+        let last = vec![NodeObservation::default(); nodes];
         let (leaders, positions, states) = <_>::default();
-        Self { seed, looks: Looks::default(), leaders, last, positions, states }
+        Self { seed, looks: CheckCounts::default(), leaders, last, positions, states }
     }
 
     /// How often the nodes were looked at.
-    pub fn looks(&self) -> Looks {
+    pub fn looks(&self) -> CheckCounts {
         self.looks
     }
 
@@ -153,43 +153,49 @@ impl Invariants {
     }
 
     /// One node after a step; `None`: it is down.
-    pub fn node(&mut self, at: usize, seen: Option<Seen>) {
+    pub fn node(&mut self, at: usize, observed: Option<NodeObservation>) {
         let seed = self.seed;
         let Some(last) = self.last.get_mut(at) else { return };
-        let Some(seen) = seen else {
-            *last = Seen::default();
+        let Some(observed) = observed else {
+            *last = NodeObservation::default();
             return;
         };
-        let before = std::mem::replace(last, seen);
-        if before == seen {
+        let before = std::mem::replace(last, observed);
+        if before == observed {
             return;
         }
-        if let Some(term) = seen.leads {
+        if let Some(term) = observed.leads {
             let leader = *self.leaders.entry(term).or_insert(at);
             assert!(leader == at, "seed {seed}: nodes {leader} and {at} led in term {term}");
         }
-        let (now, then) = (seen.reached, before.reached);
+        let (now, then) = (observed.reached, before.reached);
         assert!(now.committed >= then.committed, "seed {seed}: node {at}: {now:?} after {then:?}");
         assert!(now.applied >= then.applied, "seed {seed}: node {at}: {now:?} after {then:?}");
         if now.applied > 0 {
-            self.position(now.applied, (now.term, seen.token));
+            self.position(now.applied, (now.term, observed.token));
         }
     }
 
     /// All nodes have the same entry at one index and the same tokens after it, and both rise.
-    fn position(&mut self, index: u64, seen: (u64, u64)) {
+    fn position(&mut self, index: u64, observed: (u64, u64)) {
         let seed = self.seed;
-        if let Some(known) = self.positions.insert(index, seen) {
-            assert!(known == seen, "seed {seed}: index {index} is {seen:?} and {known:?}");
+        if let Some(known) = self.positions.insert(index, observed) {
+            assert!(known == observed, "seed {seed}: index {index} is {observed:?} and {known:?}");
             self.looks.positions += 1;
             return;
         }
         let rise = |a: (u64, u64), b: (u64, u64)| a.0 <= b.0 && a.1 <= b.1;
         if let Some((earlier, known)) = self.positions.range(..index).next_back() {
-            assert!(rise(*known, seen), "seed {seed}: {known:?} at {earlier}, {seen:?} at {index}");
+            assert!(
+                rise(*known, observed),
+                "seed {seed}: {known:?} at {earlier}, {observed:?} at {index}"
+            );
         }
         if let Some((later, known)) = self.positions.range(index + 1..).next() {
-            assert!(rise(seen, *known), "seed {seed}: {seen:?} at {index}, {known:?} at {later}");
+            assert!(
+                rise(observed, *known),
+                "seed {seed}: {observed:?} at {index}, {known:?} at {later}"
+            );
         }
     }
 
@@ -207,16 +213,16 @@ mod tests {
     use super::*;
 
     #[expect(clippy::unnecessary_wraps, reason = "a node that is down is told as None beside it")]
-    fn at(committed: u64, applied: u64, term: u64, token: u64) -> Option<Seen> {
-        Some(Seen { leads: None, reached: Reached { committed, applied, term }, token })
+    fn at(committed: u64, applied: u64, term: u64, token: u64) -> Option<NodeObservation> {
+        Some(NodeObservation { leads: None, reached: Progress { committed, applied, term }, token })
     }
 
-    fn breaks(steps: &[(usize, Option<Seen>)]) -> bool {
+    fn breaks(steps: &[(usize, Option<NodeObservation>)]) -> bool {
         let steps = steps.to_vec();
         let run = move || {
             let mut invariants = Invariants::new(1, 3);
-            for (node, seen) in steps {
-                invariants.node(node, seen);
+            for (node, observed) in steps {
+                invariants.node(node, observed);
             }
         };
         std::panic::catch_unwind(run).is_err()
@@ -241,7 +247,8 @@ mod tests {
 
     #[test]
     fn two_leaders_of_one_term_are_found_even_one_after_the_other() {
-        let leads = |term| Some(Seen { leads: Some(term), ..Seen::default() });
+        let leads =
+            |term| Some(NodeObservation { leads: Some(term), ..NodeObservation::default() });
         assert!(!breaks(&[(0, leads(1)), (1, leads(2)), (0, leads(3))]));
         assert!(breaks(&[(0, leads(1)), (0, None), (1, leads(1))]));
     }

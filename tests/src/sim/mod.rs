@@ -16,13 +16,13 @@ mod queue;
 mod recovery_time;
 mod trace;
 
-pub use cache::{CacheFigures, CacheRun, CacheSetup, Faults, run_cache};
+pub use cache::{CacheRun, CacheRunStats, CacheSetup, Faults, run_cache};
 pub use cluster::{Run, Setup, run};
 pub use faults::{
     Fault, Names, cache_schedule, late_schedule, links_schedule, moves_schedule, schedule,
     stops_schedule,
 };
-pub use invariants::{Invariants, Looks, Seen};
+pub use invariants::{CheckCounts, Invariants, NodeObservation};
 pub use net::SimNetwork;
 pub use queue::{QueueRun, run_queue};
 pub use recovery_time::{WAY_BACK_KINDS, run_way_back};

@@ -17,11 +17,11 @@ use tokio::time::{Instant, sleep_until};
 
 use super::backups::{restore, save_in_peace};
 use super::faults::{links_schedule, schedule};
-use super::hosts::{CLIENTS, Hosts, Told, simulation};
+use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation};
 use super::invariants::ask_and_compare;
 use super::trace::Trace;
 use crate::jobs::test_client::job;
-use crate::jobs::{Findings, Hand, Load, Mix};
+use crate::jobs::{Findings, Load, Mix, QueueTestClient};
 
 /// Nodes.
 const NODES: usize = 3;
@@ -52,7 +52,7 @@ pub fn run_queue(seed: u64, links: bool) -> QueueRun {
     seed_this_thread(seed);
     let _drawn = draw(seed);
     let mut sim = simulation(seed, LONGEST_MS);
-    let told = Told { role: Role::Queue, cache: CacheConfig::default() };
+    let told = NodeSettings { role: Role::Queue, cache: CacheConfig::default() };
     let hosts = Hosts::new(seed, NODES, told);
     for at in 0..NODES {
         hosts.add_node(&mut sim, at, |_| {});
@@ -93,21 +93,21 @@ async fn work(client: Client, seed: u64, trace: &Trace) -> Findings {
     let load = Load::start(|_| client.clone(), &queue, seed, MIX);
     let found = load.judge(&client, &queue, true).await;
     sleep_until(peace).await;
-    let hand = Hand::new(client.clone(), "work");
-    hand.audit().await;
-    come_back(&hand.at("saved")).await;
+    let user = QueueTestClient::new(client.clone(), "work");
+    user.audit().await;
+    come_back(&user.at("saved")).await;
     let nodes = ask_and_compare(&client, NODES, trace, seed).await;
     assert_eq!(nodes.len(), NODES, "seed {seed}: a node did not answer");
     found
 }
 
 /// What a backup has comes back, and nothing else.
-async fn come_back(hand: &Hand) {
+async fn come_back(user: &QueueTestClient) {
     let jobs = |from: u32, to: u32| (from..to).map(|n| job(&n.to_string(), "x".repeat(500)));
-    hand.create(jobs(0, 20)).await;
-    let backup = save_in_peace(hand.client()).await;
-    hand.create(jobs(20, 30)).await;
-    assert!(restore(hand.client(), &backup).await, "restored in peace");
-    assert_eq!(hand.counts().await, [20, 0, 0, 0]);
-    hand.audit().await;
+    user.create(jobs(0, 20)).await;
+    let backup = save_in_peace(user.client()).await;
+    user.create(jobs(20, 30)).await;
+    assert!(restore(user.client(), &backup).await, "restored in peace");
+    assert_eq!(user.counts().await, [20, 0, 0, 0]);
+    user.audit().await;
 }

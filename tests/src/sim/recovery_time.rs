@@ -15,7 +15,7 @@ use futures::FutureExt as _;
 use tokio::time::sleep;
 
 use super::faults::{Fault, Names};
-use super::hosts::{CLIENTS, Hosts, Told, ask_all, node_name, simulation, together};
+use super::hosts::{CLIENTS, Hosts, NodeSettings, ask_all, node_name, simulation, together};
 use crate::load::holdings::name;
 
 /// Kinds of faults; a seed has the one of its remainder.
@@ -44,7 +44,8 @@ pub fn run_way_back(seed: u64) -> (Vec<Fault>, Duration) {
     let _drawn = draw(seed);
     let nodes = if (seed / WAY_BACK_KINDS).is_multiple_of(2) { 3 } else { 5 };
     let mut sim = simulation(seed, LONGEST_MS);
-    let hosts = Hosts::new(seed, nodes, Told { role: Role::Lock, cache: CacheConfig::default() });
+    let hosts =
+        Hosts::new(seed, nodes, NodeSettings { role: Role::Lock, cache: CacheConfig::default() });
     for at in 0..nodes {
         hosts.add_node(&mut sim, at, |_| {});
     }

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use dsd::server::{Call, NodeHandler};
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
-    QueueReply, QueueRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, RequestHeader,
 };
 use dsync_core::lock::{
-    Command, Grant, Holder, Lookup, Mode, Outcome, Request, RequestKey, SessionId, Token, Want,
+    Command, Grant, Holder, LockSpec, Lookup, Mode, Outcome, Request, RequestKey, SessionId, Token,
 };
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
@@ -28,7 +28,7 @@ pub struct Locks {
 #[derive(Debug, Default)]
 struct State {
     sessions: BTreeSet<SessionId>,
-    held: Vec<Held>,
+    held: Vec<HeldLock>,
     waiting: Vec<(RequestKey, Command)>,
     outcomes: BTreeMap<RequestKey, Outcome>,
     /// Per session the lowest number whose outcome is kept.
@@ -41,7 +41,7 @@ struct State {
 }
 
 #[derive(Debug, Clone)]
-struct Held {
+struct HeldLock {
     session: SessionId,
     owner: Name,
     grant: Grant,
@@ -55,7 +55,7 @@ fn session_of(key: RequestKey) -> SessionId {
 }
 
 impl State {
-    fn free(&self, want: &Want) -> bool {
+    fn free(&self, want: &LockSpec) -> bool {
         let shared = |mode| mode == Mode::Shared;
         self.held
             .iter()
@@ -63,8 +63,8 @@ impl State {
             .all(|held| shared(held.grant.mode) && shared(want.mode))
     }
 
-    fn grant(&mut self, session: SessionId, owner: &Name, want: &Want) -> Grant {
-        let same = |held: &&mut Held| {
+    fn grant(&mut self, session: SessionId, owner: &Name, want: &LockSpec) -> Grant {
+        let same = |held: &&mut HeldLock| {
             (held.session, &held.owner) == (session, owner)
                 && (&held.grant.lock, held.grant.mode) == (&want.lock, want.mode)
         };
@@ -75,7 +75,7 @@ impl State {
         self.tokens += 1;
         let (lock, mode, token) = (want.lock.clone(), want.mode, Token(self.tokens));
         let grant = Grant { lock, mode, token, count: 1 };
-        self.held.push(Held { session, owner: owner.clone(), grant: grant.clone() });
+        self.held.push(HeldLock { session, owner: owner.clone(), grant: grant.clone() });
         grant
     }
 
@@ -331,7 +331,7 @@ impl Locks {
 }
 
 impl NodeHandler for Locks {
-    async fn lock(&self, _: Call, _: Head, request: LockRequest) -> Answer<LockReply> {
+    async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> Answer<LockReply> {
         let result = match request {
             // As a node of the first format, which cannot read it.
             LockRequest::Do(Request { command: Command::Take { .. }, .. }) => {
@@ -353,17 +353,17 @@ impl NodeHandler for Locks {
         Answer { served_by: "node-1".into(), address: String::new(), result }
     }
 
-    async fn admin(&self, _: Call, _: Head, _: AdminRequest) -> Answer<AdminReply> {
+    async fn admin(&self, _: Call, _: RequestHeader, _: AdminRequest) -> Answer<AdminReply> {
         let result = Ok(AdminReply::Pong);
         Answer { served_by: "node-1".into(), address: String::new(), result }
     }
 
-    async fn queue(&self, _: Call, _: Head, _: QueueRequest) -> Answer<QueueReply> {
+    async fn queue(&self, _: Call, _: RequestHeader, _: QueueRequest) -> Answer<QueueReply> {
         let result = Err(Fault::new(Code::InvalidArgument, "not in this test"));
         Answer { served_by: "node-1".into(), address: String::new(), result }
     }
 
-    async fn cache(&self, _: Call, _: Head, _: CacheRequest) -> Answer<CacheReply> {
+    async fn cache(&self, _: Call, _: RequestHeader, _: CacheRequest) -> Answer<CacheReply> {
         let result = Err(Fault::new(Code::InvalidArgument, "not in this test"));
         Answer { served_by: "node-1".into(), address: String::new(), result }
     }

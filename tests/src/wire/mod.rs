@@ -13,4 +13,4 @@ pub use counting::Counting;
 pub use idle_connections::crowd;
 pub use locks::Locks;
 pub use raw::{Raw, answering, frame, many_descriptors, request_frame};
-pub use service::{Seen, Service, TestServer, hail, name, net};
+pub use service::{HandlerCounts, Service, TestServer, hail, name, net};

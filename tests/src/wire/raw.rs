@@ -8,7 +8,7 @@ use bytes::{BufMut, BytesMut};
 use dsync::api::{NodeRequest, NodeResponse};
 use dsync::codec::{ClientCodec, FRAME_MAX_CLIENT, Inbound};
 use dsync::net::{Net, Stream};
-use dsync::preamble::Hail;
+use dsync::preamble::ClientHello;
 use tarpc::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -69,8 +69,8 @@ impl Raw {
     ///
     /// # Errors
     /// What the network says.
-    pub async fn greet(&mut self, hail: &Hail) -> io::Result<String> {
-        self.send(hail.encode().expect("a short line").as_bytes()).await?;
+    pub async fn greet(&mut self, hello: &ClientHello) -> io::Result<String> {
+        self.send(hello.encode().expect("a short line").as_bytes()).await?;
         self.line().await
     }
 

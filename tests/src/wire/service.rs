@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use dsd::server::{Call, Counters, Handlers, Identity, Limits, NodeHandler, PeerHandler, Server};
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
-    QueueReply, QueueRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, RequestHeader,
 };
 use dsync::net::{Listener, Net, Network, TcpNetwork};
-use dsync::peer::{CacheAnswer, CacheCall, CacheFrom, Destination, LastWords, RaftCall, RaftReply};
-use dsync::preamble::{Hail, Plane};
+use dsync::peer::{
+    CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
+};
+use dsync::preamble::{ClientHello, Plane};
 use dsync_core::lock::{LockView, Lookup, Outcome, Request, RequestKey, SessionId};
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, Role};
@@ -24,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 /// What became of the handlers.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct HandlerCounts {
     /// Handlers begun.
     pub begun: AtomicU64,
     /// Handlers that ran to their end.
@@ -35,7 +37,7 @@ pub struct Seen {
     pub most: AtomicU64,
 }
 
-impl Seen {
+impl HandlerCounts {
     /// Waits until `done` holds.
     pub async fn until(&self, done: impl Fn(&Self) -> bool) {
         let check = async {
@@ -48,12 +50,12 @@ impl Seen {
 }
 
 struct Watch {
-    seen: Arc<Seen>,
+    seen: Arc<HandlerCounts>,
     ended: bool,
 }
 
 impl Watch {
-    fn new(seen: &Arc<Seen>) -> Self {
+    fn new(seen: &Arc<HandlerCounts>) -> Self {
         let begun = seen.begun.fetch_add(1, Ordering::SeqCst) + 1;
         let over = seen.ended.load(Ordering::SeqCst) + seen.dropped.load(Ordering::SeqCst);
         seen.most.fetch_max(begun.saturating_sub(over), Ordering::SeqCst);
@@ -73,7 +75,7 @@ impl Drop for Watch {
 #[derive(Debug, Clone)]
 pub struct Service {
     /// What became of the handlers.
-    pub seen: Arc<Seen>,
+    pub seen: Arc<HandlerCounts>,
     /// Commands carried out, by key, with how often they were asked for.
     pub done: Arc<Mutex<BTreeMap<RequestKey, u32>>>,
     /// Who answers: NODE_ID and address.
@@ -141,24 +143,29 @@ impl Service {
 }
 
 impl NodeHandler for Service {
-    async fn lock(&self, _: Call, _: Head, request: LockRequest) -> Answer<LockReply> {
+    async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> Answer<LockReply> {
         let mut watch = Watch::new(&self.seen);
         let result = self.decide(request).await;
         watch.ended = true;
         self.answer(result)
     }
 
-    async fn admin(&self, call: Call, _: Head, request: AdminRequest) -> Answer<AdminReply> {
+    async fn admin(
+        &self,
+        call: Call,
+        _: RequestHeader,
+        request: AdminRequest,
+    ) -> Answer<AdminReply> {
         let pong = request == AdminRequest::Ping;
         let who = format!("{} on {}", call.caller.id, call.caller.plane);
         self.answer(Ok(if pong { AdminReply::Pong } else { AdminReply::Done(who) }))
     }
 
-    async fn queue(&self, _: Call, _: Head, _: QueueRequest) -> Answer<QueueReply> {
+    async fn queue(&self, _: Call, _: RequestHeader, _: QueueRequest) -> Answer<QueueReply> {
         self.answer(Err(Fault::new(Code::InvalidArgument, "not in this test")))
     }
 
-    async fn cache(&self, _: Call, _: Head, _: CacheRequest) -> Answer<CacheReply> {
+    async fn cache(&self, _: Call, _: RequestHeader, _: CacheRequest) -> Answer<CacheReply> {
         self.answer(Err(Fault::new(Code::InvalidArgument, "not in this test")))
     }
 }
@@ -175,11 +182,11 @@ impl PeerHandler for Service {
         Ok(RaftReply::Appended)
     }
 
-    async fn ends(&self, _: Call, _: LastWords) -> Result<(), Fault> {
+    async fn ends(&self, _: Call, _: ShutdownReason) -> Result<(), Fault> {
         Ok(())
     }
 
-    async fn cache(&self, _: Call, _: CacheFrom, _: CacheCall) -> Result<CacheAnswer, Fault> {
+    async fn cache(&self, _: Call, _: CacheSender, _: CacheCall) -> Result<CacheAnswer, Fault> {
         Err(Fault::new(Code::InvalidArgument, "not in this test"))
     }
 }
@@ -269,8 +276,8 @@ impl Drop for TestServer {
 }
 
 /// A greeting for tests.
-pub fn hail(plane: Plane) -> Hail {
-    Hail { plane, id: "test".to_owned(), version: "0.1.0".to_owned(), auth: None }
+pub fn hail(plane: Plane) -> ClientHello {
+    ClientHello { plane, id: "test".to_owned(), version: "0.1.0".to_owned(), auth: None }
 }
 
 /// A name.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync::api::{CacheReply, CacheRequest, CacheStats, Source};
 use dsync_core::cache::op::Key;
 use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::cache::test_client::{Hand, key, set, set_for};
+use dsync_tests::cache::test_client::{CacheTestClient, key, set, set_for};
 
 /// Keys that a node may have.
 const ROOM: usize = 100;
@@ -20,14 +20,14 @@ fn names(of: &str, count: usize) -> Vec<Key> {
     (0..count).map(|n| key(&format!("{of}-{n}"))).collect()
 }
 
-async fn read(hand: &Hand, keys: Vec<Key>) -> Vec<Source> {
-    let reply = hand.ask(CacheRequest::Get { keys, max_stale_ms: None }).await.unwrap();
+async fn read(client: &CacheTestClient, keys: Vec<Key>) -> Vec<Source> {
+    let reply = client.ask(CacheRequest::Get { keys, max_stale_ms: None }).await.unwrap();
     let CacheReply::Read(got) = reply else { panic!("{reply:?}") };
     got.iter().map(|got| got.from).collect()
 }
 
-async fn stats(hand: &Hand) -> CacheStats {
-    let reply = hand.ask(CacheRequest::Stats).await.unwrap();
+async fn stats(client: &CacheTestClient) -> CacheStats {
+    let reply = client.ask(CacheRequest::Stats).await.unwrap();
     let CacheReply::Stats(stats) = reply else { panic!("{reply:?}") };
     *stats
 }

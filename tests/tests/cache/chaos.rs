@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dsync_tests::cache::Hand;
+use dsync_tests::cache::CacheTestClient;
 use dsync_tests::cache::load::{Mix, Work, work};
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::cluster::client_of;
@@ -21,15 +21,15 @@ const LASTS: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_millis(2_500);
 
 /// A hand at each node alone, and one at any.
-fn hands(nodes: &Nodes, name: &str) -> Vec<Hand> {
-    let mut hands: Vec<Hand> = nodes
+fn hands(nodes: &Nodes, name: &str) -> Vec<CacheTestClient> {
+    let mut hands: Vec<CacheTestClient> = nodes
         .cluster
         .nodes
         .iter()
-        .map(|node| Hand::new(client_of(vec![node.listen.clone()], name).fail_fast()))
+        .map(|node| CacheTestClient::new(client_of(vec![node.listen.clone()], name).fail_fast()))
         .collect();
-    hands.push(Hand::new(nodes.cluster.client(name)));
-    hands.into_iter().map(|hand| hand.within(PATIENCE)).collect()
+    hands.push(CacheTestClient::new(nodes.cluster.client(name)));
+    hands.into_iter().map(|client| client.within(PATIENCE)).collect()
 }
 
 async fn disturb(nodes: &mut Nodes, seed: u64, until: Instant) -> [u32; 3] {

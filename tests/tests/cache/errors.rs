@@ -15,7 +15,7 @@ use dsync_core::cache::op::{
 use dsync_core::name::{NAME_MAX, Name};
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::cache::Hand;
+use dsync_tests::cache::CacheTestClient;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{key, set};
 use dsync_tests::process::cluster::client_of;
@@ -34,63 +34,63 @@ fn none_done(fault: &Fault, code: Code) {
 
 async fn bad_requests_are_refused_and_nothing_is_done(on_redis: bool) {
     let nodes = Nodes::start(on_redis, false, "").await;
-    let hand = nodes.at(0);
-    hand.set("k", "one").await.unwrap();
+    let client = nodes.at(0);
+    client.set("k", "one").await.unwrap();
     for (action, code) in [
         (set_with(VALUE_MAX + 1, 0, None), Code::LimitReached),
         (set_with(1, TAGS_MAX + 1, None), Code::InvalidArgument),
         (set_with(1, 0, Some(0)), Code::InvalidArgument),
         (set_with(1, 0, Some(TTL_MAX_MS + 1)), Code::InvalidArgument),
     ] {
-        none_done(&hand.act("k", action).await.unwrap_err(), code);
+        none_done(&client.act("k", action).await.unwrap_err(), code);
     }
     // Several in one request: one that is bad spoils it, before any is made.
     let changes = vec![(key("k"), set("two")), (key("l"), set_with(1, 0, Some(0)))];
-    none_done(&hand.ask(CacheRequest::Do { changes }).await.unwrap_err(), Code::InvalidArgument);
+    none_done(&client.ask(CacheRequest::Do { changes }).await.unwrap_err(), Code::InvalidArgument);
     let keys = |count: usize| (0..count).map(|n| key(&format!("k{n}"))).collect::<Vec<_>>();
     for count in [0, KEYS_MAX + 1] {
         let request = CacheRequest::Get { keys: keys(count), max_stale_ms: None };
-        none_done(&hand.ask(request).await.unwrap_err(), Code::InvalidArgument);
+        none_done(&client.ask(request).await.unwrap_err(), Code::InvalidArgument);
         let changes = keys(count).into_iter().map(|key| (key, set("x"))).collect();
         let request = CacheRequest::Do { changes };
-        none_done(&hand.ask(request).await.unwrap_err(), Code::InvalidArgument);
+        none_done(&client.ask(request).await.unwrap_err(), Code::InvalidArgument);
     }
     // A key that is none is not even a request.
     for text in ["", &"k".repeat(NAME_MAX + 1), "a\nb"] {
         let fault = Name::parse("key", text).unwrap_err();
         none_done(&fault, Code::InvalidArgument);
     }
-    assert_eq!(hand.get("k").await.unwrap().as_deref(), Some("one"));
-    what_is_just_possible(&hand).await;
-    what_is_no_number(&hand).await;
+    assert_eq!(client.get("k").await.unwrap().as_deref(), Some("one"));
+    what_is_just_possible(&client).await;
+    what_is_no_number(&client).await;
 }
 
-async fn what_is_just_possible(hand: &Hand) {
+async fn what_is_just_possible(client: &CacheTestClient) {
     let largest = set_with(VALUE_MAX, TAGS_MAX, Some(TTL_MAX_MS));
-    assert_eq!(hand.act("large", largest).await.unwrap().outcome, Outcome::Set);
-    let got = hand.got("large", None).await.unwrap().value.unwrap();
+    assert_eq!(client.act("large", largest).await.unwrap().outcome, Outcome::Set);
+    let got = client.got("large", None).await.unwrap().value.unwrap();
     assert_eq!((got.bytes.as_slice().len(), got.tags.len()), (VALUE_MAX, TAGS_MAX));
     let longest = "k".repeat(NAME_MAX);
-    hand.set(&longest, "x").await.unwrap();
-    assert_eq!(hand.get(&longest).await.unwrap().as_deref(), Some("x"));
+    client.set(&longest, "x").await.unwrap();
+    assert_eq!(client.get(&longest).await.unwrap().as_deref(), Some("x"));
     let keys = (0..KEYS_MAX).map(|n| key(&format!("k{n}"))).collect();
-    let reply = hand.ask(CacheRequest::Get { keys, max_stale_ms: None }).await.unwrap();
+    let reply = client.ask(CacheRequest::Get { keys, max_stale_ms: None }).await.unwrap();
     let CacheReply::Read(got) = reply else { panic!("another answer") };
     assert_eq!(got.len(), KEYS_MAX);
     assert!(got.iter().all(|one| one.value.is_none()));
 }
 
-async fn what_is_no_number(hand: &Hand) {
+async fn what_is_no_number(client: &CacheTestClient) {
     let add = |by| Action::Increment { by };
     for text in ["", "x", "1.5", "+1", "007", " 1", "9223372036854775808"] {
-        hand.set("n", text).await.unwrap();
-        let Changed { outcome, .. } = hand.act("n", add(1)).await.unwrap();
+        client.set("n", text).await.unwrap();
+        let Changed { outcome, .. } = client.act("n", add(1)).await.unwrap();
         assert_eq!(outcome, Outcome::NotANumber, "{text:?}");
-        assert_eq!(hand.get("n").await.unwrap().as_deref(), Some(text), "it is as it was");
+        assert_eq!(client.get("n").await.unwrap().as_deref(), Some(text), "it is as it was");
     }
-    hand.set("n", &i64::MIN.to_string()).await.unwrap();
-    assert_eq!(hand.act("n", add(-1)).await.unwrap().outcome, Outcome::Overflow);
-    assert_eq!(hand.act("n", add(1)).await.unwrap().outcome, Outcome::Number(i64::MIN + 1));
+    client.set("n", &i64::MIN.to_string()).await.unwrap();
+    assert_eq!(client.act("n", add(-1)).await.unwrap().outcome, Outcome::Overflow);
+    assert_eq!(client.act("n", add(1)).await.unwrap().outcome, Outcome::Number(i64::MIN + 1));
 }
 
 #[tokio::test]
@@ -110,16 +110,16 @@ fn on_redis(redis: &Redis, size: usize, others: &str) -> Cluster {
     Cluster::prepare(Plan { size, role: Some(Role::Cache), lines, ..Plan::default() })
 }
 
-fn hand_at(cluster: &Cluster, at: usize) -> Hand {
+fn hand_at(cluster: &Cluster, at: usize) -> CacheTestClient {
     let listen = cluster.nodes.get(at).expect("a node of that place").listen.clone();
-    Hand::new(client_of(vec![listen], "hand").fail_fast())
+    CacheTestClient::new(client_of(vec![listen], "hand").fail_fast())
 }
 
 async fn serves(cluster: &Cluster, count: usize) {
-    let hand = hand_at(cluster, 0);
+    let client = hand_at(cluster, 0);
     cluster
         .wait_until("the cache to serve", async || {
-            let view = hand.view().await.ok()?;
+            let view = client.view().await.ok()?;
             (view.serving && view.members.len() == count).then_some(())
         })
         .await;
@@ -179,10 +179,10 @@ async fn a_node_of_another_store_stays_apart() {
         .expect("it has one")
         .edit("PEER_ADDRESSES=", &format!("PEER_ADDRESSES={other}"));
     second.spawn_all().await;
-    let hand = hand_at(&second, 0).within(Duration::from_secs(1));
+    let client = hand_at(&second, 0).within(Duration::from_secs(1));
     let said = second
         .wait_until("the node of another store to say so", async || {
-            let fault = hand.get("k").await.err()?;
+            let fault = client.get("k").await.err()?;
             fault.message.contains("use another store than").then_some(fault)
         })
         .await;

@@ -32,14 +32,14 @@ async fn a_value_goes_from_node_to_node(on_redis: bool) {
     let got = a.got("k", None).await.unwrap();
     assert_eq!((got.version, got.ttl_ms), (first, None));
     assert_ne!(got.from, Source::Memory, "it has a line");
-    for hand in [&b, &c] {
-        assert_eq!(hand.get("k").await.unwrap().as_deref(), Some("one"));
-        assert_eq!(hand.got("k", None).await.unwrap().from, Source::Shared);
+    for client in [&b, &c] {
+        assert_eq!(client.get("k").await.unwrap().as_deref(), Some("one"));
+        assert_eq!(client.got("k", None).await.unwrap().from, Source::Shared);
     }
     let second = c.set("k", "two").await.unwrap();
     assert!(second > first);
-    for hand in [&a, &b, &c] {
-        assert_eq!(hand.get("k").await.unwrap().as_deref(), Some("two"));
+    for client in [&a, &b, &c] {
+        assert_eq!(client.get("k").await.unwrap().as_deref(), Some("two"));
     }
     let seen = a.inspect("k").await.unwrap();
     assert_eq!(seen.memory, Some((second, 3)));
@@ -79,8 +79,8 @@ async fn conditions(nodes: &Nodes) {
     let got = b.got("t", None).await.unwrap();
     assert!(got.value.is_some() && got.ttl_ms.is_some_and(|left| left <= 3_000), "{got:?}");
     sleep(Duration::from_millis(3_500)).await;
-    for hand in [&a, &b] {
-        assert_eq!(hand.get("t").await.unwrap(), None, "its time is over");
+    for client in [&a, &b] {
+        assert_eq!(client.get("t").await.unwrap(), None, "its time is over");
     }
 }
 
@@ -262,7 +262,9 @@ async fn redis_is_gone_and_comes_back() {
     assert_eq!(b.get("k").await.unwrap().as_deref(), Some("one"));
     nodes.redis.as_mut().unwrap().kill9();
     sleep(LEASE + Duration::from_millis(500)).await;
-    let short = |hand: &dsync_tests::cache::Hand| hand.clone().within(Duration::from_secs(2));
+    let short = |client: &dsync_tests::cache::CacheTestClient| {
+        client.clone().within(Duration::from_secs(2))
+    };
     let fault = short(&b).get("k").await.unwrap_err();
     assert_eq!(fault.code, Code::Unavailable, "{fault:?}");
     let stale = short(&b).got("k", Some(60_000)).await.unwrap();
@@ -319,14 +321,15 @@ async fn copies_stay_within_their_limit(policy: &str) {
         let text = number.to_string().repeat(size / 3);
         let name = format!("k/{number}");
         b.set(&name, &text).await.unwrap();
-        for hand in [&a, &b] {
-            assert_eq!(hand.get(&name).await.unwrap().map(|held| held.len()), Some(text.len()));
+        for client in [&a, &b] {
+            assert_eq!(client.get(&name).await.unwrap().map(|held| held.len()), Some(text.len()));
         }
         let old = format!("k/{}", number / 2);
         assert!(a.get(&old).await.unwrap().is_some());
         if number < 3 || number % 10 == 9 {
-            for hand in [&a, &b] {
-                let CacheReply::Stats(stats) = hand.ask(CacheRequest::Stats).await.unwrap() else {
+            for client in [&a, &b] {
+                let CacheReply::Stats(stats) = client.ask(CacheRequest::Stats).await.unwrap()
+                else {
                     panic!("another answer")
                 };
                 assert_eq!(stats.bytes_max, 1024 * 1024);

@@ -18,9 +18,12 @@ use dsd::roles::leader::LeaderClient;
 use dsd::roles::proposer::COMMAND_MAX;
 use dsd::telemetry::Metrics;
 use dsync_core::Fault;
-use dsync_core::cache::command::{Ask, By, Command, Done, Found, Query, Sign, Told, Written};
+use dsync_core::cache::command::{
+    Command, CommandResult, HeartbeatRequest, Query, QueryResult, StoreReply, StoreRequest,
+    WritePayload, Writer,
+};
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, VALUE_MAX, Value};
-use dsync_core::cache::view::{Member, Seen, View};
+use dsync_core::cache::view::{HeartbeatReply, Member, View};
 use dsync_core::config::LimitsConfig;
 use dsync_core::config::Timers;
 use dsync_core::name::Name;
@@ -51,10 +54,10 @@ async fn start(dir: &Path) -> Node {
     let log =
         LogStore::open(Arc::clone(&host.fs), &dir.join("log"), LogOptions::default()).unwrap();
     let snapshots = SnapshotStore::open(Arc::clone(&host.fs), &dir.join("snapshots")).unwrap();
-    let (nodes, hailer, metrics) = (Nodes::new(), OwnGreeting::new(id), Metrics::new());
+    let (nodes, own_greeting, metrics) = (Nodes::new(), OwnGreeting::new(id), Metrics::new());
     let transport = Transport::new(
         Arc::clone(&host.net),
-        hailer.clone(),
+        own_greeting.clone(),
         identity.raft_id(),
         Timers::default(),
         Arc::clone(&nodes),
@@ -77,7 +80,8 @@ async fn start(dir: &Path) -> Node {
         voters: Vec::new(),
         directory: Vec::new(),
     };
-    let forwarder = Arc::new(Forwarder::new(Arc::clone(&host.net), hailer.clone(), &config, nodes));
+    let forwarder =
+        Arc::new(Forwarder::new(Arc::clone(&host.net), own_greeting.clone(), &config, nodes));
     let identity = Arc::new(Mutex::new(identity));
     let options =
         EngineOptions { command_max: COMMAND_MAX, snapshot_every: 50, ..EngineOptions::default() };
@@ -88,43 +92,43 @@ async fn start(dir: &Path) -> Node {
         RaftGroup::new(&engine, &identity, (leadership.clone(), Role::Cache), 5, &noop(LIMIT));
     group.step(&hello, &[]).await;
     let cluster = engine.transport().watch_cluster();
-    let peers = Peers::new(Arc::clone(&host.net), hailer, (name(id), 1), cluster);
+    let peers = Peers::new(Arc::clone(&host.net), own_greeting, (name(id), 1), cluster);
     let stop = CancellationToken::new();
     let to_leader = LeaderClient::new(engine.clone(), leadership, forwarder, Role::Cache, stop);
     let backing = BackingStore::Raft(RaftBacking::start(to_leader, peers, LIMIT, metrics));
     Node { backing, group, engine }
 }
 
-async fn ask(backing: &BackingStore, ask: Ask) -> Result<Told, Fault> {
-    backing.ask(&ask, Instant::now() + Duration::from_secs(10)).await
+async fn ask(backing: &BackingStore, req: StoreRequest) -> Result<StoreReply, Fault> {
+    backing.ask(&req, Instant::now() + Duration::from_secs(10)).await
 }
 
-fn sign(count: u64) -> Ask {
+fn sign(count: u64) -> StoreRequest {
     let (node, address) = (name("n1"), "127.0.0.1:7".to_owned());
     let member = Member { node, incarnation: 3, address, lease_ms: 2_000, writes_back: false };
-    Ask::Live(Sign { member, count, leaves: false })
+    StoreRequest::Live(HeartbeatRequest { member, count, leaves: false })
 }
 
-async fn live(backing: &BackingStore, count: u64) -> Seen {
+async fn live(backing: &BackingStore, count: u64) -> HeartbeatReply {
     match ask(backing, sign(count)).await {
-        Ok(Told::Seen(seen)) => seen,
+        Ok(StoreReply::Seen(heartbeat_reply)) => heartbeat_reply,
         other => panic!("{other:?}"),
     }
 }
 
-fn write(key: &str, id: u128, action: Action) -> Ask {
-    let write = Written::Apply(Op { request: id, action });
-    Ask::Do(Command::Write { key: name(key), by: By::Home(1), id, write })
+fn write(key: &str, id: u128, action: Action) -> StoreRequest {
+    let write = WritePayload::Apply(Op { request: id, action });
+    StoreRequest::Do(Command::Write { key: name(key), by: Writer::Home(1), id, write })
 }
 
-fn set(key: &str, id: u128, bytes: usize, ttl_ms: Option<u64>) -> Ask {
+fn set(key: &str, id: u128, bytes: usize, ttl_ms: Option<u64>) -> StoreRequest {
     let value = Value { bytes: Bytes::from(vec![7; bytes]), ..Value::default() };
     write(key, id, Action::Set { value, condition: Condition::Always, ttl_ms })
 }
 
 async fn size(backing: &BackingStore) -> (u64, u64, u64) {
-    match ask(backing, Ask::Look(Query::Size)).await {
-        Ok(Told::Found(Found::Size(size))) => (size.keys, size.bytes, size.limit),
+    match ask(backing, StoreRequest::Look(Query::Size)).await {
+        Ok(StoreReply::Found(QueryResult::Size(size))) => (size.keys, size.bytes, size.limit),
         other => panic!("{other:?}"),
     }
 }
@@ -134,13 +138,22 @@ async fn what_is_written_is_there_after_a_restart() {
     let folder = tempfile::TempDir::new().unwrap();
     let node = start(folder.path()).await;
     let backing = node.backing.clone();
-    let seen = live(&backing, 1).await;
-    assert_eq!((seen.view.epoch, seen.serving, seen.run.as_str()), (0, 0, "raft"));
-    assert_eq!(seen.beats.len(), 1);
-    assert_eq!(ask(&backing, set("k", 1, 3, None)).await, Ok(Told::Done(Done::Fenced)));
+    let heartbeat_reply = live(&backing, 1).await;
+    assert_eq!(
+        (heartbeat_reply.view.epoch, heartbeat_reply.serving, heartbeat_reply.run.as_str()),
+        (0, 0, "raft")
+    );
+    assert_eq!(heartbeat_reply.beats.len(), 1);
+    assert_eq!(
+        ask(&backing, set("k", 1, 3, None)).await,
+        Ok(StoreReply::Done(CommandResult::Fenced))
+    );
     let view = View { epoch: 1, run: "raft".to_owned(), ..View::default() };
     for command in [Command::Replace { epoch: 0, view }, Command::TakeOver { epoch: 1, skip: 0 }] {
-        assert_eq!(ask(&backing, Ask::Do(command)).await, Ok(Told::Done(Done::Is(true))));
+        assert_eq!(
+            ask(&backing, StoreRequest::Do(command)).await,
+            Ok(StoreReply::Done(CommandResult::Is(true)))
+        );
     }
     let begun = Instant::now();
     let writers = (0..400_u32).map(|n| {
@@ -159,7 +172,7 @@ async fn what_is_written_is_there_after_a_restart() {
     // A large one goes through the log too.
     assert!(matches!(
         ask(&backing, set("large", 1 << 80, VALUE_MAX, None)).await,
-        Ok(Told::Done(Done::Written { .. }))
+        Ok(StoreReply::Done(CommandResult::Written { .. }))
     ));
     let before = size(&backing).await;
     assert_eq!((before.0, before.2), (401, LIMIT));
@@ -169,11 +182,13 @@ async fn what_is_written_is_there_after_a_restart() {
     let node = start(folder.path()).await;
     assert_eq!(size(&node.backing).await, before);
     let again = ask(&node.backing, set("large", 1 << 80, VALUE_MAX, None)).await.unwrap();
-    let Told::Done(Done::Written { outcome, item, .. }) = again else { panic!("{again:?}") };
+    let StoreReply::Done(CommandResult::Written { outcome, item, .. }) = again else {
+        panic!("{again:?}")
+    };
     assert_eq!((outcome, item.version), (Some(Outcome::Set), 2_001));
     assert_eq!(node.engine.peek(|state| state.machine().serving()), 1);
     assert_eq!(node.backing.serve(sign(2), Instant::now() + Duration::from_secs(2)).await.map(
-        |told| matches!(told, Told::Seen(seen) if seen.beats.first().is_some_and(|b| b.count == 2))
+        |reply| matches!(reply, StoreReply::Seen(heartbeat_reply) if heartbeat_reply.beats.first().is_some_and(|b| b.count == 2))
     ), Ok(true));
     node.group.shutdown().await;
 }
@@ -185,7 +200,7 @@ async fn what_is_over_goes_though_nobody_writes() {
     let backing = &node.backing;
     let view = View { epoch: 1, ..View::default() };
     for command in [Command::Replace { epoch: 0, view }, Command::TakeOver { epoch: 1, skip: 0 }] {
-        ask(backing, Ask::Do(command)).await.unwrap();
+        ask(backing, StoreRequest::Do(command)).await.unwrap();
     }
     for n in 0..20_u32 {
         ask(backing, set(&format!("k{n}"), u128::from(n) + 1, 10, Some(300))).await.unwrap();
@@ -199,16 +214,19 @@ async fn what_is_over_goes_though_nobody_writes() {
     // Twenty of these do not fit.
     let mut full = 0;
     for n in 0..20_u32 {
-        let told = ask(backing, set(&format!("l{n}"), u128::from(n) + 100, VALUE_MAX, None)).await;
-        full += u32::from(matches!(told, Ok(Told::Done(Done::Full { limit: LIMIT, .. }))));
+        let reply = ask(backing, set(&format!("l{n}"), u128::from(n) + 100, VALUE_MAX, None)).await;
+        full += u32::from(matches!(
+            reply,
+            Ok(StoreReply::Done(CommandResult::Full { limit: LIMIT, .. }))
+        ));
     }
     assert_eq!(full, 13, "seven are in four megabytes");
     node.group.shutdown().await;
 }
 
 async fn is_there(backing: &BackingStore, key: &str) -> bool {
-    match ask(backing, Ask::Look(Query::Get(name(key)))).await {
-        Ok(Told::Found(Found::Item { item, .. })) => item.value.is_some(),
+    match ask(backing, StoreRequest::Look(Query::Get(name(key)))).await {
+        Ok(StoreReply::Found(QueryResult::Item { item, .. })) => item.value.is_some(),
         other => panic!("{other:?}"),
     }
 }
@@ -220,7 +238,7 @@ async fn what_was_seen_to_be_over_does_not_come_back_with_another_leader() {
     let mut node = start(folder.path()).await;
     let view = View { epoch: 1, ..View::default() };
     for command in [Command::Replace { epoch: 0, view }, Command::TakeOver { epoch: 1, skip: 0 }] {
-        ask(&node.backing, Ask::Do(command)).await.unwrap();
+        ask(&node.backing, StoreRequest::Do(command)).await.unwrap();
     }
     for round in 0..4_u128 {
         let key = format!("k{round}");

@@ -7,10 +7,11 @@ use std::time::Duration;
 use dsd::roles::cache::{BackingStore, RedisBacking};
 use dsd::store::redis::RedisLink;
 use dsync_core::cache::command::{
-    Ask, By, Command, Done, Found, Query, Selector, Sign, Told, Written,
+    Command, CommandResult, HeartbeatRequest, Query, QueryResult, Selector, StoreReply,
+    StoreRequest, WritePayload, Writer,
 };
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, Value};
-use dsync_core::cache::view::{Member, Seen, View};
+use dsync_core::cache::view::{HeartbeatReply, Member, View};
 use dsync_core::config::{Redis as Config, Store};
 use dsync_core::name::Name;
 use dsync_core::{Code, Effect, Fault};
@@ -45,8 +46,8 @@ async fn backing(server: &Redis) -> (BackingStore, CancellationToken) {
     (BackingStore::Redis(RedisBacking::new(link).unwrap()), stop)
 }
 
-async fn ask(backing: &BackingStore, ask: Ask) -> Result<Told, Fault> {
-    backing.ask(&ask, Instant::now() + Duration::from_secs(2)).await
+async fn ask(backing: &BackingStore, req: StoreRequest) -> Result<StoreReply, Fault> {
+    backing.ask(&req, Instant::now() + Duration::from_secs(2)).await
 }
 
 fn me() -> Member {
@@ -54,29 +55,31 @@ fn me() -> Member {
     Member { node, incarnation: 3, address, lease_ms: 2_000, writes_back: false }
 }
 
-async fn live(backing: &BackingStore, count: u64) -> Result<Seen, Fault> {
-    let told = ask(backing, Ask::Live(Sign { member: me(), count, leaves: false })).await?;
-    let Told::Seen(seen) = told else { panic!("{told:?}") };
-    Ok(seen)
+async fn live(backing: &BackingStore, count: u64) -> Result<HeartbeatReply, Fault> {
+    let reply =
+        ask(backing, StoreRequest::Live(HeartbeatRequest { member: me(), count, leaves: false }))
+            .await?;
+    let StoreReply::Seen(heartbeat_reply) = reply else { panic!("{reply:?}") };
+    Ok(heartbeat_reply)
 }
 
-fn set(epoch: u64, id: u128, text: &str) -> Ask {
+fn set(epoch: u64, id: u128, text: &str) -> StoreRequest {
     set_key("k", (epoch, id), text, None)
 }
 
-fn set_key(key: &str, (epoch, id): (u64, u128), text: &str, ttl_ms: Option<u64>) -> Ask {
+fn set_key(key: &str, (epoch, id): (u64, u128), text: &str, ttl_ms: Option<u64>) -> StoreRequest {
     let value = Value { bytes: Bytes::from(text.as_bytes()), ..Value::default() };
     let action = Action::Set { value, condition: Condition::Always, ttl_ms };
-    let write = Written::Apply(Op { request: id, action });
-    Ask::Do(Command::Write { key: name(key), by: By::Home(epoch), id, write })
+    let write = WritePayload::Apply(Op { request: id, action });
+    StoreRequest::Do(Command::Write { key: name(key), by: Writer::Home(epoch), id, write })
 }
 
-fn get() -> Ask {
-    Ask::Look(Query::Get(name("k")))
+fn get() -> StoreRequest {
+    StoreRequest::Look(Query::Get(name("k")))
 }
 
 async fn is(backing: &BackingStore, command: Command) -> bool {
-    ask(backing, Ask::Do(command)).await == Ok(Told::Done(Done::Is(true)))
+    ask(backing, StoreRequest::Do(command)).await == Ok(StoreReply::Done(CommandResult::Is(true)))
 }
 
 /// A view of that run is put in force, after the one of that epoch.
@@ -98,8 +101,8 @@ async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut look: impl FnMu
     }
 }
 
-fn refused(told: Result<Told, Fault>, why: &str) {
-    let fault = told.unwrap_err();
+fn refused(reply: Result<StoreReply, Fault>, why: &str) {
+    let fault = reply.unwrap_err();
     assert_eq!((fault.code, fault.effect), (Code::Unavailable, Effect::None), "{fault:?}");
     assert!(fault.message.contains(why), "{fault:?}");
 }
@@ -115,9 +118,10 @@ async fn a_server_that_is_restarted_is_another_memory() {
     assert_eq!(first.beats.len(), 1);
     refused(ask(&backing, get()).await, "have not formed a new view since");
     begin(&backing, 0, &first.run).await;
-    let told = ask(&backing, set(1, 1, "old")).await.unwrap();
-    let Told::Done(Done::Written { outcome: Some(Outcome::Set), item, .. }) = told else {
-        panic!("{told:?}")
+    let reply = ask(&backing, set(1, 1, "old")).await.unwrap();
+    let StoreReply::Done(CommandResult::Written { outcome: Some(Outcome::Set), item, .. }) = reply
+    else {
+        panic!("{reply:?}")
     };
     assert_eq!(item.version, 1);
 
@@ -128,10 +132,10 @@ async fn a_server_that_is_restarted_is_another_memory() {
         fault.message.contains("restarted").then_some(())
     })
     .await;
-    let told = ask(&backing, set(1, 2, "lost")).await;
-    refused(told, "restarted");
+    let reply = ask(&backing, set(1, 2, "lost")).await;
+    refused(reply, "restarted");
     refused(ask(&backing, get()).await, "restarted");
-    let takes = Ask::Do(Command::TakeOver { epoch: 1, skip: 0 });
+    let takes = StoreRequest::Do(Command::TakeOver { epoch: 1, skip: 0 });
     refused(ask(&backing, takes).await, "restarted");
 
     let second = live(&backing, 2).await.unwrap();
@@ -140,12 +144,15 @@ async fn a_server_that_is_restarted_is_another_memory() {
     refused(ask(&backing, set(1, 3, "lost")).await, "have not formed a new view since");
     let view = View { epoch: 2, run: second.run, members: vec![me()], ..View::default() };
     assert!(is(&backing, Command::Replace { epoch: 1, view }).await);
-    assert_eq!(ask(&backing, set(1, 4, "lost")).await, Ok(Told::Done(Done::Fenced)));
+    assert_eq!(ask(&backing, set(1, 4, "lost")).await, Ok(StoreReply::Done(CommandResult::Fenced)));
     let repeated = ask(&backing, set(1, 1, "old")).await;
-    assert!(matches!(repeated, Ok(Told::Done(Done::Written { .. }))), "{repeated:?}");
+    assert!(
+        matches!(repeated, Ok(StoreReply::Done(CommandResult::Written { .. }))),
+        "{repeated:?}"
+    );
     assert!(is(&backing, Command::TakeOver { epoch: 2, skip: 0 }).await);
-    let told = ask(&backing, get()).await.unwrap();
-    let Told::Found(Found::Item { item, .. }) = told else { panic!("{told:?}") };
+    let reply = ask(&backing, get()).await.unwrap();
+    let StoreReply::Found(QueryResult::Item { item, .. }) = reply else { panic!("{reply:?}") };
     assert_eq!(item.value.unwrap().bytes.as_slice(), b"old");
 }
 
@@ -158,7 +165,10 @@ async fn another_nodes_view_counts_with_the_next_sign_of_life() {
     begin(&one, 0, &run).await;
     refused(ask(&two, set(1, 1, "x")).await, "have not formed a new view since");
     live(&two, 2).await.unwrap();
-    assert!(matches!(ask(&two, set(1, 1, "x")).await, Ok(Told::Done(Done::Written { .. }))));
+    assert!(matches!(
+        ask(&two, set(1, 1, "x")).await,
+        Ok(StoreReply::Done(CommandResult::Written { .. }))
+    ));
 }
 
 #[tokio::test]
@@ -168,20 +178,22 @@ async fn a_write_without_an_answer_is_done_once() {
     let run = live(&backing, 1).await.unwrap().run;
     begin(&backing, 0, &run).await;
     let add = || {
-        let write = Written::Apply(Op { request: 9, action: Action::Increment { by: 5 } });
-        Ask::Do(Command::Write { key: name("n"), by: By::Home(1), id: 9, write })
+        let write = WritePayload::Apply(Op { request: 9, action: Action::Increment { by: 5 } });
+        StoreRequest::Do(Command::Write { key: name("n"), by: Writer::Home(1), id: 9, write })
     };
     server.stop();
     let asked = add();
     let late = backing.ask(&asked, Instant::now() + Duration::from_millis(300)).await;
     assert_eq!(late.unwrap_err().effect, Effect::Unknown);
     server.cont();
-    let told = until("an answer", || async {
+    let reply = until("an answer", || async {
         live(&backing, 2).await.ok()?;
         ask(&backing, add()).await.ok()
     })
     .await;
-    let Told::Done(Done::Written { outcome, item, .. }) = told else { panic!("{told:?}") };
+    let StoreReply::Done(CommandResult::Written { outcome, item, .. }) = reply else {
+        panic!("{reply:?}")
+    };
     assert_eq!((outcome, item.version), (Some(Outcome::Number(5)), 1));
 }
 
@@ -207,7 +219,7 @@ async fn a_key_is_found_behind_many_that_are_over() {
     let run = live(&backing, 1).await.unwrap().run;
     begin(&backing, 0, &run).await;
     let (count, ttl_ms) = (10_000_u128, Some(8_000));
-    let writes: Vec<Ask> =
+    let writes: Vec<StoreRequest> =
         (1..=count).map(|id| set_key(&format!("a{id}"), (1, id), "x", ttl_ms)).collect();
     for some in writes.chunks(500) {
         let done = futures::future::join_all(some.iter().map(|write| ask(&backing, write.clone())));
@@ -217,9 +229,11 @@ async fn a_key_is_found_behind_many_that_are_over() {
     tokio::time::sleep(Duration::from_millis(8_100)).await;
     for prefix in ["", "z"] {
         let of = Selector::Prefix(prefix.to_owned());
-        let look = Ask::Look(Query::Keys { of, after: None, limit: 10 });
-        let told = ask(&backing, look).await.unwrap();
-        let Told::Found(Found::Keys { keys, more }) = told else { panic!("{told:?}") };
+        let look = StoreRequest::Look(Query::Keys { of, after: None, limit: 10 });
+        let reply = ask(&backing, look).await.unwrap();
+        let StoreReply::Found(QueryResult::Keys { keys, more }) = reply else {
+            panic!("{reply:?}")
+        };
         assert_eq!((keys.len(), keys[0].key.as_str(), more), (1, "z", false));
     }
 }

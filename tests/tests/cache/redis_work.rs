@@ -3,13 +3,15 @@
 
 use std::time::Duration;
 
-use dsync_core::cache::command::{Ask, By, Command, Query, Selector, Sign, Written};
+use dsync_core::cache::command::{
+    Command, HeartbeatRequest, Query, Selector, StoreRequest, WritePayload, Writer,
+};
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, TAGS_MAX, Value, tags_of};
 use dsync_core::cache::redis::COMMANDS;
 use dsync_core::cache::view::{Member, View};
 use dsync_core::format::Format;
 use dsync_core::name::Name;
-use dsync_tests::cache::Twins;
+use dsync_tests::cache::Differential;
 use dsync_tests::process::meter::{check, metered};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::scripts::fence_all;
@@ -18,56 +20,55 @@ fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-fn serving(server: &Redis, commands: &str) -> Twins {
-    let mut twins = Twins::with(server, commands);
+fn serving(server: &Redis, commands: &str) -> Differential {
+    let mut both = Differential::with(server, commands);
     let view = View { epoch: 1, ..View::default() };
-    twins.ask(&Ask::Do(Command::Replace { epoch: 0, view })).unwrap();
-    twins.ask(&Ask::Do(Command::TakeOver { epoch: 1, skip: 0 })).unwrap();
-    twins
+    both.ask(&StoreRequest::Do(Command::Replace { epoch: 0, view })).unwrap();
+    both.ask(&StoreRequest::Do(Command::TakeOver { epoch: 1, skip: 0 })).unwrap();
+    both
 }
 
 /// Sets a key for an hour, with tags that no other has.
-fn set(id: u128, tags: usize) -> Ask {
+fn set(id: u128, tags: usize) -> StoreRequest {
     let tags = tags_of((0..tags).map(|tag| name(&format!("{id}-{tag}"))).collect());
     let value = Value { bytes: Bytes::from(vec![1]), tags };
     let action = Action::Set { value, condition: Condition::Always, ttl_ms: Some(3_600_000) };
-    let write = Written::Apply(Op { request: id, action });
-    Ask::Do(Command::Write { key: name(&id.to_string()), by: By::Home(1), id, write })
+    let write = WritePayload::Apply(Op { request: id, action });
+    StoreRequest::Do(Command::Write { key: name(&id.to_string()), by: Writer::Home(1), id, write })
 }
 
-fn sign() -> Ask {
+fn sign() -> StoreRequest {
     let (node, address) = (name("n"), "a:1".to_owned());
     let member = Member { node, incarnation: 5, address, lease_ms: 2_000, writes_back: false };
-    Ask::Live(Sign { member, count: 1, leaves: false })
+    StoreRequest::Live(HeartbeatRequest { member, count: 1, leaves: false })
 }
 
 #[tokio::test]
 async fn a_heartbeat_sweeps_by_work_and_not_by_keys() {
     for tags in [TAGS_MAX, 0] {
         let server = Redis::start(RedisPlan::default()).await;
-        let mut twins = serving(&server, &metered(COMMANDS));
+        let mut both = serving(&server, &metered(COMMANDS));
         // The hour passes for all of them at once.
         let mut over = redis::pipe();
         for id in 1..=2_400 {
-            twins.redis(&set(id, tags)).unwrap();
+            both.redis(&set(id, tags)).unwrap();
             over.pexpire(format!("dsync:{{dsync-cache}}:k:{id}"), 1);
             over.zadd("dsync:{dsync-cache}:x", id.to_string(), 1);
         }
-        check(twins.connection(), "writes");
-        over.exec(twins.connection()).unwrap();
+        check(both.connection(), "writes");
+        over.exec(both.connection()).unwrap();
         tokio::time::sleep(Duration::from_millis(5)).await;
-        twins
-            .redis(&Ask::Look(Query::Keys {
-                of: Selector::Prefix(String::new()),
-                after: None,
-                limit: 200,
-            }))
-            .unwrap();
+        both.redis(&StoreRequest::Look(Query::Keys {
+            of: Selector::Prefix(String::new()),
+            after: None,
+            limit: 200,
+        }))
+        .unwrap();
         for _ in 0..20 {
-            twins.redis(&sign()).unwrap();
+            both.redis(&sign()).unwrap();
         }
-        check(twins.connection(), "heartbeats");
-        let lists = redis::cmd("KEYS").arg("*}:[nxyt]*").query::<Vec<String>>(twins.connection());
+        check(both.connection(), "heartbeats");
+        let lists = redis::cmd("KEYS").arg("*}:[nxyt]*").query::<Vec<String>>(both.connection());
         assert_eq!(lists.unwrap(), [""; 0]);
     }
 }
@@ -75,17 +76,17 @@ async fn a_heartbeat_sweeps_by_work_and_not_by_keys() {
 #[tokio::test]
 async fn values_and_versions_outlast_the_fence_and_a_later_format_is_left_alone() {
     let server = Redis::start(RedisPlan::default()).await;
-    let mut twins = serving(&server, COMMANDS);
-    let get = Ask::Look(Query::Get(name("1")));
-    twins.ask(&set(1, 1)).unwrap();
-    fence_all(twins.connection(), Format::LATEST);
+    let mut both = serving(&server, COMMANDS);
+    let get = StoreRequest::Look(Query::Get(name("1")));
+    both.ask(&set(1, 1)).unwrap();
+    fence_all(both.connection(), Format::LATEST);
     let all = [get, set(2, 1), sign()];
-    for ask in &all {
-        twins.ask(ask).unwrap();
+    for req in &all {
+        both.ask(req).unwrap();
     }
-    fence_all(twins.connection(), Format(Format::LATEST.0 + 1));
-    for ask in &all {
-        let refusal = twins.redis(ask).unwrap_err();
+    fence_all(both.connection(), Format(Format::LATEST.0 + 1));
+    for req in &all {
+        let refusal = both.redis(req).unwrap_err();
         assert!(refusal.contains("this version of dsd supports formats up to"), "{refusal}");
     }
 }

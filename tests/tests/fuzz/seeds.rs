@@ -7,12 +7,12 @@ use bytes::Bytes;
 use dsync::api::{NodeRequest, NodeResponse};
 use dsync::peer::{Entry, LogId, Member, Membership, Payload, PeerRequest, PeerResponse, Vote};
 use dsync_core::access::Right;
-use dsync_core::cache::command::{By, Command as Memory, Written};
+use dsync_core::cache::command::{Command as Memory, WritePayload, Writer};
 use dsync_core::cache::item::Session;
 use dsync_core::cache::op::{Action, Condition, Op, Value};
 use dsync_core::cache::view::View;
 use dsync_core::lock::{
-    Command as Lock, Mode, Policy, Request as LockRequest, RequestKey, SessionId, Token, Want,
+    Command as Lock, LockSpec, Mode, Policy, Request as LockRequest, RequestKey, SessionId, Token,
 };
 use dsync_core::name::Name;
 use dsync_core::queue::{Backoff, Command as Queue, JobId, Limits, NewJob, Receipt};
@@ -163,7 +163,7 @@ fn locks() -> Vec<u8> {
         LockRequest { key, first_outstanding: 0, command }
     };
     let acquire = |locks: &[&str], mode, owner, policy| {
-        let wants = locks.iter().map(|lock| Want { lock: name(lock), mode }).collect();
+        let wants = locks.iter().map(|lock| LockSpec { lock: name(lock), mode }).collect();
         let (owner, age, max_hold_ms) = (name(owner), 0, 9_000);
         Lock::Acquire { wants, owner, wait_ms: 5_000, policy, age, max_hold_ms }
     };
@@ -227,8 +227,8 @@ fn queues() -> Vec<u8> {
 /// A home that takes over and writes.
 fn memory() -> Vec<u8> {
     let write = |key, id, action| {
-        let write = Written::Apply(Op { request: id, action });
-        Memory::Write { key: name(key), by: By::Home(1), id, write }
+        let write = WritePayload::Apply(Op { request: id, action });
+        Memory::Write { key: name(key), by: Writer::Home(1), id, write }
     };
     let value = Value { bytes: vec![b'7'].into(), tags: vec![name("t")].into() };
     let set = Action::Set { value, condition: Condition::Absent, ttl_ms: Some(1_000) };

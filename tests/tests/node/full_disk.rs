@@ -31,7 +31,7 @@ async fn start(fs: &SimFs) -> Result<RunningNode, CannotStart> {
     RunningNode::start(config, Vec::new(), Telemetry::new(Recent::default()), host).await
 }
 
-async fn last_words(node: &RunningNode) -> String {
+async fn shutdown_reason(node: &RunningNode) -> String {
     tokio::time::timeout(Duration::from_secs(30), node.failed()).await.unwrap()
 }
 
@@ -41,7 +41,7 @@ async fn a_node_whose_disk_fills_up_ends_with_the_logs_own_words() {
     let node = start(&fs).await.unwrap();
     // The log writes a mebibyte ahead with its first record: there is no room for that.
     fs.full_after(Some(1_000));
-    let why = last_words(&node).await;
+    let why = shutdown_reason(&node).await;
     assert!(why.starts_with("the Raft log has stopped: cannot write /data/"), "{why}");
     assert!(why.ends_with("(free space on that disk, then start the node again)"), "{why}");
     drop(node);
@@ -67,7 +67,7 @@ async fn a_node_whose_disk_fails_a_sync_ends_with_the_logs_own_words() {
     let noop = dsync_core::lock::Batch::default();
     let refused =
         node.service().parts().role.lock().unwrap().engine().propose(&noop).await.unwrap_err();
-    let why = last_words(&node).await;
+    let why = shutdown_reason(&node).await;
     assert!(why.starts_with("the Raft log has stopped: cannot sync /data/"), "{why}");
     assert!(!refused.to_string().contains("StorageError"), "{refused}");
 }

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use dsd::security::Security;
 use dsync::PeerConnection;
-use dsync::api::{AdminRequest, Head, NodeRequest, NodeResponse};
+use dsync::api::{AdminRequest, NodeRequest, NodeResponse, RequestHeader};
 use dsync::net::{Net, TcpNetwork};
 use dsync::peer::{Destination, RaftCall, Vote};
-use dsync::preamble::{Hail, Plane};
+use dsync::preamble::{ClientHello, Plane};
 use dsync::secure::{ClusterSecret, Trust};
 use dsync_core::Code;
 use dsync_core::access::Right;
@@ -55,8 +55,8 @@ struct Siege {
     _folder: TempDir,
 }
 
-fn hail(plane: Plane, id: &str, auth: Option<String>) -> Hail {
-    Hail { plane, id: id.to_owned(), version: "0.1.0".to_owned(), auth }
+fn hail(plane: Plane, id: &str, auth: Option<String>) -> ClientHello {
+    ClientHello { plane, id: id.to_owned(), version: "0.1.0".to_owned(), auth }
 }
 
 /// Ends the test unless the node hangs up, whatever it says before.
@@ -91,7 +91,7 @@ async fn strike(mut raw: Raw, (what, bytes, then): Attack) {
         }
         Then::GoesOn => {
             let request = AdminRequest::Ping;
-            let ping = NodeRequest::Admin { head: Head::default(), request };
+            let ping = NodeRequest::Admin { head: RequestHeader::default(), request };
             raw.request(77, &ping).await.unwrap();
             let answered = async {
                 while raw.reply().await.unwrap_or_else(|e| panic!("{what}: {e}")).request_id != 77 {
@@ -184,7 +184,8 @@ impl Siege {
     /// 10 000 requests whose answers are not read.
     async fn unread(&self) -> Raw {
         let mut raw = self.greeted(Right::Reader).await;
-        let info = NodeRequest::Admin { head: Head::default(), request: AdminRequest::NodeInfo };
+        let info =
+            NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::NodeInfo };
         let info = postcard::to_stdvec(&info).unwrap();
         let sending = async {
             for id in 0..10_000 {

@@ -1,7 +1,9 @@
 //! What callers may send that is wrong, or odd: the data of `abuse.rs`.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-use dsync::api::{AdminRequest, CacheRequest, Head, LockRequest, NodeRequest, QueueRequest};
+use dsync::api::{
+    AdminRequest, CacheRequest, LockRequest, NodeRequest, QueueRequest, RequestHeader,
+};
 use dsync_core::cache::op::Action;
 use dsync_core::lock::{Command, Request, RequestKey, SessionId};
 use dsync_core::node::Role;
@@ -83,7 +85,7 @@ pub(super) fn frames() -> Vec<Attack> {
 
 /// A write to something of that name, at a node of that role.
 fn write(role: Role, to: &str) -> NodeRequest {
-    let head = Head::default();
+    let head = RequestHeader::default();
     match role {
         Role::Lock => NodeRequest::Lock { head, request: open_session(to, 60_000) },
         Role::Queue => push(to, job("attack", "x")),
@@ -104,12 +106,12 @@ fn push(to: &str, job: NewJob) -> NodeRequest {
 
 fn order(to: &str, command: queue::Command, wait_ms: u64) -> NodeRequest {
     let request = QueueRequest::Do { queue: name(to), command, wait_ms, durability: None };
-    NodeRequest::Queue { head: Head::default(), request }
+    NodeRequest::Queue { head: RequestHeader::default(), request }
 }
 
 fn change(key: &str, action: Action) -> NodeRequest {
     let request = CacheRequest::Do { changes: vec![(name(key), action)] };
-    NodeRequest::Cache { head: Head::default(), request }
+    NodeRequest::Cache { head: RequestHeader::default(), request }
 }
 
 fn bytes_of(request: &NodeRequest) -> Vec<u8> {
@@ -144,7 +146,7 @@ pub(super) fn names(role: Role) -> Vec<Attack> {
 
 /// Odd, and no reason to hang up.
 pub(super) fn oddities(role: Role) -> Vec<Attack> {
-    let ping = NodeRequest::Admin { head: Head::default(), request: AdminRequest::Ping };
+    let ping = NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping };
     let ping = bytes_of(&ping);
     let twice = request_frame(1, (30, 0), &bytes_of(&write(role, "twice"))).repeat(2);
     let cancel = postcard::to_stdvec(&(1_u32, [0_u8; 16], 0_u64, 1_u32, 99_u64)).unwrap();
@@ -164,7 +166,7 @@ pub(super) fn oddities(role: Role) -> Vec<Attack> {
 /// Numbers at the ends of their range.
 fn extremes(role: Role) -> Vec<NodeRequest> {
     const HUGE: [u64; 3] = [0, 1_000_000_000_000_000_000, u64::MAX];
-    let head = Head::default;
+    let head = RequestHeader::default;
     match role {
         Role::Lock => {
             let mut all: Vec<_> = HUGE.map(|ttl_ms| open_session("extreme", ttl_ms)).into();

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::admin_latency::Served;
+use dsync_tests::admin_latency::LatencyRig;
 
 /// A tenth of what the benchmark has.
 const RECORDS: u64 = 100_000;
 
 async fn serves(role: Role, on_redis: bool) {
-    let mut served = Served::start(role, on_redis, Duration::ZERO).await;
+    let mut served = LatencyRig::start(role, on_redis, Duration::ZERO).await;
     served.fill(RECORDS).await;
     let leader = served.leader().await;
     for command in served.commands() {

@@ -162,7 +162,7 @@ async fn a_token_is_made_and_revoked() {
     let [ci, bot] = [token, bot.unwrap()]
         .map(|token| Access { token, ..Access::of(&[secret(1)], Right::Admin) });
     run_as(&cluster, Some(&ci), &["lock", "acquire", "b"]).await.expect(0);
-    let hail = dsync::preamble::Hail {
+    let hello = dsync::preamble::ClientHello {
         plane: dsync::preamble::Plane::Client,
         id: "ci".to_owned(),
         version: "1".to_owned(),
@@ -170,7 +170,7 @@ async fn a_token_is_made_and_revoked() {
     };
     let net = ci.net();
     let open =
-        dsync::NodeConnection::open(&net, &cluster.nodes[0].listen, &hail, Duration::from_secs(5));
+        dsync::NodeConnection::open(&net, &cluster.nodes[0].listen, &hello, Duration::from_secs(5));
     let open = open.await.unwrap();
     // By another name of the file.
     let link = folder.path().join("link");

@@ -14,7 +14,7 @@ use dsync_core::doctor::ENDED;
 use dsync_core::node::Role;
 use dsync_core::queue::{Command, Settled};
 use dsync_core::{Code, Fault};
-use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::load::holdings::{self, picture};
 use dsync_tests::process::local::{Local, wait_until};
@@ -184,12 +184,12 @@ async fn disks_that_fill_up_refuse_new_jobs_and_let_them_out() {
     for disk in &disks {
         disk.limit(100 << 20);
     }
-    let hand = Hand::new(local.client(), "backlog");
+    let user = QueueTestClient::new(local.client(), "backlog");
     let large = vec![7_u8; 60_000];
     let mut pushed = 0;
     let refused = loop {
         let jobs = (0..12).map(|n| job(&format!("j{pushed}-{n}"), large.clone())).collect();
-        match hand.try_do(Command::Push { jobs }, Duration::ZERO, None).await {
+        match user.try_do(Command::Push { jobs }, Duration::ZERO, None).await {
             Ok(_) => pushed += 1,
             Err(fault) => break fault,
         }
@@ -201,14 +201,14 @@ async fn disks_that_fill_up_refuse_new_jobs_and_let_them_out() {
     assert!(refused.message.contains("nearly full"), "a restore would end them: {refused}");
     let mut taken = 0;
     while taken < pushed * 12 {
-        let jobs = hand.pop(15, Duration::from_secs(60), Duration::ZERO).await;
+        let jobs = user.pop(15, Duration::from_secs(60), Duration::ZERO).await;
         taken += jobs.len();
-        let settled = hand.ack(receipts(&jobs)).await;
+        let settled = user.ack(receipts(&jobs)).await;
         assert!(settled.iter().all(|one| *one == Settled::Done), "{settled:?}");
     }
     wait_until("room", async || {
         let jobs = vec![job(&format!("again-{}", rand::random::<u32>()), "x")];
-        hand.try_do(Command::Push { jobs }, Duration::ZERO, None).await.ok()
+        user.try_do(Command::Push { jobs }, Duration::ZERO, None).await.ok()
     })
     .await;
     local.converge().await;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dsync::NodeConnection;
-use dsync::api::{AdminReply, AdminRequest, Head, LockReply, LockRequest, LogLevel};
+use dsync::api::{AdminReply, AdminRequest, LockReply, LockRequest, LogLevel, RequestHeader};
 use dsync::preamble::Plane;
 use dsync_core::lock::{Command, Outcome, Request, RequestKey};
 use dsync_tests::load::holdings::name;
@@ -27,7 +27,8 @@ async fn connect(address: &str) -> NodeConnection {
 /// Whether that node leads, asked on a connection that it has.
 async fn leads(held: &NodeConnection) -> Option<bool> {
     let limit = Duration::from_secs(5);
-    let answer = held.admin(Head::default(), AdminRequest::RaftStatus, limit).await.ok()?;
+    let answer =
+        held.admin(RequestHeader::default(), AdminRequest::RaftStatus, limit).await.ok()?;
     let AdminReply::Raft(status) = answer.result.ok()? else { return None };
     let fresh = status.quorum_ack_age_ms.is_some_and(|age| age <= status.election_timeout_ms.1);
     Some(status.state == "leader" && fresh)
@@ -43,7 +44,7 @@ async fn opens_a_session(held: &NodeConnection) -> Option<()> {
     };
     let key = RequestKey::Detached(rand::random());
     let request = LockRequest::Do(Request { key, first_outstanding: 0, command });
-    let answer = held.lock(Head::default(), request, Duration::from_secs(5)).await.ok()?;
+    let answer = held.lock(RequestHeader::default(), request, Duration::from_secs(5)).await.ok()?;
     let opened = answer.result.ok()?;
     matches!(opened, LockReply::Outcome(Outcome::SessionOpened { .. })).then_some(())
 }
@@ -161,8 +162,10 @@ async fn what_is_handed_on_shares_its_connections() {
     let follower = cluster.nodes.iter().find(|node| node.name != leader.name).unwrap();
     let connection = connect(&follower.listen).await;
     let ask = |limit: u64| {
-        let (level, head) =
-            (LogLevel::Error, Head { target: Some(leader.name.clone()), ..Head::default() });
+        let (level, head) = (
+            LogLevel::Error,
+            RequestHeader { target: Some(leader.name.clone()), ..RequestHeader::default() },
+        );
         let logs = AdminRequest::Logs {
             after: 1 << 40,
             level,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync::api::LockRequest;
 use dsync::{CallOptions, Client};
 use dsync_core::lock::{
-    Command, Mode, Outcome, Policy, Request, RequestKey, SessionId, Token, Want,
+    Command, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId, Token,
 };
 use dsync_tests::load::holdings::{self, name};
 use dsync_tests::process::panics::panics;
@@ -67,8 +67,8 @@ async fn cut_and_altered_bytes_of_good_calls_do_no_harm() {
 
 /// Requests that a hostile or broken client may make: each is answered, none has an effect.
 fn hostile(session: SessionId, random: &mut SmallRng) -> Vec<(&'static str, Command)> {
-    let want = |lock: &str, mode| Want { lock: name(lock), mode };
-    let acquire = |wants: Vec<Want>, wait_ms| Command::Acquire {
+    let want = |lock: &str, mode| LockSpec { lock: name(lock), mode };
+    let acquire = |wants: Vec<LockSpec>, wait_ms| Command::Acquire {
         wants,
         owner: name("hostile"),
         wait_ms,

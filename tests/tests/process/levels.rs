@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use dsync::CallOptions;
 use dsync::api::{LockReply, LockRequest};
-use dsync_core::lock::{Command, KEEPERS, Mode, Outcome, Policy, Request, RequestKey, Want};
+use dsync_core::lock::{
+    Command, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SELF_RENEWING_LABELS,
+};
 use dsync_core::name::Name;
 use dsync_tests::process::{Cluster, Plan};
 
@@ -64,9 +66,9 @@ async fn the_command_of_an_earlier_dsctl_keeps_its_level() {
     let cluster = Cluster::start(1).await;
     let name = |text| Name::parse("name", text).unwrap();
     let command = Command::Take {
-        wants: vec![Want { lock: name("r"), mode: Mode::Exclusive }],
+        wants: vec![LockSpec { lock: name("r"), mode: Mode::Exclusive }],
         owner: name("earlier"),
-        meta: KEEPERS[0].to_owned(),
+        meta: SELF_RENEWING_LABELS[0].to_owned(),
         ttl_ms: 600_000,
         waiting_ttl_ms: 1_000,
         wait_ms: 0,

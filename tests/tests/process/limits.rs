@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dsync::CallOptions;
-use dsync::api::{AdminRequest, Head, LockRequest, NodeRequest};
+use dsync::api::{AdminRequest, LockRequest, NodeRequest, RequestHeader};
 use dsync_tests::load::holdings;
 use dsync_tests::process::node::{Node, http_get};
 use dsync_tests::process::stats::Usage;
@@ -69,8 +69,8 @@ async fn requests_in_flight_and_answers_that_nobody_reads() {
     let cluster = start("MAX_IN_FLIGHT=2\nWRITE_STALL_MS=500\n").await;
     let address = cluster.endpoints();
     let events = LockRequest::Events { from_index: u64::MAX, wait_ms: 300 };
-    let events = NodeRequest::Lock { head: Head::default(), request: events };
-    let ping = NodeRequest::Admin { head: Head::default(), request: AdminRequest::Ping };
+    let events = NodeRequest::Lock { head: RequestHeader::default(), request: events };
+    let ping = NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping };
     let mut raw = Raw::greeted(&address).await;
     for id in 0..4 {
         raw.request(id, &events).await.unwrap();
@@ -87,7 +87,7 @@ async fn requests_in_flight_and_answers_that_nobody_reads() {
     holdings::hold(&client, session, &"x".repeat(200), 300).await;
     let list =
         LockRequest::List { prefix: String::new(), waiting: false, after: None, limit: 1_000 };
-    let list = NodeRequest::Lock { head: Head::default(), request: list };
+    let list = NodeRequest::Lock { head: RequestHeader::default(), request: list };
     let list = postcard::to_stdvec(&list).unwrap();
     let mut raw = Raw::greeted(&address).await;
     let flood = async {

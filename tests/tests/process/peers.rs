@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dsync::api::{AdminReply, AdminRequest, HOPS_MAX, Head, LockRequest};
+use dsync::api::{AdminReply, AdminRequest, HOPS_MAX, LockRequest, RequestHeader};
 use dsync::peer::{
     Destination, Entry, LogId, Member, Membership, Payload, RaftCall, RaftReply, Vote,
 };
-use dsync::preamble::{Hail, Plane};
+use dsync::preamble::{ClientHello, Plane};
 use dsync::{CallOptions, NodeConnection, PeerConnection};
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DIRECTORY_MAX, DirectoryEntry, Hello, RaftId, Role};
@@ -24,8 +24,8 @@ const WITHIN: Duration = Duration::from_secs(10);
 /// A connection as a node called `stranger` opens it.
 async fn dial(address: &str) -> PeerConnection {
     let (id, version) = ("stranger".to_owned(), "0.1.0".to_owned());
-    let hail = Hail { plane: Plane::Peer, id, version, auth: None };
-    PeerConnection::open(&net(), address, &hail, WITHIN).await.unwrap()
+    let client_hello = ClientHello { plane: Plane::Peer, id, version, auth: None };
+    PeerConnection::open(&net(), address, &client_hello, WITHIN).await.unwrap()
 }
 
 /// Cluster and raft id of a node.
@@ -390,27 +390,27 @@ async fn a_request_is_not_handed_on_for_ever() {
     let follower = cluster.nodes.get((leader.at + 1) % 3).map(|node| node.listen.clone()).unwrap();
     let target = cluster.nodes.get(leader.at).map(|node| node.name.clone());
     let (id, version) = ("stranger".to_owned(), "0.1.0".to_owned());
-    let hail = Hail { plane: Plane::Forward, id, version, auth: None };
-    let node = NodeConnection::open(&net(), &follower, &hail, WITHIN).await.unwrap();
+    let client_hello = ClientHello { plane: Plane::Forward, id, version, auth: None };
+    let node = NodeConnection::open(&net(), &follower, &client_hello, WITHIN).await.unwrap();
     let sessions = || LockRequest::Sessions { after: dsync_core::lock::SessionId(0), limit: 10 };
     for hops in [0, HOPS_MAX - 1] {
-        let head = Head { request_id: 1, hops, target: target.clone() };
+        let head = RequestHeader { request_id: 1, hops, target: target.clone() };
         let ping = node.admin(head.clone(), AdminRequest::Ping, WITHIN).await.unwrap();
         assert_eq!(ping.result, Ok(AdminReply::Pong), "{hops} hops");
         assert_eq!(Some(ping.served_by), target, "{hops} hops");
-        let head = Head { target: None, ..head };
+        let head = RequestHeader { target: None, ..head };
         let listed = node.lock(head, sessions(), WITHIN).await.unwrap();
         assert!(listed.result.is_ok(), "{hops} hops: {listed:?}");
     }
     for hops in [HOPS_MAX, u8::MAX] {
-        let head = Head { request_id: 1, hops, target: target.clone() };
+        let head = RequestHeader { request_id: 1, hops, target: target.clone() };
         let ping = node.admin(head, AdminRequest::Ping, WITHIN).await.unwrap();
         let refused = ping.result.unwrap_err();
         assert_eq!(refused.code, Code::Unavailable, "{hops} hops: {refused}");
         assert!(refused.message.contains("the request was forwarded 3 times"), "{refused}");
     }
     // A lock request waits for this node to become the leader itself, up to its own limit of 10 s.
-    let head = Head { request_id: 1, hops: HOPS_MAX, target: None };
+    let head = RequestHeader { request_id: 1, hops: HOPS_MAX, target: None };
     let listed = node.lock(head, sessions(), 3 * WITHIN).await.unwrap();
     let refused = listed.result.unwrap_err();
     assert!(refused.message.contains("the request was forwarded 3 times"), "{refused}");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dsync::Client;
 use dsync::api::{LockReply, LockRequest};
-use dsync_core::lock::{Command, Event, EventKind, Holding, Outcome};
+use dsync_core::lock::{Command, Event, EventKind, GrantStatus, Outcome};
 use dsync_tests::load::holdings::{self, acquire, call, name, request};
 use dsync_tests::process::node::{send, shell_code};
 use dsync_tests::process::{Cluster, dsctl};
@@ -132,9 +132,13 @@ async fn whoever_lives_keeps_what_it_has_and_what_was_given_back_stays_so() {
     let second = take(b, 1, "x").await;
     restore(&cluster, &file).await;
     restore(&cluster, &file).await;
-    let holding =
-        LockRequest::Holding { lock: name("x"), token: second, known: Holding::Held, wait_ms: 0 };
-    assert_eq!(call(&client, holding).await, LockReply::Holding(Holding::Held));
+    let holding = LockRequest::Holding {
+        lock: name("x"),
+        token: second,
+        known: GrantStatus::Held,
+        wait_ms: 0,
+    };
+    assert_eq!(call(&client, holding).await, LockReply::Holding(GrantStatus::Held));
     let refused = call(&client, request(a, 3, acquire("x", "holder", 0))).await;
     assert!(matches!(refused, LockReply::Outcome(Outcome::WouldBlock { .. })), "{refused:?}");
     let released = give_back(b, 2, "x", second).await;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use dsync::api::{AdminRequest, Head, LockRequest, NodeRequest};
+use dsync::api::{AdminRequest, LockRequest, NodeRequest, RequestHeader};
 use dsync_tests::load::holdings::{self, call};
 use dsync_tests::process::Cluster;
 use dsync_tests::process::stats::Usage;
@@ -30,7 +30,7 @@ async fn ten_thousand_requests_whose_replies_nobody_reads() {
         call(&client, list.clone()).await;
     }
     let before = Usage::of(pid);
-    let message = NodeRequest::Lock { head: Head::default(), request: list };
+    let message = NodeRequest::Lock { head: RequestHeader::default(), request: list };
     let message = postcard::to_stdvec(&message).unwrap();
     let mut raw = Raw::greeted(&address).await;
     let flood = tokio::spawn(async move {
@@ -80,7 +80,7 @@ async fn greets_slowly(address: String) {
 /// Asks slowly: that is its own matter, and at last it is answered.
 async fn asks_slowly(address: String) {
     let mut raw = Raw::greeted(&address).await;
-    let ping = NodeRequest::Admin { head: Head::default(), request: AdminRequest::Ping };
+    let ping = NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping };
     let frame = request_frame(1, (60, 0), &postcard::to_stdvec(&ping).unwrap());
     // Through the header and into the body.
     assert!(drip(&mut raw, &frame[..10]).await);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dsync::PeerConnection;
 use dsync::peer::{Destination, Entry, LogId, Payload, RaftCall, RaftReply, Vote};
-use dsync::preamble::{Hail, Plane};
+use dsync::preamble::{ClientHello, Plane};
 use dsync_tests::process::{Cluster, binaries, dsctl, net};
 
 async fn version_of(program: &Path) -> String {
@@ -67,10 +67,11 @@ async fn an_entry_of_a_later_version_stops_a_node_with_70_and_the_others_go_on()
         entries: vec![Entry { id: next, payload }],
         t_ms: 0,
     };
-    let hail = Hail { plane: Plane::Peer, id: view.node, version: "9".to_owned(), auth: None };
+    let hello =
+        ClientHello { plane: Plane::Peer, id: view.node, version: "9".to_owned(), auth: None };
     let address = cluster.node(old).listen.clone();
     let within = Duration::from_secs(5);
-    let open = PeerConnection::open(&net(), &address, &hail, within).await;
+    let open = PeerConnection::open(&net(), &address, &hello, within).await;
     let open = open.unwrap_or_else(|error| panic!("{address}: {error}"));
     let to = Destination { cluster: cluster_id, to: id, from: view.id };
     // It may stop before it has answered.

@@ -12,7 +12,7 @@ use dsync::Client;
 use dsync::lock::{Acquire, Session, SessionOptions};
 use dsync::queue::{Job, Producer};
 use dsync_core::node::Role;
-use dsync_tests::cache::Hand;
+use dsync_tests::cache::CacheTestClient;
 use dsync_tests::process::Cluster;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -81,8 +81,8 @@ pub(super) async fn call(client: &Client, role: Role, name: &str) -> Result<(), 
             producer.push(Job::new("x")).await.map(drop).map_err(|e| e.to_string())
         }
         Role::Cache => {
-            let hand = Hand::new(client.clone());
-            hand.set(name, "x").await.map(drop).map_err(|e| e.to_string())
+            let user = CacheTestClient::new(client.clone());
+            user.set(name, "x").await.map(drop).map_err(|e| e.to_string())
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dsync::cache::{
-    Bytes, CacheClient, CacheError, CacheStats, Changed, Deleted, Inspected, Key, KeyView,
-    LineView, LostKey, Page, Read, Selector, Set, Size, Source, Sum, TAGS_MAX, TTL_MAX_MS, Tag,
+    Bytes, CacheClient, CacheError, CacheStats, Changed, Deleted, IncrementResult, Inspected, Key,
+    KeyView, LineView, LostKey, Page, Read, Selector, Set, Size, Source, TAGS_MAX, TTL_MAX_MS, Tag,
     VALUE_MAX, ViewMember, ViewReport,
 };
 use dsync::{Client, Fault};
@@ -21,7 +21,7 @@ async fn read_and_write(client: &Client) -> Result<(), CacheError> {
     cache.set("user/17", Set::new("bob").if_version(read.version)).await?;
     cache.set("user/18", Set::new(vec![0; VALUE_MAX]).if_absent()).await?;
     cache.set("user/18", Set::new("eve").if_present()).await?;
-    let sum: Sum = cache.clone().under(17).increment("visits", 1).await?;
+    let sum: IncrementResult = cache.clone().under(17).increment("visits", 1).await?;
     let deleted: Deleted = cache.delete_version("user/17", changed.version).await?;
     drop((sum, deleted));
     cache.delete("user/17").await.map(drop)
@@ -152,8 +152,8 @@ fn source() -> [Source; 6] {
     ]
 }
 
-fn sum() -> Sum {
-    Sum { number: any::<i64>(), version: any::<u64>(), served_by: any::<String>() }
+fn sum() -> IncrementResult {
+    IncrementResult { number: any::<i64>(), version: any::<u64>(), served_by: any::<String>() }
 }
 
 fn view_member() -> ViewMember {

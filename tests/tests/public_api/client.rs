@@ -6,7 +6,9 @@ use dsync::message::admin::{AdminReply, AdminRequest, DialReport};
 use dsync::message::cache::{CacheReply, CacheRequest};
 use dsync::message::lock::{LockReply, LockRequest};
 use dsync::message::queue::{QueueReply, QueueRequest};
-use dsync::message::{Answer, Greeting, HOPS_MAX, Hail, Head, LINE_MAX, Malformed, Plane};
+use dsync::message::{
+    Answer, ClientHello, Greeting, HOPS_MAX, LINE_MAX, Malformed, Plane, RequestHeader,
+};
 use dsync::net::Net;
 use dsync::{
     CallError, CallOptions, Class, Client, ClientConfig, ClusterId, Code, ConnectError, Connection,
@@ -31,7 +33,8 @@ async fn calls(client: &Client) -> Result<(), Fault> {
 /// Hands on what others have asked.
 async fn proxy(config: ClientConfig, net: Net) -> Result<(), Fault> {
     let client = Client::forwarding(config, net);
-    let (head, time) = (Head { hops: HOPS_MAX, ..Head::default() }, DEFAULT_TIMEOUT);
+    let (head, time) =
+        (RequestHeader { hops: HOPS_MAX, ..RequestHeader::default() }, DEFAULT_TIMEOUT);
     let one: Answer<LockReply> = client.hand_on_lock(head.clone(), any(), time).await?;
     let two: Answer<AdminReply> = client.hand_on_admin(head.clone(), any(), time).await?;
     let three: Answer<QueueReply> = client.hand_on_queue(head, any(), time).await?;
@@ -54,14 +57,14 @@ async fn agreed(client: &Client) -> Result<(), Fault> {
 }
 
 /// One connection to one node.
-async fn connection(net: &Net, hail: &Hail, limit: Duration) -> Result<bool, CallError> {
+async fn connection(net: &Net, hail: &ClientHello, limit: Duration) -> Result<bool, CallError> {
     let opened: Result<NodeConnection, ConnectError> =
         NodeConnection::open(net, "127.0.0.1:8001", hail, limit).await;
     let Ok(node) = opened else { return Err(CallError::NotSent) };
-    let lock: Answer<LockReply> = node.lock(Head::default(), any(), limit).await?;
-    let admin: Answer<AdminReply> = node.admin(Head::default(), any(), limit).await?;
-    let queue: Answer<QueueReply> = node.queue(Head::default(), any(), limit).await?;
-    let cache: Answer<CacheReply> = node.cache(Head::default(), any(), limit).await?;
+    let lock: Answer<LockReply> = node.lock(RequestHeader::default(), any(), limit).await?;
+    let admin: Answer<AdminReply> = node.admin(RequestHeader::default(), any(), limit).await?;
+    let queue: Answer<QueueReply> = node.queue(RequestHeader::default(), any(), limit).await?;
+    let cache: Answer<CacheReply> = node.cache(RequestHeader::default(), any(), limit).await?;
     drop((lock, admin, queue, cache));
     Ok(is_usable(&node).await)
 }
@@ -76,14 +79,14 @@ async fn is_usable<C>(connection: &Connection<C>) -> bool {
 }
 
 async fn between_nodes(client: &Client, limit: Duration) -> Result<PeerConnection, DialReport> {
-    let hail = Hail { plane: Plane::Peer, ..client.hail().clone() };
+    let hail = ClientHello { plane: Plane::Peer, ..client.hail().clone() };
     let opened = PeerConnection::open(client.net(), "127.0.0.1:8001", &hail, limit).await;
     opened.map_err(|error: ConnectError| error.report())
 }
 
-fn lines(hail: &Hail, greeting: &Greeting) -> Result<(String, String), Malformed> {
+fn lines(hail: &ClientHello, greeting: &Greeting) -> Result<(String, String), Malformed> {
     let line: String = hail.encode()?;
-    let again: Hail = Hail::parse(line.as_bytes())?;
+    let again: ClientHello = ClientHello::parse(line.as_bytes())?;
     if line.len() > LINE_MAX {
         return Err(Malformed::Rule(again.plane.as_str().to_owned()));
     }
@@ -163,8 +166,8 @@ fn greeting() -> Greeting {
     }
 }
 
-fn hail() -> Hail {
-    Hail {
+fn hail() -> ClientHello {
+    ClientHello {
         plane: any::<Plane>(),
         id: any::<String>(),
         version: any::<String>(),
@@ -172,8 +175,8 @@ fn hail() -> Hail {
     }
 }
 
-fn head() -> Head {
-    Head { request_id: any::<u128>(), hops: any::<u8>(), target: any::<Option<String>>() }
+fn head() -> RequestHeader {
+    RequestHeader { request_id: any::<u128>(), hops: any::<u8>(), target: any::<Option<String>>() }
 }
 
 fn malformed() -> [Malformed; 3] {

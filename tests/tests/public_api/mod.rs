@@ -6,6 +6,7 @@
 mod cache;
 mod client;
 mod complete;
+mod former_names;
 mod lock;
 mod message;
 mod queue;

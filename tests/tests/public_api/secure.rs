@@ -11,7 +11,7 @@ use dsync::backup::{FORMAT, HEADER_MAX, Header};
 use dsync::net::{Io, Listener, NameError, Net, Network, Stream, TcpNetwork, split_address};
 use dsync::secure::{
     Acceptor, CertificateDer, ClusterSecret, Credentials, Fingerprint, Member, PrivateKeyDer,
-    Right, SecureNetwork, Token, Trouble, Trust, authorities_in, cluster_in, member_in, member_of,
+    Right, SecureNetwork, TlsError, Token, Trust, authorities_in, cluster_in, member_in, member_of,
 };
 
 use super::any;
@@ -60,7 +60,7 @@ fn certificates(pem: &[u8]) -> Result<(Vec<Fingerprint>, String), String> {
 }
 
 fn trouble_of(error: &io::Error) -> (String, Option<&'static str>) {
-    (Trouble::explain(error), Trouble::of(error).map(Trouble::as_str))
+    (TlsError::explain(error), TlsError::of(error).map(TlsError::as_str))
 }
 
 /// A network of one's own: all dials go by one that counts them.
@@ -129,8 +129,8 @@ fn names(uri: &str) -> Option<(Member, Right)> {
     Member::parse(uri).zip(right)
 }
 
-fn trouble() -> [Trouble; 4] {
-    [Trouble::Plain, Trouble::Stranger, Trouble::Refused, Trouble::Clock]
+fn trouble() -> [TlsError; 4] {
+    [TlsError::Plain, TlsError::Stranger, TlsError::Refused, TlsError::Clock]
 }
 
 fn trust() -> Trust {

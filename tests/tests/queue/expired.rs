@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use dsync_core::format::Format;
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Batch, Command, NewJob, Outcome, QueueMachine, Request};
-use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
@@ -29,7 +29,7 @@ fn delivered(
         run(Command::Push { jobs: some.to_vec() }, BEGIN_MS);
     }
     for request in 0..1_000 {
-        let pop = Hand::pop_command(request, 3, Duration::from_secs(30), false);
+        let pop = QueueTestClient::pop_command(request, 3, Duration::from_secs(30), false);
         let Outcome::Popped(popped) = run(pop, BEGIN_MS + 9_000) else { panic!() };
         if popped.next_ms != Some(0) {
             return ids(&popped.jobs).into_iter().map(str::to_owned).collect();
@@ -58,7 +58,7 @@ fn not_by_the_machine_since_format_3() {
         machine.set_format(format);
         let run = |command, t_ms| {
             let requests = vec![Request { queue: Name::parse("queue", "q").unwrap(), command }];
-            let at = At { index: machine.index() + 1, term: 1, t_ms };
+            let at = LogPosition { index: machine.index() + 1, term: 1, t_ms };
             machine.apply(at, &Batch { requests }).outcomes.remove(0)
         };
         assert_eq!(delivered(5_000, 1, run).first().unwrap(), first);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_tests::jobs::test_client::job;
-use dsync_tests::jobs::{Hand, Load, Mix};
+use dsync_tests::jobs::{Load, Mix, QueueTestClient};
 use dsync_tests::process::{Cluster, Plan};
 use rustix::process::Signal;
 use tokio::time::sleep;
@@ -91,18 +91,19 @@ async fn all_nodes_at_once() {
 async fn jobs_taken_at_once_are_seen_by_somebody_though_leaders_die() {
     const JOBS: usize = 1_200;
     let mut cluster = start().await;
-    let hand = Hand::new(cluster.client("hand"), "orders");
+    let client = QueueTestClient::new(cluster.client("hand"), "orders");
     for some in (0..JOBS).collect::<Vec<_>>().chunks(400) {
-        hand.create(some.iter().map(|number| job(&format!("job-{number}"), "x"))).await;
+        client.create(some.iter().map(|number| job(&format!("job-{number}"), "x"))).await;
     }
     let counts = [(); 6].map(|()| Arc::new(AtomicUsize::new(0)));
     let takers = counts.iter().cloned().enumerate().map(|(number, count)| {
-        let hand = Hand::new(cluster.client(&format!("taker-{number}")), "orders");
+        let client = QueueTestClient::new(cluster.client(&format!("taker-{number}")), "orders");
         tokio::spawn(async move {
             let mut seen = Vec::new();
             loop {
-                let pop = Hand::pop_command(rand::random(), 1, Duration::from_secs(30), true);
-                let popped = hand.popped(pop, Duration::ZERO).await;
+                let pop =
+                    QueueTestClient::pop_command(rand::random(), 1, Duration::from_secs(30), true);
+                let popped = client.popped(pop, Duration::ZERO).await;
                 let Some(one) = popped.jobs.first() else { return seen };
                 seen.push(one.receipt.id.to_string());
                 count.fetch_add(1, Relaxed);

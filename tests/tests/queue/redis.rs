@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use dsync::NodeConnection;
-use dsync::api::{Head, QueueReply, QueueRequest};
+use dsync::api::{QueueReply, QueueRequest, RequestHeader};
 use dsync::preamble::Plane;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
-use dsync_core::queue::{Backoff, Command, JobId, NewJob, Outcome, Pushed, Query, Seen};
+use dsync_core::queue::{Backoff, Command, JobId, NewJob, Outcome, Pushed, Query, QueryResult};
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::jobs::{Hand, Load, Mix, command, wait_for_ring};
+use dsync_tests::jobs::{Load, Mix, QueueTestClient, command, wait_for_ring};
 use dsync_tests::process::redis::{Redis, RedisPlan};
 use dsync_tests::process::{Cluster, Plan};
 use dsync_tests::wire::{hail, net};
@@ -132,17 +132,17 @@ fn is_created(pushed: &Result<Outcome, Fault>) -> bool {
 async fn unused_queues_are_looked_after() {
     let redis = Redis::start(safe()).await;
     let mut cluster = start(&redis, 1).await;
-    let hand = Hand::new(cluster.client("hand"), "slow");
+    let user = QueueTestClient::new(cluster.client("hand"), "slow");
     let delayed = |number, delay_ms| NewJob { delay_ms, ..job(number) };
-    hand.create([delayed(1, 12_000)]).await;
-    hand.at("restarted").create([delayed(2, 2_000)]).await;
+    user.create([delayed(1, 12_000)]).await;
+    user.at("restarted").create([delayed(2, 2_000)]).await;
     cluster.node(0).kill();
     cluster.spawn_all().await;
-    hand.at("also").create([delayed(3, 12_000)]).await;
+    user.at("also").create([delayed(3, 12_000)]).await;
     sleep(Duration::from_secs(13)).await;
     // A list looks at no queue: it tells what was found before.
     let list = Query::Queues { prefix: String::new(), after: None, limit: 10 };
-    let Seen::Queues { items, .. } = hand.see(list).await else { panic!("no list") };
+    let QueryResult::Queues { items, .. } = user.see(list).await else { panic!("no list") };
     let ready: Vec<(&str, u64)> = items.iter().map(|q| (q.queue.as_str(), q.ready)).collect();
     assert_eq!(ready, [("also", 1), ("restarted", 1), ("slow", 1)]);
 }
@@ -285,5 +285,8 @@ async fn wait_at(address: String) -> Result<QueueReply, Fault> {
     };
     let (queue, durability) = (queue(), None);
     let request = QueueRequest::Do { queue, command, wait_ms: 15_000, durability };
-    node.queue(Head { request_id: 7, ..Head::default() }, request, limit).await.unwrap().result
+    node.queue(RequestHeader { request_id: 7, ..RequestHeader::default() }, request, limit)
+        .await
+        .unwrap()
+        .result
 }

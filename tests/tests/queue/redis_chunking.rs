@@ -7,8 +7,8 @@ use std::time::Duration;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::queue::redis::{COMMANDS, READS};
-use dsync_core::queue::{Command, NewJob, Outcome, Query, Receipt, Seen, Settled, State};
-use dsync_tests::jobs::Hand;
+use dsync_core::queue::{Command, NewJob, Outcome, Query, QueryResult, Receipt, Settled, State};
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job, receipts};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
@@ -28,7 +28,7 @@ fn taken(queue: &Name, scripts: &mut Scripts) -> Vec<Receipt> {
     let mut all = Vec::new();
     for number in 0..JOBS {
         let jobs = vec![job(&number.to_string(), vec![b'x'; BYTES])];
-        let pop = Hand::pop_command(u128::try_from(number).unwrap(), 1, LEASE, false);
+        let pop = QueueTestClient::pop_command(u128::try_from(number).unwrap(), 1, LEASE, false);
         let mut done = scripts.run(queue, &[Command::Push { jobs }, pop], None).unwrap();
         if let Some(Outcome::Popped(popped)) = done.outcomes.pop() {
             all.extend(receipts(&popped.jobs));
@@ -56,8 +56,8 @@ async fn a_script_moves_and_reads_about_half_a_megabyte() {
         left.drain(..settled.len());
     }
     let peek = Query::Peek { queue, state: State::Dead, skip: 0, limit: 100 };
-    let seen = scripts.ask(&[peek], None).unwrap();
-    let Seen::Jobs { items, more } = &seen[0] else { panic!("{seen:?}") };
+    let result = scripts.ask(&[peek], None).unwrap();
+    let QueryResult::Jobs { items, more } = &result[0] else { panic!("{result:?}") };
     assert_eq!((items.len(), *more), (FITS, true));
 }
 
@@ -84,13 +84,13 @@ async fn a_script_comes_across_few_entries_that_stand_for_no_job() {
     while scripts.run(&queue, &[], Some(now)).unwrap().next_due_ms.is_some() {}
     scripts.calls = 0;
     let peek = Query::Peek { queue: queue.clone(), state: State::Ready, skip: 0, limit: 100 };
-    let seen = scripts.ask(&[peek], Some(now)).unwrap();
-    let Seen::Jobs { items, more } = &seen[0] else { panic!("{seen:?}") };
+    let result = scripts.ask(&[peek], Some(now)).unwrap();
+    let QueryResult::Jobs { items, more } = &result[0] else { panic!("{result:?}") };
     assert_eq!((items.len(), *more), (2, false));
     assert!(scripts.calls >= GONE / MET, "{} calls", scripts.calls);
     for (id, calls) in [("first", 1), ("last", GONE / MET - 1)] {
         scripts.calls = 0;
-        let pop = Hand::pop_command(u128::try_from(calls).unwrap(), 1, LEASE, false);
+        let pop = QueueTestClient::pop_command(u128::try_from(calls).unwrap(), 1, LEASE, false);
         let given = loop {
             let mut done = scripts.run(&queue, std::slice::from_ref(&pop), Some(now)).unwrap();
             let Some(Outcome::Popped(popped)) = done.outcomes.pop() else { panic!("{done:?}") };
@@ -110,17 +110,17 @@ async fn whoever_rejects_many_large_jobs_is_answered_for_all() {
     let plan = Plan { role: Some(Role::Queue), size: 1, lines, ..Plan::default() };
     let mut cluster = Cluster::prepare(plan);
     cluster.spawn_all().await;
-    let hand = Hand::new(cluster.client("hand"), "large");
+    let client = QueueTestClient::new(cluster.client("hand"), "large");
     let push = async || {
         let push = Command::Push { jobs: vec![job("first", "x")] };
-        hand.try_do(push, Duration::ZERO, None).await.ok()
+        client.try_do(push, Duration::ZERO, None).await.ok()
     };
     cluster.wait_until("the first push", push).await;
-    let mut taken = receipts(&hand.pop(1, LEASE, Duration::ZERO).await);
+    let mut taken = receipts(&client.pop(1, LEASE, Duration::ZERO).await);
     for number in 0..JOBS {
-        hand.create([job(&number.to_string(), vec![b'x'; BYTES])]).await;
-        taken.extend(receipts(&hand.pop(1, LEASE, Duration::ZERO).await));
+        client.create([job(&number.to_string(), vec![b'x'; BYTES])]).await;
+        taken.extend(receipts(&client.pop(1, LEASE, Duration::ZERO).await));
     }
-    assert_eq!(hand.settle(reject(taken)).await, vec![Settled::Dead; JOBS + 1]);
-    assert_eq!(hand.counts().await, [0, 0, 0, u64::try_from(JOBS).unwrap() + 1]);
+    assert_eq!(client.settle(reject(taken)).await, vec![Settled::Dead; JOBS + 1]);
+    assert_eq!(client.counts().await, [0, 0, 0, u64::try_from(JOBS).unwrap() + 1]);
 }

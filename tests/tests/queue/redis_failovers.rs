@@ -11,7 +11,7 @@ use dsync_core::Effect;
 use dsync_core::node::Role;
 use dsync_core::queue::{Command, Outcome, Settled, partition_of};
 use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job};
 use dsync_tests::process::redis_sets::{Shards, Watched};
 use dsync_tests::process::{Cluster, Plan};
@@ -27,19 +27,19 @@ fn failovers() -> usize {
 }
 
 /// A key in the slot of a queue.
-fn key_of(hand: &Hand) -> String {
+fn key_of(hand: &QueueTestClient) -> String {
     format!("dsync:{{p{:03}}}:mark", partition_of(hand.queue()))
 }
 
 /// A queue for which `wanted` is true.
-fn queue(cluster: &Cluster, wanted: impl Fn(&str) -> bool) -> Hand {
+fn queue(cluster: &Cluster, wanted: impl Fn(&str) -> bool) -> QueueTestClient {
     let mut all = (0..).map(|number| hand(cluster, &format!("q-{number}")));
     all.find(|hand| wanted(&key_of(hand))).unwrap()
 }
 
 /// Pushes and takes jobs until `done`. Every push that was acknowledged must be delivered, and only once,
 /// because no lease ends.
-async fn work(hand: &Hand, done: &AtomicBool) {
+async fn work(hand: &QueueTestClient, done: &AtomicBool) {
     let (mut pushed, mut taken) = (BTreeSet::new(), Vec::new());
     for round in (0_u32..).take_while(|_| !done.load(Ordering::Relaxed)) {
         let jobs = ["a", "b"].map(|part| job(&format!("{round}{part}"), ""));
@@ -48,7 +48,7 @@ async fn work(hand: &Hand, done: &AtomicBool) {
             pushed.extend(names);
         }
         // Under one request until it is answered, so that no job is left with nobody.
-        let pop = Hand::pop_command(rand::random(), 1, LONG, false);
+        let pop = QueueTestClient::pop_command(rand::random(), 1, LONG, false);
         loop {
             if let Ok((Outcome::Popped(popped), _)) = hand.try_do(pop.clone(), NONE, None).await {
                 taken.extend(popped.jobs);

@@ -11,7 +11,7 @@ use dsync_core::queue::redis::{MEMBERS, encode_beat};
 use dsync_core::queue::{Command, Query};
 use dsync_core::redis::fence::FENCED;
 use dsync_core::redis::formats::{LAYOUT, layout};
-use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job, receipts};
 use dsync_tests::process::redis_sets::Shards;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
@@ -47,12 +47,12 @@ async fn an_upgrade_ends(servers: &[Redis], lines: String) -> Cluster {
             succeeds(&["queue", "push", "mail", "x", "--id", "idle"]).await
         })
         .await;
-    let hands: Vec<Hand> =
-        (0..8).map(|n| Hand::new(cluster.client("hand"), &format!("q:{n}"))).collect();
+    let hands: Vec<QueueTestClient> =
+        (0..8).map(|n| QueueTestClient::new(cluster.client("hand"), &format!("q:{n}"))).collect();
     let mut held = Vec::new();
-    for hand in &hands {
-        hand.create([job("leased", "x"), job("ready", "x")]).await;
-        held.push(receipts(&hand.pop(1, LEASE, Duration::ZERO).await));
+    for client in &hands {
+        client.create([job("leased", "x"), job("ready", "x")]).await;
+        held.push(receipts(&client.pop(1, LEASE, Duration::ZERO).await));
     }
     assert!(!is_fenced(servers), "nodes of the release may still come back");
     cluster
@@ -61,11 +61,11 @@ async fn an_upgrade_ends(servers: &[Redis], lines: String) -> Cluster {
     assert!(is_fenced(servers));
     let counters = ask(servers, &["HGET", "dsync:{p063}:mail:c", "s"]);
     assert_eq!(counters.unwrap(), "moved in format 3", "of a queue that nobody has touched");
-    for (hand, held) in hands.iter().zip(held) {
-        hand.ack(held).await;
-        assert_eq!(ids(&hand.pop(9, LEASE, Duration::ZERO).await), ["ready"]);
-        assert_eq!(hand.stats().await.totals.acked, 1);
-        hand.audit().await;
+    for (client, held) in hands.iter().zip(held) {
+        client.ack(held).await;
+        assert_eq!(ids(&client.pop(9, LEASE, Duration::ZERO).await), ["ready"]);
+        assert_eq!(client.stats().await.totals.acked, 1);
+        client.audit().await;
     }
     let listed = cluster.dsctl(&["queue", "list", "-o", "json"]).await.ok();
     assert_eq!(listed["items"].as_array().unwrap().len(), 9, "{listed:#}");

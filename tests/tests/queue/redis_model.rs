@@ -9,7 +9,7 @@ use dsync_core::queue::{Command, Outcome, Overflow, Pushed, Settled};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::differential::STATES;
 use dsync_tests::queue::scripts::fence_all;
-use dsync_tests::queue::{Random, Scripts, Twins};
+use dsync_tests::queue::{Differential, Random, Scripts};
 
 /// Histories; `DSYNC_QUEUE_SEEDS` asks for more.
 const SEEDS: u64 = 240;
@@ -37,10 +37,10 @@ fn usual(seed: u64) -> Setup {
 fn history(setup: Setup, scripts: &mut Scripts, seen: &mut Seen) -> Result<(), String> {
     let Setup { seed, .. } = setup;
     let mut random = Random::new(seed);
-    let mut twins = Twins::new(&format!("queue-{seed}"), BEGIN_MS + seed, scripts);
+    let mut both = Differential::new(&format!("queue-{seed}"), BEGIN_MS + seed, scripts);
     let mut told: Vec<String> = Vec::new();
     for call in 0..CALLS {
-        twins.now += random.pause();
+        both.now += random.pause();
         let mut commands = if random.chance(5) { Vec::new() } else { random.commands() };
         if setup.smallest {
             commands = commands.into_iter().take(1).map(smallest).collect();
@@ -54,11 +54,11 @@ fn history(setup: Setup, scripts: &mut Scripts, seen: &mut Seen) -> Result<(), S
             if let Command::Pop { request, ack, .. } = &mut command {
                 *request = (1_000 + name * 2 + u64::from(*ack)).into();
             }
-            command.once(&twins.queue, name.into())
+            command.once(&both.queue, name.into())
         };
         let commands: Vec<Command> = commands.into_iter().map(named).collect();
-        told.push(format!("{}: {commands:?}", twins.now));
-        let step = step(call, &commands, &mut twins, &mut random, seen);
+        told.push(format!("{}: {commands:?}", both.now));
+        let step = step(call, &commands, &mut both, &mut random, seen);
         if let Err(why) = step {
             let from = told.len().saturating_sub(12);
             let last = told.get(from..).unwrap_or_default().join("\n");
@@ -71,11 +71,11 @@ fn history(setup: Setup, scripts: &mut Scripts, seen: &mut Seen) -> Result<(), S
 fn step(
     call: usize,
     commands: &[Command],
-    twins: &mut Twins<'_>,
+    both: &mut Differential<'_>,
     random: &mut Random,
     seen: &mut Seen,
 ) -> Result<(), String> {
-    let outcomes = twins.run(commands)?;
+    let outcomes = both.run(commands)?;
     for (command, outcome) in commands.iter().zip(&outcomes) {
         note(command, outcome, seen);
         if let Outcome::Popped(popped) = outcome {
@@ -83,14 +83,14 @@ fn step(
         }
     }
     if call % 10 == 9 {
-        return twins.compare_all();
+        return both.compare_all();
     }
-    let mut queries = twins.counts();
+    let mut queries = both.counts();
     let state = STATES.get(usize::try_from(random.below(5)).unwrap()).copied().unwrap();
     let skip = u32::try_from(random.below(4)).unwrap();
-    queries.push(twins.page(state, skip, 1 + u32::try_from(random.below(5)).unwrap()));
-    queries.push(twins.job(random.id()));
-    twins.ask(&queries)
+    queries.push(both.page(state, skip, 1 + u32::try_from(random.below(5)).unwrap()));
+    queries.push(both.job(random.id()));
+    both.ask(&queries)
 }
 
 /// Counts what an answer was.

@@ -7,10 +7,10 @@ use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{COMMANDS, Calls, READS};
 use dsync_core::queue::{
-    Command, JobId, Limits, NewJob, Outcome, Overflow, Pushed, Query, Receipt, Seen, Settled,
-    State, Stats,
+    Command, JobId, Limits, NewJob, Outcome, Overflow, Pushed, Query, QueryResult, Receipt,
+    Settled, State, Stats,
 };
-use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
@@ -45,7 +45,12 @@ impl Bench {
     fn take(&mut self) -> Vec<Receipt> {
         let mut all = Vec::new();
         loop {
-            let pop = Hand::pop_command(self.now.into(), 1_000, Duration::from_secs(60), false);
+            let pop = QueueTestClient::pop_command(
+                self.now.into(),
+                1_000,
+                Duration::from_secs(60),
+                false,
+            );
             match self.run(&[pop]).pop() {
                 Some(Outcome::Popped(popped)) if !popped.jobs.is_empty() => {
                     all.extend(receipts(&popped.jobs));
@@ -68,22 +73,22 @@ impl Bench {
     fn run_against_a_worker(&mut self, command: &Command) -> (Vec<Outcome>, Vec<JobId>) {
         let mut load = redis::cmd("SCRIPT");
         let sha: String = load.arg("LOAD").arg(COMMANDS).query(self.scripts.connection()).unwrap();
-        let (queue, mut seen) = (self.queue.clone(), Vec::new());
+        let (queue, mut result) = (self.queue.clone(), Vec::new());
         let mut calls = Calls::new(Format::LATEST, &queue, std::slice::from_ref(command));
         loop {
             let call = evalsha(&sha, &calls.call(Some(self.now)));
             let done = calls.read(reply(call.query(self.scripts.connection()).unwrap())).unwrap();
-            seen.extend(self.reject_all());
+            result.extend(self.reject_all());
             if !done.again {
-                return (done.outcomes, seen);
+                return (done.outcomes, result);
             }
         }
     }
 
     fn stats(&mut self) -> Option<Stats> {
         let query = Query::Stats { queue: self.queue.clone() };
-        let seen = self.scripts.ask(&[query], Some(self.now)).unwrap().pop();
-        if let Some(Seen::Stats(stats)) = seen { stats } else { None }
+        let result = self.scripts.ask(&[query], Some(self.now)).unwrap().pop();
+        if let Some(QueryResult::Stats(stats)) = result { stats } else { None }
     }
 }
 

@@ -2,13 +2,13 @@
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::name::Name;
-use dsync_core::queue::redis::Done;
+use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
     Backoff, Command, JobId, Limits, NewJob, Outcome, Overflow, PAYLOAD_MAX, Popped, Pushed, Query,
-    Receipt, Seen, Settled, Stats,
+    QueryResult, Receipt, Settled, Stats,
 };
 use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::{Scripts, Twins};
+use dsync_tests::queue::{Differential, Scripts};
 
 const BEGIN_MS: u64 = 1_700_000_000_000;
 /// What a ready job with a payload of 200 bytes may take of Redis's memory.
@@ -51,7 +51,7 @@ fn receipts(outcomes: &[Outcome]) -> Vec<Receipt> {
 }
 
 /// One command in both, and then all that can be seen.
-fn both(twins: &mut Twins<'_>, command: Command) -> Vec<Outcome> {
+fn both(twins: &mut Differential<'_>, command: Command) -> Vec<Outcome> {
     let outcomes = twins.run(&[command]).unwrap_or_else(|why| panic!("{why}"));
     twins.compare_all().unwrap_or_else(|why| panic!("{why}"));
     outcomes
@@ -61,7 +61,7 @@ fn both(twins: &mut Twins<'_>, command: Command) -> Vec<Outcome> {
 async fn payloads_come_back_byte_for_byte() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
-    let mut twins = Twins::new("payloads", BEGIN_MS, &mut scripts);
+    let mut twins = Differential::new("payloads", BEGIN_MS, &mut scripts);
     let every: Vec<u8> = (0..=u8::MAX).collect();
     let large: Vec<u8> = every.iter().copied().cycle().take(PAYLOAD_MAX).collect();
     let payloads =
@@ -90,7 +90,7 @@ async fn payloads_come_back_byte_for_byte() {
 async fn the_largest_batches_are_carried_out() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
-    let mut twins = Twins::new("batches", BEGIN_MS, &mut scripts);
+    let mut twins = Differential::new("batches", BEGIN_MS, &mut scripts);
     let jobs = |ttl_ms| {
         (0..1_000).map(move |n| NewJob {
             ttl_ms,
@@ -131,7 +131,7 @@ async fn the_largest_batches_are_carried_out() {
 async fn entries_without_a_job_are_passed_over() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
-    let mut twins = Twins::new("stale", BEGIN_MS, &mut scripts);
+    let mut twins = Differential::new("stale", BEGIN_MS, &mut scripts);
     let short = |n: u64| if n % 3 == 1 { 100 } else { 0 };
     both(&mut twins, push((0..900).map(|n| NewJob { ttl_ms: short(n), ..job(n) })));
     twins.now += 100;
@@ -158,7 +158,7 @@ async fn entries_without_a_job_are_passed_over() {
 async fn acknowledged_ids_are_forgotten() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
-    let mut twins = Twins::new("window", BEGIN_MS, &mut scripts);
+    let mut twins = Differential::new("window", BEGIN_MS, &mut scripts);
     for (round, dedup_ms) in [5_000, 5_000, 700, 60_000, 0, 1, 5_000].into_iter().enumerate() {
         both(&mut twins, Command::Limit { limits: Limits { dedup_ms, ..Limits::default() } });
         for step in 0..30_u64 {
@@ -210,8 +210,8 @@ fn list(
     limit: u32,
 ) -> (Vec<Stats>, bool) {
     let query = Query::Queues { prefix: prefix.to_owned(), after, limit };
-    let mut seen = scripts.ask(&[query], None).unwrap();
-    let Some(Seen::Queues { items, more }) = seen.pop() else { panic!("{seen:?}") };
+    let mut result = scripts.ask(&[query], None).unwrap();
+    let Some(QueryResult::Queues { items, more }) = result.pop() else { panic!("{result:?}") };
     (items, more)
 }
 
@@ -248,7 +248,7 @@ async fn queues_are_listed_in_order_of_name() {
     assert_eq!(list(&mut scripts, "mail/1", Some(name("mail/15")), 1_000).0.len(), 4);
 }
 
-fn moment(done: &Done) -> (u64, u64) {
+fn moment(done: &ScriptResult) -> (u64, u64) {
     let Some(Outcome::Popped(popped)) = done.outcomes.last() else { panic!("{done:?}") };
     (popped.jobs.first().unwrap().receipt.token, done.now_ms)
 }
@@ -294,7 +294,7 @@ async fn a_killed_server_comes_back_with_all_it_answered() {
     );
     assert_eq!(done.outcomes[1], Outcome::Settled(vec![Settled::Done; 5]));
     let audit = scripts.ask(&[Query::Audit { queue }], None).unwrap();
-    assert_eq!(audit, [Seen::Audit(Vec::new())]);
+    assert_eq!(audit, [QueryResult::Audit(Vec::new())]);
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use dsync_core::Code;
 use dsync_core::node::Role;
 use dsync_core::queue::{Command, Outcome, Pushed, Settled, State};
 use dsync_tests::jobs::test_client::{ids, job};
-use dsync_tests::jobs::{Hand, Load, Mix, ring, wait_for_ring};
+use dsync_tests::jobs::{Load, Mix, QueueTestClient, ring, wait_for_ring};
 use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::redis_sets::{Shards, Watched, replica_of, replicas};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
@@ -39,17 +39,17 @@ pub(super) async fn start(size: usize, lines: String) -> Cluster {
     cluster
 }
 
-pub(super) fn hand(cluster: &Cluster, queue: &str) -> Hand {
-    Hand::new(cluster.client("hand"), queue)
+pub(super) fn hand(cluster: &Cluster, queue: &str) -> QueueTestClient {
+    QueueTestClient::new(cluster.client("hand"), queue)
 }
 
-pub(super) fn hand_at(cluster: &Cluster, node: usize, queue: &str) -> Hand {
+pub(super) fn hand_at(cluster: &Cluster, node: usize, queue: &str) -> QueueTestClient {
     let listen = cluster.nodes[node].listen.clone();
-    Hand::new(client_of(vec![listen], "hand"), queue)
+    QueueTestClient::new(client_of(vec![listen], "hand"), queue)
 }
 
 async fn push_safely(
-    hand: &Hand,
+    hand: &QueueTestClient,
     id: &str,
     wanted: Durability,
 ) -> Result<(Outcome, Durability), dsync_core::Fault> {
@@ -69,7 +69,7 @@ struct Told {
 }
 
 /// Pushes job after job, each until it is known to be on a replica too.
-async fn produce(hand: Hand, number: usize, told: Arc<Told>) {
+async fn produce(hand: QueueTestClient, number: usize, told: Arc<Told>) {
     let (mut last, mut count) = (Instant::now(), 0);
     while !told.stop.load(Ordering::Relaxed) {
         let id = format!("{number}-{count}");
@@ -336,7 +336,8 @@ async fn two_stores_are_told_apart() {
     let ours = info(both.client(), &met).await.unwrap().cluster.unwrap();
     let other = hand_at(&cluster, 1 - at, "q-0");
     let pinned = other.client().clone().expect_cluster(Role::Queue, ours);
-    let fault = Hand::new(pinned, "q-0").try_do(Command::Resume, NONE, None).await.unwrap_err();
+    let fault =
+        QueueTestClient::new(pinned, "q-0").try_do(Command::Resume, NONE, None).await.unwrap_err();
     assert_eq!(fault.code, Code::WrongCluster, "{fault:?}");
     cluster.node(at).kill();
     // Until the client has seen that, a request is on a connection that breaks.

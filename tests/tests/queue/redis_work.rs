@@ -9,9 +9,9 @@ use dsync_core::name::Name;
 use dsync_core::queue::redis::{COMMANDS, Calls, READS, SETTLED_TOGETHER};
 use dsync_core::queue::{
     BATCH_BYTES_MAX, Command, DEAD_MS, Delivery, ERROR_MAX, Limits, NewJob, Outcome, Overflow,
-    PAYLOAD_MAX, Pushed, Query, Receipt, Seen, State, partition_of,
+    PAYLOAD_MAX, Pushed, Query, QueryResult, Receipt, State, partition_of,
 };
-use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job, receipts};
 use dsync_tests::process::meter::{check, metered};
 use dsync_tests::process::{Redis, RedisPlan};
@@ -70,7 +70,7 @@ impl Bench {
 
     fn pop_command(&mut self, max: u32, ack: bool) -> Command {
         let lease = Duration::from_millis(LEASE_MS);
-        self.named(Hand::pop_command(self.requests, max, lease, ack))
+        self.named(QueueTestClient::pop_command(self.requests, max, lease, ack))
     }
 
     /// Takes all that is ready.
@@ -114,13 +114,14 @@ impl Bench {
         self.run(&[Command::Limit { limits }]);
     }
 
-    fn see(&mut self, query: Query) -> Seen {
+    fn see(&mut self, query: Query) -> QueryResult {
         self.scripts.ask(&[query], Some(self.now)).unwrap().pop().unwrap()
     }
 
     /// Ready jobs, and dead letters.
     fn counts(&mut self) -> (u64, u64) {
-        let Seen::Stats(Some(stats)) = self.see(Query::Stats { queue: self.queue.clone() }) else {
+        let QueryResult::Stats(Some(stats)) = self.see(Query::Stats { queue: self.queue.clone() })
+        else {
             panic!()
         };
         (stats.ready, stats.dead)
@@ -129,7 +130,7 @@ impl Bench {
     fn check(&mut self, what: &str) {
         assert_eq!(
             self.see(Query::Audit { queue: self.queue.clone() }),
-            Seen::Audit(Vec::new()),
+            QueryResult::Audit(Vec::new()),
             "{what}"
         );
         check(self.scripts.connection(), what);
@@ -296,7 +297,7 @@ async fn counts_of_many_queues_with_large_jobs() {
         bench.push(&jobs(0..1, 1, 0));
     }
     let all = || Query::Queues { prefix: String::new(), after: None, limit: 1_000 };
-    assert!(matches!(bench.see(all()), Seen::Queues { items, .. } if items.len() == 256));
+    assert!(matches!(bench.see(all()), QueryResult::Queues { items, .. } if items.len() == 256));
     bench.check("a list of queues");
     for (priority, job) in (1..).zip(jobs(0..7, PAYLOAD_MAX, 0)) {
         bench.push(&[NewJob { priority, ..job }]);

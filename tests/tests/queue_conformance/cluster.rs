@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::jobs::{Hand, ring};
+use dsync_tests::jobs::{QueueTestClient, ring};
 use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 
@@ -48,18 +48,18 @@ impl Place {
     }
 
     /// A user of the test's queue, at that node alone.
-    pub(crate) fn at(&self, node: usize) -> Hand {
+    pub(crate) fn at(&self, node: usize) -> QueueTestClient {
         let listen = self.cluster.nodes[node].listen.clone();
-        Hand::new(client_of(vec![listen], &format!("hand-{node}")), self.queue)
+        QueueTestClient::new(client_of(vec![listen], &format!("hand-{node}")), self.queue)
     }
 
     /// Users at all three nodes.
-    pub(crate) fn hands(&self) -> [Hand; 3] {
+    pub(crate) fn hands(&self) -> [QueueTestClient; 3] {
         [self.at(0), self.at(1), self.at(2)]
     }
 
     /// What must hold after every scenario.
     pub(crate) async fn check(&self) {
-        Hand::new(self.cluster.client("audit"), self.queue).audit().await;
+        QueueTestClient::new(self.cluster.client("audit"), self.queue).audit().await;
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::queue::{Command, JobId, Limits, Pushed, Receipt, Settled, State};
-use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -17,7 +17,7 @@ pub(crate) async fn paused_and_resumed(place: &Place) {
     one.set(Command::Pause { reason: "deploying".to_owned() }).await;
     assert_eq!(two.stats().await.paused.as_deref(), Some("deploying"));
     one.create([job("b", "")]).await;
-    let popped = two.popped(Hand::pop_command(1, 9, LONG, false), NONE).await;
+    let popped = two.popped(QueueTestClient::pop_command(1, 9, LONG, false), NONE).await;
     assert_eq!((popped.jobs.len(), popped.paused.as_deref()), (0, Some("deploying")));
     assert_eq!(three.ack(vec![held.receipt]).await, [Settled::Done], "what was taken goes on");
     let begun = Instant::now();
@@ -58,7 +58,7 @@ pub(crate) async fn purged(place: &Place) {
 }
 
 /// A dead letter, a job that is done, one that is leased, whose receipt it gives, and a ready one.
-async fn four_kinds(hand: &Hand) -> Receipt {
+async fn four_kinds(hand: &QueueTestClient) -> Receipt {
     hand.create(["dead", "done", "leased", "ready"].map(|id| job(id, ""))).await;
     let dead = hand.take(LONG, NONE).await.receipt;
     let reject = Command::Reject { receipts: vec![dead], error: String::new() };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync_core::queue::{
     Backoff, Command, JobId, NewJob, Pushed, Receipt, Settled, State, backoff_ms,
 };
-use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job};
 use dsync_tests::process::node::http_get;
 use tokio::time::{Instant, sleep};
@@ -43,14 +43,14 @@ pub(crate) async fn nacked_with_a_pause(place: &Place) {
 }
 
 /// Four dead letters, and a job that lives.
-async fn bury(hand: &Hand) {
+async fn bury(client: &QueueTestClient) {
     for name in ["a", "b", "c", "d"] {
-        hand.create([NewJob { max_attempts: 1, ..job(name, name) }]).await;
-        let taken = hand.take(LONG, NONE).await;
-        assert_eq!(hand.nack(&taken.receipt, None, name).await, Settled::Dead);
+        client.create([NewJob { max_attempts: 1, ..job(name, name) }]).await;
+        let taken = client.take(LONG, NONE).await;
+        assert_eq!(client.nack(&taken.receipt, None, name).await, Settled::Dead);
     }
-    hand.create([job("live", "")]).await;
-    assert_eq!(hand.ids(State::Dead).await, ["a", "b", "c", "d"]);
+    client.create([job("live", "")]).await;
+    assert_eq!(client.ids(State::Dead).await, ["a", "b", "c", "d"]);
 }
 
 fn some(ids: &[&str]) -> Vec<JobId> {
@@ -59,15 +59,15 @@ fn some(ids: &[&str]) -> Vec<JobId> {
 
 /// What happens without a command is in the figures too, once for all nodes.
 pub(crate) async fn deaths_are_counted(place: &Place) {
-    let hand = place.at(0);
+    let client = place.at(0);
     let once = |name: &str| NewJob { max_attempts: 1, ..job(name, "") };
     let dying = NewJob { ttl_ms: 300, ..job("ttl", "") };
-    hand.create([once("lease")]).await;
-    hand.take(Duration::from_millis(200), NONE).await;
-    hand.create([dying, job("done", "")]).await;
+    client.create([once("lease")]).await;
+    client.take(Duration::from_millis(200), NONE).await;
+    client.create([dying, job("done", "")]).await;
     sleep(Duration::from_secs(1)).await;
-    let pop = Hand::pop_command(1, 1, LONG, true);
-    assert_eq!(hand.popped(pop, NONE).await.jobs.len(), 1);
+    let pop = QueueTestClient::pop_command(1, 1, LONG, true);
+    assert_eq!(client.popped(pop, NONE).await.jobs.len(), 1);
     let mut sums = [0; 4];
     for node in &place.cluster.nodes {
         let page = http_get(&node.metrics, "/metrics").await;
@@ -118,8 +118,8 @@ pub(crate) async fn dead_after_the_last_lease(place: &Place) {
     assert_eq!((stats.dead, stats.totals.died, stats.totals.expired), (1, 1, 2), "once");
 }
 
-async fn reject(hand: &Hand, receipt: Receipt) -> Vec<Settled> {
-    hand.settle(Command::Reject { receipts: vec![receipt], error: "never".to_owned() }).await
+async fn reject(client: &QueueTestClient, receipt: Receipt) -> Vec<Settled> {
+    client.settle(Command::Reject { receipts: vec![receipt], error: "never".to_owned() }).await
 }
 
 pub(crate) async fn rejected(place: &Place) {

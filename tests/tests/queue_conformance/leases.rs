@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::queue::{Command, Settled, State};
-use dsync_tests::jobs::test_client::{Hand, ids, job, receipts};
+use dsync_tests::jobs::test_client::{QueueTestClient, ids, job, receipts};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
@@ -34,11 +34,11 @@ pub(crate) async fn a_dead_consumers_job_comes_back(place: &Place) {
 pub(crate) async fn a_repeated_pop_gives_the_same_jobs(place: &Place) {
     let hands = place.hands();
     hands[0].create(["a", "b", "c", "d"].map(|id| job(id, id))).await;
-    let pop = || Hand::pop_command(7, 3, LONG, false);
+    let pop = || QueueTestClient::pop_command(7, 3, LONG, false);
     let first = hands[0].popped(pop(), NONE).await.jobs;
     assert_eq!(ids(&first), ["a", "b", "c"]);
-    for hand in &hands {
-        let again = hand.popped(pop(), NONE).await.jobs;
+    for client in &hands {
+        let again = client.popped(pop(), NONE).await.jobs;
         assert_eq!(receipts(&again), receipts(&first));
         assert!(again.iter().all(|job| job.attempt == 1 && job.payload.len() == 1));
     }
@@ -52,13 +52,13 @@ pub(crate) async fn a_repeated_pop_gives_the_same_jobs(place: &Place) {
 pub(crate) async fn given_back(place: &Place) {
     let [one, two, three] = place.hands();
     one.create(["a", "b", "c"].map(|id| job(id, ""))).await;
-    let taken = one.popped(Hand::pop_command(1, 2, LONG, false), NONE).await.jobs;
+    let taken = one.popped(QueueTestClient::pop_command(1, 2, LONG, false), NONE).await.jobs;
     assert_eq!(two.moved(Command::GiveBack { request: 1 }).await, 2);
     assert_eq!(two.moved(Command::GiveBack { request: 1 }).await, 0, "once");
     assert_eq!(three.ids(State::Ready).await, ["a", "b", "c"], "in its old order");
     assert_eq!(three.show("a").await.map(|job| job.attempts), Some(0), "not counted");
     assert_eq!(two.ack(receipts(&taken)).await, [Settled::Stale; 2]);
-    let pop = || Hand::pop_command(2, 1, LONG, false);
+    let pop = || QueueTestClient::pop_command(2, 1, LONG, false);
     let taken = one.popped(pop(), NONE).await.jobs;
     two.popped(pop(), NONE).await;
     assert_eq!(two.moved(Command::GiveBack { request: 2 }).await, 0, "it was asked for again");
@@ -110,7 +110,8 @@ pub(crate) async fn extended_in_time(place: &Place) {
     let early = three.pop(1, LONG, NONE).await;
     assert!(early.is_empty() || extended.elapsed() > Duration::from_secs(8), "{early:?}");
     assert_eq!(two.ack(receipts).await, [Settled::Done], "the lease began anew");
-    let fault = one.refused(Hand::pop_command(9, 1, Duration::from_millis(99), false)).await;
+    let fault =
+        one.refused(QueueTestClient::pop_command(9, 1, Duration::from_millis(99), false)).await;
     assert!(fault.message.contains("a lease cannot be 99 ms long"), "{fault:?}");
 }
 
@@ -118,13 +119,13 @@ pub(crate) async fn extended_in_time(place: &Place) {
 pub(crate) async fn acknowledged_as_it_is_taken(place: &Place) {
     let [one, two, three] = place.hands();
     one.create(["a", "b", "c"].map(|id| job(id, id))).await;
-    let taken = two.popped(Hand::pop_command(1, 2, LONG, true), NONE).await.jobs;
+    let taken = two.popped(QueueTestClient::pop_command(1, 2, LONG, true), NONE).await.jobs;
     assert_eq!(ids(&taken), ["a", "b"]);
     assert_eq!(three.counts().await, [1, 0, 0, 0]);
     assert_eq!(three.stats().await.totals.acked, 2);
     assert_eq!(three.show("a").await, None);
     let release = Command::Release { receipts: receipts(&taken) };
     assert_eq!(one.settle(release).await, [Settled::Stale; 2], "there is no way back");
-    let waiting = two.popped(Hand::pop_command(2, 2, LONG, true), SOON).await.jobs;
+    let waiting = two.popped(QueueTestClient::pop_command(2, 2, LONG, true), SOON).await.jobs;
     assert_eq!(ids(&waiting), ["c"]);
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::queue::{Limits, NewJob, Overflow, Pushed, Settled, State};
-use dsync_tests::jobs::test_client::{Hand, job};
+use dsync_tests::jobs::test_client::{QueueTestClient, job};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
@@ -77,9 +77,9 @@ pub(crate) async fn rate_and_jobs_in_flight(place: &Place) {
 pub(crate) async fn a_rate_and_many_who_wait(place: &Place) {
     let [one, two, three] = place.hands();
     one.limit(Limits { rate_per_s: 10, burst: 1, ..Limits::default() }).await;
-    let wait = |hand: &Hand| {
-        let hand = hand.clone();
-        tokio::spawn(async move { hand.take(LONG, SOON).await })
+    let wait = |client: &QueueTestClient| {
+        let client = client.clone();
+        tokio::spawn(async move { client.take(LONG, SOON).await })
     };
     let waiters: Vec<_> = (0..5).flat_map(|_| [wait(&two), wait(&three)]).collect();
     sleep(Duration::from_millis(700)).await;

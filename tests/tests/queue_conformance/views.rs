@@ -1,7 +1,9 @@
 //! What looking shows, and that it changes nothing.
 
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, JobId, NewJob, PEEK_BYTES, Query, Receipt, Seen, Settled, State};
+use dsync_core::queue::{
+    Command, JobId, NewJob, PEEK_BYTES, Query, QueryResult, Receipt, Settled, State,
+};
 use dsync_tests::jobs::test_client::job;
 
 use crate::cluster::{LONG, NONE, Place};
@@ -52,7 +54,7 @@ pub(crate) async fn queues_are_listed_by_name(place: &Place) {
     }
     let after = Some(Name::parse("queue", "list/a").unwrap());
     let query = Query::Queues { prefix: "list/".to_owned(), after, limit: 1 };
-    let Seen::Queues { items, more } = three.see(query).await else { panic!("not queues") };
+    let QueryResult::Queues { items, more } = three.see(query).await else { panic!("not queues") };
     assert_eq!((items.len(), more), (1, true));
     assert_eq!((items[0].queue.as_str(), items[0].ready), ("list/b", 1));
 }
@@ -68,6 +70,6 @@ pub(crate) async fn an_unknown_queue_is_empty(place: &Place) {
     assert_eq!(three.moved(Command::Purge).await, 0);
     assert_eq!(one.moved(Command::GiveBack { request: 1 }).await, 0);
     let all = Query::Queues { prefix: String::new(), after: None, limit: 10 };
-    let Seen::Queues { items, .. } = two.see(all).await else { panic!("not queues") };
+    let QueryResult::Queues { items, .. } = two.see(all).await else { panic!("not queues") };
     assert!(items.is_empty(), "a queue comes into being with its first job: {items:?}");
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync::queue::{Consumer, ConsumerOptions};
 use dsync_core::queue::Settled;
-use dsync_tests::jobs::Hand;
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::job;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -14,12 +14,12 @@ use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
 /// In line before the next one comes.
 const IN_LINE: Duration = Duration::from_millis(500);
 
-fn wait(hand: &Hand) -> tokio::task::JoinHandle<(String, u32, Instant)> {
-    let hand = hand.clone();
+fn wait(client: &QueueTestClient) -> tokio::task::JoinHandle<(String, u32, Instant)> {
+    let client = client.clone();
     tokio::spawn(async move {
-        let job = hand.take(LONG, SOON).await;
+        let job = client.take(LONG, SOON).await;
         let at = Instant::now();
-        assert_eq!(hand.ack(vec![job.receipt.clone()]).await, [Settled::Done]);
+        assert_eq!(client.ack(vec![job.receipt.clone()]).await, [Settled::Done]);
         (job.receipt.id.to_string(), job.attempt, at)
     })
 }
@@ -45,7 +45,7 @@ pub(crate) async fn a_push_at_another_node_wakes(place: &Place) {
     let took = begun.elapsed();
     assert!(took >= Duration::from_millis(690) && took < SLACK, "{took:?}");
     let fault = hands[1]
-        .try_do(Hand::pop_command(3, 1, LONG, false), Duration::from_secs(21), None)
+        .try_do(QueueTestClient::pop_command(3, 1, LONG, false), Duration::from_secs(21), None)
         .await
         .unwrap_err();
     assert!(fault.message.contains("21000 ms"), "{fault:?}");

@@ -5,7 +5,7 @@
 
 use dsync_core::cache::line_events::WritePolicy;
 use dsync_tests::cache::load::Mix;
-use dsync_tests::sim::{CacheFigures, CacheSetup, Faults, run_cache};
+use dsync_tests::sim::{CacheRunStats, CacheSetup, Faults, run_cache};
 
 use super::{check_apart, logs, report, seeds};
 
@@ -54,7 +54,7 @@ fn setup(kind: &str, seed: u64) -> CacheSetup {
 }
 
 /// Runs a seed and holds everything against it.
-fn check(kind: &str, seed: u64) -> CacheFigures {
+fn check(kind: &str, seed: u64) -> CacheRunStats {
     let run = run_cache(setup(kind, seed));
     if let Ok(file) = std::env::var("DSYNC_SIM_TRACE_TO") {
         std::fs::write(file, run.trace.join("\n")).unwrap();
@@ -76,9 +76,9 @@ fn check(kind: &str, seed: u64) -> CacheFigures {
 }
 
 /// Checks so many seeds: together they must show `enough`.
-fn check_many(kind: &str, wanted: u64, enough: fn(&CacheFigures) -> bool) -> CacheFigures {
+fn check_many(kind: &str, wanted: u64, enough: fn(&CacheRunStats) -> bool) -> CacheRunStats {
     let folder = tempfile::TempDir::new().unwrap();
-    let mut total = CacheFigures::default();
+    let mut total = CacheRunStats::default();
     for seed in 0..seeds(wanted) {
         total.add(check_apart("cache", kind, seed, folder.path()));
     }
@@ -89,7 +89,7 @@ fn check_many(kind: &str, wanted: u64, enough: fn(&CacheFigures) -> bool) -> Cac
 }
 
 /// One seed need not have every fault and a change of the view; all of them together must.
-fn all_faults(total: &CacheFigures) -> bool {
+fn all_faults(total: &CacheRunStats) -> bool {
     total.faults.len() >= FAULTS && total.views > 2
 }
 

@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dsync_tests::history::Report;
-use dsync_tests::sim::{Looks, Run, Setup, run};
+use dsync_tests::sim::{CheckCounts, Run, Setup, run};
 use serde::{Deserialize, Serialize};
 
 use super::{apart, check_apart, report, seeds};
@@ -64,7 +64,7 @@ fn check(kind: &str, seed: u64) -> (Run, Report) {
 struct Shown {
     report: Report,
     simulated: Duration,
-    looks: Looks,
+    looks: CheckCounts,
     restores: u64,
 }
 

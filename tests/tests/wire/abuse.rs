@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dsd::server::Limits;
 use dsync::NodeConnection;
-use dsync::api::{AdminReply, AdminRequest, Head, LockRequest, NodeRequest, NodeResponse};
+use dsync::api::{AdminReply, AdminRequest, LockRequest, NodeRequest, NodeResponse, RequestHeader};
 use dsync::dial::{self, Class};
 use dsync::net::{Listener, Network, Stream, TcpNetwork};
 use dsync::preamble::Plane;
@@ -25,12 +25,13 @@ const LONG: Duration = Duration::from_secs(60);
 
 async fn assert_serves(server: &TestServer) {
     let client = NodeConnection::open(&net(), &server.address, &hail(Plane::Client), LONG).await;
-    let reply = client.unwrap().admin(Head::default(), AdminRequest::Ping, LONG).await.unwrap();
+    let reply =
+        client.unwrap().admin(RequestHeader::default(), AdminRequest::Ping, LONG).await.unwrap();
     assert_eq!(reply.result, Ok(AdminReply::Pong));
 }
 
 fn ping() -> NodeRequest {
-    NodeRequest::Admin { head: Head::default(), request: AdminRequest::Ping }
+    NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping }
 }
 
 async fn until(done: impl Fn() -> bool) {
@@ -139,7 +140,7 @@ async fn a_caller_that_waits_is_not_idle() {
     let mut raw = Raw::greeted(&server.address).await;
     let wait_ms = u64::try_from(3 * idle.as_millis()).unwrap();
     let request = LockRequest::Await { key: RequestKey::Detached(1), wait_ms };
-    raw.request(1, &NodeRequest::Lock { head: Head::default(), request }).await.unwrap();
+    raw.request(1, &NodeRequest::Lock { head: RequestHeader::default(), request }).await.unwrap();
     assert_eq!(raw.reply().await.unwrap().request_id, 1);
     raw.request(2, &ping()).await.unwrap();
     assert_eq!(raw.reply().await.unwrap().request_id, 2);
@@ -190,7 +191,7 @@ async fn replies_that_nobody_reads() {
     let server = TestServer::with(limits).await;
     let mut raw = Raw::greeted(&server.address).await;
     let list = LockRequest::List { prefix: String::new(), waiting: false, after: None, limit: 400 };
-    let list = NodeRequest::Lock { head: Head::default(), request: list };
+    let list = NodeRequest::Lock { head: RequestHeader::default(), request: list };
     let message = postcard::to_stdvec(&list).unwrap();
     let flood = async {
         for id in 0..10_000 {
@@ -213,7 +214,7 @@ async fn requests_in_flight_have_a_limit() {
     let server = TestServer::with(Limits { in_flight_client: 8, ..Limits::default() }).await;
     let mut raw = Raw::greeted(&server.address).await;
     let wait = LockRequest::Await { key: RequestKey::Detached(1), wait_ms: 200 };
-    let wait = NodeRequest::Lock { head: Head::default(), request: wait };
+    let wait = NodeRequest::Lock { head: RequestHeader::default(), request: wait };
     for id in 0..20 {
         raw.request(id, &wait).await.unwrap();
     }
@@ -230,7 +231,7 @@ async fn a_duplicate_id_and_a_cancel_of_nothing_are_harmless() {
     let server = TestServer::start().await;
     let mut raw = Raw::greeted(&server.address).await;
     let wait = LockRequest::Await { key: RequestKey::Detached(1), wait_ms: 300 };
-    let wait = NodeRequest::Lock { head: Head::default(), request: wait };
+    let wait = NodeRequest::Lock { head: RequestHeader::default(), request: wait };
     let wait = request_frame(1, (30, 0), &postcard::to_stdvec(&wait).unwrap());
     let cancel = postcard::to_stdvec(&(1_u32, [0_u8; 16], 0_u64, 1_u32, 99_u64)).unwrap();
     raw.send(&[wait.clone(), wait, frame(&cancel)].concat()).await.unwrap();
@@ -297,7 +298,7 @@ async fn a_stop_lets_the_last_requests_finish() {
     let wait = LockRequest::Await { key, wait_ms: 200 };
     let call = {
         let client = client.clone();
-        tokio::spawn(async move { client.lock(Head::default(), wait, LONG).await })
+        tokio::spawn(async move { client.lock(RequestHeader::default(), wait, LONG).await })
     };
     let _silent = Raw::silent(&server.address).await.unwrap();
     server.service.seen.until(|seen| seen.begun.load(SeqCst) == 1).await;
@@ -315,7 +316,9 @@ async fn a_stop_cuts_off_what_does_not_finish() {
     let server = TestServer::with(limits).await;
     let mut raw = Raw::greeted(&server.address).await;
     let wait = LockRequest::Await { key: RequestKey::Detached(1), wait_ms: 600_000 };
-    raw.request(1, &NodeRequest::Lock { head: Head::default(), request: wait }).await.unwrap();
+    raw.request(1, &NodeRequest::Lock { head: RequestHeader::default(), request: wait })
+        .await
+        .unwrap();
     server.service.seen.until(|seen| seen.begun.load(SeqCst) == 1).await;
     let seen = Arc::clone(&server.service.seen);
     tokio::time::timeout(LONG, server.finish()).await.unwrap();
@@ -333,7 +336,8 @@ async fn pipelined_replies_join_one_write() {
     let mut raw = Raw::greeted(&server.address).await;
     let before = writes.load(SeqCst);
     let get = LockRequest::Get { lock: name("a") };
-    let get = postcard::to_stdvec(&NodeRequest::Lock { head: Head::default(), request: get });
+    let get =
+        postcard::to_stdvec(&NodeRequest::Lock { head: RequestHeader::default(), request: get });
     let get = get.unwrap();
     let all: Vec<u8> = (0..100).flat_map(|id| request_frame(id, (30, 0), &get)).collect();
     raw.send(&all).await.unwrap();

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use dsd::server::Limits;
-use dsync::api::{AdminReply, AdminRequest, Answer, Head, LockReply, LockRequest, NodeResponse};
+use dsync::api::{
+    AdminReply, AdminRequest, Answer, LockReply, LockRequest, NodeResponse, RequestHeader,
+};
 use dsync::net::{Listener, Network, Stream, TcpNetwork};
 use dsync::preamble::Plane;
 use dsync::{CallOptions, Client, ClientConfig, NodeConnection};
@@ -321,7 +323,7 @@ async fn a_reply_of_another_service_leaves_the_outcome_unknown() {
     let calling = async {
         let node =
             NodeConnection::open(&net(), &address, &hail(Plane::Client), LONG).await.unwrap();
-        node.lock(Head::default(), command(1), LONG).await.unwrap_err()
+        node.lock(RequestHeader::default(), command(1), LONG).await.unwrap_err()
     };
     let (_socket, error) = tokio::join!(serving, calling);
     assert!(error.to_string().contains("another kind of request"), "{error}");

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dsync::NodeConnection;
-use dsync::api::{AdminReply, AdminRequest, Head};
+use dsync::api::{AdminReply, AdminRequest, RequestHeader};
 use dsync::preamble::Plane;
 use dsync_tests::wire::{Raw, TestServer, hail, net};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -39,6 +39,7 @@ async fn out_of_file_descriptors() {
     assert!(more <= at.elapsed().as_millis() / 50 + 1, "{more} tries: it spins");
     drop(held);
     let client = NodeConnection::open(&net(), &server.address, &hail(Plane::Client), LONG).await;
-    let reply = client.unwrap().admin(Head::default(), AdminRequest::Ping, LONG).await.unwrap();
+    let reply =
+        client.unwrap().admin(RequestHeader::default(), AdminRequest::Ping, LONG).await.unwrap();
     assert_eq!(reply.result, Ok(AdminReply::Pong));
 }

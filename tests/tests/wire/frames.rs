@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use dsync::api::{
-    AdminReply, AdminRequest, Head, LockReply, LockRequest, NodeRequest, NodeResponse,
+    AdminReply, AdminRequest, LockReply, LockRequest, NodeRequest, NodeResponse, RequestHeader,
 };
 use dsync::peer::{Destination, RaftCall, RaftReply, Vote};
 use dsync::preamble::Plane;
@@ -23,7 +23,8 @@ async fn connect(server: &TestServer) -> NodeConnection {
 }
 
 async fn assert_serves(server: &TestServer) {
-    let reply = connect(server).await.admin(Head::default(), AdminRequest::Ping, LONG).await;
+    let reply =
+        connect(server).await.admin(RequestHeader::default(), AdminRequest::Ping, LONG).await;
     assert_eq!(reply.unwrap().result, Ok(AdminReply::Pong));
 }
 
@@ -36,7 +37,7 @@ fn wait(wait_ms: u64) -> LockRequest {
 }
 
 fn ping() -> NodeRequest {
-    NodeRequest::Admin { head: Head::default(), request: AdminRequest::Ping }
+    NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping }
 }
 
 fn is_pong(reply: NodeResponse) -> bool {
@@ -51,7 +52,9 @@ async fn long_call(
     let begun = server.service.seen.begun.load(SeqCst);
     let connection = connection.clone();
     let call =
-        tokio::spawn(async move { connection.lock(Head::default(), wait(60_000), LONG).await });
+        tokio::spawn(
+            async move { connection.lock(RequestHeader::default(), wait(60_000), LONG).await },
+        );
     server.service.seen.until(|seen| seen.begun.load(SeqCst) > begun).await;
     call
 }
@@ -75,7 +78,7 @@ async fn hostile_deadlines_are_served() {
 async fn a_client_that_dies_takes_its_handlers_along() {
     let server = TestServer::start().await;
     let mut raw = Raw::greeted(&server.address).await;
-    let request = NodeRequest::Lock { head: Head::default(), request: wait(60_000) };
+    let request = NodeRequest::Lock { head: RequestHeader::default(), request: wait(60_000) };
     for id in 0..3 {
         raw.request(id, &request).await.unwrap();
     }
@@ -101,7 +104,8 @@ async fn a_cancelled_call_drops_its_handler() {
     first.abort();
     server.service.seen.until(|seen| seen.dropped.load(SeqCst) == 1).await;
     assert!(!second.is_finished() && !connection.is_closed());
-    let late = connection.lock(Head::default(), wait(60_000), Duration::from_millis(20)).await;
+    let late =
+        connection.lock(RequestHeader::default(), wait(60_000), Duration::from_millis(20)).await;
     assert_eq!(late.unwrap_err(), CallError::TimedOut(Duration::from_millis(20)));
     server.service.seen.until(|seen| seen.dropped.load(SeqCst) == 2).await;
     second.abort();
@@ -113,7 +117,7 @@ async fn a_panic_is_answered_at_once() {
     let server = TestServer::start().await;
     let connection = connect(&server).await;
     let other = long_call(&connection, &server).await;
-    let head = Head { request_id: 0xbeef, ..Head::default() };
+    let head = RequestHeader { request_id: 0xbeef, ..RequestHeader::default() };
     let hour = Duration::from_secs(3_600);
     let call = connection.lock(head, get("panic"), hour);
     let answer = tokio::time::timeout(LONG, call).await.unwrap().unwrap();
@@ -135,13 +139,13 @@ async fn an_oversize_reply_is_a_fault_and_the_connection_lives() {
     let other = long_call(&connection, &server).await;
     let list =
         |limit| LockRequest::List { prefix: String::new(), waiting: false, after: None, limit };
-    let answer = connection.lock(Head::default(), list(10_000), LONG).await.unwrap();
+    let answer = connection.lock(RequestHeader::default(), list(10_000), LONG).await.unwrap();
     let fault = answer.result.unwrap_err();
     assert_eq!(
         (fault.code, fault.effect, fault.retryable),
         (Code::LimitReached, Effect::Done, false)
     );
-    let answer = connection.lock(Head::default(), list(100), LONG).await.unwrap();
+    let answer = connection.lock(RequestHeader::default(), list(100), LONG).await.unwrap();
     assert!(matches!(answer.result, Ok(LockReply::Locks { items, .. }) if items.len() == 100));
     assert!(!other.is_finished());
     other.abort();
@@ -152,7 +156,7 @@ async fn an_oversize_request_is_refused_before_it_is_sent() {
     let server = TestServer::start().await;
     let connection = connect(&server).await;
     let other = long_call(&connection, &server).await;
-    let head = Head { target: Some("x".repeat(2 << 20)), ..Head::default() };
+    let head = RequestHeader { target: Some("x".repeat(2 << 20)), ..RequestHeader::default() };
     let error = connection.admin(head, AdminRequest::Ping, LONG).await.unwrap_err();
     assert!(error.not_executed() && matches!(error, CallError::TooLarge(_)), "{error}");
     assert!(!other.is_finished() && !connection.is_closed());
@@ -160,7 +164,7 @@ async fn an_oversize_request_is_refused_before_it_is_sent() {
     // Between nodes the same request is small.
     let forward = hail(Plane::Forward);
     let node = NodeConnection::open(&net(), &server.address, &forward, LONG).await.unwrap();
-    let head = Head { target: Some("x".repeat(2 << 20)), ..Head::default() };
+    let head = RequestHeader { target: Some("x".repeat(2 << 20)), ..RequestHeader::default() };
     assert!(node.admin(head, AdminRequest::Ping, LONG).await.is_ok());
 }
 
@@ -168,7 +172,7 @@ async fn an_oversize_request_is_refused_before_it_is_sent() {
 async fn an_unknown_method_or_variant_fails_alone() {
     let server = TestServer::start().await;
     let mut raw = Raw::greeted(&server.address).await;
-    raw.request(1, &NodeRequest::Lock { head: Head::default(), request: wait(60_000) })
+    raw.request(1, &NodeRequest::Lock { head: RequestHeader::default(), request: wait(60_000) })
         .await
         .unwrap();
     let mut variant = postcard::to_stdvec(&ping()).unwrap();
@@ -195,7 +199,8 @@ async fn a_broken_connection_says_what_is_known() {
     let error = call.await.unwrap().unwrap_err();
     assert!(matches!(error, CallError::Lost(_)) && !error.not_executed(), "{error}");
     tokio::time::timeout(LONG, connection.closed()).await.unwrap();
-    let error = connection.admin(Head::default(), AdminRequest::Ping, LONG).await.unwrap_err();
+    let error =
+        connection.admin(RequestHeader::default(), AdminRequest::Ping, LONG).await.unwrap_err();
     assert_eq!(error, CallError::NotSent);
 }
 
@@ -222,11 +227,11 @@ async fn the_planes_serve_what_they_are_for() {
     // A request of the wrong plane is refused, one by one.
     let address = &server.address;
     let crossed = NodeConnection::open(&net(), address, &hail(Plane::Peer), LONG).await.unwrap();
-    let error = crossed.lock(Head::default(), get("a"), LONG).await.unwrap_err();
+    let error = crossed.lock(RequestHeader::default(), get("a"), LONG).await.unwrap_err();
     assert!(matches!(error, CallError::Unreadable(_)), "{error}");
     // Handlers know who asks.
     let node = connect(&server).await;
-    let done = node.admin(Head::default(), AdminRequest::Directory, LONG).await.unwrap();
+    let done = node.admin(RequestHeader::default(), AdminRequest::Directory, LONG).await.unwrap();
     assert_eq!(done.result, Ok(AdminReply::Done("test on client".into())));
 }
 

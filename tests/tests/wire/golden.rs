@@ -5,7 +5,7 @@
 
 use dsync::api::*;
 use dsync::peer::*;
-use dsync_core::doctor::{RedisClass, RedisSeen};
+use dsync_core::doctor::{RedisClass, RedisObservation};
 use dsync_core::lock::*;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DirectoryEntry, Hello, Role};
@@ -98,7 +98,7 @@ pub(super) fn lock_requests_all() -> Vec<LockRequest> {
         LockRequest::Holding {
             lock: name("l"),
             token: Token(7),
-            known: Holding::Revoked { by: name("b"), grace_ms: 9 },
+            known: GrantStatus::Revoked { by: name("b"), grace_ms: 9 },
             wait_ms: 2,
         },
     ]
@@ -117,7 +117,7 @@ fn lock_requests() {
 pub(super) fn commands_all() -> Vec<Command> {
     let (lock, token, wait_ms) = (name("l"), Token(7), 1_000);
     let owner = name("o");
-    let wants = vec![Want { lock: lock.clone(), mode: Mode::Exclusive }];
+    let wants = vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }];
     vec![
         Command::OpenSession {
             ttl_ms: 15_000,
@@ -142,7 +142,7 @@ pub(super) fn commands_all() -> Vec<Command> {
         Command::Acknowledge { awaited: vec![1, 300] },
         Command::RaiseToken { to: token },
         Command::Take {
-            wants: vec![Want { lock: name("l"), mode: Mode::Exclusive }],
+            wants: vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
             owner: name("o"),
             meta: "m".into(),
             ttl_ms: 60_000,
@@ -152,7 +152,7 @@ pub(super) fn commands_all() -> Vec<Command> {
             line: vec![1, 300],
         },
         Command::TakeAndKeep {
-            wants: vec![Want { lock: name("l"), mode: Mode::Exclusive }],
+            wants: vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
             owner: name("o"),
             meta: "m".into(),
             ttl_ms: 60_000,
@@ -251,9 +251,9 @@ fn lock_replies() {
         LockReply::WaitGraph { steps: vec![step()], more: true },
         LockReply::Sessions { items: vec![session], more: true },
         LockReply::Events { items: vec![gone], next_index: 3, gap: true },
-        LockReply::Holding(Holding::Held),
-        LockReply::Holding(Holding::Revoked { by: name("b"), grace_ms: 9 }),
-        LockReply::Holding(Holding::Gone),
+        LockReply::Holding(GrantStatus::Held),
+        LockReply::Holding(GrantStatus::Revoked { by: name("b"), grace_ms: 9 }),
+        LockReply::Holding(GrantStatus::Gone),
     ];
     insta::assert_snapshot!(golden(
         &samples,
@@ -292,14 +292,14 @@ fn admin_requests() {
     ));
 }
 
-fn surroundings() -> Surroundings {
-    Surroundings {
+fn surroundings() -> NodeEnvironment {
+    NodeEnvironment {
         container: true,
         host_name: "h".into(),
         disk: Some((1, 2)),
         open_files: Some(3),
         wall_ms: 4,
-        redis: Some(RedisSeen {
+        redis: Some(RedisObservation {
             address: "r:1".into(),
             class: RedisClass::Ok,
             detail: "d".into(),
@@ -423,7 +423,7 @@ fn faults() {
 /// The methods themselves, and what goes with every request and reply.
 #[test]
 fn services() {
-    let head = || Head { request_id: 300, hops: 1, target: Some("t".into()) };
+    let head = || RequestHeader { request_id: 300, hops: 1, target: Some("t".into()) };
     let hello = || Hello {
         node: name("n"),
         role: Role::Queue,
@@ -442,7 +442,7 @@ fn services() {
     let call = RaftCall::Vote { vote: vote(), last: None, pre: false, transfer: true };
     let (lock, admin) = (LockRequest::WaitGraph, AdminRequest::Ping);
     let words =
-        LastWords { node: name("n"), role: Role::Lock, address: "a".into(), why: "w".into() };
+        ShutdownReason { node: name("n"), role: Role::Lock, address: "a".into(), why: "w".into() };
     let lines = [
         encoded(&NodeRequest::Lock { head: head(), request: lock }),
         encoded(&NodeRequest::Admin { head: head(), request: admin }),

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use dsync::api::*;
-use dsync::peer::{CacheAnswer, CacheCall, CacheFrom, PeerRequest, PeerResponse};
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender, PeerRequest, PeerResponse};
 use dsync_core::cache::command::*;
-use dsync_core::cache::item::{Gid, Item, Right, Session, Take};
+use dsync_core::cache::item::{GrantId, Item, RevokeKind, Right, Session};
 use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome, Value};
-use dsync_core::cache::view::{Beat, Member, Seen, View};
+use dsync_core::cache::view::{HeartbeatReply, Member, MemberHeartbeat, View};
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 use dsync_core::{Code, Fault};
@@ -46,8 +46,8 @@ fn session() -> Session {
     Session { epoch: 3, generation: 400 }
 }
 
-fn gid() -> Gid {
-    Gid { epoch: 3, seq: 500 }
+fn gid() -> GrantId {
+    GrantId { epoch: 3, seq: 500 }
 }
 
 fn fault() -> Fault {
@@ -133,8 +133,8 @@ fn requests() {
     ));
 }
 
-fn got() -> Got {
-    Got { value: Some(value()), version: 300, from: Source::Shared, ttl_ms: Some(400) }
+fn got() -> GetResult {
+    GetResult { value: Some(value()), version: 300, from: Source::Shared, ttl_ms: Some(400) }
 }
 
 fn line() -> LineView {
@@ -235,10 +235,10 @@ fn replies() {
 
 #[test]
 fn what_the_memory_is_asked() {
-    let by = [By::Holder(name("n"), session()), By::Home(300)];
-    let written = [Written::Apply(op()), Written::Put { value: value(), version: 300 }];
-    let holder = By::Holder(name("n"), session());
-    let write = Written::Apply(Op { request: 300, action: set(Condition::Absent) });
+    let by = [Writer::Holder(name("n"), session()), Writer::Home(300)];
+    let written = [WritePayload::Apply(op()), WritePayload::Put { value: value(), version: 300 }];
+    let holder = Writer::Holder(name("n"), session());
+    let write = WritePayload::Apply(Op { request: 300, action: set(Condition::Absent) });
     let commands = [
         Command::Write { key: key(), by: holder, id: u128::MAX, write },
         Command::Fence { partition: 1_023, node: name("n"), session: session(), skip: 300 },
@@ -251,16 +251,16 @@ fn what_the_memory_is_asked() {
         Query::Size,
     ];
     let asks = [
-        Ask::Do(Command::TakeOver { epoch: 3, skip: 300 }),
-        Ask::Look(Query::Size),
-        Ask::Live(Sign { member: member(), count: 300, leaves: true }),
+        StoreRequest::Do(Command::TakeOver { epoch: 3, skip: 300 }),
+        StoreRequest::Look(Query::Size),
+        StoreRequest::Live(HeartbeatRequest { member: member(), count: 300, leaves: true }),
     ];
     let text = [
-        golden(&by, variants!(By: Holder Home)),
-        golden(&written, variants!(Written: Apply Put)),
+        golden(&by, variants!(Writer: Holder Home)),
+        golden(&written, variants!(WritePayload: Apply Put)),
         golden(&commands, variants!(Command: Write Fence Replace TakeOver)),
         golden(&queries, variants!(Query: Get Keys Size)),
-        golden(&asks, variants!(Ask: Do Look Live)),
+        golden(&asks, variants!(StoreRequest: Do Look Live)),
     ];
     insta::assert_snapshot!(text.concat());
 }
@@ -268,27 +268,31 @@ fn what_the_memory_is_asked() {
 #[test]
 fn what_the_memory_tells() {
     let done = [
-        Done::Written { item: item(), outcome: Some(Outcome::Set), ttl_ms: Some(400) },
-        Done::Fenced,
-        Done::Full { used: 300, limit: 400 },
-        Done::Is(true),
+        CommandResult::Written { item: item(), outcome: Some(Outcome::Set), ttl_ms: Some(400) },
+        CommandResult::Fenced,
+        CommandResult::Full { used: 300, limit: 400 },
+        CommandResult::Is(true),
     ];
     let found = [
-        Found::Item { item: Item { version: 300, value: None }, ttl_ms: None, versions: 400 },
-        Found::Keys { keys: vec![key_view()], more: true },
-        Found::Size(size()),
+        QueryResult::Item { item: Item { version: 300, value: None }, ttl_ms: None, versions: 400 },
+        QueryResult::Keys { keys: vec![key_view()], more: true },
+        QueryResult::Size(size()),
     ];
-    let seen = Seen {
+    let heartbeat_reply = HeartbeatReply {
         view: view(),
         serving: 3,
         run: "r".into(),
-        beats: vec![Beat { member: member(), count: 300 }],
+        beats: vec![MemberHeartbeat { member: member(), count: 300 }],
     };
-    let told = [Told::Done(Done::Fenced), Told::Found(Found::Size(size())), Told::Seen(seen)];
+    let reply = [
+        StoreReply::Done(CommandResult::Fenced),
+        StoreReply::Found(QueryResult::Size(size())),
+        StoreReply::Seen(heartbeat_reply),
+    ];
     let text = [
-        golden(&done, variants!(Done: Written Fenced Full Is)),
-        golden(&found, variants!(Found: Item Keys Size)),
-        golden(&told, variants!(Told: Done Found Seen)),
+        golden(&done, variants!(CommandResult: Written Fenced Full Is)),
+        golden(&found, variants!(QueryResult: Item Keys Size)),
+        golden(&reply, variants!(StoreReply: Done Found Seen)),
     ];
     insta::assert_snapshot!(text.concat());
 }
@@ -297,20 +301,20 @@ fn what_the_memory_tells() {
 fn calls_between_nodes() {
     let revocation = |take| Revocation { id: 300, session: session(), upto: gid(), take };
     let calls = [
-        CacheCall::Memory(Ask::Look(Query::Size)),
+        CacheCall::Memory(StoreRequest::Look(Query::Size)),
         CacheCall::Prepare(view()),
         CacheCall::Open { epoch: 3, number: 5 },
         CacheCall::Renew { session: session(), evicted: vec![(key(), gid())] },
         CacheCall::Line { session: session(), key: key(), right: Right::Shared },
         CacheCall::Line { session: session(), key: key(), right: Right::Exclusive },
         CacheCall::Execute { epoch: 3, key: key(), op: op() },
-        CacheCall::Revoke { key: key(), revocation: revocation(Take::Downgrade) },
-        CacheCall::Revoke { key: key(), revocation: revocation(Take::Invalidate) },
+        CacheCall::Revoke { key: key(), revocation: revocation(RevokeKind::Downgrade) },
+        CacheCall::Revoke { key: key(), revocation: revocation(RevokeKind::Invalidate) },
         CacheCall::Directory { key: key() },
-        CacheCall::PassOn(Ask::Look(Query::Size)),
+        CacheCall::PassOn(StoreRequest::Look(Query::Size)),
     ];
     let answers = [
-        CacheAnswer::Memory(Told::Done(Done::Fenced)),
+        CacheAnswer::Memory(StoreReply::Done(CommandResult::Fenced)),
         CacheAnswer::View(view()),
         CacheAnswer::Opened(session()),
         CacheAnswer::Wait(300),
@@ -345,11 +349,11 @@ fn calls_between_nodes() {
 
 #[test]
 fn services() {
-    let head = Head { request_id: 300, hops: 1, target: Some("t".into()) };
+    let head = RequestHeader { request_id: 300, hops: 1, target: Some("t".into()) };
     let request = NodeRequest::Cache { head, request: CacheRequest::Stats };
     let result = Ok(CacheReply::Invalidated(300));
     let answer = Answer { served_by: "n".into(), address: "a:1".into(), result };
-    let from = CacheFrom { node: name("n"), incarnation: 7, store: ClusterId(9), to: 300 };
+    let from = CacheSender { node: name("n"), incarnation: 7, store: ClusterId(9), to: 300 };
     let call = PeerRequest::Cache { from, call: CacheCall::Open { epoch: 3, number: 5 } };
     let lines = [
         hex(&postcard::to_stdvec(&request).unwrap()),

@@ -21,7 +21,7 @@ fn membership() -> Membership {
 fn raft_calls() {
     let at = Some(LogId { term: 1, index: 2 });
     let id = LogId { term: 1, index: 3 };
-    let extent = Extent { term: 300, index: 4 };
+    let extent = LogRange { term: 300, index: 4 };
     let normal = Payload::Normal { t_ms: 4, nonce: 5, data: Bytes::from_static(b"d") };
     let payloads = [Payload::Blank, normal, Payload::Membership(membership())];
     let payload_bytes = golden(&payloads, variants!(Payload: Blank Normal Membership));

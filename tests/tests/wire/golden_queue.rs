@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::api::*;
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
 use dsync_core::queue::*;
 use dsync_tests::variants;
@@ -172,13 +172,13 @@ fn view() -> JobView {
 #[test]
 fn answers_to_queries() {
     let samples = [
-        Seen::Queues { items: vec![stats()], more: true },
-        Seen::Stats(Some(stats())),
-        Seen::Jobs { items: vec![view()], more: false },
-        Seen::Job(Some(view())),
-        Seen::Audit(vec!["a".into()]),
+        QueryResult::Queues { items: vec![stats()], more: true },
+        QueryResult::Stats(Some(stats())),
+        QueryResult::Jobs { items: vec![view()], more: false },
+        QueryResult::Job(Some(view())),
+        QueryResult::Audit(vec!["a".into()]),
     ];
-    insta::assert_snapshot!(golden(&samples, variants!(Seen: Queues Stats Jobs Job Audit)));
+    insta::assert_snapshot!(golden(&samples, variants!(QueryResult: Queues Stats Jobs Job Audit)));
 }
 
 #[test]
@@ -203,10 +203,14 @@ fn requests_and_replies() {
     };
     let replies = [
         QueueReply::Outcome { outcome: Outcome::Set, durability: Durability::Quorum },
-        QueueReply::Seen { seen: Seen::Stats(None), owner: Some("n".into()), store: "raft".into() },
+        QueueReply::Seen {
+            seen: QueryResult::Stats(None),
+            owner: Some("n".into()),
+            store: "raft".into(),
+        },
         QueueReply::Ring(ring),
     ];
-    let head = Head { request_id: 300, hops: 1, target: None };
+    let head = RequestHeader { request_id: 300, hops: 1, target: None };
     let request = NodeRequest::Queue { head, request: requests[2].clone() };
     let result = Ok(replies[0].clone());
     let answer = Answer { served_by: "n".into(), address: "a:1".into(), result };
@@ -233,14 +237,14 @@ fn log_entries_and_snapshots() {
         .map(|command| Request { queue: name("q"), command });
     let batch = Batch { requests: requests.collect() };
     let mut machine = QueueMachine::new();
-    machine.apply(At { index: 1, term: 1, t_ms: 1_000 }, &batch);
+    machine.apply(LogPosition { index: 1, term: 1, t_ms: 1_000 }, &batch);
     let again = Batch {
         requests: vec![Request {
             queue: name("q"),
             command: Command::Push { jobs: vec![NewJob { id: JobId::random(7), ..job() }] },
         }],
     };
-    machine.apply(At { index: 2, term: 1, t_ms: 2_000 }, &again);
+    machine.apply(LogPosition { index: 2, term: 1, t_ms: 2_000 }, &again);
     let bytes = postcard::to_stdvec(&machine.frozen()).unwrap();
     let snapshot: Snapshot = postcard::from_bytes(&bytes).unwrap();
     assert_eq!(QueueMachine::restore(snapshot).unwrap(), machine);

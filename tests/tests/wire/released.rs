@@ -9,9 +9,9 @@
 use dsync_core::Fault;
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::format::Format;
-use dsync_core::lock::{Applied, At, Batch, LockMachine, Settings};
+use dsync_core::lock::{Applied, Batch, LockMachine, LogPosition, Settings};
 use dsync_core::queue::QueueMachine;
-use dsync_tests::released::recording::Asked;
+use dsync_tests::released::recording::Input;
 use dsync_tests::released::{Machine, Recording, releases, replay};
 
 /// Every log of that machine, in one go and restored from snapshots on the way.
@@ -55,7 +55,7 @@ fn changed_bytes_seen<M: Machine>() -> usize {
     let range = (part.entries[0].index, part.entries[part.entries.len() - 1].index);
     let seen = |at: &usize| {
         let mut changed = Recording { parts: vec![part.clone()], ..log.clone() };
-        let Asked::Batch(bytes) = &mut changed.parts[0].entries[*at].asked else { return false };
+        let Input::Batch(bytes) = &mut changed.parts[0].entries[*at].asked else { return false };
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
         let Err(difference) = replay::<M>(&changed, false) else { return false };
@@ -89,7 +89,7 @@ impl Machine for Hasty {
         self.0.set_format(format);
     }
 
-    fn apply(&mut self, at: At, batch: &Batch) -> Applied {
+    fn apply(&mut self, at: LogPosition, batch: &Batch) -> Applied {
         let lock_delay_ms = batch.settings.lock_delay_ms.saturating_sub(1);
         let settings = Settings { lock_delay_ms, ..batch.settings };
         self.0.apply(at, &Batch { settings, ..batch.clone() })

@@ -12,7 +12,7 @@ use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::settings::access::Access;
 use crate::settings::context::{Context, Contexts};
-use crate::settings::files::{Audience, create, hold, read, replace, swap};
+use crate::settings::files::{FileMode, create, hold, read, replace, swap};
 
 use super::args::{Change, Init};
 use super::view;
@@ -64,7 +64,7 @@ pub(crate) fn run(args: &Init, ctx: &Ctx) -> Result<Exit> {
 fn secret(file: &Path) -> Result<ClusterSecret> {
     if read(file)?.is_none() {
         let new = ClusterSecret::new(rand::random());
-        create(file, &format!("{}\n", new.print()), Audience::Owner)?;
+        create(file, &format!("{}\n", new.print()), FileMode::Owner)?;
     }
     // If two runs start at the same time, both get the secret of the first.
     parse(file, &read(file)?.unwrap_or_default())
@@ -81,7 +81,7 @@ fn parse(file: &Path, text: &str) -> Result<ClusterSecret> {
 /// The secret of --previous. Its file is created if it is missing, because nodes refuse to start
 /// without it, and belongs to the owner of the `secret`.
 fn other(file: &Path, secret: &Path) -> Result<Option<ClusterSecret>> {
-    create(file, "", Audience::OwnerOf(secret))?;
+    create(file, "", FileMode::OwnerOf(secret))?;
     let text = read(file)?.unwrap_or_default();
     if text.trim().is_empty() { Ok(None) } else { parse(file, &text).map(Some) }
 }
@@ -96,7 +96,7 @@ fn change(
     match (step, previous) {
         (Change::Next, None) => {
             let next = ClusterSecret::new(rand::random());
-            replace(beside, &format!("{}\n", next.print()), Audience::Owner)?;
+            replace(beside, &format!("{}\n", next.print()), FileMode::Owner)?;
             Ok((secret, Some(next)))
         }
         (Change::Swap, Some(previous)) => {
@@ -104,7 +104,7 @@ fn change(
             Ok((previous, Some(secret)))
         }
         (Change::Forget, Some(_)) => {
-            replace(beside, "", Audience::Owner)?;
+            replace(beside, "", FileMode::Owner)?;
             Ok((secret, None))
         }
         (Change::Next, Some(_)) => {
@@ -128,13 +128,13 @@ fn derive(
     before: Option<&str>,
     secret: &Path,
 ) -> Result<()> {
-    create(file, text, Audience::OwnerOf(secret))?;
+    create(file, text, FileMode::OwnerOf(secret))?;
     let there = read(file)?.unwrap_or_default();
     if there.contains(mark) {
         return Ok(());
     }
     if before.is_some_and(|before| there.contains(before)) {
-        return replace(file, text, Audience::OwnerOf(secret));
+        return replace(file, text, FileMode::OwnerOf(secret));
     }
     Err(of_another(file))
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use dsync::secure::ClusterSecret;
 
 use crate::error::Result;
-use crate::settings::files::{Audience, create, read, replace};
+use crate::settings::files::{FileMode, create, read, replace};
 
 use super::of_another;
 
@@ -19,7 +19,7 @@ const LATER_COMMANDS: [&str; 3] = ["sync", "psync", "replconf"];
 /// Creates the file if it does not exist. `all`: the caller knows every valid secret, so other
 /// passwords are removed. Returns true if the file had others, or lacked rights.
 pub(crate) fn write(file: &Path, hashes: &[String], all: bool) -> Result<bool> {
-    create(file, &users(hashes), Audience::Everyone)?;
+    create(file, &users(hashes), FileMode::Everyone)?;
     let there = read(file)?.unwrap_or_default();
     if !hashes.iter().any(|hash| there.contains(hash)) {
         return Err(of_another(file));
@@ -29,7 +29,7 @@ pub(crate) fn write(file: &Path, hashes: &[String], all: bool) -> Result<bool> {
     if wanted == there {
         return Ok(false);
     }
-    replace(file, &wanted, Audience::Everyone)?;
+    replace(file, &wanted, FileMode::Everyone)?;
     Ok(true)
 }
 

@@ -4,14 +4,14 @@ use std::path::Path;
 
 use dsync::secure::Token;
 use dsync_core::Code;
-use dsync_core::access::{Entry, Right, TokenList, check_name, limited_beside};
+use dsync_core::access::{Entry, Right, TokenList, check_name, scoped_tokens_file};
 
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::human;
 use crate::settings::access::secrets;
-use crate::settings::files::{Audience, behind_links, hold, read, replace};
+use crate::settings::files::{FileMode, hold, read, replace, resolve_symlinks};
 use crate::settings::process_vars;
 
 use super::args::Token as Verb;
@@ -34,7 +34,7 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
             ctx.out.show(&view::token(right.as_str(), right, &secret.token(right), None))?;
         }
         Verb::Create { name, role, expires, prefixes, file } => {
-            let _held = hold(&behind_links(&file))?;
+            let _held = hold(&resolve_symlinks(&file))?;
             let mut list = listed(&file)?;
             check_new(&name, &list, &file)?;
             let right = Right::from(role);
@@ -77,7 +77,7 @@ fn check_new(name: &str, list: &TokenList, file: &Path) -> Result<()> {
 }
 
 fn take_out(name: &str, file: &Path) -> Result<Entry> {
-    let _held = hold(&behind_links(file))?;
+    let _held = hold(&resolve_symlinks(file))?;
     let mut list = listed(file)?;
     let Some(at) = list.entries.iter().position(|entry| entry.name == name) else {
         let text = format!("{} has no token {name:?}", file.display());
@@ -91,7 +91,7 @@ fn take_out(name: &str, file: &Path) -> Result<Entry> {
 
 fn listed(file: &Path) -> Result<TokenList> {
     let mut list = TokenList::default();
-    for file in [file, &limited_beside(&behind_links(file))] {
+    for file in [file, &scoped_tokens_file(&resolve_symlinks(file))] {
         let text = read(file)?.unwrap_or_default();
         let failed = |why| Failure::usage(format!("{}: {why}", file.display())).exit(Exit::Config);
         list.add(&text).map_err(failed)?;
@@ -104,15 +104,15 @@ fn write(file: &Path, list: &TokenList) -> Result<()> {
     TokenList::parse(&list.print()).map_err(Failure::usage)?;
     // Nodes may know the list by another name, so the file is replaced and not a link to it. It is
     // a list of tokens, or empty.
-    let file = behind_links(file);
+    let file = resolve_symlinks(file);
     let (all, limited) = list.apart();
     // Hashes of random tokens reveal nothing, and the nodes may run as another user.
-    replace(&file, &all.print(), Audience::Everyone)?;
-    let beside = limited_beside(&file);
+    replace(&file, &all.print(), FileMode::Everyone)?;
+    let beside = scoped_tokens_file(&file);
     if limited.entries.is_empty() && !beside.exists() {
         return Ok(());
     }
-    replace(&beside, &limited.print(), Audience::Everyone)
+    replace(&beside, &limited.print(), FileMode::Everyone)
 }
 
 #[cfg(test)]

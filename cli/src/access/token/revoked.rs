@@ -16,7 +16,7 @@ const BETWEEN: Duration = Duration::from_millis(400);
 
 /// What the nodes say about a token.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Standing {
+struct TokenStatus {
     /// Nodes that refuse it.
     refuse: usize,
     /// Nodes that still accept it, each with a possible reason.
@@ -28,15 +28,15 @@ struct Standing {
 /// Asks until no node accepts the token, or the time of the command is over.
 pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
     let name = &token.name;
-    let standing = loop {
+    let state = loop {
         let nodes = node_infos(ctx).await.unwrap_or_default();
-        let standing = standing(&nodes, &token.mark());
-        if standing.accept.is_empty() || ctx.left() < BETWEEN {
-            break standing;
+        let state = standing(&nodes, &token.mark());
+        if state.accept.is_empty() || ctx.left() < BETWEEN {
+            break state;
         }
         tokio::time::sleep(BETWEEN).await;
     };
-    let Standing { refuse, accept, silent } = standing;
+    let TokenStatus { refuse, accept, silent } = state;
     let all = refuse + accept.len() + silent.len();
     let unheard = if silent.is_empty() {
         String::new()
@@ -63,8 +63,8 @@ pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
     ))
 }
 
-fn standing(nodes: &[NodeReply<NodeInfo>], mark: &str) -> Standing {
-    let mut standing = Standing::default();
+fn standing(nodes: &[NodeReply<NodeInfo>], mark: &str) -> TokenStatus {
+    let mut state = TokenStatus::default();
     for NodeReply { known, answer } in nodes {
         let label = known.label().to_owned();
         let setting = |key: &str| {
@@ -78,14 +78,14 @@ fn standing(nodes: &[NodeReply<NodeInfo>], mark: &str) -> Standing {
         match (setting("TOKENS_FILE"), setting(TOKENS_LISTED)) {
             (_, Some(marks)) if marks.split(' ').any(|one| one == mark) => {
                 let file = setting(TOKENS_FAILURE).or_else(|| setting("TOKENS_FILE"));
-                standing.accept.push(format!("{label} ({})", file.unwrap_or_default()));
+                state.accept.push(format!("{label} ({})", file.unwrap_or_default()));
             }
             // A node without a list accepts no token from it.
-            (_, Some(_)) | (Some(""), None) => standing.refuse += 1,
-            (None | Some(_), None) => standing.silent.push(label),
+            (_, Some(_)) | (Some(""), None) => state.refuse += 1,
+            (None | Some(_), None) => state.silent.push(label),
         }
     }
-    standing
+    state
 }
 
 #[cfg(test)]
@@ -123,7 +123,7 @@ mod tests {
             said("down", None),
             said("open", Some(&[("TOKENS_FILE", ""), ("CLUSTER_SECRET", "")])),
         ];
-        let wanted = Standing {
+        let wanted = TokenStatus {
             refuse: 3,
             accept: vec!["linked (t)".to_owned(), "broken (line 2)".to_owned()],
             silent: vec!["earlier".to_owned(), "down".to_owned()],

@@ -10,7 +10,7 @@ use dsync::api::{LockReply, LockRequest};
 use dsync::lease::{await_change, has_ended, renew};
 use dsync::net::Net;
 use dsync::{CallOptions, Client};
-use dsync_core::lock::{Grant, Holder, Holding, Lease, SessionId, Token};
+use dsync_core::lock::{Grant, GrantStatus, Holder, Lease, SessionId, Token};
 use dsync_core::name::Name;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -18,13 +18,13 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// Maximum pause: tokio's timers stop while the machine is suspended, but the lease does not.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause after a failed request.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// The current state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct LeaseState {
     /// The lease.
     pub(crate) lease: Lease,
     /// The reason, if the session is certainly lost.
@@ -48,18 +48,18 @@ pub(crate) struct Revoked {
 
 /// Renews the lease of a session until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Keeper {
-    state: watch::Receiver<Kept>,
+pub(crate) struct LeaseRenewer {
+    state: watch::Receiver<LeaseState>,
     task: JoinHandle<()>,
 }
 
-impl Drop for Keeper {
+impl Drop for LeaseRenewer {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Keeper {
+impl LeaseRenewer {
     /// Starts to renew a session's lease, and to watch its grants.
     pub(crate) fn start(
         client: &Client,
@@ -69,7 +69,7 @@ impl Keeper {
         grants: &[Grant],
     ) -> Self {
         let (sender, state) =
-            watch::channel(Kept { lease, lost: None, revoked: None, trouble: None });
+            watch::channel(LeaseState { lease, lost: None, revoked: None, trouble: None });
         let work = Work {
             client: client.clone(),
             net: net.clone(),
@@ -81,7 +81,7 @@ impl Keeper {
     }
 
     /// The current state.
-    pub(crate) fn now(&self) -> Kept {
+    pub(crate) fn now(&self) -> LeaseState {
         self.state.borrow().clone()
     }
 
@@ -103,7 +103,7 @@ struct Work {
     net: Net,
     session: SessionId,
     grants: Vec<Grant>,
-    sender: watch::Sender<Kept>,
+    sender: watch::Sender<LeaseState>,
 }
 
 impl Work {
@@ -115,7 +115,7 @@ impl Work {
             Some(why) = watched.next() => why,
         };
         drop(watched);
-        self.sender.send_modify(|kept| kept.lost = Some(lost));
+        self.sender.send_modify(|lease_state| lease_state.lost = Some(lost));
     }
 
     /// Renews the lease. Returns the reason when the session is lost.
@@ -123,7 +123,7 @@ impl Work {
         loop {
             let lease = self.sender.borrow().lease;
             let due = lease.renew_at().saturating_sub(self.net.boot_time());
-            tokio::time::sleep(due.min(LOOK)).await;
+            tokio::time::sleep(due.min(POLL_INTERVAL)).await;
             if self.net.boot_time() >= lease.renew_at()
                 && let Some(why) = self.keep_alive(lease).await
             {
@@ -137,15 +137,15 @@ impl Work {
         let sent = self.net.boot_time();
         match renew(&self.client, self.session, lease).await {
             Ok(expires_in) => {
-                self.sender.send_modify(|kept| {
-                    kept.lease.acknowledge(sent, expires_in);
-                    kept.trouble = None;
+                self.sender.send_modify(|lease_state| {
+                    lease_state.lease.acknowledge(sent, expires_in);
+                    lease_state.trouble = None;
                 });
                 None
             }
             Err(fault) if has_ended(&fault) => Some(fault.message),
             Err(fault) => {
-                self.sender.send_modify(|kept| kept.trouble = Some(fault.message));
+                self.sender.send_modify(|lease_state| lease_state.trouble = Some(fault.message));
                 tokio::time::sleep(lease.retry_after().min(Duration::from_millis(500))).await;
                 None
             }
@@ -155,26 +155,26 @@ impl Work {
     /// Watches a grant, which can be taken away by force or by wound-wait while the session is
     /// valid. Returns the reason when it is lost.
     async fn watch(&self, grant: &Grant) -> String {
-        let (mut known, mut token) = (Holding::Held, grant.token);
+        let (mut known, mut token) = (GrantStatus::Held, grant.token);
         // A lock that was entered belongs to a command around this one.
         let holders = if grant.count > 1 { self.holders(&grant.lock).await } else { None };
         let holders = holders.unwrap_or_default();
         let of = holders.iter().find(|holder| holder.token == token).map(|holder| holder.session);
         loop {
             match await_change(&self.client, &grant.lock, token, &known).await {
-                Some(Holding::Gone) => match self.converted(&grant.lock, of, token).await {
-                    Some(new) => (known, token) = (Holding::Held, new),
+                Some(GrantStatus::Gone) => match self.converted(&grant.lock, of, token).await {
+                    Some(new) => (known, token) = (GrantStatus::Held, new),
                     None => return gone(&grant.lock, token.0),
                 },
-                Some(Holding::Revoked { by, grace_ms }) => {
+                Some(GrantStatus::Revoked { by, grace_ms }) => {
                     let until = self.net.boot_time() + Duration::from_millis(grace_ms);
                     let revoked = Revoked { lock: grant.lock.clone(), by: by.clone(), until };
-                    self.sender.send_modify(|kept| {
-                        kept.revoked.get_or_insert(revoked);
+                    self.sender.send_modify(|lease_state| {
+                        lease_state.revoked.get_or_insert(revoked);
                     });
-                    known = Holding::Revoked { by, grace_ms };
+                    known = GrantStatus::Revoked { by, grace_ms };
                 }
-                Some(Holding::Held) | None => {}
+                Some(GrantStatus::Held) | None => {}
             }
         }
     }

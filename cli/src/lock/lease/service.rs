@@ -31,12 +31,12 @@ impl Service for Ctx {
 
 /// The lock service for a request of this owner.
 #[derive(Debug)]
-pub(super) struct Asking<'a> {
+pub(super) struct LockService<'a> {
     pub(super) ctx: &'a Ctx,
     pub(super) owner: &'a Name,
 }
 
-impl Service for Asking<'_> {
+impl Service for LockService<'_> {
     type Failure = Failure;
 
     async fn ask(&self, request: LockRequest) -> Result<(LockReply, String)> {
@@ -54,12 +54,12 @@ impl Service for Asking<'_> {
 
 /// The lock service for what is left to do when the time for a command is over.
 #[derive(Debug)]
-pub(super) struct Last<'a> {
+pub(super) struct CleanupService<'a> {
     pub(super) ctx: &'a Ctx,
     pub(super) within: Duration,
 }
 
-impl Service for Last<'_> {
+impl Service for CleanupService<'_> {
     type Failure = Failure;
 
     async fn ask(&self, request: LockRequest) -> Result<(LockReply, String)> {

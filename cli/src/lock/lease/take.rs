@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
-use dsync::oneshot_acquire::{self, Ask, Begun, Service as _, Waiting};
+use dsync::oneshot_acquire::{self, AcquireRequest, PendingAcquire, Service as _, Waiting};
 use dsync_core::lock::{Grant, Holder, Lease, Lookup, Outcome, RequestKey, SessionId};
 use dsync_core::{Code, Effect};
 use futures::FutureExt as _;
@@ -16,22 +16,22 @@ use crate::lock::refusal;
 use crate::output::{human, progress};
 use crate::signals::{INTERRUPTED, Signals, interrupted};
 
-use super::renewer::Keeper;
-use super::service::{Asking, Last};
+use super::renewer::LeaseRenewer;
+use super::service::{CleanupService, LockService};
 
 /// Maximum wait of one long poll.
 const SLICE: Duration = Duration::from_secs(5);
 /// Maximum time for withdrawing a request at the end.
-const FAREWELL: Duration = Duration::from_millis(900);
+const CLEANUP_TIMEOUT: Duration = Duration::from_millis(900);
 /// Maximum time for a release after a signal.
-const HURRIED: Duration = Duration::from_secs(2);
+const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum time without an answer after which a wait ends.
-const PATIENCE: Duration = Duration::from_secs(15);
+const NO_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a command wants.
 #[derive(Debug, Clone)]
-pub(crate) struct Wish {
-    pub(crate) ask: Ask,
+pub(crate) struct AcquireOptions {
+    pub(crate) ask: AcquireRequest,
     /// The request id: a repetition gets the same result.
     pub(crate) id: u128,
     /// Nobody can repeat the request, so nothing may remain of it after a failure.
@@ -40,7 +40,7 @@ pub(crate) struct Wish {
 
 /// The grants.
 #[derive(Debug, Clone)]
-pub(crate) struct Held {
+pub(crate) struct Acquired {
     pub(crate) grants: Vec<Grant>,
     pub(crate) session: SessionId,
     pub(crate) lease: Lease,
@@ -48,10 +48,14 @@ pub(crate) struct Held {
 }
 
 /// Acquires all locks or none. A signal withdraws the request and ends the command.
-pub(crate) async fn take(ctx: &Ctx, wish: &Wish, signals: &mut Signals) -> Result<Held> {
+pub(crate) async fn take(
+    ctx: &Ctx,
+    options: &AcquireOptions,
+    signals: &mut Signals,
+) -> Result<Acquired> {
     let session = Cell::new(None);
     let result = tokio::select! {
-        held = acquire(ctx, wish, &session) => held,
+        held = acquire(ctx, options, &session) => held,
         signal = signals.next_ending() => Err(interrupted(signal)),
     };
     // One that came at the same time as the grant.
@@ -63,22 +67,22 @@ pub(crate) async fn take(ctx: &Ctx, wish: &Wish, signals: &mut Signals) -> Resul
     let unknown = failure.fault.effect == Effect::Unknown;
     // If the outcome is unknown, the same request id can find it out. If the id belongs to another
     // request, the session belongs to that one.
-    if (unknown && !wish.once) || failure.name == Some(refusal::REUSED) {
+    if (unknown && !options.once) || failure.name == Some(refusal::REUSED) {
         return result;
     }
     // Another signal does not cancel this: nobody would get the lock until the lease ends.
     if let Some(session) = session.get() {
-        close(ctx, session, FAREWELL).await;
+        close(ctx, session, CLEANUP_TIMEOUT).await;
     } else if unknown || failure.name == Some(INTERRUPTED) {
-        withdraw(ctx, wish.id).await;
+        withdraw(ctx, options.id).await;
     }
     result
 }
 
 /// Withdraws a request whose answer has not arrived.
 async fn withdraw(ctx: &Ctx, id: u128) {
-    let last = Last { ctx, within: FAREWELL };
-    drop(tokio::time::timeout(FAREWELL, oneshot_acquire::withdraw(&last, id)).await);
+    let last = CleanupService { ctx, within: CLEANUP_TIMEOUT };
+    drop(tokio::time::timeout(CLEANUP_TIMEOUT, oneshot_acquire::withdraw(&last, id)).await);
 }
 
 /// Closes a session at the end, which releases its locks. A signal does not cancel this, because
@@ -94,13 +98,13 @@ pub(crate) async fn give_back(
         done = &mut closing => return done,
         _ = signals.next_ending() => {}
     }
-    tokio::time::timeout(HURRIED, closing).await.unwrap_or(false)
+    tokio::time::timeout(SIGNAL_CLEANUP_TIMEOUT, closing).await.unwrap_or(false)
 }
 
 /// Closes a session within `limit`, which releases its locks. If that fails, it ends with its
 /// lease.
 async fn close(ctx: &Ctx, session: SessionId, limit: Duration) -> bool {
-    let last = Last { ctx, within: limit };
+    let last = CleanupService { ctx, within: limit };
     let closing = async {
         loop {
             match oneshot_acquire::close(&last, session).await {
@@ -119,20 +123,25 @@ async fn close(ctx: &Ctx, session: SessionId, limit: Duration) -> bool {
 }
 
 /// Sends the request, and waits for the decision as long as the user wants.
-async fn acquire(ctx: &Ctx, wish: &Wish, session: &Cell<Option<SessionId>>) -> Result<Held> {
-    let (ask, what) = (&wish.ask, wish.ask.what());
+async fn acquire(
+    ctx: &Ctx,
+    options: &AcquireOptions,
+    session: &Cell<Option<SessionId>>,
+) -> Result<Acquired> {
+    let (ask, what) = (&options.ask, options.ask.what());
     let sent = ctx.net().boot_time();
-    let service = Asking { ctx, owner: &ask.owner };
-    let begun = ask.begin(&service, wish.id, |opened| session.set(Some(opened))).await?;
-    let mut lease = Lease { confirmed: sent, ttl: begun.ttl };
-    let (grants, served_by) = match &begun.grants {
-        Ok(grants) => (grants.clone(), begun.served_by.clone()),
+    let service = LockService { ctx, owner: &ask.owner };
+    let pending = ask.begin(&service, options.id, |opened| session.set(Some(opened))).await?;
+    let mut lease = Lease { confirmed: sent, ttl: pending.ttl };
+    let (grants, served_by) = match &pending.grants {
+        Ok(grants) => (grants.clone(), pending.served_by.clone()),
         Err(Waiting { position, blockers }) => {
-            let mut keeper = Keeper::start(ctx.client(), ctx.net(), begun.session, lease, &[]);
+            let mut renewer =
+                LeaseRenewer::start(ctx.client(), ctx.net(), pending.session, lease, &[]);
             let text = waiting_text(&what, *position, blockers);
             ctx.out.detail(&text);
             let spinner = progress::spinner(&ctx.out, text);
-            let decided = await_decision(ctx, begun.key, &what, &mut keeper).await;
+            let decided = await_decision(ctx, pending.key, &what, &mut renewer).await;
             spinner.finish_and_clear();
             match decided? {
                 (Outcome::Granted(grants) | Outcome::Taken { grants, .. }, by) => (grants, by),
@@ -143,14 +152,14 @@ async fn acquire(ctx: &Ctx, wish: &Wish, session: &Cell<Option<SessionId>>) -> R
     if !grants.iter().map(|grant| &grant.lock).eq(ask.wants.iter().map(|want| &want.lock)) {
         return Err(refusal::other_request(&what));
     }
-    let repeated = ctx.settings.request_id == Some(wish.id);
+    let repeated = ctx.settings.request_id == Some(options.id);
     let short = lease.ttl < ask.ttl;
     // The machine may have been suspended meanwhile.
     let late = lease.left(ctx.net().boot_time()).is_zero();
-    if begun.grants.is_err() || repeated || short || late {
-        lease = confirm(ctx, ask, &begun, &grants, repeated).await?;
+    if pending.grants.is_err() || repeated || short || late {
+        lease = confirm(ctx, ask, &pending, &grants, repeated).await?;
     }
-    Ok(Held { grants, session: begun.session, lease, served_by })
+    Ok(Acquired { grants, session: pending.session, lease, served_by })
 }
 
 /// Begins the lease that was asked for, and checks that the locks are still held: the machine may
@@ -158,8 +167,8 @@ async fn acquire(ctx: &Ctx, wish: &Wish, session: &Cell<Option<SessionId>>) -> R
 /// however old it is.
 async fn confirm(
     ctx: &Ctx,
-    ask: &Ask,
-    begun: &Begun,
+    ask: &AcquireRequest,
+    pending: &PendingAcquire,
     grants: &[Grant],
     repeated: bool,
 ) -> Result<Lease> {
@@ -173,7 +182,7 @@ async fn confirm(
         let text = format!("{} was granted {when}", ask.what());
         Failure::new(Code::SessionExpired, text).hint(hint)
     };
-    let left = ask.begin_lease(ctx, begun, grants).await.map_err(|mut failure| {
+    let left = ask.begin_lease(ctx, pending, grants).await.map_err(|mut failure| {
         // An earlier run may depend on the grant, so it is not released.
         failure.fault.effect = Effect::Unknown;
         failure
@@ -187,18 +196,18 @@ pub(crate) async fn await_decision(
     ctx: &Ctx,
     key: RequestKey,
     what: &str,
-    keeper: &mut Keeper,
+    renewer: &mut LeaseRenewer,
 ) -> Result<(Outcome, String)> {
     let mut heard = ctx.net().boot_time();
-    let patience = ctx.settings.timeout.max(keeper.now().lease.ttl).max(PATIENCE);
+    let patience = ctx.settings.timeout.max(renewer.now().lease.ttl).max(NO_ANSWER_TIMEOUT);
     loop {
         let slice = SLICE.min(ctx.left());
         let asked = ctx.net().boot_time();
         let request = LockRequest::Await { key, wait_ms: human::millis(slice) };
         let answer = tokio::select! {
             answer = ctx.lock_waiting(request, slice) => answer,
-            () = keeper.changed() => {
-                match keeper.now().lost {
+            () = renewer.changed() => {
+                match renewer.now().lost {
                     Some(why) => return Err(Failure::new(Code::SessionExpired, why)),
                     None => continue,
                 }

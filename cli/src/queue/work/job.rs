@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStderr, ChildStdin};
 use tokio::sync::watch;
 
-use crate::child::{self, Child, How};
+use crate::child::{self, Child, SpawnOptions};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{self, human};
@@ -29,9 +29,9 @@ const SHORT_GRACE: Duration = Duration::from_millis(500);
 /// How much later than its command the worker may receive the same signal.
 const SAME_SIGNAL: Duration = Duration::from_millis(200);
 /// Time for settling a job after a second signal.
-const HURRIED: Duration = Duration::from_secs(2);
+const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long stderr is read after the command ended: processes that it left behind may keep it open.
-const LAST_WORDS: Duration = Duration::from_millis(200);
+const REFUSAL_LINGER: Duration = Duration::from_millis(200);
 
 /// The result of a job.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ pub(super) async fn work_on(
     job: JobGuard,
     stage: watch::Receiver<Stage>,
 ) -> Ended {
-    let how = How {
+    let how = SpawnOptions {
         variables: &variables(&job),
         group: true,
         // The machine may have been suspended since the job was taken.
@@ -93,7 +93,7 @@ pub(super) async fn work_on(
         match futures::future::select(watching, talking).await {
             futures::future::Either::Left((end, talking)) => {
                 // Do not wait longer if a process that is left behind keeps stderr open.
-                drop(tokio::time::timeout(LAST_WORDS, talking).await);
+                drop(tokio::time::timeout(REFUSAL_LINGER, talking).await);
                 end
             }
             futures::future::Either::Right((_, watching)) => watching.await,
@@ -121,7 +121,7 @@ pub(super) async fn work_on(
     // would cancel the answer of a job that is done.
     let hurry = async {
         drop(hurried.wait_for(|stage| *stage == Stage::GiveBack).await);
-        tokio::time::sleep(HURRIED).await;
+        tokio::time::sleep(SIGNAL_CLEANUP_TIMEOUT).await;
     };
     tokio::select! {
         said = settle(job, error) => tell(ctx, &delivered, said),

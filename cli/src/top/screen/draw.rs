@@ -6,14 +6,14 @@ use unicode_width::UnicodeWidthStr as _;
 
 use crate::output::human;
 use crate::top::args::Tab;
-use crate::top::view::Shown;
+use crate::top::view::ViewContent;
 use crate::top::{Sample, view as top};
 
 use super::grid::{self, cut};
 use super::state::{Extent, State};
 
 /// Minimum height in lines for anything besides the rows.
-const ROOMY: usize = 10;
+const FULL_LAYOUT_HEIGHT: usize = 10;
 /// Maximum number of notes above the rows.
 const NOTES: usize = 3;
 
@@ -31,14 +31,14 @@ const KEYS: [(&str, &str); 9] = [
 ];
 
 /// The lines from top to bottom, and the size of the view.
-pub(super) fn picture(
+pub(super) fn draw_screen(
     sample: &Sample,
     state: &State,
     size: (usize, usize),
     color: bool,
 ) -> (Vec<Line<'static>>, Extent) {
     let (width, height) = size;
-    let Shown { mut table, notes } = top::tab(sample, state.tab);
+    let ViewContent { mut table, notes } = top::tab(sample, state.tab);
     let place = state.place();
     if let Some(column) = place.sort {
         grid::sort(&mut table, column);
@@ -46,7 +46,7 @@ pub(super) fn picture(
     let mut lines = head(sample, state, size);
     let notes = notes.iter().take(NOTES).map(|note| cut(&human::printable(note), width));
     lines.extend(notes.map(Line::from));
-    let foot = usize::from(height >= ROOMY);
+    let foot = usize::from(height >= FULL_LAYOUT_HEIGHT);
     let room = height.saturating_sub(lines.len() + foot);
     let (rows, columns) = (table.rows.len(), table.columns.len());
     let extent = Extent { rows, columns, page: room.saturating_sub(1) };
@@ -80,7 +80,7 @@ fn head(sample: &Sample, state: &State, (width, height): (usize, usize)) -> Vec<
     let room = width.saturating_sub(nodes.width());
     let time = if time.width() < room { format!("{time:>room$}") } else { String::new() };
     let mut lines = vec![Line::from(vec![Span::raw(cut(&nodes, width)).bold(), Span::raw(time)])];
-    if height >= ROOMY {
+    if height >= FULL_LAYOUT_HEIGHT {
         lines.push(Line::from(cut(&leaders, width)));
     }
     lines.push(tabs(state.tab, width));

@@ -7,7 +7,7 @@ use ratatui::text::{Line, Span};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 use crate::output::render::{human_cell, right_columns};
-use crate::output::view::Mood;
+use crate::output::view::Severity;
 use crate::output::{Cell, Table};
 
 /// Minimum width of a text column, as long as blanks can be removed instead.
@@ -44,7 +44,7 @@ pub(super) fn lines(
     lines.extend(rows.map(|(row, texts)| {
         let cells = columns.iter().zip(row.iter().zip(texts));
         let spans = cells.map(|(column, (cell, text))| {
-            Span::styled(column.hold(text), if color { mood(cell) } else { Style::new() })
+            Span::styled(column.hold(text), if color { severity(cell) } else { Style::new() })
         });
         joined(spans, gap)
     }));
@@ -62,11 +62,11 @@ fn joined(spans: impl Iterator<Item = Span<'static>>, gap: usize) -> Line<'stati
     Line::from(all)
 }
 
-fn mood(cell: &Cell) -> Style {
+fn severity(cell: &Cell) -> Style {
     match cell {
-        Cell::State(_, Mood::Good) => Style::new().fg(Color::Green),
-        Cell::State(_, Mood::Bad) => Style::new().fg(Color::Red),
-        Cell::State(_, Mood::Plain)
+        Cell::State(_, Severity::Good) => Style::new().fg(Color::Green),
+        Cell::State(_, Severity::Bad) => Style::new().fg(Color::Red),
+        Cell::State(_, Severity::Plain)
         | Cell::Text(_)
         | Cell::Padded(..)
         | Cell::Number(_)

@@ -14,7 +14,7 @@ pub(crate) struct State {
     pub(crate) paused: bool,
     /// The help is shown.
     pub(crate) help: bool,
-    pub(super) places: BTreeMap<Tab, Cursor>,
+    pub(super) cursors: BTreeMap<Tab, Cursor>,
 }
 
 /// The position in a view.
@@ -54,11 +54,11 @@ impl State {
 
     /// The position in the current view.
     pub(crate) fn place(&self) -> Cursor {
-        self.places.get(&self.tab).copied().unwrap_or_default()
+        self.cursors.get(&self.tab).copied().unwrap_or_default()
     }
 
     fn at(mut self, place: Cursor) -> Self {
-        self.places.insert(self.tab, place);
+        self.cursors.insert(self.tab, place);
         self
     }
 

@@ -16,7 +16,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::error::{Failure, Result};
 use crate::top::Sample;
 
-use super::draw::picture;
+use super::draw::draw_screen;
 use super::state::{Extent, State};
 
 /// Whether stdin and stdout are a terminal.
@@ -124,7 +124,7 @@ pub(super) fn paint(
 ) -> Extent {
     let area = frame.area();
     let size = (usize::from(area.width), usize::from(area.height));
-    let (lines, extent) = picture(sample, state, size, color);
+    let (lines, extent) = draw_screen(sample, state, size, color);
     frame.render_widget(Text::from(lines), area);
     extent
 }

@@ -8,7 +8,7 @@ use crate::top::args::Tab;
 use crate::top::view::sample;
 use crate::top::{Cluster, Sample};
 
-use super::draw::picture;
+use super::draw::draw_screen;
 use super::state::{Extent, State};
 use super::terminal::paint;
 
@@ -43,7 +43,7 @@ fn without_an_answer_there_is_a_reason() {
     record("nobody", &sample::nobody(), &State::default());
     record("not-yet", &Sample::default(), &State::default());
     let none = Cluster { nodes: Vec::new(), groups: Vec::new() };
-    let empty = Sample { cluster: Some(sample::look(Ok(none))), ..Sample::default() };
+    let empty = Sample { cluster: Some(sample::fetched(Ok(none))), ..Sample::default() };
     record("no-nodes", &empty, &State::default());
 }
 
@@ -56,7 +56,7 @@ fn the_help_takes_the_place_of_the_rows() {
 fn no_size_is_too_small() {
     for size in [(1, 1), (1, 40), (200, 1), (3, 2), (0, 0)] {
         for tab in Tab::ALL {
-            let (lines, _) = picture(&sample::sample(), &State::new(tab), size, true);
+            let (lines, _) = draw_screen(&sample::sample(), &State::new(tab), size, true);
             assert!(lines.len() <= size.1, "{size:?}: {lines:?}");
         }
     }

@@ -11,7 +11,7 @@ use crate::cache::nodes_view as caches;
 use crate::cluster::view as cluster;
 use crate::lock::view as lock;
 use crate::output::ids::long;
-use crate::output::view::Mood;
+use crate::output::view::Severity;
 use crate::output::{Cell, Table, View, human};
 use crate::queue::stats_view as queues;
 use crate::raft::verdict::led;
@@ -20,26 +20,26 @@ use crate::survey::NodeReply;
 use crate::survey::raft::Group;
 
 use super::args::Tab;
-use super::{Caches, Cluster, Locks, Look, Queues, Sample};
+use super::{Caches, Cluster, Fetched, Locks, Queues, Sample};
 
 #[cfg(test)]
 pub(crate) mod sample;
 
 /// What a view shows.
 #[derive(Debug, Default)]
-pub(crate) struct Shown {
+pub(crate) struct ViewContent {
     pub(crate) table: Table,
     /// Notes that do not fit into rows, one per line.
     pub(crate) notes: Vec<String>,
 }
 
-impl Shown {
+impl ViewContent {
     fn of<T>(
-        look: Option<&Look<T>>,
+        fetched: Option<&Fetched<T>>,
         columns: &'static str,
         shown: fn(&T, &'static str) -> Self,
     ) -> Self {
-        let notes = match look.map(|look| &look.found) {
+        let notes = match fetched.map(|fetched| &fetched.found) {
             None => vec!["looking…".to_owned()],
             Some(Ok(found)) => return shown(found, columns),
             Some(Err(failure)) => failure.fault.message.lines().map(str::to_owned).collect(),
@@ -49,33 +49,33 @@ impl Shown {
 }
 
 /// The content of one view.
-pub(crate) fn tab(sample: &Sample, tab: Tab) -> Shown {
+pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
     match tab {
         Tab::Cluster => {
             let columns = "NODE,ROLE:role,STATE,LEADER,TERM:term,LAG:lag,CONNS:connections,\
                            VERSION:version,PROBLEMS";
-            Shown::of(sample.cluster.as_ref(), columns, nodes_shown)
+            ViewContent::of(sample.cluster.as_ref(), columns, nodes_shown)
         }
         Tab::Locks => {
             let columns = "NAME:name,MODE,OWNER,TOKEN:token,EXPIRES:expires_in_ms,WAITERS:waiters";
-            Shown::of(sample.locks.as_ref(), columns, locks_shown)
+            ViewContent::of(sample.locks.as_ref(), columns, locks_shown)
         }
         Tab::Queues => {
             let columns = "QUEUE:queue,READY:ready,DELAYED:delayed,LEASED:leased,DEAD:dead,\
                            OLDEST:oldest_ms,PUSHED/S:pushed_per_s,ACKED/S:acked_per_s,OWNER:owner,STATE";
-            Shown::of(sample.queues.as_ref(), columns, queues_shown)
+            ViewContent::of(sample.queues.as_ref(), columns, queues_shown)
         }
         Tab::Cache => {
             let columns = "NODE,STATE,ENTRIES:entries,BYTES:bytes,HIT %:hit_percent,\
                            READS/S:reads_per_s,LINES,HOME OF:partitions,LEASE:lease_ms,EPOCH:epoch";
-            Shown::of(sample.caches.as_ref(), columns, caches_shown)
+            ViewContent::of(sample.caches.as_ref(), columns, caches_shown)
         }
     }
 }
 
 /// How many nodes answer, and the leaders.
 pub(crate) fn verdict(sample: &Sample) -> (String, String) {
-    match sample.cluster.as_ref().map(|look| &look.found) {
+    match sample.cluster.as_ref().map(|fetched| &fetched.found) {
         None => ("looking…".to_owned(), String::new()),
         Some(Err(_)) => ("no node answers.".to_owned(), String::new()),
         Some(Ok(found)) => {
@@ -116,19 +116,19 @@ pub(crate) fn once(sample: &Sample, only: Option<Tab>) -> View {
         .names(nodes(sample).iter().map(|one| one.known.label().to_owned()));
     let tabs = Tab::ALL.into_iter().filter(|tab| only.is_none_or(|only| only == *tab));
     tabs.fold(view, |view, one| {
-        let Shown { table, notes } = tab(sample, one);
+        let ViewContent { table, notes } = tab(sample, one);
         let view = view.note("").table(table);
         notes.iter().fold(view, View::note)
     })
 }
 
 fn nodes(sample: &Sample) -> &[NodeReply<NodeInfo>] {
-    let found = sample.cluster.as_ref().and_then(|look| look.found.as_ref().ok());
+    let found = sample.cluster.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
     found.map(|found| found.nodes.as_slice()).unwrap_or_default()
 }
 
 fn leaders(sample: &Sample) -> Value {
-    let found = sample.cluster.as_ref().and_then(|look| look.found.as_ref().ok());
+    let found = sample.cluster.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
     let groups = found.into_iter().flat_map(|found| &found.groups);
     let leader = |group: &Group| {
         let leader = led(group).ok();
@@ -143,8 +143,8 @@ fn leaders(sample: &Sample) -> Value {
 }
 
 /// A part of the document: `null` when nobody looked; what could not be seen says why.
-fn part<T>(look: Option<&Look<T>>, document: fn(&T) -> Document) -> Value {
-    match look.map(|look| &look.found) {
+fn part<T>(fetched: Option<&Fetched<T>>, document: fn(&T) -> Document) -> Value {
+    match fetched.map(|fetched| &fetched.found) {
         None => Value::Null,
         Some(Ok(found)) => joined(document(found).fields, json!({"error": null})),
         Some(Err(failure)) => json!({"items": null, "error": failure.fault.message}),
@@ -160,10 +160,10 @@ fn with(mut list: Document, more: impl Iterator<Item = Value>) -> Document {
     list
 }
 
-fn nodes_shown(found: &Cluster, columns: &'static str) -> Shown {
+fn nodes_shown(found: &Cluster, columns: &'static str) -> ViewContent {
     let document = nodes_document(found);
     let leads = |one: &Value| match one.get("leads").and_then(Value::as_bool) {
-        Some(true) => Cell::State("yes".to_owned(), Mood::Good),
+        Some(true) => Cell::State("yes".to_owned(), Severity::Good),
         _ => Cell::None,
     };
     let table = Table::of(document.records(), columns)
@@ -171,7 +171,7 @@ fn nodes_shown(found: &Cluster, columns: &'static str) -> Shown {
         .fill("STATE", found.nodes.iter().map(|one| cluster::state_cell(one.state())))
         .fill("LEADER", document.records().iter().map(leads))
         .fill("PROBLEMS", found.nodes.iter().map(cluster::problems_cell));
-    Shown { table, notes: Vec::new() }
+    ViewContent { table, notes: Vec::new() }
 }
 
 fn nodes_document(found: &Cluster) -> Document {
@@ -194,11 +194,11 @@ fn nodes_document(found: &Cluster) -> Document {
     with(documents::cluster::status(&found.nodes), more)
 }
 
-fn locks_shown(found: &Locks, columns: &'static str) -> Shown {
+fn locks_shown(found: &Locks, columns: &'static str) -> ViewContent {
     let table = Table::of(locks_document(found).records(), columns)
         .fill("MODE", found.items.iter().map(|one| lock::mode_cell(one.mode)))
         .fill("OWNER", found.items.iter().map(|one| Cell::text(lock::owners(one))));
-    Shown { table, notes: more(found.more, "lock") }
+    ViewContent { table, notes: more(found.more, "lock") }
 }
 
 fn more(more: bool, noun: &str) -> Vec<String> {
@@ -217,10 +217,10 @@ fn locks_document(found: &Locks) -> Document {
     with(documents::lock::list(&found.items), more).and(json!({"more": found.more}))
 }
 
-fn queues_shown(found: &Queues, columns: &'static str) -> Shown {
+fn queues_shown(found: &Queues, columns: &'static str) -> ViewContent {
     let table = Table::of(queues_document(found).records(), columns)
         .fill("STATE", found.items.iter().map(queues::state));
-    Shown { table, notes: more(found.more, "queue") }
+    ViewContent { table, notes: more(found.more, "queue") }
 }
 
 fn queues_document(found: &Queues) -> Document {
@@ -229,7 +229,7 @@ fn queues_document(found: &Queues) -> Document {
     with(list, found.items.iter().map(owner)).and(json!({"more": found.more, "store": found.store}))
 }
 
-fn caches_shown(found: &Caches, columns: &'static str) -> Shown {
+fn caches_shown(found: &Caches, columns: &'static str) -> ViewContent {
     let lines = |one: &NodeReply<CacheStats>| {
         let states = one.answer.iter().flat_map(|stats| &stats.states);
         let lines = states.filter(|(_, lines)| *lines > 0);
@@ -241,7 +241,7 @@ fn caches_shown(found: &Caches, columns: &'static str) -> Shown {
         .fill("STATE", found.nodes.iter().map(caches::up))
         .fill("LINES", found.nodes.iter().map(lines));
     let silent = caches::silent(&found.nodes).map(|(node, why)| format!("{node}: {why}"));
-    Shown { table, notes: silent.collect() }
+    ViewContent { table, notes: silent.collect() }
 }
 
 fn caches_document(found: &Caches) -> Document {

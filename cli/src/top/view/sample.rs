@@ -19,15 +19,15 @@ use crate::raft::view as raft;
 use crate::survey::NodeRef;
 use crate::survey::raft::Group;
 
-use super::{Caches, Cluster, Locks, Look, NodeReply, Queues, Sample};
+use super::{Caches, Cluster, Fetched, Locks, NodeReply, Queues, Sample};
 
 fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
 /// Data that was fetched at 19:16:44.
-pub(crate) fn look<T>(found: Result<T>) -> Look<T> {
-    Look { at: Duration::from_secs(20_000 * 86_400 + 69_404), found }
+pub(crate) fn fetched<T>(found: Result<T>) -> Fetched<T> {
+    Fetched { at: Duration::from_secs(20_000 * 86_400 + 69_404), found }
 }
 
 /// A lock with one holder.
@@ -153,16 +153,16 @@ pub(crate) fn sample() -> Sample {
     let queues = [queue("mails"), Stats { paused: Some("maintenance".to_owned()), ..queue("pdf") }];
     let rate = queues::Rate { pushed: 120.0, acked: 118.5 };
     Sample {
-        cluster: Some(look(Ok(Cluster { nodes, groups: roles.map(group).into() }))),
-        locks: Some(look(Ok(Locks { items: locks, more: false }))),
-        queues: Some(look(Ok(Queues {
+        cluster: Some(fetched(Ok(Cluster { nodes, groups: roles.map(group).into() }))),
+        locks: Some(fetched(Ok(Locks { items: locks, more: false }))),
+        queues: Some(fetched(Ok(Queues {
             owners: BTreeMap::from([(name("mails"), "node-queue-1".to_owned())]),
             items: queues.into(),
             more: true,
             store: "raft".to_owned(),
             rates: BTreeMap::from([(name("mails"), rate)]),
         }))),
-        caches: Some(look(Ok(caches()))),
+        caches: Some(fetched(Ok(caches()))),
     }
 }
 
@@ -171,9 +171,9 @@ pub(crate) fn nobody() -> Sample {
     let why = "no node answers\n127.0.0.1:8001: connection refused";
     let failed = || Failure::from(Fault::unavailable(why));
     Sample {
-        cluster: Some(look(Err(failed()))),
-        locks: Some(look(Err(failed()))),
+        cluster: Some(fetched(Err(failed()))),
+        locks: Some(fetched(Err(failed()))),
         queues: None,
-        caches: Some(look(Err(failed()))),
+        caches: Some(fetched(Err(failed()))),
     }
 }

@@ -85,8 +85,8 @@ pub(super) async fn on_raft(
         let limit = config.cache.memory_bytes;
         let backing = RaftBacking::start(to_leader, peers.clone(), limit, metrics);
         let backing = BackingStore::Raft(backing);
-        let (stop, notes, apart) = (stop_role, notes(config), Arc::default());
-        let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, apart };
+        let (stop, notes, store_mismatch) = (stop_role, notes(config), Arc::default());
+        let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch };
         RunningRole::Cache(CacheRole::start(parts, config.cache))
     };
     ground.start(replicated, host, stop, role).await
@@ -108,14 +108,14 @@ pub(super) async fn on_redis(
     let backing = RedisBacking::new(link.clone()).map_err(CannotStart::config)?;
     let backing = BackingStore::Redis(backing.counting_from(config.count_from));
     let run = (me.node.clone(), me.incarnation);
-    let hailer = OwnGreeting::new(&config.node_id);
-    let peers = Peers::new(Arc::clone(&host.net), hailer, run, cluster.clone());
+    let own_greeting = OwnGreeting::new(&config.node_id);
+    let peers = Peers::new(Arc::clone(&host.net), own_greeting, run, cluster.clone());
     let forwarder = Arc::clone(&common.forwarder);
     let stop = stop.child_token();
-    let apart = Arc::<AtomicBool>::default();
-    let told = Arc::clone(&apart);
+    let store_mismatch = Arc::<AtomicBool>::default();
+    let mismatch = Arc::clone(&store_mismatch);
     let (seed, notes) = (host.seed, notes(config));
-    let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, apart };
+    let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch };
     let role = CacheRole::start(parts, config.cache);
     let watched = role.clone();
     let problems: Problems = Box::new(move || {
@@ -123,7 +123,8 @@ pub(super) async fn on_redis(
         let _held = &lock;
         watched.problems()
     });
-    let raft = NoGroup::new(cluster, problems, (link, store), Role::Cache).telling(told);
+    let raft =
+        NoGroup::new(cluster, problems, (link, store), Role::Cache).with_mismatch_flag(mismatch);
     let leadership = raft.leadership();
     Ok((common, Started { role: RunningRole::Cache(role), raft: Arc::new(raft), leadership }))
 }

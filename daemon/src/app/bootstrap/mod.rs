@@ -26,11 +26,11 @@ use crate::app::shutdown_notice::{self, ShutdownNotice};
 use crate::cluster::directory::{Nodes, OwnGreeting};
 use crate::cluster::forward::Forwarder;
 use crate::cluster::greeting::Greeter;
-use crate::node::environment::Looks;
+use crate::node::environment::RedisProbeCache;
 use crate::node::{LocalNode, NodeService, Parts, RunningRole};
 use crate::raft::fs::Fs;
 use crate::raft::identity::Identity;
-use crate::raft::log::{EndKeeper, LogOptions, LogStore};
+use crate::raft::log::{LogEndFile, LogOptions, LogStore};
 use crate::raft::snapshot::SnapshotStore;
 use crate::raft::{
     COMMAND_MAX, Core, Engine, EngineOptions, Group, Leadership, Machine, RaftGroup, Transport,
@@ -111,7 +111,7 @@ pub struct RunningNode {
     server: TaskTracker,
     background: CancellationToken,
     span: tracing::Span,
-    farewell: Option<ShutdownNotice>,
+    notice: Option<ShutdownNotice>,
 }
 
 impl RunningNode {
@@ -142,18 +142,17 @@ impl RunningNode {
         let net = dsync::dial::with_absolute_names(net.unwrap_or(host.net), &config.absolute_names);
         let host = Host { net, ..host };
         let listen = config.listen();
-        let farewell = ShutdownNotice::of(&config, &host.net);
+        let notice = ShutdownNotice::of(&config, &host.net);
         let listener = host.net.listen(&listen).await.map_err(|error| {
             CannotStart::unavailable(format!(
                 "cannot listen on {listen}: {error}; set NODE_HOST and NODE_PORT to a free \
                  address of this host"
             ))
         });
-        let listener = shutdown_notice::unless_started(farewell.as_ref(), listener).await?;
+        let listener = shutdown_notice::unless_started(notice.as_ref(), listener).await?;
         let stop = CancellationToken::new();
         let built = build(config, settings, &telemetry, &host, &stop).await;
-        let (service, leadership) =
-            shutdown_notice::unless_started(farewell.as_ref(), built).await?;
+        let (service, leadership) = shutdown_notice::unless_started(notice.as_ref(), built).await?;
         let counters = Arc::clone(&service.parts().counters);
         let identity = server_identity(&service);
         let (limits, security) = (host.limits, host.security.clone());
@@ -174,7 +173,7 @@ impl RunningNode {
         tracing::info!(event = %NodeEvent::NodeStarted, %listen, %advertise, "listening");
         let span = tracing::Span::current();
         let server = tracker;
-        Ok(Self { service, leadership, telemetry, stop, server, background, span, farewell })
+        Ok(Self { service, leadership, telemetry, stop, server, background, span, notice })
     }
 
     /// The service that answers requests.
@@ -201,9 +200,9 @@ impl RunningNode {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn last_words(&self, why: &str) {
-        if let Some(farewell) = &self.farewell {
-            farewell.tell(why).await;
+    pub async fn shutdown_reason(&self, why: &str) {
+        if let Some(notice) = &self.notice {
+            notice.tell(why).await;
         }
     }
 
@@ -234,8 +233,8 @@ impl RunningNode {
         self.background.cancel();
         let parts = self.service.parts();
         // A member of a Raft group is missed until it is back.
-        if let (Some(farewell), 0) = (&self.farewell, parts.me.raft_id) {
-            farewell.leave(parts.nodes.list()).await;
+        if let (Some(notice), 0) = (&self.notice, parts.me.raft_id) {
+            notice.leave(parts.nodes.list()).await;
         }
         self.service.parts().raft.shutdown().await;
         tracing::info!("stopped");
@@ -246,7 +245,7 @@ impl RunningNode {
 struct RaftBase {
     config: NodeConfig,
     nodes: Arc<Nodes>,
-    hailer: OwnGreeting,
+    own_greeting: OwnGreeting,
     forwarder: Arc<Forwarder>,
     identity: Arc<Mutex<Identity>>,
     transport: Arc<Transport>,
@@ -273,7 +272,7 @@ impl RaftBase {
             );
         }
         let identity = Arc::new(Mutex::new(identity));
-        let keeper: Arc<dyn EndKeeper> = Arc::<Mutex<Identity>>::clone(&identity);
+        let keeper: Arc<dyn LogEndFile> = Arc::<Mutex<Identity>>::clone(&identity);
         let (fs, folder) = (Arc::clone(&host.fs), dir.join("log"));
         let log = LogStore::open_kept(fs, &folder, host.log, Some(keeper))
             .map_err(|error| data(&error, error.kind()))?;
@@ -282,10 +281,10 @@ impl RaftBase {
         let snapshots = SnapshotStore::open(Arc::clone(&host.fs), &dir.join("snapshots"))
             .map_err(|error| data(&error, error.kind()))?;
         let nodes = Nodes::new();
-        let hailer = OwnGreeting::new(&config.node_id);
+        let own_greeting = OwnGreeting::new(&config.node_id);
         let transport = Transport::new(
             Arc::clone(&host.net),
-            hailer.clone(),
+            own_greeting.clone(),
             raft_id,
             config.timers,
             Arc::clone(&nodes),
@@ -295,8 +294,8 @@ impl RaftBase {
             transport.set_cluster(cluster);
         }
         let (net, known) = (Arc::clone(&host.net), Arc::clone(&nodes));
-        let forwarder = Arc::new(Forwarder::new(net, hailer.clone(), &config, known));
-        Ok(Self { config, nodes, hailer, forwarder, identity, transport, log, snapshots })
+        let forwarder = Arc::new(Forwarder::new(net, own_greeting.clone(), &config, known));
+        Ok(Self { config, nodes, own_greeting, forwarder, identity, transport, log, snapshots })
     }
 }
 
@@ -325,7 +324,8 @@ impl RaftBase {
         stop: &CancellationToken,
         role: impl FnOnce(LeaderClient<M>, &NodeConfig) -> RunningRole,
     ) -> Result<(Common, Started), CannotStart> {
-        let Self { config, nodes, hailer, forwarder, identity, transport, log, snapshots } = self;
+        let Self { config, nodes, own_greeting, forwarder, identity, transport, log, snapshots } =
+            self;
         let Replicated { machine, command_max, noop } = replicated;
         let options = EngineOptions { command_max, count_from: config.count_from, ..host.engine };
         let raft_id = transport.raft_id();
@@ -344,7 +344,7 @@ impl RaftBase {
         );
         let role = role(to_leader, &config);
         let incarnation = identity.lock().incarnation();
-        let common = Common { config, nodes, hailer, forwarder, incarnation, raft_id };
+        let common = Common { config, nodes, own_greeting, forwarder, incarnation, raft_id };
         Ok((common, Started { role, raft: Arc::new(raft), leadership }))
     }
 }
@@ -369,7 +369,7 @@ fn look_after(
 struct Common {
     config: NodeConfig,
     nodes: Arc<Nodes>,
-    hailer: OwnGreeting,
+    own_greeting: OwnGreeting,
     forwarder: Arc<Forwarder>,
     incarnation: u64,
     raft_id: u64,
@@ -385,10 +385,10 @@ async fn build(
     let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::config)?;
     other_store::warn(&config, &*host.fs);
     let (common, started) = start_role(config, telemetry, host, stop).await?;
-    let Common { config, nodes, hailer, forwarder, incarnation, raft_id } = common;
+    let Common { config, nodes, own_greeting, forwarder, incarnation, raft_id } = common;
     let parts = Parts {
         net: Arc::clone(&host.net),
-        greeter: Greeter::new(Arc::clone(&host.net), hailer, &config, Arc::clone(&nodes)),
+        greeter: Greeter::new(Arc::clone(&host.net), own_greeting, &config, Arc::clone(&nodes)),
         raft: started.raft,
         me: LocalNode { name, settings, incarnation, raft_id, started: Instant::now(), config },
         nodes,
@@ -396,7 +396,7 @@ async fn build(
         role: started.role,
         telemetry: telemetry.clone(),
         counters: Arc::new(Counters::default()),
-        looks: Looks::default(),
+        redis_probes: RedisProbeCache::default(),
         security: host.security.clone(),
         stop: stop.clone(),
     };

@@ -37,14 +37,14 @@ pub(super) async fn open(
     };
     let store = redis.in_words();
     let nodes = Nodes::new();
-    let hailer = OwnGreeting::new(&config.node_id);
+    let own_greeting = OwnGreeting::new(&config.node_id);
     let (net, known) = (Arc::clone(&host.net), Arc::clone(&nodes));
-    let forwarder = Arc::new(Forwarder::new(net, hailer.clone(), &config, known));
+    let forwarder = Arc::new(Forwarder::new(net, own_greeting.clone(), &config, known));
     let last_used = LastUsed::new(Arc::clone(&host.fs), &config.data_dir);
     let link = RedisLink::open(redis, host.seed, Some(last_used), stop.child_token()).await;
     let link = link.map_err(CannotStart::config)?;
     let incarnation = host.started_ms;
-    let common = Common { config, nodes, hailer, forwarder, incarnation, raft_id: 0 };
+    let common = Common { config, nodes, own_greeting, forwarder, incarnation, raft_id: 0 };
     Ok(Opened { common, link, store })
 }
 

@@ -14,7 +14,7 @@ use rand::RngExt as _;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::Broken;
+use super::StepError;
 use crate::app::bootstrap::CannotStart;
 use crate::app::dev::Ports;
 use crate::app::{dev, exit};
@@ -30,7 +30,7 @@ const TRIES: usize = 5;
 /// Timeout for the election of a leader.
 const ELECTED_WITHIN: Duration = Duration::from_secs(15);
 /// Polling interval.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The nodes of one role, by number.
 #[derive(Debug)]
@@ -44,8 +44,8 @@ pub(super) struct Cluster {
 }
 
 /// Starts lock nodes, queue nodes and cache nodes on free ports of this host.
-pub(super) async fn start(data: &Path, recent: &Recent) -> Result<[Cluster; 3], Broken> {
-    let mut last = Broken::new("no free ports");
+pub(super) async fn start(data: &Path, recent: &Recent) -> Result<[Cluster; 3], StepError> {
+    let mut last = StepError::new("no free ports");
     for _ in 0..TRIES {
         let mut free = free_ports(3 * NODES).await?;
         let (cache, queue) = (free.split_off(2 * NODES), free.split_off(NODES));
@@ -61,9 +61,9 @@ pub(super) async fn start(data: &Path, recent: &Recent) -> Result<[Cluster; 3], 
         match started.await {
             Ok(()) => return Ok(all),
             Err(error @ CannotStart { .. }) if error.exit == exit::UNAVAILABLE => {
-                last = Broken::new(error.what);
+                last = StepError::new(error.what);
             }
-            Err(error) => return Err(Broken::new(error.what)),
+            Err(error) => return Err(StepError::new(error.what)),
         }
     }
     Err(last)
@@ -97,13 +97,13 @@ impl Cluster {
     }
 
     /// Kills a node: all its tasks are aborted, without a shutdown.
-    pub(super) async fn kill(&mut self, number: usize) -> Result<(), Broken> {
+    pub(super) async fn kill(&mut self, number: usize) -> Result<(), StepError> {
         let node = self.live.get_mut(number).and_then(Option::take);
-        node.ok_or_else(|| Broken::new("that node is not running"))?.end(End::Kill).await
+        node.ok_or_else(|| StepError::new("that node is not running"))?.end(End::Kill).await
     }
 
     /// Stops all nodes cleanly.
-    pub(super) async fn stop(mut self) -> Result<(), Broken> {
+    pub(super) async fn stop(mut self) -> Result<(), StepError> {
         let nodes: Vec<LiveNode> = self.live.iter_mut().filter_map(Option::take).collect();
         let ended = join_few(nodes.into_iter().map(|n| n.end(End::Stop))).await;
         ended.into_iter().collect()
@@ -116,9 +116,9 @@ impl Cluster {
     }
 
     /// The number of the node with that name.
-    pub(super) fn number(&self, name: &str) -> Result<usize, Broken> {
+    pub(super) fn number(&self, name: &str) -> Result<usize, StepError> {
         let found = self.nodes().iter().position(|(node, _)| node == name);
-        found.ok_or_else(|| Broken::new(format!("no node is named {name}")))
+        found.ok_or_else(|| StepError::new(format!("no node is named {name}")))
     }
 
     /// The Raft status of each node.
@@ -127,7 +127,7 @@ impl Cluster {
     }
 
     /// The leader with the highest term, recently acknowledged by a quorum.
-    pub(super) async fn leader(&self) -> Result<RaftStatus, Broken> {
+    pub(super) async fn leader(&self) -> Result<RaftStatus, StepError> {
         let begun = Instant::now();
         loop {
             let all: Vec<_> = self.statuses().await.into_iter().filter_map(Result::ok).collect();
@@ -142,9 +142,9 @@ impl Cluster {
             }
             if begun.elapsed() > ELECTED_WITHIN {
                 let limit = ELECTED_WITHIN.as_secs();
-                return Err(Broken::new(format!("no leader was elected within {limit} s")));
+                return Err(StepError::new(format!("no leader was elected within {limit} s")));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -172,7 +172,7 @@ pub(super) fn client_of(address: &str) -> Client {
     Client::new(config, Arc::new(TcpNetwork)).fail_fast()
 }
 
-async fn free_ports(count: usize) -> Result<Vec<u16>, Broken> {
+async fn free_ports(count: usize) -> Result<Vec<u16>, StepError> {
     let mut ports = Vec::new();
     // Keep all ports open until all are chosen, so that none is chosen twice.
     let mut held = Vec::new();
@@ -186,7 +186,7 @@ async fn free_ports(count: usize) -> Result<Vec<u16>, Broken> {
             return Ok(ports);
         }
     }
-    Err(Broken::new(format!("no {count} free ports from {} to {}", PORTS.start, PORTS.end)))
+    Err(StepError::new(format!("no {count} free ports from {} to {}", PORTS.start, PORTS.end)))
 }
 
 /// How a node ends.
@@ -222,13 +222,13 @@ impl LiveNode {
         Ok(Self { end: Some(end), thread: Some(thread) })
     }
 
-    async fn end(mut self, how: End) -> Result<(), Broken> {
+    async fn end(mut self, how: End) -> Result<(), StepError> {
         self.ask_to_end(how);
         let Some(thread) = self.thread.take() else { return Ok(()) };
         let joined = tokio::task::spawn_blocking(|| thread.join()).await;
         match joined {
             Ok(Ok(())) => Ok(()),
-            _ => Err(Broken::new("the node's thread panicked")),
+            _ => Err(StepError::new("the node's thread panicked")),
         }
     }
 

@@ -7,24 +7,24 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::client_of;
 use super::narration::since;
-use super::{Broken, Stage, Story};
+use super::{Narrator, Stage, StepError};
 
 const KEY: &str = "theme";
 /// Time for a change that waits twice for the lease of a dead node.
 const WAIT: Duration = Duration::from_secs(10);
 /// Polling interval.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Several nodes have copies of a key, and a change first revokes them.
-pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken> {
-    story.step("Each node reads a key from its own memory, and the value is never stale");
+pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
+    narrator.step("Each node reads a key from its own memory, and the value is never stale");
     let nodes = clients(stage);
     let [first, second, third] = &nodes[..] else {
-        return Err(Broken::new("there are not three cache nodes"));
+        return Err(StepError::new("there are not three cache nodes"));
     };
     all_serve(&nodes).await?;
     let blue = first.set(KEY, "blue").await?;
-    story.fact(
+    narrator.fact(
         format_args!("set {KEY}=blue at {}", blue.served_by),
         format_args!("version {}", blue.version),
     );
@@ -32,7 +32,7 @@ pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken>
         let fetched = node.get(KEY).await?;
         let begun = Instant::now();
         let again = node.get(KEY).await?;
-        story.fact(
+        narrator.fact(
             format_args!("{} reads {} twice", fetched.served_by, text(&fetched)),
             format_args!(
                 "{}, then {} in {}",
@@ -42,61 +42,63 @@ pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken>
             ),
         );
         if text(&again) != "blue" || !is_local(again.source) {
-            return Err(Broken::new(format!(
+            return Err(StepError::new(format!(
                 "another value, or not from its own memory: {again:?}"
             )));
         }
     }
     let seen = first.inspect(KEY).await?;
-    story.fact("nodes with a copy, as its home knows them", lines(&seen));
+    narrator.fact("nodes with a copy, as its home knows them", lines(&seen));
     let green = third.set(KEY, "green").await?;
-    story.fact(
+    narrator.fact(
         format_args!("set {KEY}=green at {}: the copies are revoked first", green.served_by),
         format_args!("version {}", green.version),
     );
     for node in [first, second] {
         let read = node.get(KEY).await?;
-        story.fact(format_args!("{} reads", read.served_by), text(&read));
+        narrator.fact(format_args!("{} reads", read.served_by), text(&read));
         if text(&read) != "green" || read.version != green.version {
-            return Err(Broken::new(format!("a stale value: {read:?}")));
+            return Err(StepError::new(format!("a stale value: {read:?}")));
         }
     }
     Ok(())
 }
 
 /// The home of the key is killed: the values survive, and a write only waits for its lease.
-pub(super) async fn lose_home(stage: &mut Stage, story: &mut Story) -> Result<(), Broken> {
-    story.step("The home of the key is killed");
+pub(super) async fn lose_home(stage: &mut Stage, narrator: &mut Narrator) -> Result<(), StepError> {
+    narrator.step("The home of the key is killed");
     let nodes = clients(stage);
-    let any = nodes.first().ok_or_else(|| Broken::new("there is no cache node"))?;
-    let home = any.inspect(KEY).await?.home.ok_or_else(|| Broken::new("the key has no home"))?;
+    let any = nodes.first().ok_or_else(|| StepError::new("there is no cache node"))?;
+    let home = any.inspect(KEY).await?.home.ok_or_else(|| StepError::new("the key has no home"))?;
     let number = stage.caches.number(&home)?;
     stage.caches.kill(number).await?;
-    story.say(format_args!("kill {home}, the home of {KEY}, without a shutdown"));
+    narrator.say(format_args!("kill {home}, the home of {KEY}, without a shutdown"));
     let live = nodes.iter().enumerate().filter(|(at, _)| *at != number);
     let live: Vec<CacheClient> = live.map(|(_, node)| node.clone().timeout(WAIT)).collect();
-    let [reader, writer] = &live[..] else { return Err(Broken::new("two nodes should be left")) };
+    let [reader, writer] = &live[..] else {
+        return Err(StepError::new("two nodes should be left"));
+    };
     let begun = Instant::now();
     let read = reader.get(KEY).await?;
-    story.fact(format_args!("{} can still read {}", read.served_by, text(&read)), since(begun));
+    narrator.fact(format_args!("{} can still read {}", read.served_by, text(&read)), since(begun));
     let begun = Instant::now();
     let red = writer.set(KEY, "red").await?;
-    story.fact(
+    narrator.fact(
         format_args!("{} sets red, after the leases of {home} have expired", red.served_by),
         since(begun),
     );
     let read = reader.get(KEY).await?;
-    story.fact(format_args!("{} reads", read.served_by), text(&read));
+    narrator.fact(format_args!("{} reads", read.served_by), text(&read));
     if text(&read) != "red" {
-        return Err(Broken::new(format!("a stale value: {read:?}")));
+        return Err(StepError::new(format!("a stale value: {read:?}")));
     }
-    stage.caches.start_node(number).await.map_err(|error| Broken::new(error.what))?;
+    stage.caches.start_node(number).await.map_err(|error| StepError::new(error.what))?;
     all_serve(&nodes).await?;
-    let back = nodes.get(number).ok_or_else(|| Broken::new("the node is not back"))?;
+    let back = nodes.get(number).ok_or_else(|| StepError::new("the node is not back"))?;
     let read = back.get(KEY).await?;
-    story.fact(format_args!("{home} is back with an empty memory, and reads"), text(&read));
+    narrator.fact(format_args!("{home} is back with an empty memory, and reads"), text(&read));
     if text(&read) != "red" {
-        return Err(Broken::new(format!("a stale value: {read:?}")));
+        return Err(StepError::new(format!("a stale value: {read:?}")));
     }
     Ok(())
 }
@@ -107,7 +109,7 @@ fn clients(stage: &Stage) -> Vec<CacheClient> {
 }
 
 /// Waits until every node serves, in a view with all nodes.
-async fn all_serve(nodes: &[CacheClient]) -> Result<(), Broken> {
+async fn all_serve(nodes: &[CacheClient]) -> Result<(), StepError> {
     loop {
         let mut serving = 0;
         for node in nodes {
@@ -117,7 +119,7 @@ async fn all_serve(nodes: &[CacheClient]) -> Result<(), Broken> {
         if serving == nodes.len() {
             return Ok(());
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -6,25 +6,25 @@ use dsync::lock::{Acquire, LockError};
 use tokio::time::Instant;
 
 use super::narration::since;
-use super::{Broken, Stage, Story, peers};
+use super::{Narrator, Stage, StepError, peers};
 
 const LOCK: &str = "deploy/prod";
 const TTL: Duration = Duration::from_secs(15);
 
-pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken> {
-    story.step("Two owners want one lock");
+pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
+    narrator.step("Two owners want one lock");
     let (alice, bob) = (stage.session("alice", TTL).await?, stage.session("bob", TTL).await?);
     let begun = Instant::now();
     let held = alice.acquire(LOCK, &Acquire::exclusive()).await?;
     let first = held.token();
-    story.fact(format_args!("alice acquires {LOCK} in {}", since(begun)), token(first.0));
+    narrator.fact(format_args!("alice acquires {LOCK} in {}", since(begun)), token(first.0));
 
     let refused = bob.acquire(LOCK, &Acquire::exclusive().wait(Duration::ZERO)).await;
     let Err(LockError::WouldBlock { holders, .. }) = refused else {
-        return Err(Broken::new(format!("bob got the lock that alice holds: {refused:?}")));
+        return Err(StepError::new(format!("bob got the lock that alice holds: {refused:?}")));
     };
     let holder = holders.first().map(|h| h.owner.to_string()).unwrap_or_default();
-    story.fact("bob asks without waiting", format_args!("refused: {holder} holds it"));
+    narrator.fact("bob asks without waiting", format_args!("refused: {holder} holds it"));
 
     let waiting = tokio::spawn(async move {
         let granted = bob.acquire(LOCK, &Acquire::exclusive()).await;
@@ -33,14 +33,14 @@ pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken>
     let view = peers::lock_with_waiters(stage, LOCK, 1).await?;
     let place =
         view.waiters.first().map(|w| format!("{} is number {} in the queue", w.owner, w.position));
-    story.fact("bob asks again and waits", place.unwrap_or_default());
+    narrator.fact("bob asks again and waits", place.unwrap_or_default());
 
     let released = Instant::now();
     held.release().await?;
-    let (granted, at, bob) = waiting.await.map_err(|e| Broken::new(e.to_string()))?;
+    let (granted, at, bob) = waiting.await.map_err(|e| StepError::new(e.to_string()))?;
     let granted = granted?;
     let took = at.saturating_duration_since(released).as_micros();
-    story.fact(
+    narrator.fact(
         format_args!(
             "alice releases it; bob gets it {}.{} ms later",
             took / 1_000,
@@ -49,7 +49,7 @@ pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken>
         token(granted.token().0),
     );
     if granted.token() <= first {
-        return Err(Broken::new("the second token is not the larger one"));
+        return Err(StepError::new("the second token is not the larger one"));
     }
     granted.release().await?;
     alice.close().await?;

@@ -8,12 +8,12 @@ use tokio::time::{Instant, sleep};
 
 use super::contend::token;
 use super::narration::since;
-use super::{Broken, Stage, Story};
+use super::{Narrator, Stage, StepError};
 
 const LOCK: &str = "db/migrate";
 const TTL: Duration = Duration::from_secs(10);
 /// Polling interval.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state after the kill.
 pub(super) struct Killed {
@@ -23,29 +23,31 @@ pub(super) struct Killed {
     held: LockGuard,
 }
 
-pub(super) async fn kill(stage: &mut Stage, story: &mut Story) -> Result<Killed, Broken> {
-    story.step("The leader is killed, and the lock survives");
+pub(super) async fn kill(stage: &mut Stage, narrator: &mut Narrator) -> Result<Killed, StepError> {
+    narrator.step("The leader is killed, and the lock survives");
     let holder = stage.session("carol", TTL).await?;
     let held = holder.acquire(LOCK, &Acquire::exclusive()).await?;
-    story.fact(format_args!("carol acquires {LOCK}"), token(held.token().0));
+    narrator.fact(format_args!("carol acquires {LOCK}"), token(held.token().0));
     let before = stage.cluster.leader().await?;
     let number = stage.cluster.number(&before.node)?;
 
     let begun = Instant::now();
     stage.cluster.kill(number).await?;
-    story.say(format_args!(
+    narrator.say(format_args!(
         "kill {}, the leader of term {}, without a shutdown",
         before.node, before.term
     ));
     let found = holder.validate(LOCK, held.token()).await?;
     let answered = since(begun);
     let after = stage.cluster.leader().await?;
-    story.fact(
+    narrator.fact(
         format_args!("{} leads, in term {}", after.node, after.term),
         format_args!("{answered} after the kill"),
     );
-    let Some(found) = found else { return Err(Broken::new("carol lost her lock with the leader")) };
-    story.fact(
+    let Some(found) = found else {
+        return Err(StepError::new("carol lost her lock with the leader"));
+    };
+    narrator.fact(
         format_args!("{} knows that {} holds {LOCK}", after.node, found.owner),
         format_args!("the same {}", token(found.token.0)),
     );
@@ -55,45 +57,45 @@ pub(super) async fn kill(stage: &mut Stage, story: &mut Story) -> Result<Killed,
         .acquire(LOCK, &Acquire::exclusive().wait(Duration::ZERO))
         .await;
     let Err(LockError::WouldBlock { .. }) = &refused else {
-        return Err(Broken::new(format!("carol's lock was given away: {refused:?}")));
+        return Err(StepError::new(format!("carol's lock was given away: {refused:?}")));
     };
-    story.fact(
+    narrator.fact(
         "mallory tries to take it",
         refused.err().map(|error| error.to_string()).unwrap_or_default(),
     );
     if after.node == before.node || after.term <= before.term || !held.is_valid() {
-        return Err(Broken::new("no other node took over, or carol's lease ended early"));
+        return Err(StepError::new("no other node took over, or carol's lease ended early"));
     }
     Ok(Killed { number, name: before.node, holder, held })
 }
 
 pub(super) async fn restart(
     stage: &mut Stage,
-    story: &mut Story,
+    narrator: &mut Narrator,
     killed: Killed,
-) -> Result<(), Broken> {
-    story.step("The killed node comes back");
+) -> Result<(), StepError> {
+    narrator.step("The killed node comes back");
     let begun = Instant::now();
     let Killed { number, name, holder, held } = killed;
     let start = stage.cluster.start_node(number).await;
-    start.map_err(|error| Broken::new(error.what))?;
-    story.fact(format_args!("{name} starts again on its old files"), since(begun));
+    start.map_err(|error| StepError::new(error.what))?;
+    narrator.fact(format_args!("{name} starts again on its old files"), since(begun));
     let leader = stage.cluster.leader().await?;
     let back = caught_up(stage, number, leader.committed).await?;
-    story.fact(
+    narrator.fact(
         format_args!("it follows {}", back.leader.clone().unwrap_or_default()),
         format_args!("all {} entries applied {} after the start", back.applied, since(begun)),
     );
     let found = holder.validate(LOCK, held.token()).await?;
-    let Some(found) = found else { return Err(Broken::new("carol lost her lock")) };
-    story.fact(format_args!("{} still holds {LOCK}", found.owner), token(found.token.0));
+    let Some(found) = found else { return Err(StepError::new("carol lost her lock")) };
+    narrator.fact(format_args!("{} still holds {LOCK}", found.owner), token(found.token.0));
     held.release().await?;
     holder.close().await?;
     Ok(())
 }
 
 /// Waits until a follower has applied that index.
-async fn caught_up(stage: &Stage, number: usize, index: u64) -> Result<RaftStatus, Broken> {
+async fn caught_up(stage: &Stage, number: usize, index: u64) -> Result<RaftStatus, StepError> {
     loop {
         let said = stage.cluster.statuses().await.into_iter().nth(number);
         if let Some(Ok(status)) = said
@@ -103,6 +105,6 @@ async fn caught_up(stage: &Stage, number: usize, index: u64) -> Result<RaftStatu
         {
             return Ok(status);
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

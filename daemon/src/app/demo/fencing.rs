@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::contend::token;
 use super::narration::since;
-use super::{Broken, Stage, Story};
+use super::{Narrator, Stage, StepError};
 
 const LOCK: &str = "report/daily";
 const TTL: Duration = Duration::from_secs(1);
@@ -26,8 +26,8 @@ struct Woken {
     written: Result<(), StaleToken>,
 }
 
-pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken> {
-    story.step("A paused holder wakes up too late, and is fenced off");
+pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
+    narrator.step("A paused holder wakes up too late, and is fenced off");
     // The resource protected by the lock: it remembers the largest token.
     let resource = Arc::new(FencingGuard::new());
     let (has, took) = oneshot::channel();
@@ -36,39 +36,39 @@ pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken>
         let (client, resource) = (stage.client.clone(), Arc::clone(&resource));
         tokio::task::spawn_blocking(move || paused_program(&client, &resource, has, &sleeping))
     };
-    let old = took.await.map_err(|_| Broken::new("dave's program ended early"))??;
+    let old = took.await.map_err(|_| StepError::new("dave's program ended early"))??;
     let paused = Instant::now();
-    story.fact(format_args!("dave acquires {LOCK} with a lease of 1 s"), token(old.0));
-    story.say("dave checks that he holds the lock; then his whole program is paused");
+    narrator.fact(format_args!("dave acquires {LOCK} with a lease of 1 s"), token(old.0));
+    narrator.say("dave checks that he holds the lock; then his whole program is paused");
 
     let erin = stage.session("erin", Duration::from_secs(15)).await?;
     let refused = erin.try_acquire(LOCK, &Acquire::exclusive()).await?;
     if refused.is_some() {
-        return Err(Broken::new("erin got the lock while dave's lease ran"));
+        return Err(StepError::new("erin got the lock while dave's lease ran"));
     }
     let held = erin.acquire(LOCK, &Acquire::exclusive()).await?;
-    story.fact(
+    narrator.fact(
         format_args!(
             "dave's lease and the lock delay expire; erin gets the lock after {}",
             since(paused)
         ),
         token(held.token().0),
     );
-    resource.check(held.token()).map_err(|stale| Broken::new(stale.to_string()))?;
-    story.fact("erin writes to the resource", "accepted");
+    resource.check(held.token()).map_err(|stale| StepError::new(stale.to_string()))?;
+    narrator.fact("erin writes to the resource", "accepted");
     drop(wake);
-    let woken = program.await.map_err(|e| Broken::new(e.to_string()))??;
-    story.fact("dave wakes up and tries to write to the resource", said(&woken.written));
+    let woken = program.await.map_err(|e| StepError::new(e.to_string()))??;
+    narrator.fact("dave wakes up and tries to write to the resource", said(&woken.written));
     let fenced = woken.written.is_err_and(|s| s.token == old && s.largest == held.token());
     if !woken.was_valid || !fenced {
-        return Err(Broken::new(
+        return Err(StepError::new(
             "the resource accepted a write from a holder that had lost the lock",
         ));
     }
-    story
+    narrator
         .fact("dave checks his lock again", if woken.is_valid { "good" } else { "he has lost it" });
     if woken.is_valid || erin.validate(LOCK, old).await?.is_some() {
-        return Err(Broken::new("dave's token is still valid"));
+        return Err(StepError::new("dave's token is still valid"));
     }
     held.release().await?;
     erin.close().await?;
@@ -89,11 +89,11 @@ fn paused_program(
     resource: &FencingGuard,
     has: oneshot::Sender<Result<Token, LockError>>,
     sleeping: &mpsc::Receiver<()>,
-) -> Result<Woken, Broken> {
+) -> Result<Woken, StepError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Broken::new(error.to_string()))?;
+        .map_err(|error| StepError::new(error.to_string()))?;
     let got = runtime.block_on(async {
         // It needs its own client, because the connections belong to this runtime.
         let client = Client::new(client.config().clone(), Arc::clone(client.net()));
@@ -104,7 +104,7 @@ fn paused_program(
     let (session, guard) = match got {
         Ok(got) => got,
         Err(error) => {
-            let broken = Broken::new(error.to_string());
+            let broken = StepError::new(error.to_string());
             drop(has.send(Err(error)));
             return Err(broken);
         }

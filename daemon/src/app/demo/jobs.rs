@@ -6,11 +6,11 @@ use dsync::api::{QueueReply, QueueRequest};
 use dsync::queue::{Consumer, ConsumerOptions, Job, Producer, Status};
 use dsync::{CallOptions, Client};
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Outcome, Query, Seen, Settled, Stats};
+use dsync_core::queue::{Command, Outcome, Query, QueryResult, Settled, Stats};
 use tokio::time::Instant;
 
 use super::narration::since;
-use super::{Broken, Stage, Story};
+use super::{Narrator, Stage, StepError};
 
 const QUEUE: &str = "invoices";
 /// Lease of the consumer that dies.
@@ -18,72 +18,76 @@ const SHORT: Duration = Duration::from_millis(500);
 /// Longest wait for a job.
 const WAIT: Duration = Duration::from_secs(10);
 
-pub(super) async fn show(stage: &mut Stage, story: &mut Story) -> Result<(), Broken> {
-    story.step("A job survives its consumer, and the leader of its queue");
+pub(super) async fn show(stage: &mut Stage, narrator: &mut Narrator) -> Result<(), StepError> {
+    narrator.step("A job survives its consumer, and the leader of its queue");
     let producer = Producer::new(&stage.client, QUEUE)?;
     let invoice = Job::new("invoice 1").id("invoice-1")?;
     let begun = Instant::now();
     producer.push(&invoice).await?;
-    story.fact(
+    narrator.fact(
         "push invoice-1 through a lock node, which forwards it",
         format_args!("on a majority of the disks after {}", since(begun)),
     );
     let again = producer.push(&invoice).await?;
     let Status::Duplicate(state) = again.status else {
-        return Err(Broken::new("a repeated push added a second job"));
+        return Err(StepError::new("a repeated push added a second job"));
     };
-    story.fact(
+    narrator.fact(
         "the producer repeats the push, as if the answer was lost",
         format_args!("a duplicate, {}", state.as_str()),
     );
 
     let alice = consumer(&stage.client, "alice", SHORT)?;
-    let lost = alice.next(WAIT).await?.ok_or_else(|| Broken::new("alice found no job"))?;
+    let lost = alice.next(WAIT).await?.ok_or_else(|| StepError::new("alice found no job"))?;
     let old = lost.receipt().clone();
-    story.fact("alice pops it with a lease of 500 ms, and dies", format_args!("receipt {old}"));
+    narrator.fact("alice pops it with a lease of 500 ms, and dies", format_args!("receipt {old}"));
     drop(lost);
 
     let leader = stage.queues.leader().await?;
     stage.queues.kill(stage.queues.number(&leader.node)?).await?;
-    story.say(format_args!("kill {}, the leader of the queue nodes", leader.node));
+    narrator.say(format_args!("kill {}, the leader of the queue nodes", leader.node));
 
     let bob = consumer(&stage.client, "bob", WAIT)?;
     let begun = Instant::now();
-    let job = bob.next(WAIT).await?.ok_or_else(|| Broken::new("the job is lost"))?;
-    story.fact(
+    let job = bob.next(WAIT).await?.ok_or_else(|| StepError::new("the job is lost"))?;
+    narrator.fact(
         format_args!("bob gets the job {} later, attempt {}", since(begun), job.attempt()),
         format_args!("receipt {}", job.receipt()),
     );
     if job.payload() != b"invoice 1" || job.attempt() != 2 {
-        return Err(Broken::new(format!("bob got something else: {job:?}")));
+        return Err(StepError::new(format!("bob got something else: {job:?}")));
     }
     let queue = Name::parse("queue", QUEUE)?;
     let late = Command::Ack { receipts: vec![old] };
     let answer = run(&stage.client, &queue, late).await?;
     if answer != Outcome::Settled(vec![Settled::Stale]) {
-        return Err(Broken::new(format!("a stale receipt was accepted: {answer:?}")));
+        return Err(StepError::new(format!("a stale receipt was accepted: {answer:?}")));
     }
-    story.fact("alice wakes up and acknowledges the job", "refused: her receipt is stale");
+    narrator.fact("alice wakes up and acknowledges the job", "refused: her receipt is stale");
     job.ack().await?;
     let left = stats(&stage.client, &queue).await?;
-    story.fact("bob acknowledges it", counts(&left));
+    narrator.fact("bob acknowledges it", counts(&left));
     if left.ready + left.leased + left.delayed + left.dead > 0 {
-        return Err(Broken::new("the queue is not empty"));
+        return Err(StepError::new("the queue is not empty"));
     }
     let number = stage.queues.number(&leader.node)?;
-    stage.queues.start_node(number).await.map_err(|error| Broken::new(error.what))
+    stage.queues.start_node(number).await.map_err(|error| StepError::new(error.what))
 }
 
-pub(super) fn consumer(client: &Client, name: &str, lease: Duration) -> Result<Consumer, Broken> {
+pub(super) fn consumer(
+    client: &Client,
+    name: &str,
+    lease: Duration,
+) -> Result<Consumer, StepError> {
     let (queue, options) = (QUEUE, ConsumerOptions::new(name).lease(lease));
     Ok(Consumer::new(client, queue, options)?)
 }
 
-pub(super) fn producer(client: &Client) -> Result<Producer, Broken> {
+pub(super) fn producer(client: &Client) -> Result<Producer, StepError> {
     Ok(Producer::new(client, QUEUE)?)
 }
 
-pub(super) fn queue() -> Result<Name, Broken> {
+pub(super) fn queue() -> Result<Name, StepError> {
     Ok(Name::parse("queue", QUEUE)?)
 }
 
@@ -97,27 +101,27 @@ pub(super) async fn run(
     client: &Client,
     queue: &Name,
     command: Command,
-) -> Result<Outcome, Broken> {
+) -> Result<Outcome, StepError> {
     let request = QueueRequest::Do { queue: queue.clone(), command, wait_ms: 0, durability: None };
     let reply = client.queue(request, CallOptions::default()).await?.result?;
     if let QueueReply::Outcome { outcome, .. } = reply {
         return Ok(outcome);
     }
-    Err(Broken::new(format!("unexpected reply: {reply:?}")))
+    Err(StepError::new(format!("unexpected reply: {reply:?}")))
 }
 
-pub(super) async fn look(client: &Client, query: Query) -> Result<Seen, Broken> {
+pub(super) async fn look(client: &Client, query: Query) -> Result<QueryResult, StepError> {
     let reply = client.queue(QueueRequest::Read(query), CallOptions::default()).await?.result?;
     if let QueueReply::Seen { seen, .. } = reply {
         return Ok(seen);
     }
-    Err(Broken::new(format!("unexpected reply: {reply:?}")))
+    Err(StepError::new(format!("unexpected reply: {reply:?}")))
 }
 
-pub(super) async fn stats(client: &Client, queue: &Name) -> Result<Stats, Broken> {
+pub(super) async fn stats(client: &Client, queue: &Name) -> Result<Stats, StepError> {
     let seen = look(client, Query::Stats { queue: queue.clone() }).await?;
-    if let Seen::Stats(Some(stats)) = seen {
+    if let QueryResult::Stats(Some(stats)) = seen {
         return Ok(stats);
     }
-    Err(Broken::new(format!("no counts: {seen:?}")))
+    Err(StepError::new(format!("no counts: {seen:?}")))
 }

@@ -28,7 +28,7 @@ use dsync::{Client, ClientConfig, Fault};
 use tokio::time::Instant;
 
 use self::cluster::Cluster;
-use self::narration::Story;
+use self::narration::Narrator;
 use crate::app::dev::DataDir;
 use crate::app::run::Signals;
 use crate::app::{exit, report};
@@ -40,33 +40,33 @@ const STEP_LIMIT: Duration = Duration::from_secs(30);
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Broken(String);
+struct StepError(String);
 
-impl Broken {
+impl StepError {
     fn new(why: impl Into<String>) -> Self {
         Self(why.into())
     }
 }
 
-impl From<LockError> for Broken {
+impl From<LockError> for StepError {
     fn from(error: LockError) -> Self {
         Self(error.to_string())
     }
 }
 
-impl From<QueueError> for Broken {
+impl From<QueueError> for StepError {
     fn from(error: QueueError) -> Self {
         Self(error.to_string())
     }
 }
 
-impl From<CacheError> for Broken {
+impl From<CacheError> for StepError {
     fn from(error: CacheError) -> Self {
         Self(error.to_string())
     }
 }
 
-impl From<Fault> for Broken {
+impl From<Fault> for StepError {
     fn from(fault: Fault) -> Self {
         Self(fault.to_string())
     }
@@ -83,7 +83,7 @@ struct Stage {
 
 impl Stage {
     /// Opens a session for one of the actors, on the shared client.
-    async fn session(&self, owner: &str, ttl: Duration) -> Result<Session, Broken> {
+    async fn session(&self, owner: &str, ttl: Duration) -> Result<Session, StepError> {
         Ok(Session::open(&self.client, SessionOptions::new(owner).ttl(ttl)).await?)
     }
 }
@@ -98,9 +98,9 @@ pub async fn run(recent: Recent) -> ExitCode {
         }
     };
     let data = DataDir::new(None);
-    let mut story = Story::new();
+    let mut narrator = Narrator::new();
     let told = tokio::select! {
-        told = Box::pin(tour(&mut story, &data, &recent)) => told,
+        told = Box::pin(tour(&mut narrator, &data, &recent)) => told,
         signal = signals.next() => {
             report::failure(format_args!("stopped by {signal}"));
             return ExitCode::from(130);
@@ -108,11 +108,11 @@ pub async fn run(recent: Recent) -> ExitCode {
     };
     match told {
         Ok(()) => {
-            story.end();
+            narrator.end();
             ExitCode::SUCCESS
         }
         Err(broken) => {
-            report::failure(format_args!("{} did not hold: {broken}", story.place()));
+            report::failure(format_args!("{} did not hold: {broken}", narrator.place()));
             for line in recent.list().iter().rev().take(5).rev() {
                 report::failure(format_args!("logged before: {line}"));
             }
@@ -121,42 +121,46 @@ pub async fn run(recent: Recent) -> ExitCode {
     }
 }
 
-async fn tour(story: &mut Story, data: &DataDir, recent: &Recent) -> Result<(), Broken> {
-    let mut stage = within(Box::pin(open(story, data, recent))).await?;
-    within(Box::pin(contend::show(&stage, story))).await?;
-    within(Box::pin(readers::show(&stage, story))).await?;
-    within(Box::pin(deadlock::show(&stage, story))).await?;
-    let killed = within(Box::pin(crash::kill(&mut stage, story))).await?;
-    within(Box::pin(fencing::show(&stage, story))).await?;
-    within(Box::pin(crash::restart(&mut stage, story, killed))).await?;
-    within(Box::pin(jobs::show(&mut stage, story))).await?;
-    within(Box::pin(retries::show(&stage, story))).await?;
-    within(Box::pin(coherence::show(&stage, story))).await?;
-    within(Box::pin(coherence::lose_home(&mut stage, story))).await?;
-    within(Box::pin(peers::show(&stage, story))).await?;
+async fn tour(narrator: &mut Narrator, data: &DataDir, recent: &Recent) -> Result<(), StepError> {
+    let mut stage = within(Box::pin(open(narrator, data, recent))).await?;
+    within(Box::pin(contend::show(&stage, narrator))).await?;
+    within(Box::pin(readers::show(&stage, narrator))).await?;
+    within(Box::pin(deadlock::show(&stage, narrator))).await?;
+    let killed = within(Box::pin(crash::kill(&mut stage, narrator))).await?;
+    within(Box::pin(fencing::show(&stage, narrator))).await?;
+    within(Box::pin(crash::restart(&mut stage, narrator, killed))).await?;
+    within(Box::pin(jobs::show(&mut stage, narrator))).await?;
+    within(Box::pin(retries::show(&stage, narrator))).await?;
+    within(Box::pin(coherence::show(&stage, narrator))).await?;
+    within(Box::pin(coherence::lose_home(&mut stage, narrator))).await?;
+    within(Box::pin(peers::show(&stage, narrator))).await?;
     within(Box::pin(stage.caches.stop())).await?;
     within(Box::pin(stage.queues.stop())).await?;
     within(Box::pin(stage.cluster.stop())).await
 }
 
 /// Runs a step with a timeout.
-async fn within<T>(step: impl Future<Output = Result<T, Broken>>) -> Result<T, Broken> {
+async fn within<T>(step: impl Future<Output = Result<T, StepError>>) -> Result<T, StepError> {
     tokio::time::timeout(STEP_LIMIT, step).await.unwrap_or_else(|_| {
-        Err(Broken::new(format!("it did not finish within {} s", STEP_LIMIT.as_secs())))
+        Err(StepError::new(format!("it did not finish within {} s", STEP_LIMIT.as_secs())))
     })
 }
 
-async fn open(story: &mut Story, data: &DataDir, recent: &Recent) -> Result<Stage, Broken> {
-    story.step("A cluster of three lock nodes, three queue nodes and three cache nodes");
+async fn open(
+    narrator: &mut Narrator,
+    data: &DataDir,
+    recent: &Recent,
+) -> Result<Stage, StepError> {
+    narrator.step("A cluster of three lock nodes, three queue nodes and three cache nodes");
     let begun = Instant::now();
     let [cluster, queues, caches] = cluster::start(data.path(), recent).await?;
     let all = [&cluster, &queues, &caches];
     for (name, address) in all.into_iter().flat_map(Cluster::nodes) {
-        story.fact(format_args!("{name} is listening"), address);
+        narrator.fact(format_args!("{name} is listening"), address);
     }
-    story.fact("their files, removed at the end", data.path().display());
+    narrator.fact("their files, removed at the end", data.path().display());
     for leader in [cluster.leader().await?, queues.leader().await?, caches.leader().await?] {
-        story.fact(
+        narrator.fact(
             format_args!("{} is elected in term {}", leader.node, leader.term),
             narration::since(begun),
         );

@@ -8,14 +8,14 @@ use crate::app::report;
 
 /// The progress of the tour.
 #[derive(Debug)]
-pub(super) struct Story {
+pub(super) struct Narrator {
     begun: Instant,
     steps: usize,
     title: String,
     last: String,
 }
 
-impl Story {
+impl Narrator {
     pub(super) fn new() -> Self {
         Self { begun: Instant::now(), steps: 0, title: String::new(), last: String::new() }
     }

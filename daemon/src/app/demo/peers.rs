@@ -8,21 +8,21 @@ use dsync_core::lock::LockView;
 use dsync_core::name::Name;
 use tokio::time::sleep;
 
-use super::{Broken, Stage, Story};
+use super::{Narrator, Stage, StepError};
 
 /// Polling interval.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Prints the status of every node, and checks that all have computed the same state.
-pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken> {
-    story.step("The state of the cluster");
+pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
+    narrator.step("The state of the cluster");
     let all = same_index(stage).await?;
-    story.say(format_args!(
+    narrator.say(format_args!(
         "{:<12} {:<16} {:<9} {:>4} {:>6} {:>9} {:>7}  STATE HASH",
         "NODE", "ADDRESS", "STATE", "TERM", "LOG", "COMMITTED", "APPLIED"
     ));
     for one in &all {
-        story.say(format_args!(
+        narrator.say(format_args!(
             "{:<12} {:<16} {:<9} {:>4} {:>6} {:>9} {:>7}  {:016x}",
             one.node,
             one.address,
@@ -37,14 +37,14 @@ pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken>
     let leaders = all.iter().filter(|one| one.state == "leader").count();
     let hashes: Vec<u64> = all.iter().map(|one| one.state_hash).collect();
     if leaders != 1 || hashes.windows(2).any(|pair| pair.first() != pair.last()) {
-        return Err(Broken::new("the nodes do not agree"));
+        return Err(StepError::new("the nodes do not agree"));
     }
-    story.say("One leader, and the same state on every node.");
+    narrator.say("One leader, and the same state on every node.");
     Ok(())
 }
 
 /// The statuses, once all nodes have applied the same entries.
-async fn same_index(stage: &Stage) -> Result<Vec<RaftStatus>, Broken> {
+async fn same_index(stage: &Stage) -> Result<Vec<RaftStatus>, StepError> {
     loop {
         let all: Result<Vec<_>, _> = stage.cluster.statuses().await.into_iter().collect();
         if let Ok(all) = all {
@@ -53,7 +53,7 @@ async fn same_index(stage: &Stage) -> Result<Vec<RaftStatus>, Broken> {
                 return Ok(all);
             }
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -62,7 +62,7 @@ pub(super) async fn lock_with_waiters(
     stage: &Stage,
     lock: &str,
     waiters: usize,
-) -> Result<LockView, Broken> {
+) -> Result<LockView, StepError> {
     let name = Name::parse("lock", lock)?;
     loop {
         let request = LockRequest::Get { lock: name.clone() };
@@ -72,6 +72,6 @@ pub(super) async fn lock_with_waiters(
         {
             return Ok(view);
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use dsync::queue::Job;
-use dsync_core::queue::{Query, Seen, State};
+use dsync_core::queue::{Query, QueryResult, State};
 use tokio::time::Instant;
 
 use super::jobs::{consumer, counts, look, producer, queue, stats};
 use super::narration::since;
-use super::{Broken, Stage, Story};
+use super::{Narrator, Stage, StepError};
 
 /// Longest wait for a job.
 const WAIT: Duration = Duration::from_secs(10);
 const DELAY: Duration = Duration::from_millis(300);
 const ATTEMPTS: u32 = 2;
 
-pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken> {
-    story.step("Urgent jobs first, delayed jobs on time, failing jobs to the dead letters");
+pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
+    narrator.step("Urgent jobs first, delayed jobs on time, failing jobs to the dead letters");
     let producer = producer(&stage.client)?;
     let pushed = Instant::now();
     producer.push(Job::new("later").id("later")?.delay(DELAY)).await?;
@@ -24,13 +24,13 @@ pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken>
     producer.push(Job::new("urgent").id("urgent")?.priority(9)).await?;
     let poisoned = Job::new("poison").id("poisoned")?.priority(1).max_attempts(ATTEMPTS);
     producer.push(poisoned.backoff(Duration::ZERO, Duration::ZERO)).await?;
-    story.say("pushed: later (in 300 ms), normal, urgent (priority 9), poisoned (priority 1)");
+    narrator.say("pushed: later (in 300 ms), normal, urgent (priority 9), poisoned (priority 1)");
 
     let worker = consumer(&stage.client, "worker", WAIT)?;
     let mut order = Vec::new();
     let mut early = None;
     while order.len() < 3 + 2 {
-        let job = worker.next(WAIT).await?.ok_or_else(|| Broken::new("a job is missing"))?;
+        let job = worker.next(WAIT).await?.ok_or_else(|| StepError::new("a job is missing"))?;
         let id = job.id().to_string();
         order.push(id.clone());
         match id.as_str() {
@@ -39,41 +39,42 @@ pub(super) async fn show(stage: &Stage, story: &mut Story) -> Result<(), Broken>
             }
             "later" => {
                 early = (pushed.elapsed() < DELAY).then_some("the delayed job arrived too early");
-                story.fact("the delayed job arrives when it is due", since(pushed));
+                narrator.fact("the delayed job arrives when it is due", since(pushed));
                 job.ack().await?;
             }
             _ => job.ack().await?,
         }
     }
-    story.fact("the worker gets them in this order", order.join(", "));
+    narrator.fact("the worker gets them in this order", order.join(", "));
     if let Some(why) = early {
-        return Err(Broken::new(why));
+        return Err(StepError::new(why));
     }
     if order != ["urgent", "poisoned", "poisoned", "normal", "later"] {
-        return Err(Broken::new(format!("the order is wrong: {order:?}")));
+        return Err(StepError::new(format!("the order is wrong: {order:?}")));
     }
     let queue = queue()?;
     let peek = Query::Peek { queue: queue.clone(), state: State::Dead, skip: 0, limit: 10 };
-    let Seen::Jobs { items, .. } = look(&stage.client, peek).await? else {
-        return Err(Broken::new("the dead letters cannot be listed"));
+    let QueryResult::Jobs { items, .. } = look(&stage.client, peek).await? else {
+        return Err(StepError::new("the dead letters cannot be listed"));
     };
     let [dead] = items.as_slice() else {
-        return Err(Broken::new(format!("expected one dead letter: {items:?}")));
+        return Err(StepError::new(format!("expected one dead letter: {items:?}")));
     };
-    story.fact(
+    narrator.fact(
         format_args!("dead letter {}: {}", dead.id, dead.cause.as_deref().unwrap_or_default()),
         format_args!("\"{}\"", dead.errors.last().map(String::as_str).unwrap_or_default()),
     );
-    let Seen::Audit(found) = look(&stage.client, Query::Audit { queue: queue.clone() }).await?
+    let QueryResult::Audit(found) =
+        look(&stage.client, Query::Audit { queue: queue.clone() }).await?
     else {
-        return Err(Broken::new("the queue cannot be audited"));
+        return Err(StepError::new("the queue cannot be audited"));
     };
     let stats = stats(&stage.client, &queue).await?;
     let done =
         format!("{} pushed, {} done; {}", stats.totals.pushed, stats.totals.acked, counts(&stats));
-    story.fact("the audit: every job that was pushed is accounted for", done);
+    narrator.fact("the audit: every job that was pushed is accounted for", done);
     if !found.is_empty() {
-        return Err(Broken::new(found.join("; ")));
+        return Err(StepError::new(found.join("; ")));
     }
     Ok(())
 }

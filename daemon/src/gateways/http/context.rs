@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, LockReply, LockRequest,
-    QueueReply, QueueRequest, ServiceRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync_core::name::Name;
-use dsync_core::unknown_outcome::Doubt;
+use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect, Fault};
 use futures::future::BoxFuture;
 use http::{HeaderMap, StatusCode};
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::parameters::Parameters;
 use super::problem::{Problem, Result};
 use super::scope::{self, About};
-use crate::server::{Entrance, NodeAccess};
+use crate::server::{Authenticator, NodeAccess};
 
 /// Maximum time for an answer, beside the time that a request wants to wait.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ pub(super) trait ForNode: ServiceRequest {
         self,
         node: &dyn NodeAccess,
         until: Instant,
-        head: Head,
+        head: RequestHeader,
     ) -> BoxFuture<'_, Answer<Self::Reply>>;
 }
 
@@ -75,7 +75,7 @@ macro_rules! for_node {
                 self,
                 node: &dyn NodeAccess,
                 until: Instant,
-                head: Head,
+                head: RequestHeader,
             ) -> BoxFuture<'_, Answer<$reply>> {
                 node.$method(until, head, self)
             }
@@ -102,7 +102,7 @@ pub(super) struct Said<T> {
 #[derive(Clone)]
 pub(super) struct Node {
     pub(super) access: Arc<dyn NodeAccess>,
-    pub(super) entrance: Arc<dyn Entrance>,
+    pub(super) authenticator: Arc<dyn Authenticator>,
     pub(super) token: Option<Arc<str>>,
     /// Cancelled when the node stops.
     pub(super) stop: CancellationToken,
@@ -110,15 +110,15 @@ pub(super) struct Node {
 
 impl Node {
     /// Whether the caller would still be let in: its token may have been revoked.
-    pub(super) fn is_welcome(&self) -> bool {
-        self.entrance.admit(self.token.as_deref()).is_ok()
+    pub(super) fn is_authorized(&self) -> bool {
+        self.authenticator.admit(self.token.as_deref()).is_ok()
     }
 
     /// Checks that the caller's token is for these names.
     pub(super) fn permit(&self, about: &About<'_>) -> Result<()> {
         match &self.access.caller().admission.prefixes {
             Some(prefixes) if !about.is_within(prefixes) => {
-                self.entrance.denied();
+                self.authenticator.denied();
                 let names = prefixes.join(", ");
                 let text = format!("this token is only for names that begin with {names}");
                 Err(Problem::new(Code::Denied, text))
@@ -131,7 +131,7 @@ impl Node {
     pub(super) async fn ask<R: ForNode>(
         &self,
         request: R,
-        head: &Head,
+        head: &RequestHeader,
         until: Instant,
     ) -> Result<Said<R::Reply>> {
         self.permit(&request.about())?;
@@ -142,10 +142,10 @@ impl Node {
     pub(super) async fn send<R: ForNode>(
         &self,
         request: R,
-        head: &Head,
+        head: &RequestHeader,
         mut until: Instant,
     ) -> Result<Said<R::Reply>> {
-        let (begun, mut doubt) = (Instant::now(), Doubt::new(request.rules().known_for()));
+        let (begun, mut doubt) = (Instant::now(), UnknownOutcome::new(request.rules().known_for()));
         loop {
             let sent = begun.elapsed();
             let answer = request.clone().ask(&*self.access, until, head.clone()).await;
@@ -203,7 +203,7 @@ impl Asked {
 
     /// Asks the node.
     pub(super) async fn ask<R: ForNode>(&self, request: R) -> Result<Said<R::Reply>> {
-        let head = Head { request_id: self.id, hops: 0, target: None };
+        let head = RequestHeader { request_id: self.id, hops: 0, target: None };
         self.node.ask(request, &head, self.until).await
     }
 }

@@ -20,7 +20,7 @@ pub(super) const ROUTES: &[Route] = &[
 /// For people who open the address in a browser, or with curl.
 fn welcome(door: &Door, headers: &HeaderMap) -> Reply {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-    let scheme = if door.entrance.is_open() { "http" } else { "https" };
+    let scheme = if door.authenticator.is_open() { "http" } else { "https" };
     let node = format!("{scheme}://{}", host.unwrap_or("HOST:PORT"));
     Reply::text(format!(
         "This is a dsync node: locks, job queues and a cache.\n\n  \
@@ -32,8 +32,8 @@ fn welcome(door: &Door, headers: &HeaderMap) -> Reply {
 
 /// What clients need to verify the nodes of this cluster.
 fn authorities(door: &Door, _: &HeaderMap) -> Result<Reply> {
-    let authorities = door.entrance.authorities().ok_or_else(|| {
-        let why = if door.entrance.is_open() {
+    let authorities = door.authenticator.authorities().ok_or_else(|| {
+        let why = if door.authenticator.is_open() {
             "this node has no secret, so that there is nothing to verify: use http"
         } else {
             "the nodes of this cluster have certificates of another authority: see their TLS_CA"

@@ -48,7 +48,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::problem::Problem;
 use self::slow_client::{Paced, Progress};
-use crate::server::{Entrance, Identity, Limits, MessageBudget};
+use crate::server::{Authenticator, Identity, Limits, MessageBudget};
 
 /// Maximum size of the first line and the headers of a request.
 pub(crate) const HEAD_MAX: usize = 16 * 1024;
@@ -58,7 +58,7 @@ const HEADERS_MAX: usize = 64;
 /// What the requests on one connection need.
 pub(crate) struct Door {
     /// Lets callers in.
-    pub(crate) entrance: Arc<dyn Entrance>,
+    pub(crate) authenticator: Arc<dyn Authenticator>,
     /// The node.
     pub(crate) node: Arc<Identity>,
     /// Limits of connections.

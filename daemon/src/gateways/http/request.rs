@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{Bytes, BytesMut};
 use dsync::codec::LONG;
-use dsync::transport::Arrivals;
+use dsync::transport::InboundBudget;
 use dsync_core::{Code, Effect, Fault};
 use futures::FutureExt as _;
 use http::request::Parts;
@@ -81,8 +81,8 @@ async fn answer(
     };
     let token = token(&head.headers);
     let access = admit(door, token.as_deref())?;
-    let (entrance, stop) = (Arc::clone(&door.entrance), door.stop.clone());
-    let node = Node { access, entrance, token: token.map(Arc::from), stop };
+    let (authenticator, stop) = (Arc::clone(&door.authenticator), door.stop.clone());
+    let node = Node { access, authenticator, token: token.map(Arc::from), stop };
     let key = key(&head.headers)?;
     let arrivals = door.intake.of(node.access.caller().admission.right);
     let (body, _space) = receive(&arrivals, &head.headers, body).await?;
@@ -116,7 +116,7 @@ async fn answer(
 fn check_origin(door: &Door, headers: &HeaderMap) -> Result<()> {
     let header = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let (host, origin) = (header(header::HOST), header(header::ORIGIN));
-    let checked = if door.entrance.is_open() {
+    let checked = if door.authenticator.is_open() {
         let own = std::iter::once(&door.node.address).chain(&door.node.names);
         origin::check(host, origin, own.map(String::as_str))
     } else {
@@ -137,8 +137,8 @@ fn check_origin(door: &Door, headers: &HeaderMap) -> Result<()> {
 
 /// Lets the caller in by its token.
 fn admit(door: &Door, token: Option<&str>) -> Result<Arc<dyn NodeAccess>> {
-    door.entrance.admit(token).map_err(|refusal| {
-        door.entrance.turned_away(&refusal);
+    door.authenticator.admit(token).map_err(|refusal| {
+        door.authenticator.turned_away(&refusal);
         Problem::new(Code::Denied, refusal.text)
             .named(StatusCode::UNAUTHORIZED, "denied")
             .hint("send Authorization: Bearer TOKEN; `dsctl token create` makes tokens")
@@ -184,7 +184,7 @@ fn id_of(key: &str, asked: &Asked, has_owner: bool) -> Result<u128> {
 
 /// Receives the body. A long one waits until there is memory for it, which it keeps until it is answered.
 async fn receive(
-    arrivals: &Arrivals,
+    arrivals: &InboundBudget,
     headers: &HeaderMap,
     mut body: Incoming,
 ) -> Result<(Bytes, Option<OwnedSemaphorePermit>)> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::api::{AdminReply, AdminRequest, Head};
+use dsync::api::{AdminReply, AdminRequest, RequestHeader};
 use dsync::documents::node::{NodeRef, NodeReply};
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ pub(super) async fn ask_one<R: ForNode>(
     request: R,
     until: Instant,
 ) -> Result<Said<R::Reply>> {
-    let head = Head { request_id: asked.id, hops: 0, target };
+    let head = RequestHeader { request_id: asked.id, hops: 0, target };
     asked.node.ask(request, &head, until).await
 }
 

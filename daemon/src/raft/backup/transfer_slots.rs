@@ -10,14 +10,14 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Number of places.
-pub(super) const PLACES: usize = 2;
+pub(super) const SLOTS: usize = 2;
 /// A transfer that was idle for this time makes way for another one: its client was probably
 /// interrupted.
-const MAKES_WAY: Duration = Duration::from_secs(3);
+const PREEMPT_AFTER: Duration = Duration::from_secs(3);
 /// Idle transfers are dropped after this time, even if no other one needs the place.
-const PATIENCE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval of checks for a free place.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 struct Transfer<T> {
@@ -28,46 +28,46 @@ struct Transfer<T> {
 
 /// The places for one direction. Cheap to clone.
 #[derive(Debug)]
-pub(super) struct Places<T>(Arc<Mutex<VecMap<u64, Transfer<T>>>>);
+pub(super) struct TransferSlots<T>(Arc<Mutex<VecMap<u64, Transfer<T>>>>);
 
-impl<T> Clone for Places<T> {
+impl<T> Clone for TransferSlots<T> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<T> Default for Places<T> {
+impl<T> Default for TransferSlots<T> {
     fn default() -> Self {
         Self(Arc::default())
     }
 }
 
-impl<T: Send + 'static> Places<T> {
+impl<T: Send + 'static> TransferSlots<T> {
     /// Takes a place for the transfer with that id. If all are taken, waits until one is free, or its
     /// transfer has been idle for a few seconds.
-    pub(super) async fn take(&self, id: u64) -> Result<Place<T>, Fault> {
-        let until = Instant::now() + MAKES_WAY;
+    pub(super) async fn take(&self, id: u64) -> Result<TransferSlot<T>, Fault> {
+        let until = Instant::now() + PREEMPT_AFTER;
         loop {
             let now = Instant::now();
             if self.try_take(id) {
-                return Ok(Place { all: self.clone(), id });
+                return Ok(TransferSlot { all: self.clone(), id });
             }
             if now > until {
                 return Err(Fault::unavailable(format!(
-                    "{PLACES} backups are already being transferred"
+                    "{SLOTS} backups are already being transferred"
                 )));
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }
 
     fn try_take(&self, id: u64) -> bool {
         let mut all = self.0.lock();
         all.remove(&id);
-        if all.len() >= PLACES {
+        if all.len() >= SLOTS {
             let idle = all
                 .iter()
-                .filter(|(_, one)| one.data.is_some() && one.touched.elapsed() >= MAKES_WAY);
+                .filter(|(_, one)| one.data.is_some() && one.touched.elapsed() >= PREEMPT_AFTER);
             let longest = idle.min_by_key(|(_, one)| one.touched).map(|(id, _)| *id);
             let Some(longest) = longest else { return false };
             all.remove(&longest);
@@ -85,20 +85,20 @@ impl<T: Send + 'static> Places<T> {
     }
 
     /// Ends a transfer. Its place is free again when the returned one is dropped.
-    pub(super) fn end(&self, id: u64) -> Option<(Place<T>, T)> {
+    pub(super) fn end(&self, id: u64) -> Option<(TransferSlot<T>, T)> {
         let data = self.0.lock().get_mut(&id)?.data.take()?;
-        Some((Place { all: self.clone(), id }, data))
+        Some((TransferSlot { all: self.clone(), id }, data))
     }
 }
 
 /// A place whose transfer has not begun yet; if it is dropped, the place is free again.
 #[derive(Debug)]
-pub(super) struct Place<T> {
-    all: Places<T>,
+pub(super) struct TransferSlot<T> {
+    all: TransferSlots<T>,
     id: u64,
 }
 
-impl<T: Send + 'static> Place<T> {
+impl<T: Send + 'static> TransferSlot<T> {
     /// The id of the transfer.
     pub(super) const fn id(&self) -> u64 {
         self.id
@@ -111,8 +111,8 @@ impl<T: Send + 'static> Place<T> {
         let (all, id) = (self.all.clone(), self.id);
         tokio::spawn(async move {
             loop {
-                tokio::time::sleep(PATIENCE).await;
-                let is_idle = |one: &Transfer<T>| one.touched.elapsed() >= PATIENCE;
+                tokio::time::sleep(IDLE_TIMEOUT).await;
+                let is_idle = |one: &Transfer<T>| one.touched.elapsed() >= IDLE_TIMEOUT;
                 let is_over = all.0.lock().get(&id).is_none_or(is_idle);
                 if is_over {
                     drop(all.end(id));
@@ -123,7 +123,7 @@ impl<T: Send + 'static> Place<T> {
     }
 }
 
-impl<T> Drop for Place<T> {
+impl<T> Drop for TransferSlot<T> {
     fn drop(&mut self) {
         let mut all = self.all.0.lock();
         if all.get(&self.id).is_some_and(|one| one.data.is_none()) {
@@ -138,30 +138,30 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn whoever_stopped_asking_makes_way_within_seconds() {
-        let places = Places::default();
+        let slots = TransferSlots::default();
         for id in [1, 2] {
-            places.take(id).await.unwrap().begin(id);
+            slots.take(id).await.unwrap().begin(id);
         }
         // Its client goes on.
-        let (asks, begun) = (places.clone(), Instant::now());
+        let (asks, begun) = (slots.clone(), Instant::now());
         let asking = tokio::spawn(async move {
             while asks.with(1, |_| ()).is_some() {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         });
-        let third = places.take(3).await.unwrap();
-        assert!(begun.elapsed() < PATIENCE / 10, "{:?}", begun.elapsed());
-        assert_eq!(places.end(1).unwrap().1, 1);
-        assert!(places.end(2).is_none());
+        let third = slots.take(3).await.unwrap();
+        assert!(begun.elapsed() < IDLE_TIMEOUT / 10, "{:?}", begun.elapsed());
+        assert_eq!(slots.end(1).unwrap().1, 1);
+        assert!(slots.end(2).is_none());
         asking.await.unwrap();
 
         // One that has not begun keeps its place until it is given up.
-        let fourth = places.take(4).await.unwrap();
-        assert!(places.take(5).await.unwrap_err().message.contains("already being transferred"));
+        let fourth = slots.take(4).await.unwrap();
+        assert!(slots.take(5).await.unwrap_err().message.contains("already being transferred"));
         drop(third);
-        places.take(5).await.unwrap();
+        slots.take(5).await.unwrap();
         fourth.begin(4);
-        tokio::time::sleep(PATIENCE * 2).await;
-        assert!(places.end(4).is_none(), "nobody asks for it");
+        tokio::time::sleep(IDLE_TIMEOUT * 2).await;
+        assert!(slots.end(4).is_none(), "nobody asks for it");
     }
 }

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use super::NotDone;
+use super::ProposeError;
 use crate::raft::log::{LogReader, LogStore, LogWatch};
 use crate::raft::machine::{AppliedState, Encode, Shared, StateMachine};
 use crate::raft::network::PeerNetworkFactory;
@@ -36,7 +36,7 @@ pub type Metrics = openraft::RaftMetrics<TypeConfig>;
 
 /// The progress of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Reached {
+pub struct Progress {
     /// Committed index, as known here.
     pub committed: u64,
     /// Index of the last applied entry.
@@ -80,7 +80,7 @@ pub(super) struct Inner {
     command_max: usize,
     count_from: CountFrom,
     state_hash: Mutex<Hashed>,
-    pub(super) standings: PeerReports,
+    pub(super) peer_reports: PeerReports,
 }
 
 impl Core {
@@ -122,7 +122,7 @@ impl Core {
             command_max: options.command_max,
             count_from: options.count_from,
             state_hash: Mutex::default(),
-            standings: PeerReports::default(),
+            peer_reports: PeerReports::default(),
         };
         let core = Self { inner: Arc::new(inner) };
         let clock = Arc::downgrade(&core.inner);
@@ -163,12 +163,12 @@ impl Core {
     }
 
     /// The progress of this node; cheap, because a simulation asks after every step.
-    pub fn reached(&self) -> Reached {
+    pub fn reached(&self) -> Progress {
         let metrics = self.inner.raft.metrics();
         let committed = metrics.borrow_watched().local_committed.as_ref().map(LogId::index);
         let applied = self.inner.shared.applied.borrow();
         let last = applied.last.as_ref();
-        Reached {
+        Progress {
             committed: committed.unwrap_or(0),
             applied: last.map_or(0, LogId::index),
             term: last.map_or(0, |id| id.committed_leader_id().term),
@@ -224,22 +224,22 @@ impl Core {
     /// and returns how many locks, jobs or keys came back.
     ///
     /// # Errors
-    /// [`NotDone::Refused`] if the backup is damaged, or another restore has started.
+    /// [`ProposeError::Refused`] if the backup is damaged, or another restore has started.
     ///
     /// # Cancel safety
     /// See [`Engine::propose`](super::Engine::propose).
-    pub(in crate::raft) async fn restore(&self, piece: Piece) -> Result<u64, NotDone> {
+    pub(in crate::raft) async fn restore(&self, piece: Piece) -> Result<u64, ProposeError> {
         match self.write(encode(Kind::Restore, &piece)?).await? {
-            Response::Restore(done) => done.map_err(NotDone::Refused),
+            Response::Restore(done) => done.map_err(ProposeError::Refused),
             Response::Command(_) | Response::Format => Err(other_answer()),
         }
     }
 
     /// Writes an entry to the log, and waits until it is applied here.
-    pub(in crate::raft) async fn write(&self, data: Vec<u8>) -> Result<Response, NotDone> {
+    pub(in crate::raft) async fn write(&self, data: Vec<u8>) -> Result<Response, ProposeError> {
         let most = self.inner.command_max;
         if data.len() > most {
-            return Err(NotDone::Refused(format!(
+            return Err(ProposeError::Refused(format!(
                 "the command is {} bytes, at most {most} fit in a log entry",
                 data.len()
             )));
@@ -248,7 +248,7 @@ impl Core {
         let data = self.inner.shared.with_origin(data, self.inner.count_from)?;
         let nonce = self.inner.nonce.fetch_add(1, Ordering::Relaxed);
         let applied = self.inner.shared.pending.insert(nonce, leader);
-        let forget = Forget { shared: &self.inner.shared, nonce };
+        let forget = ProposalGuard { shared: &self.inner.shared, nonce };
         let (responder, written) = ProgressResponder::complete_only();
         let proposal = Proposal { t_ms, nonce, data: data.into() };
         self.inner
@@ -257,7 +257,7 @@ impl Core {
             .with_leader(leader)
             .responder(responder)
             .await
-            .map_err(|fatal| NotDone::Stopped(self.why(&fatal)))?;
+            .map_err(|fatal| ProposeError::Stopped(self.why(&fatal)))?;
         let result = first_of(applied, written).await;
         drop(forget);
         result
@@ -266,31 +266,33 @@ impl Core {
     /// Returns when the machine has applied all proposals that were answered before the call.
     ///
     /// # Errors
-    /// [`NotDone::NotLeader`] here, [`NotDone::NoQuorum`] without an acknowledgement within
+    /// [`ProposeError::NotLeader`] here, [`ProposeError::NoQuorum`] without an acknowledgement within
     /// `timeout`.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(in crate::raft) async fn catch_up(&self, timeout: Duration) -> Result<(), NotDone> {
+    pub(in crate::raft) async fn catch_up(&self, timeout: Duration) -> Result<(), ProposeError> {
         use openraft::errors::LinearizableReadError as E;
         let raft = &self.inner.raft;
         let ready = tokio::time::timeout(timeout, async {
             let reading = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(
                 |error| match error {
                     RaftError::APIError(E::ForwardToLeader(to)) => {
-                        NotDone::NotLeader(to.leader_id.zip(to.leader_node))
+                        ProposeError::NotLeader(to.leader_id.zip(to.leader_node))
                     }
-                    RaftError::APIError(E::QuorumNotEnough(e)) => NotDone::NoQuorum(e.to_string()),
-                    RaftError::Fatal(fatal) => NotDone::Stopped(self.why(&fatal)),
+                    RaftError::APIError(E::QuorumNotEnough(e)) => {
+                        ProposeError::NoQuorum(e.to_string())
+                    }
+                    RaftError::Fatal(fatal) => ProposeError::Stopped(self.why(&fatal)),
                 },
             )?;
-            reading.await_ready(raft).await.map_err(|e| NotDone::Stopped(self.why(&e)))
+            reading.await_ready(raft).await.map_err(|e| ProposeError::Stopped(self.why(&e)))
         });
         // In a box: every request to a node has room for a read, and few are reads.
         ready.boxed().await.map_or_else(
             |_| {
                 let within = timeout.as_millis();
-                Err(NotDone::NoQuorum(format!("no acknowledgement within {within} ms")))
+                Err(ProposeError::NoQuorum(format!("no acknowledgement within {within} ms")))
             },
             |done| done.map(drop),
         )
@@ -337,17 +339,17 @@ impl Core {
     }
 }
 
-pub(super) fn other_answer() -> NotDone {
-    NotDone::Refused("the log has another entry at this index".to_owned())
+pub(super) fn other_answer() -> ProposeError {
+    ProposeError::Refused("the log has another entry at this index".to_owned())
 }
 
 /// Removes a proposal whose caller has gone or has its answer.
-struct Forget<'a> {
+struct ProposalGuard<'a> {
     shared: &'a Shared,
     nonce: u64,
 }
 
-impl Drop for Forget<'_> {
+impl Drop for ProposalGuard<'_> {
     fn drop(&mut self) {
         self.shared.pending.remove(self.nonce);
     }
@@ -360,27 +362,27 @@ type Written =
 async fn first_of(
     applied: oneshot::Receiver<Response>,
     written: impl Future<Output = Result<Written, impl std::error::Error>>,
-) -> Result<Response, NotDone> {
+) -> Result<Response, ProposeError> {
     let mut applied = std::pin::pin!(applied);
     let written = std::pin::pin!(written);
     tokio::select! {
         biased;
         response = &mut applied => {
-            response.map_err(|_| NotDone::Stopped("the proposal was dropped".to_owned()))
+            response.map_err(|_| ProposeError::Stopped("the proposal was dropped".to_owned()))
         }
         outcome = written => match outcome {
             // The entry was applied, and its response was sent before.
-            Ok(Ok(_)) => applied.await.map_err(|_| NotDone::NotLeader(None)),
+            Ok(Ok(_)) => applied.await.map_err(|_| ProposeError::NotLeader(None)),
             Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
-                Err(NotDone::NotLeader(to.leader_id.zip(to.leader_node)))
+                Err(ProposeError::NotLeader(to.leader_id.zip(to.leader_node)))
             }
             Ok(Err(ClientWriteError::ChangeMembershipError(error))) => {
-                Err(NotDone::Refused(error.to_string()))
+                Err(ProposeError::Refused(error.to_string()))
             }
             Ok(Err(
                 ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::PreconditionFailed(_),
             ))
-            | Err(_) => Err(NotDone::NotLeader(None)),
+            | Err(_) => Err(ProposeError::NotLeader(None)),
         },
     }
 }
@@ -404,14 +406,14 @@ impl Inner {
     }
 
     /// Term and time, if this node leads.
-    fn lead(&self) -> Result<(u64, u64), NotDone> {
+    fn lead(&self) -> Result<(u64, u64), ProposeError> {
         self.leader_time().ok_or_else(|| {
             let metrics = self.raft.metrics();
             let seen = metrics.borrow_watched();
             let leader = seen.current_leader.filter(|id| id != self.raft.node_id());
             let node =
                 leader.and_then(|id| seen.membership_config.membership().get_node(&id).cloned());
-            NotDone::NotLeader(leader.zip(node))
+            ProposeError::NotLeader(leader.zip(node))
         })
     }
 

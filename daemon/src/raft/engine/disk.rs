@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::raft::disk_space::Rooms;
+use dsync_core::raft::disk_space::VoterDiskSpace;
 use dsync_core::{Code, Fault};
 use tokio::time::Instant;
 
@@ -15,16 +15,16 @@ use crate::raft::rollback_detection::PeerReports;
 use crate::raft::snapshot::Snapshot;
 
 /// Interval of checks of the free space while there is new work.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Core {
-    pub(in crate::raft) fn standings(&self) -> &PeerReports {
-        &self.inner.standings
+    pub(in crate::raft) fn peer_reports(&self) -> &PeerReports {
+        &self.inner.peer_reports
     }
 
     /// Problems with which the node keeps running.
-    pub(in crate::raft) fn troubles(&self) -> &Problems {
-        &self.inner.shared.snapshots.troubles
+    pub(in crate::raft) fn active_problems(&self) -> &Problems {
+        &self.inner.shared.snapshots.active_problems
     }
 
     /// Size of the latest snapshot in bytes.
@@ -44,17 +44,17 @@ impl Core {
     /// # Errors
     /// `LimitReached`; nothing was done.
     pub fn check_room(&self) -> Result<(), Fault> {
-        let last = *self.inner.standings.rooms.lock();
-        let rooms = match last {
-            Some((at, rooms)) if at.elapsed() < LOOK_AGAIN => rooms,
+        let last = *self.inner.peer_reports.disk_space.lock();
+        let disk_space = match last {
+            Some((at, disk_space)) if at.elapsed() < RECHECK_INTERVAL => disk_space,
             // A fast disk can fill up between two periodic checks.
             Some(_) | None => self.look_for_room(),
         };
         // A new leader may not know its voters yet.
-        if rooms.voters == 0 || !rooms.may_be_full() {
+        if disk_space.voters == 0 || !disk_space.may_be_full() {
             return Ok(());
         }
-        if !rooms.is_full() {
+        if !disk_space.is_full() {
             let text = "the disk of this node is nearly full, and the others may be full too";
             return Err(Fault::unavailable(text));
         }
@@ -93,14 +93,14 @@ impl Core {
 
     /// Checks whether this disk has space for the next snapshot, and whether those of a majority
     /// have.
-    pub(in crate::raft) fn look_for_room(&self) -> Rooms {
-        let (kept, standings) = (&self.inner.shared.snapshots, &self.inner.standings);
-        if !kept.is_resting() {
+    pub(in crate::raft) fn look_for_room(&self) -> VoterDiskSpace {
+        let (kept, peer_reports) = (&self.inner.shared.snapshots, &self.inner.peer_reports);
+        if !kept.is_backing_off() {
             // It arrived in another way, or will be sent again.
-            kept.troubles.clear(ProblemKind::Received);
+            kept.active_problems.clear(ProblemKind::Received);
         }
         let short = kept.store.space().is_some_and(|space| space.is_short(self.next_snapshot()));
-        if standings.set_short(short) && short {
+        if peer_reports.set_short(short) && short {
             tracing::warn!("the disk of DATA_DIR is nearly full: free some space");
         }
         let metrics = self.metrics();
@@ -108,19 +108,19 @@ impl Core {
         let voters = membership.voter_ids();
         let voters =
             voters.filter_map(|id| Some((id, membership.get_node(&id)?.clone()))).collect();
-        let rooms = standings.rooms(self.transport().raft_id(), &voters);
-        *standings.rooms.lock() = Some((Instant::now(), rooms));
-        rooms
+        let disk_space = peer_reports.disk_space(self.transport().raft_id(), &voters);
+        *peer_reports.disk_space.lock() = Some((Instant::now(), disk_space));
+        disk_space
     }
 
     /// True if this node's disk is nearly full.
     pub(in crate::raft) fn is_short(&self) -> bool {
-        self.inner.standings.is_short()
+        self.inner.peer_reports.is_short()
     }
 
     /// True if there was recently no space for a snapshot.
-    pub(in crate::raft) fn rests(&self) -> bool {
-        self.inner.shared.snapshots.is_resting()
+    pub(in crate::raft) fn retry_at(&self) -> bool {
+        self.inner.shared.snapshots.is_backing_off()
     }
 
     /// Writes a snapshot from the leader to disk before anything depends on it, and returns it.
@@ -129,7 +129,7 @@ impl Core {
     /// This version cannot read it, or there is no space: nothing has changed.
     pub(in crate::raft) async fn receive(&self, snapshot: Snapshot) -> io::Result<Snapshot> {
         let machine = StateMachine(Arc::clone(&self.inner.shared));
-        machine.aside(move |it| it.snapshots.receive(&snapshot).map(|()| snapshot)).await
+        machine.run_blocking(move |it| it.snapshots.receive(&snapshot).map(|()| snapshot)).await
     }
 
     /// Drops the received snapshot, because it is installed or no longer needed.
@@ -141,19 +141,19 @@ impl Core {
     ///
     /// # Errors
     /// The work has panicked.
-    pub(in crate::raft) async fn aside<T: Send + 'static>(
+    pub(in crate::raft) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         let machine = StateMachine(Arc::clone(&self.inner.shared));
-        machine.aside(move |_| Ok(work())).await
+        machine.run_blocking(move |_| Ok(work())).await
     }
 
     /// Reads the latest snapshot from disk; replaces a damaged one.
     pub(in crate::raft) async fn verify_snapshot(&self) -> io::Result<()> {
         let machine = StateMachine(Arc::clone(&self.inner.shared));
         self.inner.shared.snapshots.store.forget();
-        machine.aside(|machine| machine.current_snapshot().map(drop)).await
+        machine.run_blocking(|machine| machine.current_snapshot().map(drop)).await
     }
 
     pub(in crate::raft) fn uptime(&self) -> Duration {

@@ -4,7 +4,7 @@ use dsync_core::format::Format;
 use openraft::storage::RaftLogReader as _;
 
 use super::core::other_answer;
-use super::{Core, NotDone};
+use super::{Core, ProposeError};
 use crate::raft::replica::{Kind, Response, encode};
 use crate::raft::types::{Entry, EntryPayload};
 
@@ -40,7 +40,7 @@ impl Core {
     ///
     /// # Cancel safety
     /// See [`Engine::propose`](super::Engine::propose).
-    pub(in crate::raft) async fn set_format(&self, format: Format) -> Result<(), NotDone> {
+    pub(in crate::raft) async fn set_format(&self, format: Format) -> Result<(), ProposeError> {
         match self.write(encode(Kind::Format, &format)?).await? {
             Response::Format => Ok(()),
             Response::Command(_) | Response::Restore(_) => Err(other_answer()),

@@ -159,7 +159,7 @@ impl SimFs {
         let mut dice = match crash {
             Crash::Process => return,
             Crash::Power => None,
-            Crash::Scattered(seed) => Some(Dice(seed)),
+            Crash::Scattered(seed) => Some(SplitMix(seed)),
         };
         for inode in state.inodes.values_mut() {
             inode.current = survivors(inode, dice.as_mut());
@@ -168,7 +168,7 @@ impl SimFs {
             inode.forsaken = false;
         }
         // The names of a folder survive together or not at all, like in a journal transaction.
-        if !dice.as_mut().is_some_and(Dice::keep) {
+        if !dice.as_mut().is_some_and(SplitMix::keep) {
             state.names = state.durable_names.clone();
         }
         state.lose_folders();
@@ -206,7 +206,7 @@ const fn not_found() -> io::ErrorKind {
 
 /// The content of a file after a power failure: the durable content with some randomly selected
 /// blocks of the current one.
-fn survivors(inode: &Inode, dice: Option<&mut Dice>) -> Vec<u8> {
+fn survivors(inode: &Inode, dice: Option<&mut SplitMix>) -> Vec<u8> {
     let Some(dice) = dice else { return inode.durable.clone() };
     let mut left = inode.durable.clone();
     if !inode.forsaken && inode.current.len() != left.len() && dice.keep() {
@@ -221,9 +221,9 @@ fn survivors(inode: &Inode, dice: Option<&mut Dice>) -> Vec<u8> {
 }
 
 /// splitmix64: good enough for this, and portable.
-struct Dice(u64);
+struct SplitMix(u64);
 
-impl Dice {
+impl SplitMix {
     fn keep(&mut self) -> bool {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -469,7 +469,7 @@ mod tests {
 
     #[test]
     fn a_sync_writes_back_whatever_was_changed() {
-        let mut dice = Dice(7);
+        let mut dice = SplitMix(7);
         let mut draw =
             |below: u64| (0..12).fold(0, |sum, _| sum * 2 + u64::from(dice.keep())) % below;
         let fs = SimFs::new();

@@ -2,7 +2,7 @@
 
 use std::num::ParseIntError;
 
-use dsync::peer::Extent;
+use dsync::peer::LogRange;
 use dsync_core::format::Format;
 use dsync_core::node::{ClusterId, RaftId, Role};
 use dsync_core::vec_map::VecMap;
@@ -29,7 +29,7 @@ pub(super) struct Stored {
     /// are unknown.
     pub(super) log: Option<LogEnd>,
     /// The log positions of other nodes, by raft id.
-    pub(super) seen: VecMap<RaftId, Extent>,
+    pub(super) seen: VecMap<RaftId, LogRange>,
 }
 
 /// Formats the whole file.
@@ -89,11 +89,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Stored, String> {
     })
 }
 
-fn seen(text: &str) -> Result<VecMap<RaftId, Extent>, String> {
+fn seen(text: &str) -> Result<VecMap<RaftId, LogRange>, String> {
     let one = |part: &str| {
         let mut numbers = part.split(':').map(|number| u64::from_str_radix(number, 16).ok());
         let mut next = || numbers.next().flatten();
-        Some((next()?, Extent { term: next()?, index: next()? }))
+        Some((next()?, LogRange { term: next()?, index: next()? }))
     };
     let all: Option<_> = text.split(',').map(one).collect();
     all.ok_or_else(|| format!("its seen: {text:?}"))
@@ -114,8 +114,8 @@ mod tests {
             incarnation: 4,
             log: "1:2:3".parse().ok(),
             seen: VecMap::from_iter([
-                (u64::MAX, Extent { term: 1, index: 200 }),
-                (5, Extent { term: 0, index: 0 }),
+                (u64::MAX, LogRange { term: 1, index: 200 }),
+                (5, LogRange { term: 0, index: 0 }),
             ]),
         };
         assert_eq!(decode(encode(&stored).as_bytes()), Ok(stored.clone()));

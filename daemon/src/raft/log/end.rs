@@ -15,7 +15,7 @@ pub struct LogEnd {
 }
 
 /// Stores the end of the log outside of it. Both methods block.
-pub trait EndKeeper: fmt::Debug + Send + Sync + 'static {
+pub trait LogEndFile: fmt::Debug + Send + Sync + 'static {
     /// The last stored position; `None`: there is none, or another program may have written since.
     fn known(&self) -> Option<LogEnd>;
     /// Stores a new position. If this fails, the previous one remains valid.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::{Bound, RangeBounds};
 
 use super::error::LogError;
-use super::record::Head;
+use super::record::SegmentHeader;
 use crate::raft::types::{
     Entry, EntryPayload, LogId, Unusable, Vote, log_id_from_peer, log_id_to_peer, vote_from_peer,
     vote_to_peer,
@@ -142,7 +142,7 @@ impl Memory {
     }
 
     /// Initialises the state from the header of the oldest segment.
-    pub(super) fn begin(&mut self, head: &Head) -> Result<(), Unusable> {
+    pub(super) fn begin(&mut self, head: &SegmentHeader) -> Result<(), Unusable> {
         self.vote = head.vote.as_ref().map(vote_from_peer).transpose()?;
         self.committed = head.committed.map(log_id_from_peer);
         self.purged = head.purged.map(log_id_from_peer);
@@ -152,8 +152,8 @@ impl Memory {
     }
 
     /// Creates the header of a segment from the current state.
-    pub(super) fn head(&self, sequence: u64) -> Head {
-        Head {
+    pub(super) fn head(&self, sequence: u64) -> SegmentHeader {
+        SegmentHeader {
             sequence,
             vote: self.vote.as_ref().map(vote_to_peer),
             committed: self.committed.as_ref().map(log_id_to_peer),

@@ -20,7 +20,7 @@
 //! 5. A segment is removed only when the purge that frees it is on disk.
 //! 6. At a start, the last segment is first copied to a new file: then all bytes that were read are
 //!    certainly on disk, even after a failed fsync.
-//! 7. The end of the log is stored outside of it ([`EndKeeper`]) with each new segment, every half
+//! 7. The end of the log is stored outside of it ([`LogEndFile`]) with each new segment, every half
 //!    minute of writing, a few seconds after the last write, and at a clean stop. If the log ends
 //!    before that position, it has lost data.
 //!
@@ -59,7 +59,7 @@ mod verify;
 mod watch;
 mod writer;
 
-pub use end::{EndKeeper, LogEnd};
+pub use end::{LogEnd, LogEndFile};
 pub use error::{LogError, LogFailure};
 pub use record::RECORD_MAX;
 pub use segment::{holds_log, remove_drafts};

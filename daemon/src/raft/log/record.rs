@@ -54,7 +54,7 @@ impl Kind {
 
 /// The header of a segment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Head {
+pub(super) struct SegmentHeader {
     /// Sequence number of the segment.
     pub(super) sequence: u64,
     /// The vote.
@@ -67,7 +67,7 @@ pub(super) struct Head {
     pub(super) last: Option<peer::LogId>,
 }
 
-impl Head {
+impl SegmentHeader {
     /// Removes everything after a position.
     pub(super) fn truncate_after(&mut self, place: Option<peer::LogId>) {
         let index = |id: Option<peer::LogId>| id.map(|id| id.index);
@@ -91,7 +91,7 @@ impl Head {
 
 /// Why the bytes at an offset are not a valid record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Bad {
+pub(super) enum RecordError {
     /// The record is longer than the file.
     Short,
     /// The checksum does not match.
@@ -102,7 +102,7 @@ pub(super) enum Bad {
     Format(u8),
 }
 
-impl Bad {
+impl RecordError {
     pub(super) fn describe(self) -> String {
         match self {
             Self::Short => "a record extends beyond the end of the file".to_owned(),
@@ -115,7 +115,7 @@ impl Bad {
 
 /// A record found in a segment.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Found<'a> {
+pub(super) struct ParsedRecord<'a> {
     pub(super) kind: Kind,
     pub(super) payload: &'a [u8],
     /// Offset after the record.
@@ -193,20 +193,24 @@ impl Header {
 }
 
 /// Reads the record at an offset of a segment.
-pub(super) fn read(bytes: &[u8], sequence: u64, offset: usize) -> Result<Found<'_>, Bad> {
-    let header = Header::at(bytes, offset).ok_or(Bad::Short)?;
-    let payload = header.payload(bytes, offset).ok_or(Bad::Short)?;
+pub(super) fn read(
+    bytes: &[u8],
+    sequence: u64,
+    offset: usize,
+) -> Result<ParsedRecord<'_>, RecordError> {
+    let header = Header::at(bytes, offset).ok_or(RecordError::Short)?;
+    let payload = header.payload(bytes, offset).ok_or(RecordError::Short)?;
     let crc = checksum(sequence, offset, header.length, header.rest, payload);
     if crc != header.crc && !mutant::active(Mutant::BadChecksumTaken) {
-        return Err(Bad::Checksum);
+        return Err(RecordError::Checksum);
     }
     let [kind, format, ..] = header.rest;
     if format != FORMAT {
-        return Err(Bad::Format(format));
+        return Err(RecordError::Format(format));
     }
-    let kind = Kind::of(kind).ok_or(Bad::Kind(kind))?;
+    let kind = Kind::of(kind).ok_or(RecordError::Kind(kind))?;
     let end = offset + HEADER + payload.len();
-    Ok(Found { kind, payload, end })
+    Ok(ParsedRecord { kind, payload, end })
 }
 
 /// Searches after an invalid position for a valid record that was written when the position was
@@ -263,10 +267,10 @@ mod tests {
     #[test]
     fn a_record_counts_only_in_its_own_place() {
         let bytes = sample();
-        assert_eq!(read(&bytes, 8, 0).unwrap_err(), Bad::Checksum);
+        assert_eq!(read(&bytes, 8, 0).unwrap_err(), RecordError::Checksum);
         let moved = [&[0; 3], &bytes[..]].concat();
-        assert_eq!(read(&moved, 7, 3).unwrap_err(), Bad::Checksum);
-        assert_eq!(read(&bytes[..16], 7, 0).unwrap_err(), Bad::Short);
+        assert_eq!(read(&moved, 7, 3).unwrap_err(), RecordError::Checksum);
+        assert_eq!(read(&bytes[..16], 7, 0).unwrap_err(), RecordError::Short);
     }
 
     #[test]

@@ -8,14 +8,14 @@ use dsync::peer;
 use super::end::LogEnd;
 use super::error::LogError;
 use super::memory::Memory;
-use super::record::{self, Bad, FORMAT, Found, Head, Kind};
+use super::record::{self, FORMAT, Kind, ParsedRecord, RecordError, SegmentHeader};
 use super::segment::{self, MAGIC, Segment};
 use crate::raft::fs::{Fs, read_all};
 use crate::raft::types::{Unusable, entry_from_peer, log_id_from_peer, vote_from_peer};
 
 /// A complete segment, with the information when it can be removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Complete {
+pub(super) struct SealedSegment {
     pub(super) sequence: u64,
     /// The highest index of its entries.
     pub(super) highest: Option<u64>,
@@ -26,7 +26,7 @@ pub(super) struct Complete {
 #[derive(Debug)]
 pub(super) struct Recovered {
     pub(super) memory: Memory,
-    pub(super) complete: VecDeque<Complete>,
+    pub(super) complete: VecDeque<SealedSegment>,
     pub(super) active: Segment,
     /// The highest index in the active segment.
     pub(super) highest: Option<u64>,
@@ -43,7 +43,8 @@ pub(super) fn recover(
     let Some(Replayed { memory, complete, newest, end, body, highest }) =
         replay(fs, dir, &found, known)?
     else {
-        let active = Segment::create(fs, dir, &Head { sequence: 1, ..Head::default() })?;
+        let active =
+            Segment::create(fs, dir, &SegmentHeader { sequence: 1, ..SegmentHeader::default() })?;
         let (memory, complete) = (Memory::default(), VecDeque::new());
         return Ok(Recovered { memory, complete, active, highest: None });
     };
@@ -57,7 +58,7 @@ pub(super) fn recover(
 /// The content of the segments in a folder.
 pub(super) struct Replayed {
     pub(super) memory: Memory,
-    complete: VecDeque<Complete>,
+    complete: VecDeque<SealedSegment>,
     newest: SegmentBytes,
     /// Offsets in the newest segment: the end of its records, and the start of those after its
     /// header.
@@ -85,7 +86,7 @@ pub(super) fn replay(
         if bad.is_some() || file.used() > end {
             return Err(file.refusal(end, bad));
         }
-        complete.push_back(Complete { sequence, highest, bytes: file.bytes.len() });
+        complete.push_back(SealedSegment { sequence, highest, bytes: file.bytes.len() });
     }
     let newest = SegmentBytes::read(fs, dir, last)?;
     newest.check_length(known)?;
@@ -130,14 +131,14 @@ fn remove_leftovers(fs: &dyn Fs, dir: &Path, found: &[u64], oldest: u64) -> Resu
 }
 
 /// Distinguishes an interrupted write from damage at the end of the last segment.
-fn check_tail(file: &SegmentBytes, end: usize, bad: Option<Bad>) -> Result<(), LogError> {
+fn check_tail(file: &SegmentBytes, end: usize, bad: Option<RecordError>) -> Result<(), LogError> {
     let used = file.used();
     if used <= end {
         return Ok(());
     }
     // A matching checksum means that the record was written like this, so it is not an interrupted
     // write.
-    let ours = matches!(bad, Some(Bad::Kind(_) | Bad::Format(_)));
+    let ours = matches!(bad, Some(RecordError::Kind(_) | RecordError::Format(_)));
     if ours || record::proof_of_damage(&file.bytes, file.sequence, end).is_some() {
         return Err(file.refusal(end, bad));
     }
@@ -186,7 +187,7 @@ impl SegmentBytes {
         &self,
         known: Option<LogEnd>,
         end: usize,
-        bad: Option<Bad>,
+        bad: Option<RecordError>,
     ) -> Result<(), LogError> {
         match known.filter(|known| known.sequence == self.sequence) {
             Some(known) if !self.holds(known) && end < known.bytes => Err(self.refusal(end, bad)),
@@ -211,10 +212,10 @@ impl SegmentBytes {
         rest.iter().take(record::HEADER).all(|byte| *byte == 0)
     }
 
-    fn refusal(&self, offset: usize, bad: Option<Bad>) -> LogError {
+    fn refusal(&self, offset: usize, bad: Option<RecordError>) -> LogError {
         match bad {
             None => self.at(offset, "zeros in place of records"),
-            Some(Bad::Format(format)) => {
+            Some(RecordError::Format(format)) => {
                 let (path, known) = (self.path.clone(), FORMAT);
                 let offset = u64::try_from(offset).unwrap_or(u64::MAX);
                 LogError::Format { path, offset, format, known }
@@ -242,7 +243,7 @@ struct Replay {
     memory: Memory,
     begun: bool,
     /// The end of the records in the last segment, and the reason.
-    stopped: (usize, Option<Bad>),
+    stopped: (usize, Option<RecordError>),
     /// Start of the records after the header of the last segment.
     body: usize,
 }
@@ -282,7 +283,8 @@ impl Replay {
         if found.kind != Kind::Head {
             return Err(file.at(at, "its first record is not a segment header"));
         }
-        let head: Head = record::decode(found.payload).map_err(|detail| file.at(at, detail))?;
+        let head: SegmentHeader =
+            record::decode(found.payload).map_err(|detail| file.at(at, detail))?;
         if !self.begun {
             self.begun = true;
             self.memory.begin(&head).map_err(|error| file.at(at, error.to_string()))?;
@@ -292,7 +294,7 @@ impl Replay {
         Ok(found.end)
     }
 
-    fn apply(&mut self, found: &Found<'_>) -> Result<Option<u64>, String> {
+    fn apply(&mut self, found: &ParsedRecord<'_>) -> Result<Option<u64>, String> {
         let unusable = |error: Unusable| error.to_string();
         match found.kind {
             Kind::Head => return Err("a segment header in the middle".to_owned()),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::end::LogEnd;
 use super::error::LogError;
-use super::record::{self, Head, Kind, SMALL};
+use super::record::{self, Kind, SMALL, SegmentHeader};
 use crate::raft::fs::{Fs, FsFile};
 
 /// The first bytes of every segment.
@@ -93,7 +93,7 @@ pub(super) struct Segment {
 
 impl Segment {
     /// Creates a segment with this header, and names it once it is on disk.
-    pub(super) fn create(fs: &dyn Fs, dir: &Path, head: &Head) -> Result<Self, LogError> {
+    pub(super) fn create(fs: &dyn Fs, dir: &Path, head: &SegmentHeader) -> Result<Self, LogError> {
         let mut bytes = MAGIC.to_vec();
         let place = (head.sequence, bytes.len());
         record::frame(&mut bytes, place, 0, Kind::Head, &record::encode(head, SMALL)?)?;

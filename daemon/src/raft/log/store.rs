@@ -14,14 +14,14 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::end::EndKeeper;
+use super::end::LogEndFile;
 use super::error::{LogError, LogFailure};
 use super::memory::{Memory, weight};
 use super::record::{self, RECORD_MAX};
 use super::recover::recover;
 use super::stats::Latencies;
 use super::watch::LogWatch;
-use super::writer::{Change, Command, Done, Ended, Writer};
+use super::writer::{Change, Command, Completion, ExitGuard, Writer};
 use crate::raft::fs::Fs;
 use crate::raft::types::{
     Entry, LogId, TypeConfig, Vote, entry_to_peer, log_id_to_peer, vote_from_peer, vote_to_peer,
@@ -188,7 +188,7 @@ impl LogStore {
         fs: Arc<dyn Fs>,
         dir: &Path,
         options: LogOptions,
-        keeper: Option<Arc<dyn EndKeeper>>,
+        keeper: Option<Arc<dyn LogEndFile>>,
     ) -> Result<Self, LogError> {
         fs.create_dir_all(dir).map_err(|e| LogError::io("create", dir, e))?;
         if let Some(parent) = dir.parent() {
@@ -234,7 +234,7 @@ impl LogStore {
             kept: known,
             kept_at: Instant::now(),
             lock,
-            ended: Ended(Arc::clone(&shared)),
+            ended: ExitGuard(Arc::clone(&shared)),
         };
         let queue = start(writer, options.writer, dir)?;
         let simulated = options.writer != WriterKind::Thread;
@@ -267,7 +267,7 @@ impl LogStore {
         let (sender, receiver) = oneshot::channel();
         let permit = self.room().await?;
         remember(&mut self.shared.memory.write());
-        permit.send(Command { change, done: Done::Reply(sender) });
+        permit.send(Command { change, done: Completion::Reply(sender) });
         receiver.await.map_err(|_| self.gone())?
     }
 }
@@ -322,7 +322,7 @@ fn close_group(
     Ok(())
 }
 
-fn send(room: &mut mpsc::PermitIterator<'_, Command>, change: Change, done: Done) {
+fn send(room: &mut mpsc::PermitIterator<'_, Command>, change: Change, done: Completion) {
     // There is one reserved place per change.
     if let Some(permit) = room.next() {
         permit.send(Command { change, done });
@@ -417,9 +417,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut room = room.map_err(|_| self.gone())?;
         self.shared.memory.write().append_all(entries)?;
         for change in changes {
-            send(&mut room, change, Done::Nobody);
+            send(&mut room, change, Completion::Nobody);
         }
-        send(&mut room, last, Done::Flushed(callback));
+        send(&mut room, last, Completion::Flushed(callback));
         Ok(())
     }
 
@@ -434,7 +434,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let permit = self.room().await?;
         self.shared.memory.write().purge(log_id);
         let change = Change::Purge(log_id_to_peer(&log_id));
-        permit.send(Command { change, done: Done::Nobody });
+        permit.send(Command { change, done: Completion::Nobody });
         Ok(())
     }
 }

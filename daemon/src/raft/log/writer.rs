@@ -14,11 +14,11 @@ use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::end::{EndKeeper, LogEnd};
+use super::end::{LogEnd, LogEndFile};
 use super::error::{LogError, LogFailure};
 use super::mutant::{self, Mutant};
-use super::record::{self, Head, Kind, SMALL};
-use super::recover::Complete;
+use super::record::{self, Kind, SMALL, SegmentHeader};
+use super::recover::SealedSegment;
 use super::segment::{self, Segment};
 use super::store::Shared;
 use crate::raft::fs::{Fs, FsLock};
@@ -53,13 +53,13 @@ impl Change {
 }
 
 /// How to report completion.
-pub(super) enum Done {
+pub(super) enum Completion {
     Nobody,
     Flushed(IOFlushed<TypeConfig>),
     Reply(oneshot::Sender<io::Result<()>>),
 }
 
-impl Done {
+impl Completion {
     fn tell(self, result: Result<(), &LogFailure>) {
         let result = result.map_err(LogFailure::to_io);
         match self {
@@ -74,7 +74,7 @@ impl Done {
 /// A change, and how to report that it is on disk.
 pub(super) struct Command {
     pub(super) change: Change,
-    pub(super) done: Done,
+    pub(super) done: Completion,
 }
 
 /// The owner of the files.
@@ -86,27 +86,27 @@ pub(super) struct Writer {
     pub(super) active: Segment,
     /// The highest index in the active segment.
     pub(super) highest: Option<u64>,
-    pub(super) complete: VecDeque<Complete>,
+    pub(super) complete: VecDeque<SealedSegment>,
     /// The state after all written records.
-    pub(super) state: Head,
+    pub(super) state: SegmentHeader,
     pub(super) segment_bytes: usize,
     pub(super) step: usize,
     /// Stores the end of the log separately; with what it was last given, and when.
-    pub(super) keeper: Option<Arc<dyn EndKeeper>>,
+    pub(super) keeper: Option<Arc<dyn LogEndFile>>,
     pub(super) kept: Option<LogEnd>,
     pub(super) kept_at: Instant,
     /// Dropped before `ended`, because of the field order.
     #[expect(dead_code, reason = "held until the writer has ended")]
     pub(super) lock: Box<dyn FsLock>,
     #[expect(dead_code, reason = "tells by being dropped")]
-    pub(super) ended: Ended,
+    pub(super) ended: ExitGuard,
 }
 
 /// Reports the end of the writer when it is dropped.
 #[derive(Debug)]
-pub(super) struct Ended(pub(super) Arc<Shared>);
+pub(super) struct ExitGuard(pub(super) Arc<Shared>);
 
-impl Drop for Ended {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
         self.0.writer_ended();
     }
@@ -114,7 +114,7 @@ impl Drop for Ended {
 
 /// Commands that were written together.
 struct Batch {
-    done: Vec<Done>,
+    done: Vec<Completion>,
     vote: Option<peer::Vote>,
     purge: bool,
     sync: bool,
@@ -269,7 +269,7 @@ impl Writer {
         self.state.sequence = sequence;
         let next = Segment::create(self.fs.as_ref(), &self.dir, &self.state)?;
         let old = std::mem::replace(&mut self.active, next);
-        self.complete.push_back(Complete {
+        self.complete.push_back(SealedSegment {
             sequence: old.sequence,
             highest: self.highest.take(),
             bytes: old.allocated(),

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::io;
 
 use dsync_core::format::Format;
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use dsync_core::unique_numbers::Origin;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -39,7 +39,7 @@ pub trait Machine: Send + 'static {
     type State: Send + 'static;
 
     /// Applies an entry. Must not read a clock: the time is `at.t_ms`.
-    fn apply(&mut self, at: At, command: Self::Command) -> Self::Response;
+    fn apply(&mut self, at: LogPosition, command: Self::Command) -> Self::Response;
     /// Freezes the whole state, to be encoded while the machine continues. No entries are applied
     /// until this returns, so it must be fast even for a large state.
     fn frozen(&self) -> Encode;
@@ -68,7 +68,7 @@ pub trait Machine: Send + 'static {
     /// Clients may have seen a later state than that of the backup. So numbers that must never be
     /// reused continue above `floor`, which is the clock of [`dsync_core::unique_numbers`]. `at` is the log
     /// entry of the restore.
-    fn read_backup(&self, at: At, floor: u64) -> Read<Self::State>;
+    fn read_backup(&self, at: LogPosition, floor: u64) -> Read<Self::State>;
     /// Returns a function that counts what came back in the result of
     /// [`read_backup`](Self::read_backup). It must be as fast as that.
     fn count_restored(&self) -> Count<Self::State> {
@@ -94,7 +94,11 @@ pub(in crate::raft) type AnyState = Box<dyn Any + Send>;
 /// a [`Machine::Response`].
 pub(in crate::raft) trait AnyMachine: Send + 'static {
     /// Decodes a command and applies it.
-    fn apply_bytes(&mut self, at: At, command: &[u8]) -> postcard::Result<Box<dyn Any + Send>>;
+    fn apply_bytes(
+        &mut self,
+        at: LogPosition,
+        command: &[u8],
+    ) -> postcard::Result<Box<dyn Any + Send>>;
     fn frozen(&self) -> Encode;
     fn backup(&self, now_ms: u64) -> Encode;
     fn digest(&self) -> Digest;
@@ -102,7 +106,7 @@ pub(in crate::raft) trait AnyMachine: Send + 'static {
     /// [`Machine::read`]
     fn reader(&self) -> Read<AnyState>;
     /// [`Machine::read_backup`] and [`Machine::count_restored`]
-    fn backup_reader(&self, at: At, floor: u64) -> Read<(AnyState, u64)>;
+    fn backup_reader(&self, at: LogPosition, floor: u64) -> Read<(AnyState, u64)>;
     /// [`Machine::replace`]; the state must come from one of the two.
     fn replace_by(&mut self, index: u64, state: AnyState) -> io::Result<AnyState>;
     fn now_ms(&self) -> u64;
@@ -119,7 +123,11 @@ fn with_room(bytes: u64, encode: Encode) -> Encode {
 }
 
 impl<M: Machine> AnyMachine for M {
-    fn apply_bytes(&mut self, at: At, command: &[u8]) -> postcard::Result<Box<dyn Any + Send>> {
+    fn apply_bytes(
+        &mut self,
+        at: LogPosition,
+        command: &[u8],
+    ) -> postcard::Result<Box<dyn Any + Send>> {
         Ok(Box::new(self.apply(at, postcard::from_bytes(command)?)))
     }
 
@@ -143,7 +151,7 @@ impl<M: Machine> AnyMachine for M {
         Box::new(|bytes| Ok(Box::new(M::read(bytes)?)))
     }
 
-    fn backup_reader(&self, at: At, floor: u64) -> Read<(AnyState, u64)> {
+    fn backup_reader(&self, at: LogPosition, floor: u64) -> Read<(AnyState, u64)> {
         let (read, count) = (self.read_backup(at, floor), self.count_restored());
         Box::new(|bytes| {
             let state = read(bytes)?;

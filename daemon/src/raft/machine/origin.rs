@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use dsync_core::unique_numbers::{CountFrom, Origin, WITH_ORIGIN};
 
 use super::Shared;
-use crate::raft::engine::NotDone;
+use crate::raft::engine::ProposeError;
 use crate::raft::replica;
 use crate::telemetry::wall_ms;
 
@@ -14,12 +14,12 @@ impl Shared {
     /// has it until then, because any of them may become the first one.
     ///
     /// # Errors
-    /// [`NotDone::Refused`]: it cannot be encoded.
+    /// [`ProposeError::Refused`]: it cannot be encoded.
     pub(in crate::raft) fn with_origin(
         &self,
         entry: Vec<u8>,
         from: CountFrom,
-    ) -> Result<Vec<u8>, NotDone> {
+    ) -> Result<Vec<u8>, ProposeError> {
         if self.has_origin.load(Ordering::Relaxed) || self.format() < WITH_ORIGIN {
             return Ok(entry);
         }

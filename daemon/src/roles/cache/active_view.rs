@@ -15,7 +15,7 @@ const PAST_MAX: usize = 256;
 
 /// The state that every request checks first.
 #[derive(Debug, Default)]
-pub(super) struct Acting {
+pub(super) struct ActiveView {
     pub(super) view: Arc<View>,
     pub(super) homes: Arc<Homes>,
     /// When the node's own lease for the epoch of the view ends.
@@ -31,7 +31,7 @@ pub(super) struct Acting {
     past: VecDeque<(Session, Name, u64)>,
 }
 
-impl Acting {
+impl ActiveView {
     /// Switches to another view and ends all sessions. Otherwise a node that missed two changes, in
     /// which a key moved to another home node and back, could keep wrong copies.
     pub(super) fn adopt(&mut self, view: View, now: u64) {
@@ -153,23 +153,23 @@ mod tests {
         let node = Name::parse("node", "n").unwrap();
         let address = "n:1".to_owned();
         let member = Member { node, incarnation: 1, address, lease_ms: 1_000, writes_back: false };
-        let mut acting = Acting::default();
-        acting.adopt(View { epoch: 3, members: vec![member], ..View::default() }, 0);
-        acting.until = 10_000;
+        let mut active = ActiveView::default();
+        active.adopt(View { epoch: 3, members: vec![member], ..View::default() }, 0);
+        active.until = 10_000;
         let (key, session) =
             (Name::parse("key", "k").unwrap(), Session { epoch: 3, generation: 1 });
-        acting.opened(0, session, 100, 110);
-        assert_eq!(acting.session(&key, 1_000), Some(session));
-        acting.renewed(0, session, 200);
-        assert_eq!(acting.session(&key, 1_150), Some(session), "a renewal that came in time");
-        assert!(!acting.give_up(0, 2, 1_150), "of another epoch");
-        assert_eq!(acting.session(&key, 1_150), Some(session));
-        assert!(acting.give_up(0, 3, 1_150));
-        acting.renewed(0, session, 600);
-        assert_eq!(acting.session(&key, 1_150), None, "and one that came late");
-        assert_eq!(acting.session_at_all(&key), None);
-        assert_eq!(acting.age(session, 1_300), Some(1_100), "current until its home last said so");
-        acting.closing = true;
-        assert!(!acting.give_up(0, 3, 1_150));
+        active.opened(0, session, 100, 110);
+        assert_eq!(active.session(&key, 1_000), Some(session));
+        active.renewed(0, session, 200);
+        assert_eq!(active.session(&key, 1_150), Some(session), "a renewal that came in time");
+        assert!(!active.give_up(0, 2, 1_150), "of another epoch");
+        assert_eq!(active.session(&key, 1_150), Some(session));
+        assert!(active.give_up(0, 3, 1_150));
+        active.renewed(0, session, 600);
+        assert_eq!(active.session(&key, 1_150), None, "and one that came late");
+        assert_eq!(active.session_at_all(&key), None);
+        assert_eq!(active.age(session, 1_300), Some(1_100), "current until its home last said so");
+        active.closing = true;
+        assert!(!active.give_up(0, 3, 1_150));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use dsync_core::cache::command::{Command, Done};
+use dsync_core::cache::command::{Command, CommandResult};
 use dsync_core::cache::item::Session;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::partition_of;
@@ -19,16 +19,16 @@ const AT_ONCE: usize = 128;
 
 /// The last session of a node that is fenced off in all partitions of this home. Locked while one
 /// is being fenced off.
-type Last = Arc<tokio::sync::Mutex<Option<Session>>>;
+type LastFenced = Arc<tokio::sync::Mutex<Option<Session>>>;
 
 /// What is fenced off for each node with write-back. It only saves repetitions.
 #[derive(Debug, Default)]
-pub(super) struct Fenced(Mutex<HashMap<Name, Last>>);
+pub(super) struct Fenced(Mutex<HashMap<Name, LastFenced>>);
 
 impl Cache {
     /// Fences off a session that had the right to write this key, and continues with the key.
     pub(super) async fn fence(&self, key: Key, node: Name, session: Session) -> Vec<HomeWork> {
-        let skip = self.shared.acting.read().view.skip_of(&node);
+        let skip = self.shared.active.read().view.skip_of(&node);
         let is_fenced = if skip == 0 {
             self.fence_off(partition_of(&key), &node, session, 0).await
         } else {
@@ -64,7 +64,7 @@ impl Cache {
             return true;
         }
         // If these are of a later epoch, no fence is sent.
-        let mut partitions = self.shared.acting.read().homes.beside(partition_of(key));
+        let mut partitions = self.shared.active.read().homes.beside(partition_of(key));
         let Some(skipping) = partitions.pop() else { return false };
         for some in partitions.chunks(AT_ONCE) {
             let fences: Vec<_> =
@@ -95,7 +95,7 @@ impl Cache {
         while is_home() {
             let (_, done, _) = self.command(command.clone(), is_home).await;
             match done {
-                Answered::Done(Done::Is(true)) => return true,
+                Answered::Done(CommandResult::Is(true)) => return true,
                 // The epoch has ended.
                 Answered::Done(_) => return false,
                 Answered::NotDone(_) | Answered::Unknown => tokio::time::sleep(pause).await,

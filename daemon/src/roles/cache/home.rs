@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dsync::peer::CacheAnswer;
-use dsync_core::cache::directory::{Entry, HomeEffect, Numbers, Request, Want};
-use dsync_core::cache::item::{Gid, Item, Right, Session};
+use dsync_core::cache::directory::{Entry, HomeEffect, HomeRequest, Request, Sequences};
+use dsync_core::cache::item::{GrantId, Item, Right, Session};
 use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::op::{Key, Op, Outcome, Value};
-use dsync_core::cache::session::{HomeSessions, Opening};
+use dsync_core::cache::session::{HomeSessions, OpenResult};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
 use dsync_core::name::Name;
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -29,19 +29,19 @@ type Effects = Vec<HomeEffect<Name, Value, Op>>;
 /// Number of parts of the directory. Each has its own lock.
 const SHARDS: usize = 16;
 /// Maximum number of entries in one part; then others make room for new ones.
-static ENTRIES_MAX: Bound = Bound::new("cache: entries of a home", 1, 65_536);
+static ENTRIES_MAX: TunableLimit = TunableLimit::new("cache: entries of a home", 1, 65_536);
 
 /// Work for a key that is valid only in one epoch.
 #[derive(Debug)]
 pub(super) struct HomeWork {
     pub(super) epoch: u64,
     pub(super) key: Key,
-    pub(super) what: What,
+    pub(super) what: WorkKind,
 }
 
 /// The kind of work.
 #[derive(Debug)]
-pub(super) enum What {
+pub(super) enum WorkKind {
     /// Revoke the cache line of a node.
     Revoke { from: Name, revocation: Revocation },
     /// Fence off a session: the backing store must refuse its writes.
@@ -54,7 +54,7 @@ pub(super) enum What {
 
 /// What a request waits for.
 #[derive(Debug)]
-enum Asked {
+enum Awaited {
     Line(oneshot::Sender<CacheAnswer>),
     Execute(oneshot::Sender<CacheAnswer>),
     Clear,
@@ -95,12 +95,12 @@ pub(super) struct Home {
 #[derive(Debug)]
 struct Keys {
     epoch: u64,
-    numbers: Numbers,
+    numbers: Sequences,
     entries: HashMap<Key, KeyEntry>,
     /// The keys to remove next when there are too many: all that there were when this list was last
     /// made, so that a new key stays for a while.
     surplus: Vec<Key>,
-    asked: BTreeMap<u64, Asked>,
+    asked: BTreeMap<u64, Awaited>,
     requests: u64,
     /// The remaining time of a key and the latest version of all keys, as reported by the backing
     /// store for the read in progress.
@@ -114,7 +114,7 @@ impl Keys {
     fn new(epoch: u64) -> Self {
         Self {
             epoch,
-            numbers: Numbers::new(epoch),
+            numbers: Sequences::new(epoch),
             entries: HashMap::new(),
             surplus: Vec::new(),
             asked: BTreeMap::new(),
@@ -166,7 +166,7 @@ impl Home {
                 before.entries.values().filter_map(KeyEntry::executing).collect();
             keys.late = before.late;
             for (id, asked) in before.asked {
-                let Asked::Execute(to) = asked else { continue };
+                let Awaited::Execute(to) = asked else { continue };
                 if executing.contains(&id) {
                     keys.late.insert((before.epoch, id), to);
                 } else {
@@ -210,12 +210,12 @@ impl Home {
         let _ending = self.ending.lock();
         let opening = self.sessions.lock().open(node, asked, now);
         match opening {
-            Opening::Wait(ms) => (CacheAnswer::Wait(ms), Vec::new()),
-            Opening::Late => {
+            OpenResult::Wait(ms) => (CacheAnswer::Wait(ms), Vec::new()),
+            OpenResult::Late => {
                 let why = "a later request from the same node arrived first";
                 (CacheAnswer::NotNow(why.to_owned()), Vec::new())
             }
-            Opening::Opened { session, ended } => {
+            OpenResult::Opened { session, ended } => {
                 self.acts(node);
                 let work = ended.map(|ended| self.over(node, ended)).unwrap_or_default();
                 (CacheAnswer::Opened(session), work)
@@ -229,7 +229,7 @@ impl Home {
     }
 
     /// A node has evicted cache lines.
-    pub(super) fn evicted(&self, node: &Name, lines: &[(Key, Gid)]) {
+    pub(super) fn evicted(&self, node: &Name, lines: &[(Key, GrantId)]) {
         for (key, gid) in lines {
             let mut keys = self.shard(key).lock();
             if let MapEntry::Occupied(mut entry) = keys.entries.entry(key.clone()) {
@@ -293,7 +293,7 @@ impl Home {
         (key, right): (&Key, Right),
     ) -> (oneshot::Receiver<CacheAnswer>, Vec<HomeWork>) {
         let by = Some((node.clone(), session));
-        self.request(session.epoch, key, (by, Want::Line(right)), Asked::Line)
+        self.request(session.epoch, key, (by, HomeRequest::Line(right)), Awaited::Line)
     }
 
     /// Executes a change here, in this epoch only.
@@ -303,15 +303,15 @@ impl Home {
         key: &Key,
         op: Op,
     ) -> (oneshot::Receiver<CacheAnswer>, Vec<HomeWork>) {
-        self.request(epoch, key, (None, Want::Execute(op)), Asked::Execute)
+        self.request(epoch, key, (None, HomeRequest::Execute(op)), Awaited::Execute)
     }
 
     fn request(
         &self,
         epoch: u64,
         key: &Key,
-        (by, want): (Option<(Name, Session)>, Want<Op>),
-        asked: impl FnOnce(oneshot::Sender<CacheAnswer>) -> Asked,
+        (by, want): (Option<(Name, Session)>, HomeRequest<Op>),
+        asked: impl FnOnce(oneshot::Sender<CacheAnswer>) -> Awaited,
     ) -> (oneshot::Receiver<CacheAnswer>, Vec<HomeWork>) {
         let (sender, answer) = oneshot::channel();
         let mut keys = self.shard(key).lock();
@@ -338,8 +338,8 @@ impl Home {
         let Some(key) = keys.next_surplus(new) else { return Vec::new() };
         keys.requests += 1;
         let id = keys.requests;
-        keys.asked.insert(id, Asked::Clear);
-        let request = Request { id, by: None, want: Want::Clear };
+        keys.asked.insert(id, Awaited::Clear);
+        let request = Request { id, by: None, want: HomeRequest::Clear };
         self.step(keys, &key, |entry, numbers, live| entry.request(numbers, &live, request))
     }
 
@@ -400,7 +400,7 @@ impl Home {
             }
             return Vec::new();
         }
-        if let Some(Asked::Execute(to)) = keys.asked.remove(&request) {
+        if let Some(Awaited::Execute(to)) = keys.asked.remove(&request) {
             drop(to.send(answer));
         }
         self.step(&mut keys, key, |entry, numbers, live| entry.executed(numbers, &live))
@@ -410,7 +410,7 @@ impl Home {
         &self,
         epoch: u64,
         key: &Key,
-        step: impl FnOnce(&mut KeyEntry, &mut Numbers, &dyn Fn(&Name) -> Option<Session>) -> Effects,
+        step: impl FnOnce(&mut KeyEntry, &mut Sequences, &dyn Fn(&Name) -> Option<Session>) -> Effects,
     ) -> Vec<HomeWork> {
         let mut keys = self.shard(key).lock();
         if keys.epoch != epoch || !keys.entries.contains_key(key) {
@@ -423,7 +423,7 @@ impl Home {
         &self,
         keys: &mut Keys,
         key: &Key,
-        step: impl FnOnce(&mut KeyEntry, &mut Numbers, &dyn Fn(&Name) -> Option<Session>) -> Effects,
+        step: impl FnOnce(&mut KeyEntry, &mut Sequences, &dyn Fn(&Name) -> Option<Session>) -> Effects,
     ) -> Vec<HomeWork> {
         let live = |node: &Name| self.sessions.lock().live(node);
         let entry = keys.entries.entry(key.clone()).or_default();
@@ -438,25 +438,25 @@ impl Home {
             match effect {
                 HomeEffect::Revoke { from, session, id, upto, take } => {
                     let revocation = Revocation { id, session, upto, take };
-                    work.push(errand(What::Revoke { from, revocation }));
+                    work.push(errand(WorkKind::Revoke { from, revocation }));
                 }
                 HomeEffect::Fence { node, session } => {
-                    work.push(errand(What::Fence { node, session }));
+                    work.push(errand(WorkKind::Fence { node, session }));
                 }
-                HomeEffect::Read { .. } => work.push(errand(What::Read)),
+                HomeEffect::Read { .. } => work.push(errand(WorkKind::Read)),
                 HomeEffect::Execute { request, change } => {
-                    work.push(errand(What::Execute { request, op: change }));
+                    work.push(errand(WorkKind::Execute { request, op: change }));
                 }
                 HomeEffect::Grant { request, right, item, gid } => {
                     let (ttl_ms, after) = keys.told.get(key).copied().unwrap_or_default();
                     let granted = CacheAnswer::Granted { right, item, gid, ttl_ms, after };
-                    if let Some(Asked::Line(to)) = keys.asked.remove(&request) {
+                    if let Some(Awaited::Line(to)) = keys.asked.remove(&request) {
                         drop(to.send(granted));
                     }
                 }
                 HomeEffect::Refuse { request } => {
                     let why = "the session has expired, or the backing store did not answer";
-                    if let Some(Asked::Line(to)) = keys.asked.remove(&request) {
+                    if let Some(Awaited::Line(to)) = keys.asked.remove(&request) {
                         drop(to.send(CacheAnswer::NotNow(why.to_owned())));
                     }
                 }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dsync::api::{Answer, CacheReply, CacheRequest, Head, INVALIDATION_KNOWN};
+use dsync::api::{Answer, CacheReply, CacheRequest, INVALIDATION_KNOWN, RequestHeader};
 use dsync_core::cache::command::{KeyView, PAGE_MAX, Selector};
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
 use dsync_core::cache::view::Member;
@@ -22,19 +22,19 @@ use crate::task::spawn;
 /// Maximum number of keys that are deleted in parallel, because others need the backing store too.
 const TOGETHER: usize = 64;
 /// How often a key is checked if it changes while its tag is invalidated.
-const LOOKS: usize = 8;
+const TAG_CHECKS_MAX: usize = 8;
 /// Maximum number of stored answers.
 const KNOWN: usize = 256;
 
 /// The result of a request and its time, once it is known.
-type Told = Option<(Instant, Result<u64, Fault>)>;
+type InvalidationResult = Option<(Instant, Result<u64, Fault>)>;
 
 /// A request to delete many keys.
 #[derive(Debug)]
 pub(super) struct Invalidation {
     request: u128,
     of: Selector,
-    told: watch::Receiver<Told>,
+    told: watch::Receiver<InvalidationResult>,
     /// Number of keys deleted so far.
     deleted: Arc<AtomicU64>,
 }
@@ -44,7 +44,7 @@ impl CacheRole {
     /// or the other one cannot be reached.
     pub(super) async fn where_it_is_known(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: &CacheRequest,
         until: Instant,
     ) -> Option<Answer<CacheReply>> {
@@ -53,7 +53,7 @@ impl CacheRole {
             return None;
         }
         let member: Member = {
-            let view = &shared.acting.read().view;
+            let view = &shared.active.read().view;
             let count = u128::try_from(view.members.len()).ok()?;
             let place = usize::try_from(head.request_id.checked_rem(count)?).ok()?;
             view.members.get(place)?.clone()
@@ -61,7 +61,7 @@ impl CacheRole {
         if member == shared.me {
             return None;
         }
-        let sent = self.forwarder.hand_on(&member.address, head, request.clone(), until);
+        let sent = self.forwarder.forward_request(&member.address, head, request.clone(), until);
         let answer = tokio::select! {
             answer = sent => answer,
             // It may have frozen. Whatever it has deleted does not come back.
@@ -91,14 +91,20 @@ impl CacheRole {
 
     /// The result of the same earlier request, or a new attempt, which continues where an earlier
     /// one stopped.
-    fn begin_or_join(&self, request: u128, of: Selector, until: Instant) -> watch::Receiver<Told> {
+    fn begin_or_join(
+        &self,
+        request: u128,
+        of: Selector,
+        until: Instant,
+    ) -> watch::Receiver<InvalidationResult> {
         let mut known = self.cache.shared.invalidations.lock();
-        let is_over =
-            |told: &Told| told.as_ref().is_some_and(|(at, _)| at.elapsed() >= INVALIDATION_KNOWN);
+        let is_over = |told: &InvalidationResult| {
+            told.as_ref().is_some_and(|(at, _)| at.elapsed() >= INVALIDATION_KNOWN)
+        };
         known.retain(|one| !is_over(&one.told.borrow()));
         let before = known.iter().position(|one| one.request == request && one.of == of);
         let before = before.and_then(|at| known.remove(at));
-        let has_failed = |told: &Told| matches!(told, Some((_, Err(_))));
+        let has_failed = |told: &InvalidationResult| matches!(told, Some((_, Err(_))));
         let (told, deleted) = match before {
             Some(one) if !has_failed(&one.told.borrow()) => (one.told.clone(), one.deleted),
             other => {
@@ -152,7 +158,7 @@ impl CacheRole {
     async fn delete(&self, of: &Selector, view: KeyView, until: Instant) -> Result<bool, Fault> {
         let KeyView { key, mut version, .. } = view;
         if let Selector::Tag(tag) = of {
-            for _ in 0..LOOKS {
+            for _ in 0..TAG_CHECKS_MAX {
                 let outcome = self.delete_if(&key, Condition::Version(version), until).await?;
                 if !matches!(outcome, Outcome::Unmet(Some(_))) {
                     return Ok(outcome == Outcome::Deleted(true));

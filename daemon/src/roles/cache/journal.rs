@@ -15,11 +15,11 @@ mod file;
 
 use std::path::Path;
 
-use dsync_core::cache::line_events::Noting;
+use dsync_core::cache::line_events::DirtyJournal;
 use dsync_core::cache::losses::{LOST_MAX, Losses, LostKey, Note};
 use dsync_core::cache::op::Key;
 use dsync_core::logs::NodeEvent;
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 use parking_lot::Mutex;
 
 use self::file::NoteFile;
@@ -27,18 +27,18 @@ use crate::telemetry::wall_ms;
 
 /// Maximum number of dirty keys of a node. When the view changes, the node must write all of them
 /// in the rest of its lease, which is enough time for many more.
-static DIRTY_MAX: Bound = Bound::new("cache: dirty keys", 1, 2_000);
+static DIRTY_MAX: TunableLimit = TunableLimit::new("cache: dirty keys", 1, 2_000);
 /// Size of an entry in a reply, besides its key and node.
 const ENTRY_BYTES: usize = 40;
 
 /// The list of losses, and its file.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    kept: Mutex<Kept>,
+    kept: Mutex<JournalState>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct JournalState {
     losses: Losses,
     /// `None`: the list is only in memory.
     file: Option<NoteFile>,
@@ -48,9 +48,9 @@ struct Kept {
 
 /// The file, for one key.
 #[derive(Debug)]
-pub(super) struct OfKey<'a>(pub(super) &'a Journal, pub(super) &'a Key);
+pub(super) struct KeyJournal<'a>(pub(super) &'a Journal, pub(super) &'a Key);
 
-impl Noting for OfKey<'_> {
+impl DirtyJournal for KeyJournal<'_> {
     fn dirty(&mut self, version: u64) -> bool {
         self.0.dirty(self.1, version)
     }
@@ -78,7 +78,7 @@ impl Journal {
             );
         }
         file.rewrite(losses.notes());
-        Self { kept: Mutex::new(Kept { losses, file: Some(file), closed: false }) }
+        Self { kept: Mutex::new(JournalState { losses, file: Some(file), closed: false }) }
     }
 
     /// Records that the backing store may lack this version of the key and later ones. Returns
@@ -160,7 +160,7 @@ fn known(file: &mut NoteFile, path: &Path) -> Vec<Note> {
     }
 }
 
-impl Kept {
+impl JournalState {
     /// Appends lines, and rewrites the file if it has become long.
     fn write(&mut self, notes: &[Note]) -> bool {
         let Some(file) = &mut self.file else { return true };

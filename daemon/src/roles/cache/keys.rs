@@ -12,26 +12,26 @@
 
 use std::time::Duration;
 
-use dsync::api::{Changed, Got, Source};
+use dsync::api::{Changed, GetResult, Source};
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::item::Item;
-use dsync_core::cache::line_events::{Failed, LineState, WritePolicy};
+use dsync_core::cache::line_events::{LineState, WaitError, WritePolicy};
 use dsync_core::cache::op::{Key, Op, Value};
 use dsync_core::{Effect, Fault};
 use tokio::time::Instant;
 
 use super::remote_calls::{Cache, count};
-use super::table::{Ctx, Found, Told, Waiting};
+use super::table::{Ctx, ReadResult, WaiterReply, Waiting};
 use crate::roles::leader::stopping;
 
 /// How long the home node of an earlier view has to report the result of a change: it may have just
 /// asked the backing store, and waits a second for it.
-const LAST_WORD: Duration = Duration::from_millis(1_500);
+const OLD_HOME_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Pauses between attempts: the first and the longest one.
 const PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long to wait for a cache line before reading the backing store.
-const PATIENCE: Duration = Duration::from_millis(300);
+const LINE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Timeout of a read from the backing store.
 const PAST: Duration = Duration::from_millis(500);
 
@@ -46,11 +46,11 @@ enum Attempt<T> {
 
 impl Cache {
     /// Reads a key, if this node can do so alone.
-    pub(super) fn hit(&self, key: &Key) -> Option<Got> {
+    pub(super) fn hit(&self, key: &Key) -> Option<GetResult> {
         let (item, state, until) = {
-            let acting = self.shared.acting.read();
+            let active = self.shared.active.read();
             let (now, policy) = (self.now(), self.shared.config.write);
-            self.shared.table.hit(key, Ctx { now, acting: &acting, policy, gives_up: false })?
+            self.shared.table.hit(key, Ctx { now, active: &active, policy, gives_up: false })?
         };
         Some(self.got(item, from(state), until))
     }
@@ -67,15 +67,15 @@ impl Cache {
         key: &Key,
         max_stale_ms: Option<u64>,
         until: Instant,
-    ) -> Result<Got, Fault> {
+    ) -> Result<GetResult, Fault> {
         let (mut pause, mut first) = (PAUSE, true);
         loop {
             let found = self.with(false, |ctx| self.shared.table.read(key, ctx));
             let why = match found {
-                Found::Here { item, state, until } => {
+                ReadResult::Here { item, state, until } => {
                     return Ok(self.got(item, from(state), until));
                 }
-                Found::Waits(waiting) => match self.fetched(key, waiting, until).await {
+                ReadResult::Waits(waiting) => match self.fetched(key, waiting, until).await {
                     Attempt::Done(got) => return Ok(got),
                     Attempt::Again(why) | Attempt::Unknown(why) => why,
                 },
@@ -98,45 +98,47 @@ impl Cache {
         }
     }
 
-    fn got(&self, item: Item<Value>, from: Source, until: Option<u64>) -> Got {
+    fn got(&self, item: Item<Value>, from: Source, until: Option<u64>) -> GetResult {
         let ttl_ms = until.map(|until| until.saturating_sub(self.now()));
-        Got { value: item.value, version: item.version, from, ttl_ms }
+        GetResult { value: item.value, version: item.version, from, ttl_ms }
     }
 
-    async fn fetched(&self, key: &Key, mut waiting: Waiting, until: Instant) -> Attempt<Got> {
-        let early = until.min(Instant::now() + PATIENCE);
-        let mut told = tokio::time::timeout_at(early, waiting.told()).await;
-        if told.is_err() {
+    async fn fetched(&self, key: &Key, mut waiting: Waiting, until: Instant) -> Attempt<GetResult> {
+        let early = until.min(Instant::now() + LINE_TIMEOUT);
+        let mut reply = tokio::time::timeout_at(early, waiting.told()).await;
+        if reply.is_err() {
             // The home node waits for a lease to expire, or does not answer. The backing store has
             // the value.
             if let Some(got) = self.past_all_lines(key, false, until).await {
                 return Attempt::Done(got);
             }
-            told = tokio::time::timeout_at(until, waiting.told()).await;
+            reply = tokio::time::timeout_at(until, waiting.told()).await;
         }
-        match told {
-            Ok(Told::Read(item, until)) => Attempt::Done(self.got(item, Source::Fetched, until)),
-            Ok(Told::Failed(why)) => self.failed(key, why).await,
-            Ok(Told::Changed(..)) => {
+        match reply {
+            Ok(WaiterReply::Read(item, until)) => {
+                Attempt::Done(self.got(item, Source::Fetched, until))
+            }
+            Ok(WaiterReply::Failed(why)) => self.failed(key, why).await,
+            Ok(WaiterReply::Changed(..)) => {
                 Attempt::Again("the cache line sent an unexpected reply".to_owned())
             }
             Err(_) => Attempt::Again("the key's home node did not answer in time".to_owned()),
         }
     }
 
-    async fn failed<T>(&self, key: &Key, why: Failed) -> Attempt<T> {
+    async fn failed<T>(&self, key: &Key, why: WaitError) -> Attempt<T> {
         match why {
-            Failed::NoLease => {
+            WaitError::NoLease => {
                 let opened = self.open_session(key).await;
                 Attempt::Again(
                     opened.err().unwrap_or_else(|| "this node has just opened a lease".to_owned()),
                 )
             }
-            Failed::NoGrant => {
+            WaitError::NoGrant => {
                 Attempt::Again("the key's home node did not grant access".to_owned())
             }
-            Failed::Fenced => Attempt::Again("the backing store rejected the change".to_owned()),
-            Failed::Unknown => {
+            WaitError::Fenced => Attempt::Again("the backing store rejected the change".to_owned()),
+            WaitError::Unknown => {
                 Attempt::Unknown("the backing store did not confirm the change".to_owned())
             }
         }
@@ -144,12 +146,12 @@ impl Cache {
 
     /// The value in the backing store, if this node knows that every change is written there before
     /// it is acknowledged.
-    async fn past_all_lines(&self, key: &Key, first: bool, until: Instant) -> Option<Got> {
+    async fn past_all_lines(&self, key: &Key, first: bool, until: Instant) -> Option<GetResult> {
         let (may, covered) = {
-            let acting = self.shared.acting.read();
+            let active = self.shared.active.read();
             let now = self.now();
-            let may = now < acting.until && acting.view.writes_through() && !acting.closing;
-            (may, acting.session(key, now).is_some())
+            let may = now < active.until && active.view.writes_through() && !active.closing;
+            (may, active.session(key, now).is_some())
         };
         // With a session, a cache line can be requested. This is skipped only after an attempt.
         if !may || (covered && first) {
@@ -162,28 +164,28 @@ impl Cache {
         // node knows.
         item.value.as_ref()?;
         // The conditions must still hold when the answer arrives.
-        let acting = self.shared.acting.read();
-        if self.now() >= acting.until || !acting.view.writes_through() {
+        let active = self.shared.active.read();
+        if self.now() >= active.until || !active.view.writes_through() {
             return None;
         }
-        drop(acting);
-        count(&self.shared.tally.past);
+        drop(active);
+        count(&self.shared.counters.past);
         Some(self.got(item, Source::Memory, ttl_ms.map(|ttl| sent + ttl)))
     }
 
     /// Reads a copy that is recent enough.
-    pub(super) fn stale(&self, key: &Key, most: u64) -> Option<Got> {
-        self.recent(key, most).inspect(|_| count(&self.shared.tally.stale))
+    pub(super) fn stale(&self, key: &Key, most: u64) -> Option<GetResult> {
+        self.recent(key, most).inspect(|_| count(&self.shared.counters.stale))
     }
 
     /// A copy that is recent enough, without counting a read.
-    pub(super) fn recent(&self, key: &Key, most: u64) -> Option<Got> {
+    pub(super) fn recent(&self, key: &Key, most: u64) -> Option<GetResult> {
         let (item, session, until) = self.shared.table.kept(key)?;
         let now = self.now();
         if until.is_some_and(|until| now >= until) {
             return None;
         }
-        let age = self.shared.acting.read().age(session, now).filter(|age| *age <= most)?;
+        let age = self.shared.active.read().age(session, now).filter(|age| *age <= most)?;
         Some(self.got(item, Source::Stale(age), until))
     }
 
@@ -195,7 +197,7 @@ impl Cache {
     /// # Cancel safety
     /// The change may still be executed.
     pub(super) async fn change(&self, key: &Key, op: Op, until: Instant) -> Result<Changed, Fault> {
-        count(&self.shared.tally.writes);
+        count(&self.shared.counters.writes);
         let mut pause = PAUSE;
         loop {
             let table = &self.shared.table;
@@ -226,13 +228,15 @@ impl Cache {
         let table = &self.shared.table;
         let mut waiting = self.with(false, |ctx| table.change(key, op, ctx));
         match tokio::time::timeout_at(until, waiting.told()).await {
-            Ok(Told::Changed(outcome, version)) => Attempt::Done(Changed { outcome, version }),
-            Ok(Told::Failed(why)) => self.failed(key, why).await,
-            Ok(Told::Read(..)) => {
+            Ok(WaiterReply::Changed(outcome, version)) => {
+                Attempt::Done(Changed { outcome, version })
+            }
+            Ok(WaiterReply::Failed(why)) => self.failed(key, why).await,
+            Ok(WaiterReply::Read(..)) => {
                 Attempt::Unknown("the cache line sent an unexpected reply".to_owned())
             }
             Err(_) => match (waiting.give_up(), waiting.told_by_now()) {
-                (_, Some(Told::Changed(outcome, version))) => {
+                (_, Some(WaiterReply::Changed(outcome, version))) => {
                     Attempt::Done(Changed { outcome, version })
                 }
                 (true, _) => {
@@ -274,7 +278,7 @@ impl Cache {
                 // that, unless it is down.
                 () = async {
                     self.epoch_over(epoch).await;
-                    tokio::time::sleep(LAST_WORD).await;
+                    tokio::time::sleep(OLD_HOME_TIMEOUT).await;
                 } => Ok(CacheAnswer::Unknown),
             }
         };
@@ -283,7 +287,7 @@ impl Cache {
                 Attempt::Done(Changed { outcome, version })
             }
             Ok(CacheAnswer::View(view)) => {
-                shared.bell.view(view);
+                shared.notifier.view(view);
                 Attempt::Again("the cache view has changed".to_owned())
             }
             Ok(CacheAnswer::NotNow(why)) => Attempt::Again(why),
@@ -298,12 +302,12 @@ impl Cache {
 
     /// Whether the node stops: from then on it serves only what it still has.
     pub(super) fn is_leaving(&self) -> bool {
-        self.shared.acting.read().leaving
+        self.shared.active.read().leaving
     }
 
     /// The error if there is no answer now.
     pub(super) fn unavailable(&self, why: &str) -> Fault {
-        let text = if self.now() < self.shared.acting.read().until {
+        let text = if self.now() < self.shared.active.read().until {
             why.to_owned()
         } else {
             let problem = self.shared.problem.lock().clone();

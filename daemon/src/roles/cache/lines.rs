@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dsync_core::cache::item::Gid;
+use dsync_core::cache::item::GrantId;
 use dsync_core::cache::line::Env;
 use dsync_core::cache::line_events::{Effect, LineState, Waiter};
 use dsync_core::cache::op::{Key, Op, Value};
 use dsync_core::cache::store::{Config, Proposed, Shard, Verdict};
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 use tokio::sync::{Notify, oneshot};
 
-use super::journal::{Journal, OfKey};
-use super::table::{Ctx, KeyLine, Told, Work};
+use super::journal::{Journal, KeyJournal};
+use super::table::{Ctx, KeyLine, WaiterReply, Work};
 
 /// Maximum number of cache lines that may refuse to be evicted. Otherwise as many are evicted as
 /// needed: one large value may replace thousands of small ones.
 const REFUSALS: usize = 16;
 /// Maximum number of evicted cache lines in a shard that were not reported to their home nodes yet.
-static EVICTED_MAX: Bound = Bound::new("cache: evicted lines kept", 1, 16_384);
+static EVICTED_MAX: TunableLimit = TunableLimit::new("cache: evicted lines kept", 1, 16_384);
 /// With this many, the home nodes are notified immediately.
 const EVICTED_MANY: usize = 256;
 /// Number of cache lines that are checked for expiry for each new one. This limits the expired ones
@@ -33,13 +33,13 @@ pub(super) const STATES: usize = LineState::ALL.len();
 #[derive(Debug)]
 pub(super) struct Lines {
     pub(super) store: Shard<Key, KeyLine>,
-    pub(super) waiters: BTreeMap<Waiter, oneshot::Sender<Told>>,
+    pub(super) waiters: BTreeMap<Waiter, oneshot::Sender<WaiterReply>>,
     pub(super) acks: BTreeMap<(Key, u64), (u64, oneshot::Sender<bool>)>,
     pub(super) dirty: BTreeMap<Key, u64>,
     journal: Arc<Journal>,
-    pub(super) evicted: Vec<(Key, Gid)>,
+    pub(super) evicted: Vec<(Key, GrantId)>,
     /// Notified when many cache lines were evicted.
-    crowded: Arc<Notify>,
+    evictions_pending: Arc<Notify>,
     pub(super) ids: u64,
     pub(super) transitions: Transitions,
     /// Number of cache lines in each state.
@@ -70,7 +70,7 @@ impl Lines {
     pub(super) fn new(
         config: Config,
         first: u64,
-        (journal, crowded): (Arc<Journal>, Arc<Notify>),
+        (journal, evictions_pending): (Arc<Journal>, Arc<Notify>),
     ) -> Self {
         Self {
             store: Shard::new(config),
@@ -79,7 +79,7 @@ impl Lines {
             dirty: BTreeMap::new(),
             journal,
             evicted: Vec::new(),
-            crowded,
+            evictions_pending,
             ids: first,
             transitions: Default::default(),
             states: Default::default(),
@@ -104,7 +104,7 @@ impl Lines {
         let Some(line) = self.store.get_mut(key) else { return Vec::new() };
         let session = ctx.session(key);
         let (now, policy, ids) = (ctx.now, ctx.policy, &mut self.ids);
-        let noting = &mut OfKey(&self.journal, key);
+        let noting = &mut KeyJournal(&self.journal, key);
         let mut env = Env { now, session, ids, policy, noting };
         let (before, owed) = (number_of(line.state()), line.owes());
         let mut effects = step(line, &mut env);
@@ -113,7 +113,7 @@ impl Lines {
             // The value is larger than the whole shard: it is returned, but not stored.
             if let Some(line) = self.store.get_mut(key) {
                 given_up = line.kept().map(|(_, gid, ..)| gid);
-                let (ids, noting) = (&mut self.ids, &mut OfKey(&self.journal, key));
+                let (ids, noting) = (&mut self.ids, &mut KeyJournal(&self.journal, key));
                 let mut env = Env { now, session, ids, policy, noting };
                 let (gone, more) = line.evict(&mut env);
                 effects.extend(more);
@@ -152,13 +152,13 @@ impl Lines {
     }
 
     /// Notes that the home node must be told that this node has no copy any more.
-    fn give_up(&mut self, key: Key, gid: Option<Gid>) {
+    fn give_up(&mut self, key: Key, gid: Option<GrantId>) {
         if let Some(gid) = gid
             && self.evicted.len() < EVICTED_MAX.get()
         {
             self.evicted.push((key, gid));
             if self.evicted.len() == EVICTED_MANY {
-                self.crowded.notify_one();
+                self.evictions_pending.notify_one();
             }
         }
     }
@@ -179,7 +179,7 @@ impl Lines {
                 return Verdict::Decline;
             }
             let (now, session, policy) = (ctx.now, ctx.session(key), ctx.policy);
-            let mut env = Env { now, session, ids, policy, noting: &mut OfKey(journal, key) };
+            let mut env = Env { now, session, ids, policy, noting: &mut KeyJournal(journal, key) };
             let (gone, todo) = line.evict(&mut env);
             effects.push((key.clone(), todo));
             if !gone {
@@ -216,11 +216,13 @@ impl Lines {
                 Effect::Write { id, change, session } => {
                     work.push(Work::Write { key: key.clone(), id, change, session });
                 }
-                Effect::Read { waiter, item, until } => self.tell(waiter, Told::Read(item, until)),
-                Effect::Changed { waiter, outcome, version } => {
-                    self.tell(waiter, Told::Changed(outcome, version));
+                Effect::Read { waiter, item, until } => {
+                    self.tell(waiter, WaiterReply::Read(item, until))
                 }
-                Effect::Fail { waiter, why } => self.tell(waiter, Told::Failed(why)),
+                Effect::Changed { waiter, outcome, version } => {
+                    self.tell(waiter, WaiterReply::Changed(outcome, version));
+                }
+                Effect::Fail { waiter, why } => self.tell(waiter, WaiterReply::Failed(why)),
                 Effect::Acknowledge { id, kept } => {
                     // If the requester is gone, it will ask again.
                     if let Some((_, ack)) = self.acks.remove(&(key.clone(), id)) {
@@ -234,9 +236,9 @@ impl Lines {
         }
     }
 
-    pub(super) fn tell(&mut self, waiter: Waiter, told: Told) {
+    pub(super) fn tell(&mut self, waiter: Waiter, reply: WaiterReply) {
         if let Some(sender) = self.waiters.remove(&waiter) {
-            drop(sender.send(told));
+            drop(sender.send(reply));
         }
     }
 
@@ -252,7 +254,7 @@ impl Lines {
                     // The lease may be renewed, and then the value can still be written.
                     return Verdict::Decline;
                 }
-                let (now, policy, noting) = (ctx.now, ctx.policy, &mut OfKey(journal, key));
+                let (now, policy, noting) = (ctx.now, ctx.policy, &mut KeyJournal(journal, key));
                 let mut env = Env { now, session, ids, policy, noting };
                 gid = line.kept().map(|(_, gid, ..)| gid);
                 let (gone, todo) = line.evict(&mut env);

@@ -37,14 +37,14 @@ impl Cache {
                 "an acknowledged change may be lost: the backing store did not confirm it"
             );
         }
-        count(&shared.tally.lost);
+        count(&shared.counters.lost);
         let node = shared.me.node.to_string();
         shared.journal.list(vec![LostKey { key, version, at_ms: wall_ms(), node, certain }]);
     }
 
     /// Ends expired sessions of other nodes.
     pub(super) fn run_out(&self) {
-        let (view, me) = (Arc::clone(&self.shared.acting.read().view), &self.shared.me);
+        let (view, me) = (Arc::clone(&self.shared.active.read().view), &self.shared.me);
         // A node knows its own unwritten changes.
         let back = |node: &Name| *node != me.node && view.skip_of(node) > 0;
         let work = self.shared.home.run_out(self.now(), back);
@@ -52,11 +52,11 @@ impl Cache {
     }
 
     /// Before the next view is used: reports what nodes that are gone may have changed.
-    pub(super) fn gone_with(&self, next: &View) {
+    pub(super) fn report_departed(&self, next: &View) {
         let me = &self.shared.me;
         let (view, until) = {
-            let acting = self.shared.acting.read();
-            (Arc::clone(&acting.view), acting.until)
+            let active = self.shared.active.read();
+            (Arc::clone(&active.view), active.until)
         };
         // The lease counts from when the view was last confirmed in the backing store.
         let unseen_ms = self.now().saturating_sub(until.saturating_sub(me.lease_ms));

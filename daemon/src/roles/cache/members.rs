@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::backing::skip_to;
-use dsync_core::cache::command::{Ask, Command, Done, Sign, Told};
+use dsync_core::cache::command::{
+    Command, CommandResult, HeartbeatRequest, StoreReply, StoreRequest,
+};
 use dsync_core::cache::line_events::WritePolicy;
-use dsync_core::cache::membership::{Membership, Todo};
+use dsync_core::cache::membership::{Membership, MembershipAction};
 use dsync_core::cache::view::{Member, View, partition_of};
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 use dsync_core::unique_numbers::WITH_ORIGIN;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -33,7 +35,7 @@ const EVENTS: usize = 1_024;
 /// How often a stopping node tries to leave the view.
 const LEAVE_TRIES: usize = 5;
 /// Maximum number of evicted cache lines that one renewal reports.
-static EVICTED_MAX: Bound = Bound::new("cache: evicted lines told", 1, 1_000);
+static EVICTED_MAX: TunableLimit = TunableLimit::new("cache: evicted lines told", 1, 1_000);
 
 /// Events for the membership task.
 #[derive(Debug)]
@@ -85,13 +87,13 @@ impl ViewNotifier {
 }
 
 /// The membership state, for other tasks to read.
-pub(super) type Standing = Arc<Mutex<Membership>>;
+pub(super) type MembershipState = Arc<Mutex<Membership>>;
 
 /// Manages membership and leases. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Members {
     pub(super) cache: Cache,
-    pub(super) standing: Standing,
+    pub(super) standing: MembershipState,
 }
 
 impl Members {
@@ -116,14 +118,14 @@ impl Members {
             let tick = self.standing.lock().next_tick().map(|at| at.saturating_sub(now).max(1));
             let tick = tick.map(|left| Instant::now() + Duration::from_millis(left));
             // Heartbeats have priority over events, because the lease depends on them.
-            let todo = tokio::select! {
+            let actions = tokio::select! {
                 biased;
                 () = tokio::time::sleep_until(next) => {
                     count += 1;
                     last = Instant::now();
-                    let todo = self.beat(count).await;
+                    let actions = self.beat(count).await;
                     next = last + self.third();
-                    todo
+                    actions
                 }
                 event = rung.events.recv() => match event {
                     None => return,
@@ -136,7 +138,7 @@ impl Members {
                         if newer {
                             next = Instant::now();
                         }
-                        self.standing.lock().told(self.cache.now(), &view)
+                        self.standing.lock().on_peer_view(self.cache.now(), &view)
                     }
                     Some(Event::Ready(node, epoch)) => {
                         let mut standing = self.standing.lock();
@@ -154,19 +156,19 @@ impl Members {
                     self.standing.lock().tick(self.cache.now())
                 }
             };
-            self.perform(todo).await;
+            self.perform(actions).await;
             self.install();
         }
     }
 
     /// Sends a heartbeat, and reads the view.
-    async fn beat(&self, count: u64) -> Vec<Todo> {
+    async fn beat(&self, count: u64) -> Vec<MembershipAction> {
         let shared = &*self.cache.shared;
-        if shared.acting.read().leaving {
+        if shared.active.read().leaving {
             // This node has already removed its heartbeat.
             return Vec::new();
         }
-        if shared.apart.load(Ordering::Relaxed) {
+        if shared.store_mismatch.load(Ordering::Relaxed) {
             let store = shared.backing.name();
             self.note(Some(format!(
                 "most other cache nodes use another store than {store}: this node serves no \
@@ -174,15 +176,16 @@ impl Members {
             )));
             return Vec::new();
         }
-        let sign = Sign { member: shared.me.clone(), count, leaves: false };
+        let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: false };
         let sent = self.cache.now();
         let patience = Duration::from_millis(shared.config.lease_ms / 2);
-        match self.cache.ask_memory(&Ask::Live(sign), Instant::now() + patience).await {
-            Ok(Told::Seen(seen)) => {
+        match self.cache.ask_memory(&StoreRequest::Live(heartbeat), Instant::now() + patience).await
+        {
+            Ok(StoreReply::Seen(seen)) => {
                 let now = self.cache.now();
                 let mut standing = self.standing.lock();
-                let todo = standing.saw(sent, now, &seen);
-                let other = standing.namesake(now).map(|address| {
+                let actions = standing.on_store_read(sent, now, &seen);
+                let other = standing.duplicate_node(now).map(|address| {
                     format!(
                         "NODE_ID {} is in use by a running node at {address}: give each node a \
                          unique NODE_ID",
@@ -190,7 +193,7 @@ impl Members {
                     )
                 });
                 self.note(other);
-                todo
+                actions
             }
             Ok(_) => Vec::new(),
             Err(fault) => {
@@ -214,19 +217,19 @@ impl Members {
         let standing = self.standing.lock();
         let (until, now) = (standing.until(), self.cache.now());
         let serving = standing.serves(now).is_some();
-        let mut acting = self.cache.shared.acting.write();
-        if acting.view.epoch == standing.view().epoch {
-            (acting.until, acting.serving) = (until, serving);
+        let mut active = self.cache.shared.active.write();
+        if active.view.epoch == standing.view().epoch {
+            (active.until, active.serving) = (until, serving);
         }
     }
 
-    async fn perform(&self, todo: Vec<Todo>) {
-        for one in todo {
+    async fn perform(&self, actions: Vec<MembershipAction>) {
+        for one in actions {
             match one {
-                Todo::Adopt(view) => self.adopt(view).await,
-                Todo::Prepare(others) => self.prepare(others),
-                Todo::TakeOver(epoch) => self.take_over(epoch),
-                Todo::Replace(epoch, view) => self.replace(epoch, view),
+                MembershipAction::Adopt(view) => self.adopt(view).await,
+                MembershipAction::Prepare(others) => self.prepare(others),
+                MembershipAction::TakeOver(epoch) => self.take_over(epoch),
+                MembershipAction::Replace(epoch, view) => self.replace(epoch, view),
             }
         }
     }
@@ -244,10 +247,10 @@ impl Members {
             "the cache view changed"
         );
         self.give_up().await;
-        cache.gone_with(&view);
+        cache.report_departed(&view);
         cache.shared.home.begin(view.epoch);
         let epoch = view.epoch;
-        cache.shared.acting.write().adopt(view, cache.now());
+        cache.shared.active.write().adopt(view, cache.now());
         cache.shared.adopted.send_replace(epoch);
         // Changes that could not be written in time are lost, and reported.
         cache.with(false, |ctx| ((), cache.shared.table.lapse(ctx)));
@@ -257,9 +260,9 @@ impl Members {
     async fn give_up(&self) {
         let cache = &self.cache;
         let until = {
-            let mut acting = cache.shared.acting.write();
-            acting.closing = true;
-            acting.until.saturating_sub(LAST_OF_LEASE)
+            let mut active = cache.shared.active.write();
+            active.closing = true;
+            active.until.saturating_sub(LAST_OF_LEASE)
         };
         if cache.shared.config.write == WritePolicy::Through {
             return;
@@ -278,16 +281,16 @@ impl Members {
             let asking = async move {
                 let shared = &*cache.shared;
                 let mut pause = Duration::from_millis(10);
-                while cache.shared.acting.read().view.epoch <= view.epoch {
+                while cache.shared.active.read().view.epoch <= view.epoch {
                     let call = CacheCall::Prepare(view.clone());
                     let until = Instant::now() + Duration::from_millis(shared.config.lease_ms / 2);
                     let to = member.incarnation;
                     match shared.peers.call(&member.address, to, call, until).await {
                         Ok(CacheAnswer::View(theirs)) if theirs == view => {
-                            return shared.bell.ring(Event::Ready(member.node, view.epoch));
+                            return shared.notifier.ring(Event::Ready(member.node, view.epoch));
                         }
                         Ok(CacheAnswer::View(theirs)) if theirs.epoch > view.epoch => {
-                            return shared.bell.view(theirs);
+                            return shared.notifier.view(theirs);
                         }
                         Ok(_) | Err(_) => {}
                     }
@@ -308,7 +311,7 @@ impl Members {
             // is retried.
             let Some(skip) = members.skip().await else { return };
             if members.done(Command::TakeOver { epoch, skip }).await == Some(true) {
-                members.cache.shared.bell.ring(Event::TookOver(epoch));
+                members.cache.shared.notifier.ring(Event::TookOver(epoch));
                 tracing::info!(epoch, "this node serves as a home");
             }
         };
@@ -342,7 +345,7 @@ impl Members {
         let members = self.clone();
         let replacing = async move {
             members.done(Command::Replace { epoch, view }).await;
-            members.cache.shared.bell.look();
+            members.cache.shared.notifier.look();
         };
         spawn(replacing);
     }
@@ -351,8 +354,8 @@ impl Members {
     async fn done(&self, command: Command) -> Option<bool> {
         let shared = &*self.cache.shared;
         let until = Instant::now() + Duration::from_millis(shared.config.lease_ms / 2);
-        match self.cache.ask_memory(&Ask::Do(command), until).await {
-            Ok(Told::Done(Done::Is(done))) => Some(done),
+        match self.cache.ask_memory(&StoreRequest::Do(command), until).await {
+            Ok(StoreReply::Done(CommandResult::Is(done))) => Some(done),
             Ok(_) | Err(_) => None,
         }
     }
@@ -385,7 +388,7 @@ impl Members {
             }
             tokio::select! {
                 () = tokio::time::sleep_until(wake) => {}
-                () = shared.table.crowded.notified() => renew_at = Instant::now(),
+                () = shared.table.evictions_pending.notified() => renew_at = Instant::now(),
             }
         }
     }
@@ -394,18 +397,18 @@ impl Members {
         let shared = &*self.cache.shared;
         let now = self.cache.now();
         let evicted = shared.table.take_evicted();
-        let acting = shared.acting.read();
-        let (mut of_home, members) = (Vec::new(), acting.view.members.clone());
+        let active = shared.active.read();
+        let (mut of_home, members) = (Vec::new(), active.view.members.clone());
         of_home.resize_with(members.len(), Vec::new);
         for (key, gid) in evicted {
-            if let Some(home) = acting.homes.get(partition_of(&key))
+            if let Some(home) = active.homes.get(partition_of(&key))
                 && let Some(lines) = of_home.get_mut(home)
             {
                 lines.push((key, gid));
             }
         }
         for (number, (member, evicted)) in members.into_iter().zip(of_home).enumerate() {
-            if let Some(session) = acting.with(number, now) {
+            if let Some(session) = active.with(number, now) {
                 let cache = self.cache.clone();
                 let renewing = async move {
                     let mut rest = evicted;
@@ -428,10 +431,10 @@ impl Members {
     /// Stops the node: writes its dirty keys, gives up its cache lines, and leaves the view, so
     /// that the others need not wait for it.
     pub(super) async fn leave(&self) {
-        self.cache.shared.acting.write().leaving = true;
+        self.cache.shared.active.write().leaving = true;
         self.give_up().await;
         let shared = &*self.cache.shared;
-        shared.acting.write().until = 0;
+        shared.active.write().until = 0;
         // Remove the heartbeat first: nodes that see the next view must not count this one as live.
         self.sign(u64::MAX).await;
         for _ in 0..LEAVE_TRIES {
@@ -467,10 +470,12 @@ impl Members {
     /// themselves.
     async fn sign(&self, count: u64) {
         let shared = &*self.cache.shared;
-        let sign = Sign { member: shared.me.clone(), count, leaves: true };
+        let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: true };
         let (sent, until) = (self.cache.now(), Instant::now() + self.third());
-        if let Ok(Told::Seen(seen)) = self.cache.ask_memory(&Ask::Live(sign), until).await {
-            self.standing.lock().saw(sent, self.cache.now(), &seen);
+        if let Ok(StoreReply::Seen(seen)) =
+            self.cache.ask_memory(&StoreRequest::Live(heartbeat), until).await
+        {
+            self.standing.lock().on_store_read(sent, self.cache.now(), &seen);
         }
     }
 }

@@ -37,9 +37,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use dsync::api::{Answer, CacheReply, CacheRequest, Changed, Got, Head, KEYS_MAX};
-use dsync::peer::{CacheAnswer, CacheCall, CacheFrom};
-use dsync_core::cache::command::{Ask, Found, KeyView, PAGE_MAX, Query, Selector, Told};
+use dsync::api::{Answer, CacheReply, CacheRequest, Changed, GetResult, KEYS_MAX, RequestHeader};
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
+use dsync_core::cache::command::{
+    KeyView, PAGE_MAX, Query, QueryResult, Selector, StoreReply, StoreRequest,
+};
 use dsync_core::cache::membership::Membership;
 use dsync_core::cache::op::{Action, Key, Op, check};
 use dsync_core::cache::view::Member;
@@ -53,13 +55,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::active_view::Acting;
+use self::active_view::ActiveView;
 pub use self::backing::{BackingState, BackingStore, RaftBacking, RedisBacking, noop};
 use self::home::Home;
 use self::journal::Journal;
 use self::members::{Members, ViewNotifier};
 pub use self::peers::Peers;
-use self::remote_calls::{Cache, Shared, Tally};
+use self::remote_calls::{Cache, Counters, Shared};
 use self::table::Table;
 use crate::cluster::forward::Forwarder;
 use crate::roles::leader::{answer_by, stopping};
@@ -71,7 +73,7 @@ const INVALIDATE: Duration = Duration::from_secs(600);
 /// Maximum size of the values in one reply, so that it fits into a frame.
 const REPLY_BYTES: usize = 900 * 1024;
 /// Size of the other data for each value.
-const GOT_BYTES: usize = 64;
+const VALUE_OVERHEAD: usize = 64;
 /// How long others are asked for the current value if this node has only an older copy.
 const CURRENT: Duration = Duration::from_secs(1);
 /// Minimum time left for asking another node.
@@ -107,38 +109,38 @@ pub struct Parts {
     /// Path of the file of dirty keys, for write-back.
     pub notes: PathBuf,
     /// Set while most other nodes use another store. Then this node serves no keys.
-    pub apart: Arc<AtomicBool>,
+    pub store_mismatch: Arc<AtomicBool>,
 }
 
 impl CacheRole {
     /// Addresses of the nodes that form the cache.
     pub fn addresses(&self) -> BTreeSet<String> {
-        let acting = self.cache.shared.acting.read();
-        acting.view.members.iter().map(|member| member.address.clone()).collect()
+        let active = self.cache.shared.active.read();
+        active.view.members.iter().map(|member| member.address.clone()).collect()
     }
 
     /// Starts the role. The node joins the cache once the backing store answers.
     pub fn start(parts: Parts, config: CacheConfig) -> Self {
-        let Parts { me, backing, peers, forwarder, seed, stop, notes, apart } = parts;
+        let Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch } = parts;
         let journal = Arc::new(Journal::open(&notes, me.node.as_str(), me.writes_back));
-        let (bell, rung) = ViewNotifier::new();
+        let (notifier, rung) = ViewNotifier::new();
         let standing = Arc::new(Mutex::new(Membership::new(me.clone())));
         let shared = Shared {
-            acting: RwLock::new(Acting::default()),
+            active: RwLock::new(ActiveView::default()),
             table: Table::new(&config, seed, 0, &journal),
             home: Home::new(&me, seed.rotate_left(17)),
             backing,
             peers,
-            bell,
+            notifier,
             stop,
-            apart,
+            store_mismatch,
             problem: Mutex::default(),
             adopted: watch::Sender::new(0),
             opening: Mutex::default(),
             fenced: fences::Fenced::default(),
             invalidations: Mutex::default(),
             journal,
-            tally: Tally::default(),
+            counters: Counters::default(),
             me,
             config,
         };
@@ -156,18 +158,18 @@ impl CacheRole {
 
     /// Whether the node is part of the cache: the backing store answers, and it is in the view.
     pub fn has_lease(&self) -> bool {
-        self.cache.now() < self.cache.shared.acting.read().until
+        self.cache.now() < self.cache.shared.active.read().until
     }
 
     /// Why this node serves no keys at the moment, although the backing store answers.
-    pub fn holds_back(&self) -> Option<&'static str> {
-        let (now, acting) = (self.cache.now(), self.cache.shared.acting.read());
-        if now >= acting.until {
+    pub fn not_ready_reason(&self) -> Option<&'static str> {
+        let (now, active) = (self.cache.now(), self.cache.shared.active.read());
+        if now >= active.until {
             return Some("this node has no lease, so it serves no keys");
         }
         let waits = "the cache nodes wait until all leases from before their start, and those of failed \
              nodes, have expired";
-        (!acting.serving).then_some(waits)
+        (!active.serving).then_some(waits)
     }
 
     /// Writes the dirty keys, and from now on writes through. The node still serves, and renews its
@@ -175,7 +177,7 @@ impl CacheRole {
     pub async fn write_back(&self) {
         let (cache, shared) = (&self.cache, &*self.cache.shared);
         shared.journal.close();
-        while shared.table.dirty() > 0 && cache.now() < shared.acting.read().until {
+        while shared.table.dirty() > 0 && cache.now() < shared.active.read().until {
             cache.with(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -196,7 +198,7 @@ impl CacheRole {
     /// The request may still take effect.
     pub async fn asked(
         &self,
-        from: CacheFrom,
+        from: CacheSender,
         call: CacheCall,
         until: Instant,
     ) -> Result<CacheAnswer, Fault> {
@@ -213,7 +215,7 @@ impl CacheRole {
     /// A change that was started may still take effect.
     pub async fn call(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: CacheRequest,
         within: Duration,
     ) -> Answer<CacheReply> {
@@ -230,7 +232,7 @@ impl CacheRole {
 
     async fn work_on(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: CacheRequest,
         within: Duration,
     ) -> Answer<CacheReply> {
@@ -275,7 +277,7 @@ impl CacheRole {
     /// stops; `None`: no node could serve it.
     async fn elsewhere(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: &CacheRequest,
         until: Instant,
     ) -> Option<Answer<CacheReply>> {
@@ -291,8 +293,8 @@ impl CacheRole {
             return None;
         }
         let (members, me) = {
-            let acting = self.cache.shared.acting.read();
-            (acting.view.members.clone(), self.cache.shared.me.clone())
+            let active = self.cache.shared.active.read();
+            (active.view.members.clone(), self.cache.shared.me.clone())
         };
         let reads = matches!(request, CacheRequest::Get { .. } | CacheRequest::Keys { .. });
         for member in members.into_iter().filter(|member| *member != me) {
@@ -303,7 +305,8 @@ impl CacheRole {
                 break;
             }
             let by = Instant::now() + left / 3;
-            let sent = self.forwarder.hand_on(&member.address, head, request.clone(), by).await;
+            let sent =
+                self.forwarder.forward_request(&member.address, head, request.clone(), by).await;
             match sent {
                 Ok(answer) if !may_ask_another(answer.result.as_ref().err()) => {
                     return Some(answer);
@@ -319,7 +322,7 @@ impl CacheRole {
 
     async fn here(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: CacheRequest,
         until: Instant,
     ) -> Result<CacheReply, Fault> {
@@ -386,8 +389,8 @@ impl CacheRole {
         keys: &[Key],
         max_stale_ms: Option<u64>,
         until: Instant,
-    ) -> Result<Vec<Got>, Fault> {
-        let mut read: Vec<Option<Got>> = keys.iter().map(|key| self.cache.hit(key)).collect();
+    ) -> Result<Vec<GetResult>, Fault> {
+        let mut read: Vec<Option<GetResult>> = keys.iter().map(|key| self.cache.hit(key)).collect();
         let missing = keys.iter().zip(&read).filter(|(_, got)| got.is_none());
         let fetched = missing.map(|(key, _)| {
             let (cache, key) = (self.cache.clone(), key.clone());
@@ -438,8 +441,9 @@ impl CacheRole {
         limit: u32,
         until: Instant,
     ) -> Result<(Vec<KeyView>, bool), Fault> {
-        let ask = Ask::Look(Query::Keys { of, after, limit: limit.clamp(1, PAGE_MAX) });
-        let Told::Found(Found::Keys { keys, more }) = self.cache.ask_memory(&ask, until).await?
+        let req = StoreRequest::Look(Query::Keys { of, after, limit: limit.clamp(1, PAGE_MAX) });
+        let StoreReply::Found(QueryResult::Keys { keys, more }) =
+            self.cache.ask_memory(&req, until).await?
         else {
             return Err(Fault::new(Code::Internal, "the backing store sent an unexpected reply"));
         };
@@ -448,12 +452,12 @@ impl CacheRole {
 }
 
 /// Size of a value in a reply.
-fn size(got: &Got) -> usize {
+fn size(got: &GetResult) -> usize {
     let value = got.value.as_ref().map_or(0, |value| {
         let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + 4).sum();
         value.bytes.as_slice().len() + tags
     });
-    value + GOT_BYTES
+    value + VALUE_OVERHEAD
 }
 
 fn may_ask_another(fault: Option<&Fault>) -> bool {

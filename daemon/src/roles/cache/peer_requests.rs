@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::peer::{CacheAnswer, CacheCall, CacheFrom};
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
 use dsync_core::cache::view::View;
 use dsync_core::{Code, Fault};
 use tokio::time::Instant;
@@ -21,7 +21,7 @@ impl Cache {
     /// of this node.
     pub(super) async fn asked(
         &self,
-        from: CacheFrom,
+        from: CacheSender,
         call: CacheCall,
         until: Instant,
     ) -> Result<CacheAnswer, Fault> {
@@ -55,9 +55,9 @@ impl Cache {
                 self.line_here(node, session, &key, right).await
             }
             CacheCall::Execute { epoch, key, op } => {
-                let view = View::clone(&shared.acting.read().view);
+                let view = View::clone(&shared.active.read().view);
                 if view.epoch < epoch {
-                    shared.bell.look();
+                    shared.notifier.look();
                 }
                 if view.epoch > epoch {
                     CacheAnswer::View(view)
@@ -88,11 +88,11 @@ impl Cache {
         let mut adopted = shared.adopted.subscribe();
         let epoch = view.epoch;
         if *adopted.borrow_and_update() < epoch {
-            shared.bell.view(view);
+            shared.notifier.view(view);
             let adopting = adopted.wait_for(|now| *now >= epoch);
             // If it takes too long, the other node asks again.
             drop(tokio::time::timeout(ADOPT, adopting).await);
         }
-        View::clone(&shared.acting.read().view)
+        View::clone(&shared.active.read().view)
     }
 }

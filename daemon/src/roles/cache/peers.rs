@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync::net::Net;
-use dsync::peer::{CacheAnswer, CacheCall, CacheFrom};
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
 use dsync::preamble::Plane;
 use dsync::{CallError, PeerConnection};
 use dsync_core::Fault;
@@ -30,7 +30,7 @@ pub struct Peers {
 #[derive(Debug)]
 struct Shared {
     net: Net,
-    hailer: OwnGreeting,
+    own_greeting: OwnGreeting,
     node: Name,
     incarnation: u64,
     cluster: watch::Receiver<Option<ClusterId>>,
@@ -42,13 +42,13 @@ impl Peers {
     /// Connections of this run of this node, in this cluster or store.
     pub fn new(
         net: Net,
-        hailer: OwnGreeting,
+        own_greeting: OwnGreeting,
         (node, incarnation): (Name, u64),
         cluster: watch::Receiver<Option<ClusterId>>,
     ) -> Self {
         let connections = Mutex::default();
         let calls = AtomicU64::new(0);
-        let shared = Shared { net, hailer, node, incarnation, cluster, connections, calls };
+        let shared = Shared { net, own_greeting, node, incarnation, cluster, connections, calls };
         Self { shared: Arc::new(shared) }
     }
 
@@ -87,7 +87,7 @@ impl Peers {
             return Err(Fault::unavailable(format!("{} has no store yet", shared.node)));
         };
         let from =
-            CacheFrom { node: shared.node.clone(), incarnation: shared.incarnation, store, to };
+            CacheSender { node: shared.node.clone(), incarnation: shared.incarnation, store, to };
         shared.calls.fetch_add(1, Ordering::Relaxed);
         let connection = self.connection(address, until).await?;
         let left = until.saturating_duration_since(Instant::now());
@@ -115,7 +115,7 @@ impl Peers {
             return Ok(open);
         }
         let within = DIAL.min(until.saturating_duration_since(Instant::now()));
-        let hail = shared.hailer.hail(Plane::Peer);
+        let hail = shared.own_greeting.hail(Plane::Peer);
         let opening = Box::pin(PeerConnection::open(&shared.net, address, &hail, within));
         let connection = opening.await.map_err(|error| {
             Fault::unavailable(format!("{} cannot reach {address}: {}", shared.node, error.detail))

@@ -7,9 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
-use dsync_core::cache::command::{Ask, By, Command, Done, Found, Query, Told, Written as Put};
+use dsync_core::cache::command::{
+    Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest, WritePayload as Put,
+    Writer,
+};
 use dsync_core::cache::item::{Item, Right, Session};
-use dsync_core::cache::line_events::{Change, Grant, Revocation, Written};
+use dsync_core::cache::line_events::{Change, Grant, Revocation, WriteResult};
 use dsync_core::cache::op::{Key, Op, Outcome, Value};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{Member, partition_of};
@@ -22,7 +25,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::active_view::Acting;
+use super::active_view::ActiveView;
 use super::backing::BackingStore;
 use super::fences::Fenced;
 use super::home::{Executed, Home, HomeWork};
@@ -52,16 +55,16 @@ pub(super) struct Cache {
 pub(super) struct Shared {
     pub(super) me: Member,
     pub(super) config: CacheConfig,
-    pub(super) acting: RwLock<Acting>,
+    pub(super) active: RwLock<ActiveView>,
     pub(super) table: Table,
     pub(super) home: Home,
     pub(super) backing: BackingStore,
     pub(super) peers: Peers,
     /// Notifies the membership task.
-    pub(super) bell: ViewNotifier,
+    pub(super) notifier: ViewNotifier,
     pub(super) stop: CancellationToken,
     /// Most other nodes use another store.
-    pub(super) apart: Arc<AtomicBool>,
+    pub(super) store_mismatch: Arc<AtomicBool>,
     /// Why the node has no lease, as text.
     pub(super) problem: Mutex<Option<String>>,
     /// The epoch that the node uses.
@@ -72,12 +75,12 @@ pub(super) struct Shared {
     pub(super) journal: Arc<Journal>,
     /// Results of the last requests to delete many keys.
     pub(super) invalidations: Mutex<VecDeque<Invalidation>>,
-    pub(super) tally: Tally,
+    pub(super) counters: Counters,
 }
 
 /// Counters since the start.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct Counters {
     pub(super) stale: AtomicU64,
     pub(super) writes: AtomicU64,
     pub(super) executed: AtomicU64,
@@ -104,11 +107,11 @@ impl Cache {
     /// their own tasks.
     pub(super) fn ask_memory<'a>(
         &'a self,
-        ask: &'a Ask,
+        req: &'a StoreRequest,
         until: Instant,
-    ) -> BoxFuture<'a, Result<Told, Fault>> {
-        count(&self.shared.tally.asked);
-        Box::pin(self.shared.backing.ask(ask, until))
+    ) -> BoxFuture<'a, Result<StoreReply, Fault>> {
+        count(&self.shared.counters.asked);
+        Box::pin(self.shared.backing.ask(req, until))
     }
 
     /// Runs a state change of a cache line in the current context.
@@ -118,9 +121,9 @@ impl Cache {
         step: impl FnOnce(Ctx<'_>) -> (R, Vec<Work>),
     ) -> R {
         let (result, work) = {
-            let acting = self.shared.acting.read();
+            let active = self.shared.active.read();
             let policy = self.shared.config.write;
-            step(Ctx { now: self.now(), acting: &acting, policy, gives_up })
+            step(Ctx { now: self.now(), active: &active, policy, gives_up })
         };
         self.perform(work);
         result
@@ -153,7 +156,7 @@ impl Cache {
                 Some(Grant { request, right, item, gid, session, until, after })
             }
             Ok(other) => {
-                self.heed(&key, session, other);
+                self.apply_hints(&key, session, other);
                 None
             }
             Err(fault) => {
@@ -206,7 +209,7 @@ impl Cache {
     /// Returns when the member is not in the view any more.
     pub(super) async fn gone(&self, member: &Member) {
         let mut adopted = self.shared.adopted.subscribe();
-        while self.shared.acting.read().view.has(&member.node, member.incarnation) {
+        while self.shared.active.read().view.has(&member.node, member.incarnation) {
             if adopted.changed().await.is_err() {
                 return std::future::pending().await;
             }
@@ -238,7 +241,7 @@ impl Cache {
         if self.serves() != Some(epoch) {
             return CacheAnswer::NotNow(format!("{} does not serve at the moment", shared.me.node));
         }
-        count(&shared.tally.executed);
+        count(&shared.counters.executed);
         let (answer, work) = shared.home.execute(epoch, key, op);
         self.perform_at_home(work);
         // It may have been sent to the backing store.
@@ -246,36 +249,36 @@ impl Cache {
     }
 
     /// Handles the information in an answer that grants nothing.
-    pub(super) fn heed(&self, key: &Key, session: Session, answer: CacheAnswer) {
+    pub(super) fn apply_hints(&self, key: &Key, session: Session, answer: CacheAnswer) {
         if let CacheAnswer::View(view) = answer {
-            self.shared.bell.view(view);
+            self.shared.notifier.view(view);
         } else if answer == CacheAnswer::Over {
-            let mut acting = self.shared.acting.write();
-            if let Some(number) = acting.home(key).map(|(number, _)| number) {
-                acting.over(number, session, self.now());
+            let mut active = self.shared.active.write();
+            if let Some(number) = active.home(key).map(|(number, _)| number) {
+                active.over(number, session, self.now());
             }
         }
     }
 
     /// The home node of a key in this epoch, or in the current one, and the epoch.
     pub(super) fn home_of(&self, key: &Key, epoch: Option<u64>) -> Option<(Member, u64)> {
-        let acting = self.shared.acting.read();
-        let now = acting.view.epoch;
-        let member = acting.home(key).map(|(_, member)| member.clone())?;
+        let active = self.shared.active.read();
+        let now = active.view.epoch;
+        let member = active.home(key).map(|(_, member)| member.clone())?;
         epoch.is_none_or(|epoch| epoch == now).then_some((member, now))
     }
 
     /// The epoch in which this node serves as a home node now.
     pub(super) fn serves(&self) -> Option<u64> {
-        let acting = self.shared.acting.read();
-        let may = acting.serving && !acting.closing && self.now() < acting.until;
-        may.then_some(acting.view.epoch)
+        let active = self.shared.active.read();
+        let may = active.serving && !active.closing && self.now() < active.until;
+        may.then_some(active.view.epoch)
     }
 
     /// Writes the change of a cache line until the backing store has answered.
     async fn write(&self, key: Key, id: u64, change: Change<Value, Op>, session: Session) {
         let shared = &*self.shared;
-        let by = By::Holder(shared.me.node.clone(), session);
+        let by = Writer::Holder(shared.me.node.clone(), session);
         let flush = matches!(change, Change::Put(_));
         let (write_id, write) = match change {
             Change::Apply(op) => (op.request, Put::Apply(op)),
@@ -294,27 +297,29 @@ impl Cache {
         if repeated {
             // An earlier copy may still be in transit, and would take effect after later changes.
             // Ending the session makes the home node fence it off before anybody else gets the key.
-            self.heed(&key, session, CacheAnswer::Over);
+            self.apply_hints(&key, session, CacheAnswer::Over);
         }
         let written = match written {
-            Answered::Done(Done::Written { item, outcome, ttl_ms }) => {
+            Answered::Done(CommandResult::Written { item, outcome, ttl_ms }) => {
                 let until = ttl_ms.map(|ttl| sent + ttl);
-                Written::Done { item, outcome, until }
+                WriteResult::Done { item, outcome, until }
             }
-            Answered::Done(Done::Full { used, limit }) => {
+            Answered::Done(CommandResult::Full { used, limit }) => {
                 if flush {
                     // It is written again immediately if a request waits for the key.
                     tokio::time::sleep(PAUSE_MAX).await;
                 }
-                Written::Not(Outcome::Full { used, limit })
+                WriteResult::Not(Outcome::Full { used, limit })
             }
             // The cache line stays dirty, and is written again while the session lasts.
             Answered::NotDone(_) if flush => {
                 tokio::time::sleep(PAUSE_MAX).await;
-                Written::Not(Outcome::Unmet(None))
+                WriteResult::Not(Outcome::Unmet(None))
             }
-            Answered::Done(Done::Fenced | Done::Is(_)) | Answered::NotDone(_) => Written::Fenced,
-            Answered::Unknown => Written::Unknown,
+            Answered::Done(CommandResult::Fenced | CommandResult::Is(_)) | Answered::NotDone(_) => {
+                WriteResult::Fenced
+            }
+            Answered::Unknown => WriteResult::Unknown,
         };
         self.with(false, |ctx| {
             let step = shared.table.step(&key, ctx, |line, env| line.written(env, id, written));
@@ -330,16 +335,16 @@ impl Cache {
         wanted: impl Fn() -> bool,
     ) -> (u64, Answered, bool) {
         let shared = &*self.shared;
-        let ask = Ask::Do(command);
+        let req = StoreRequest::Do(command);
         let (begun, mut pause, mut uncertain) = (Instant::now(), PAUSE, false);
         loop {
             let sent = self.now();
-            let told = self.ask_memory(&ask, Instant::now() + ANSWER).await;
-            let fault = match told {
-                Ok(Told::Done(Done::Fenced)) if uncertain => {
+            let reply = self.ask_memory(&req, Instant::now() + ANSWER).await;
+            let fault = match reply {
+                Ok(StoreReply::Done(CommandResult::Fenced)) if uncertain => {
                     return (sent, Answered::Unknown, true);
                 }
-                Ok(Told::Done(done)) => return (sent, Answered::Done(done), uncertain),
+                Ok(StoreReply::Done(done)) => return (sent, Answered::Done(done), uncertain),
                 Ok(_) => Fault::unavailable("the backing store sent an unexpected reply"),
                 Err(fault) => fault,
             };
@@ -360,7 +365,7 @@ impl Cache {
     pub(super) async fn give_back(&self, key: &Key, revocation: Revocation) -> CacheAnswer {
         use super::table::Revoked;
         let table = &self.shared.table;
-        count(&self.shared.tally.revoked);
+        count(&self.shared.counters.revoked);
         match self.with(true, |ctx| table.revoke(key, revocation, ctx)) {
             Revoked::Now(kept) => CacheAnswer::Acknowledged { kept },
             Revoked::Over => CacheAnswer::Over,
@@ -387,12 +392,12 @@ impl Cache {
         key: &Key,
         until: Instant,
     ) -> Result<(Item<Value>, Option<u64>, u64), Fault> {
-        let ask = Ask::Look(Query::Get(key.clone()));
+        let req = StoreRequest::Look(Query::Get(key.clone()));
         let mut pause = PAUSE;
         loop {
             let by = until.min(Instant::now() + ANSWER);
-            match self.ask_memory(&ask, by).await {
-                Ok(Told::Found(Found::Item { item, ttl_ms, versions })) => {
+            match self.ask_memory(&req, by).await {
+                Ok(StoreReply::Found(QueryResult::Item { item, ttl_ms, versions })) => {
                     return Ok((item, ttl_ms, versions));
                 }
                 Ok(_) => {
@@ -418,7 +423,7 @@ impl Cache {
         let node = shared.home.executor();
         let executed = loop {
             let session = shared.home.executing(epoch);
-            let (by, id) = (By::Holder(node.clone(), session), op.request);
+            let (by, id) = (Writer::Holder(node.clone(), session), op.request);
             let write = Put::Apply(op.clone());
             let command = Command::Write { key: key.clone(), by, id, write };
             let (_, done, repeated) = self.command(command, || self.is_home_in(epoch)).await;
@@ -429,14 +434,18 @@ impl Cache {
                 self.fence_off(partition_of(&key), &node, session, 0).await;
             }
             break match done {
-                Answered::Done(Done::Written { item, outcome: Some(outcome), .. }) => {
+                Answered::Done(CommandResult::Written { item, outcome: Some(outcome), .. }) => {
                     Executed::Done(outcome, item.version)
                 }
-                Answered::Done(Done::Full { used, limit }) => {
+                Answered::Done(CommandResult::Full { used, limit }) => {
                     Executed::Done(Outcome::Full { used, limit }, 0)
                 }
                 // It was fenced off because of another key in the partition: nothing was done.
-                Answered::Done(Done::Fenced) if shared.home.executing(epoch) != session => continue,
+                Answered::Done(CommandResult::Fenced)
+                    if shared.home.executing(epoch) != session =>
+                {
+                    continue;
+                }
                 Answered::Done(_) => Executed::Not("the cache view has changed".to_owned()),
                 Answered::NotDone(why) => Executed::Not(why),
                 Answered::Unknown => Executed::Unknown,
@@ -448,7 +457,7 @@ impl Cache {
 
 /// The result of a command in the backing store.
 pub(super) enum Answered {
-    Done(Done),
+    Done(CommandResult),
     /// It was never sent, or it was refused: nothing was done.
     NotDone(String),
     /// It may have been executed, or may still be.

@@ -4,11 +4,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync::api::{
-    CacheReply, CacheRequest, CacheStats, Head, Inspected, LineView, ViewMember, ViewReport,
+    CacheReply, CacheRequest, CacheStats, Inspected, LineView, RequestHeader, ViewMember,
+    ViewReport,
 };
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Fault;
-use dsync_core::cache::command::{Ask, Found, Query, Size, Told};
+use dsync_core::cache::command::{Query, QueryResult, Size, StoreReply, StoreRequest};
 use dsync_core::cache::line_events::LineState;
 use dsync_core::cache::op::{Key, Tag};
 use dsync_core::cache::store::Policy;
@@ -17,12 +18,12 @@ use dsync_core::name::Name;
 use tokio::time::Instant;
 
 use super::CacheRole;
-use super::table::Figures;
+use super::table::TableStats;
 use crate::task::join_few;
-use crate::telemetry::{CacheMetrics, CacheNow as Now};
+use crate::telemetry::{CacheCounters as Now, CacheMetrics};
 
 /// Maximum time for one node to answer.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const NODE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 impl CacheRole {
     /// The state of a key at all nodes.
@@ -32,11 +33,11 @@ impl CacheRole {
     pub(super) async fn inspect(&self, key: &Key, until: Instant) -> Result<Inspected, Fault> {
         let shared = &*self.cache.shared;
         let (home, epoch, members) = {
-            let acting = shared.acting.read();
-            let home = acting.home(key).map(|(_, member)| member.clone());
-            (home, acting.view.epoch, acting.view.members.clone())
+            let active = shared.active.read();
+            let home = active.home(key).map(|(_, member)| member.clone());
+            (home, active.view.epoch, active.view.members.clone())
         };
-        let by = until.min(Instant::now() + PATIENCE);
+        let by = until.min(Instant::now() + NODE_TIMEOUT);
         let lines = members.iter().map(|member| self.line_of(member, key, by));
         let (directory, backing, lines) = tokio::join!(
             self.directory_of(home.as_ref(), key, by),
@@ -90,16 +91,18 @@ impl CacheRole {
         if *member == self.cache.shared.me {
             return (node, Ok(self.line(key)));
         }
-        let head = Head { request_id: rand::random(), hops: 0, target: Some(node.clone()) };
+        let head =
+            RequestHeader { request_id: rand::random(), hops: 0, target: Some(node.clone()) };
         let request = CacheRequest::Line { key: key.clone() };
-        let line = match self.forwarder.hand_on(&member.address, &head, request, until).await {
-            Ok(answer) => match answer.result {
-                Ok(CacheReply::Line(line)) => Ok(line),
-                Ok(_) => Err("it sent an unexpected reply".to_owned()),
+        let line =
+            match self.forwarder.forward_request(&member.address, &head, request, until).await {
+                Ok(answer) => match answer.result {
+                    Ok(CacheReply::Line(line)) => Ok(line),
+                    Ok(_) => Err("it sent an unexpected reply".to_owned()),
+                    Err(fault) => Err(fault.message),
+                },
                 Err(fault) => Err(fault.message),
-            },
-            Err(fault) => Err(fault.message),
-        };
+            };
         (node, line)
     }
 
@@ -107,10 +110,10 @@ impl CacheRole {
     pub(super) fn line(&self, key: &Key) -> LineView {
         let shared = &*self.cache.shared;
         let (state, version) = shared.table.look(key);
-        let lease_ms = shared.acting.read().lease_left(key, self.cache.now());
+        let lease_ms = shared.active.read().lease_left(key, self.cache.now());
         let held = shared.table.kept(key);
         let now = self.cache.now();
-        let session = shared.acting.read().session(key, now);
+        let session = shared.active.read().session(key, now);
         let lapsed = held.is_some_and(|(_, of, until)| {
             session != Some(of) || until.is_some_and(|until| now >= until)
         });
@@ -124,31 +127,31 @@ impl CacheRole {
         let now = self.cache.now();
         // This is the order in which all tasks take these locks.
         let standing = self.members.standing.lock();
-        let acting = shared.acting.read();
+        let active = shared.active.read();
         let member = |(number, member): (usize, &Member)| ViewMember {
             node: member.node.to_string(),
             address: member.address.clone(),
             incarnation: member.incarnation,
-            partitions: u32::try_from(acting.homes.count(number)).unwrap_or(0),
+            partitions: u32::try_from(active.homes.count(number)).unwrap_or(0),
             live: standing.is_live(&member.node, now),
         };
         ViewReport {
-            epoch: acting.view.epoch,
-            members: acting.view.members.iter().enumerate().map(member).collect(),
-            silent: acting.view.excluded().map(|member| member.node.to_string()).collect(),
+            epoch: active.view.epoch,
+            members: active.view.members.iter().enumerate().map(member).collect(),
+            silent: active.view.excluded().map(|member| member.node.to_string()).collect(),
             store: shared.backing.store().as_str().to_owned(),
-            serving: acting.serving && now < acting.until,
-            lease_ms: (now < acting.until).then(|| acting.until - now),
+            serving: active.serving && now < active.until,
+            lease_ms: (now < active.until).then(|| active.until - now),
         }
     }
 
     /// Statistics, including those of the backing store.
     pub(super) async fn stats(&self, until: Instant) -> CacheStats {
         let mut stats = self.figures(&self.cache.shared.table.figures());
-        let by = until.min(Instant::now() + PATIENCE);
-        let size = self.cache.ask_memory(&Ask::Look(Query::Size), by).await;
+        let by = until.min(Instant::now() + NODE_TIMEOUT);
+        let size = self.cache.ask_memory(&StoreRequest::Look(Query::Size), by).await;
         stats.memory = match size {
-            Ok(Told::Found(Found::Size(size))) => Some(size),
+            Ok(StoreReply::Found(QueryResult::Size(size))) => Some(size),
             Ok(_) | Err(_) => None::<Size>,
         };
         stats
@@ -168,8 +171,8 @@ impl CacheRole {
             .filter(|(_, _, count)| *count > 0)
             .collect();
         let (epoch, serving) = {
-            let acting = shared.acting.read();
-            (acting.view.epoch, acting.serving && self.cache.now() < acting.until)
+            let active = shared.active.read();
+            (active.view.epoch, active.serving && self.cache.now() < active.until)
         };
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         metrics.show(&Now {
@@ -178,21 +181,21 @@ impl CacheRole {
             transitions,
             epoch,
             serving,
-            past: read(&shared.tally.past),
-            asked: read(&shared.tally.asked),
+            past: read(&shared.counters.past),
+            asked: read(&shared.counters.asked),
             calls: shared.peers.calls(),
         });
     }
 
     /// Statistics of this node only.
-    fn figures(&self, figures: &Figures) -> CacheStats {
+    fn figures(&self, figures: &TableStats) -> CacheStats {
         let shared = &*self.cache.shared;
-        let acting = shared.acting.read();
-        let me = acting.view.members.iter().position(|member| *member == shared.me);
+        let active = shared.active.read();
+        let me = active.view.members.iter().position(|member| *member == shared.me);
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let tally = &shared.tally;
+        let counters = &shared.counters;
         let states = LineState::ALL.into_iter().zip(figures.states);
-        let partitions = me.map_or(0, |number| acting.homes.count(number));
+        let partitions = me.map_or(0, |number| active.homes.count(number));
         CacheStats {
             node: shared.me.node.to_string(),
             states: states.map(|(s, n)| (s.as_str().to_owned(), n)).collect(),
@@ -206,16 +209,16 @@ impl CacheRole {
             },
             hits: figures.counters.hits,
             misses: figures.counters.misses,
-            stale: read(&tally.stale),
-            writes: read(&tally.writes),
-            executed: read(&tally.executed),
+            stale: read(&counters.stale),
+            writes: read(&counters.writes),
+            executed: read(&counters.executed),
             evictions: figures.counters.evictions,
             rejections: figures.counters.rejections,
-            revoked: read(&tally.revoked),
+            revoked: read(&counters.revoked),
             directory: u64::try_from(shared.home.entries()).unwrap_or(0),
             partitions: u32::try_from(partitions).unwrap_or(0),
             dirty: figures.dirty,
-            lost: read(&tally.lost),
+            lost: read(&counters.lost),
             memory: None,
             store: shared.backing.store().as_str().to_owned(),
         }

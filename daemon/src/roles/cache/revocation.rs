@@ -8,7 +8,7 @@ use dsync_core::cache::op::Key;
 use dsync_core::name::Name;
 use tokio::time::Instant;
 
-use super::home::{HomeWork, What};
+use super::home::{HomeWork, WorkKind};
 use super::remote_calls::{Cache, PAUSE, PAUSE_MAX};
 use crate::task::spawn;
 
@@ -19,12 +19,14 @@ impl Cache {
             let cache = self.clone();
             let doing = async move {
                 let more = match what {
-                    What::Revoke { from, revocation } => {
+                    WorkKind::Revoke { from, revocation } => {
                         cache.send_revocation(epoch, key, from, revocation).await
                     }
-                    What::Fence { node, session } => cache.fence(key, node, session).await,
-                    What::Read => cache.read_for_home(epoch, key).await,
-                    What::Execute { request, op } => cache.execute(epoch, key, request, op).await,
+                    WorkKind::Fence { node, session } => cache.fence(key, node, session).await,
+                    WorkKind::Read => cache.read_for_home(epoch, key).await,
+                    WorkKind::Execute { request, op } => {
+                        cache.execute(epoch, key, request, op).await
+                    }
                 };
                 cache.perform_at_home(more);
             };
@@ -34,8 +36,8 @@ impl Cache {
 
     /// Whether this node still uses this epoch.
     pub(super) fn is_home_in(&self, epoch: u64) -> bool {
-        let acting = self.shared.acting.read();
-        acting.view.epoch == epoch && !self.shared.stop.is_cancelled()
+        let active = self.shared.active.read();
+        active.view.epoch == epoch && !self.shared.stop.is_cancelled()
     }
 
     async fn send_revocation(
@@ -50,7 +52,7 @@ impl Cache {
         let mut pause = PAUSE;
         // If the node does not answer, wait until its session has expired.
         while self.is_home_in(epoch) && shared.home.is_live(&from, session) {
-            let member = shared.acting.read().view.member(&from).cloned();
+            let member = shared.active.read().view.member(&from).cloned();
             let Some(member) = member else { break };
             let answer = if member == shared.me {
                 Ok(self.give_back(&key, revocation).await)

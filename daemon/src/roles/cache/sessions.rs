@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
-use dsync_core::cache::item::{Gid, Session};
+use dsync_core::cache::item::{GrantId, Session};
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::{Member, View};
 use dsync_core::name::Name;
@@ -20,7 +20,7 @@ impl Cache {
         number: usize,
         home: Member,
         session: Session,
-        evicted: Vec<(Key, Gid)>,
+        evicted: Vec<(Key, GrantId)>,
     ) {
         let shared = &*self.shared;
         let sent = self.now();
@@ -33,18 +33,18 @@ impl Cache {
         };
         match answer {
             Ok(CacheAnswer::Renewed) => {
-                let mut acting = shared.acting.write();
-                if acting.view.epoch == session.epoch {
-                    acting.renewed(number, session, sent);
+                let mut active = shared.active.write();
+                if active.view.epoch == session.epoch {
+                    active.renewed(number, session, sent);
                 }
             }
             Ok(CacheAnswer::Over) => {
-                let mut acting = shared.acting.write();
-                if acting.view.epoch == session.epoch {
-                    acting.over(number, session, self.now());
+                let mut active = shared.active.write();
+                if active.view.epoch == session.epoch {
+                    active.over(number, session, self.now());
                 }
             }
-            Ok(CacheAnswer::View(view)) => shared.bell.view(view),
+            Ok(CacheAnswer::View(view)) => shared.notifier.view(view),
             Ok(_) | Err(_) => {}
         }
     }
@@ -54,12 +54,12 @@ impl Cache {
         &self,
         node: &Name,
         session: Session,
-        evicted: &[(Key, Gid)],
+        evicted: &[(Key, GrantId)],
     ) -> CacheAnswer {
         let home = &self.shared.home;
         if self.serves() != Some(session.epoch) {
-            let acting = self.shared.acting.read();
-            if acting.closing && acting.view.epoch == session.epoch {
+            let active = self.shared.active.read();
+            if active.closing && active.view.epoch == session.epoch {
                 // The node may still write its dirty keys until its lease ends.
                 return CacheAnswer::NotNow("the cache view is changing".to_owned());
             }
@@ -83,20 +83,20 @@ impl Cache {
         };
         let gate = Arc::clone(shared.opening.lock().entry(home.node.clone()).or_default());
         let _gate = gate.lock().await;
-        if self.now() >= shared.acting.read().until {
+        if self.now() >= shared.active.read().until {
             return Err("this node has no lease at the moment".to_owned());
         }
-        if shared.acting.read().session(key, self.now()).is_some() {
+        if shared.active.read().session(key, self.now()).is_some() {
             return Ok(());
         }
-        let place = shared.acting.read().home(key).map(|(number, _)| number);
+        let place = shared.active.read().home(key).map(|(number, _)| number);
         let given_up =
-            place.is_some_and(|place| shared.acting.write().give_up(place, epoch, self.now()));
+            place.is_some_and(|place| shared.active.write().give_up(place, epoch, self.now()));
         if !given_up {
             return Err("the cache view is changing".to_owned());
         }
         let sent = self.now();
-        let number = shared.tally.opened.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = shared.counters.opened.fetch_add(1, Ordering::Relaxed) + 1;
         let answer = if home == shared.me {
             Ok(self.open_here(&home.node, (home.incarnation, number), epoch))
         } else {
@@ -106,15 +106,15 @@ impl Cache {
         };
         match answer {
             Ok(CacheAnswer::Opened(session)) => {
-                let mut acting = shared.acting.write();
-                let number = acting.home(key).map(|(number, _)| number);
-                if let Some(number) = number.filter(|_| acting.view.epoch == epoch) {
-                    acting.opened(number, session, sent, self.now());
+                let mut active = shared.active.write();
+                let number = active.home(key).map(|(number, _)| number);
+                if let Some(number) = number.filter(|_| active.view.epoch == epoch) {
+                    active.opened(number, session, sent, self.now());
                 }
                 Ok(())
             }
             Ok(CacheAnswer::View(view)) => {
-                shared.bell.view(view);
+                shared.notifier.view(view);
                 Err("the cache view has changed".to_owned())
             }
             Ok(CacheAnswer::Wait(ms)) => {
@@ -143,9 +143,9 @@ impl Cache {
                 answer
             }
             _ => {
-                let view = View::clone(&shared.acting.read().view);
+                let view = View::clone(&shared.active.read().view);
                 if view.epoch < epoch {
-                    shared.bell.look();
+                    shared.notifier.look();
                 }
                 if view.epoch == epoch {
                     CacheAnswer::NotNow(format!("{} does not serve yet", shared.me.node))

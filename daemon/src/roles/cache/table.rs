@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use dsync_core::cache::item::{Gid, Item, Right, Session};
+use dsync_core::cache::item::{GrantId, Item, Right, Session};
 use dsync_core::cache::line::{Env, Line};
 use dsync_core::cache::line_events::{
-    Change, Effect, Failed, LineState, Revocation, Waiter, WritePolicy,
+    Change, Effect, LineState, Revocation, WaitError, Waiter, WritePolicy,
 };
 use dsync_core::cache::op::{Key, Op, Outcome, Value};
 use dsync_core::cache::store::{Config, Counters, Limits, hash_of};
@@ -13,7 +13,7 @@ use dsync_core::config::CacheConfig;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::active_view::Acting;
+use super::active_view::ActiveView;
 use super::journal::Journal;
 use super::lines::{Lines, States, Transitions};
 
@@ -27,13 +27,13 @@ const SHARDS_MAX: u64 = 16;
 
 /// The answer for a waiting request.
 #[derive(Debug)]
-pub(super) enum Told {
+pub(super) enum WaiterReply {
     /// The value, and when it expires.
     Read(Item<Value>, Option<u64>),
     /// The outcome of the change, and the new version.
     Changed(Outcome, u64),
     /// The request failed.
-    Failed(Failed),
+    Failed(WaitError),
 }
 
 /// Requests to other nodes or to the backing store.
@@ -51,7 +51,7 @@ pub(super) enum Work {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ctx<'a> {
     pub(super) now: u64,
-    pub(super) acting: &'a Acting,
+    pub(super) active: &'a ActiveView,
     pub(super) policy: WritePolicy,
     /// The change only gives up what a session granted, so it is allowed even if the lease has
     /// expired.
@@ -61,16 +61,16 @@ pub(super) struct Ctx<'a> {
 impl Ctx<'_> {
     pub(super) fn session(&self, key: &Key) -> Option<Session> {
         if self.gives_up {
-            self.acting.session_at_all(key)
+            self.active.session_at_all(key)
         } else {
-            self.acting.session(key, self.now)
+            self.active.session(key, self.now)
         }
     }
 }
 
 /// The result of a read.
 #[derive(Debug)]
-pub(super) enum Found {
+pub(super) enum ReadResult {
     /// The value is here.
     Here {
         /// The value.
@@ -101,7 +101,7 @@ pub(super) struct Waiting {
     table: Table,
     key: Key,
     waiter: Waiter,
-    answer: oneshot::Receiver<Told>,
+    answer: oneshot::Receiver<WaiterReply>,
 }
 
 impl Waiting {
@@ -109,12 +109,12 @@ impl Waiting {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn told(&mut self) -> Told {
-        (&mut self.answer).await.unwrap_or(Told::Failed(Failed::Unknown))
+    pub(super) async fn told(&mut self) -> WaiterReply {
+        (&mut self.answer).await.unwrap_or(WaiterReply::Failed(WaitError::Unknown))
     }
 
     /// The answer, if it has already arrived.
-    pub(super) fn told_by_now(&mut self) -> Option<Told> {
+    pub(super) fn told_by_now(&mut self) -> Option<WaiterReply> {
         self.answer.try_recv().ok()
     }
 
@@ -141,12 +141,12 @@ pub(super) struct Table {
     shards: Arc<[Mutex<Lines>]>,
     seed: u64,
     /// Notified when home nodes should soon learn of evicted cache lines.
-    pub(super) crowded: Arc<Notify>,
+    pub(super) evictions_pending: Arc<Notify>,
 }
 
 /// Statistics of the table.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Figures {
+pub(super) struct TableStats {
     pub(super) entries: u64,
     pub(super) bytes: u64,
     pub(super) dirty: u64,
@@ -163,13 +163,13 @@ impl Table {
         let entries = (config.entries > 0).then(|| config.entries.div_ceil(count));
         let limits = Limits { bytes: Some(config.bytes / count), entries };
         let shard = Config { policy: config.policy, limits, seed };
-        let crowded = Arc::<Notify>::default();
+        let evictions_pending = Arc::<Notify>::default();
         // The numbers of writes must be unique for the node.
         let lines = |number: u64| {
-            let shared = (Arc::clone(journal), Arc::clone(&crowded));
+            let shared = (Arc::clone(journal), Arc::clone(&evictions_pending));
             Mutex::new(Lines::new(shard, first | (number << 40), shared))
         };
-        Self { shards: (0..count).map(lines).collect(), seed, crowded }
+        Self { shards: (0..count).map(lines).collect(), seed, evictions_pending }
     }
 
     #[expect(
@@ -199,7 +199,7 @@ impl Table {
     }
 
     /// Reads a key here, or waits for it.
-    pub(super) fn read(&self, key: &Key, ctx: Ctx<'_>) -> (Found, Vec<Work>) {
+    pub(super) fn read(&self, key: &Key, ctx: Ctx<'_>) -> (ReadResult, Vec<Work>) {
         let mut shard = self.shard(key).lock();
         let session = ctx.session(key);
         let readable = |line: &KeyLine| line.readable(ctx.now, session).is_some();
@@ -207,10 +207,13 @@ impl Table {
             && let Some((item, _)) = line.readable(ctx.now, session)
         {
             let until = line.kept().and_then(|(_, _, _, until)| until);
-            return (Found::Here { item: item.clone(), state: line.state(), until }, Vec::new());
+            return (
+                ReadResult::Here { item: item.clone(), state: line.state(), until },
+                Vec::new(),
+            );
         }
         let (waiting, work) = self.wait(&mut shard, key, ctx, KeyLine::read);
-        (Found::Waits(waiting), work)
+        (ReadResult::Waits(waiting), work)
     }
 
     /// Changes a key here, as soon as the node has write access.
@@ -234,7 +237,7 @@ impl Table {
         if shard.store.peek(key).is_none() {
             // There was no room even for the key. Requests that were already answered are not
             // affected.
-            shard.tell(waiter, Told::Failed(Failed::NoGrant));
+            shard.tell(waiter, WaiterReply::Failed(WaitError::NoGrant));
         }
         (Waiting { table: self.clone(), key: key.clone(), waiter, answer }, work)
     }
@@ -343,13 +346,13 @@ impl Table {
     }
 
     /// Cache lines that were evicted since the last call.
-    pub(super) fn take_evicted(&self) -> Vec<(Key, Gid)> {
+    pub(super) fn take_evicted(&self) -> Vec<(Key, GrantId)> {
         self.shards.iter().flat_map(|shard| std::mem::take(&mut shard.lock().evicted)).collect()
     }
 
     /// Current statistics.
-    pub(super) fn figures(&self) -> Figures {
-        let mut all = Figures::default();
+    pub(super) fn figures(&self) -> TableStats {
+        let mut all = TableStats::default();
         for shard in &*self.shards {
             let shard = shard.lock();
             all.entries += shard.store.len();

@@ -10,7 +10,7 @@ mod watchers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::api::{Answer, Head, LockReply, LockRequest};
+use dsync::api::{Answer, LockReply, LockRequest, RequestHeader};
 use dsync_core::config::NodeConfig;
 use dsync_core::lock::{
     Batch, Command, Outcome, Request, RequestKey, Settings, WITH_LEVELS, check,
@@ -77,7 +77,7 @@ impl LockRole {
     /// A request that was proposed may still be executed. Its key finds the outcome.
     pub async fn call(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: LockRequest,
         within: Duration,
     ) -> Answer<LockReply> {
@@ -92,7 +92,7 @@ impl LockRole {
 
     async fn here(&self, request: &LockRequest, until: Instant) -> Result<LockReply, Fault> {
         match request {
-            LockRequest::Do(request) => self.carry_out(request, until).await,
+            LockRequest::Do(request) => self.execute_command(request, until).await,
             LockRequest::KeepAlive { session } => {
                 let kept = self.propose(Change::KeepAlive(*session), until).await?;
                 if kept == LockReply::Outcome(Outcome::SessionExpired) {
@@ -115,7 +115,7 @@ impl LockRole {
         }
     }
 
-    async fn carry_out(&self, request: &Request, until: Instant) -> Result<LockReply, Fault> {
+    async fn execute_command(&self, request: &Request, until: Instant) -> Result<LockReply, Fault> {
         if request.command.since() > self.engine().format() {
             return not_yet(&request.command);
         }
@@ -172,7 +172,7 @@ fn not_yet(command: &Command) -> Result<LockReply, Fault> {
 /// A request in progress.
 struct LockCall<'a> {
     role: &'a LockRole,
-    head: &'a Head,
+    head: &'a RequestHeader,
     request: LockRequest,
 }
 
@@ -196,7 +196,7 @@ impl LeaderCall for LockCall<'_> {
 
     async fn there(&self, address: &str, until: Instant) -> Result<Answer<LockReply>, Fault> {
         let forwarder = self.role.to_leader.forwarder();
-        forwarder.hand_on(address, self.head, self.request.clone(), until).await
+        forwarder.forward_request(address, self.head, self.request.clone(), until).await
     }
 }
 

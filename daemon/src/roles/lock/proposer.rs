@@ -2,7 +2,7 @@
 //! that keep-alives come first in them. So they count before any session is judged expired.
 
 use dsync::api::LockReply;
-use dsync_core::lock::{Applied, Batch, Command, Outcome, Request, SessionId, Settings, Want};
+use dsync_core::lock::{Applied, Batch, Command, LockSpec, Outcome, Request, SessionId, Settings};
 use tokio::sync::watch;
 
 use super::state::LockState;
@@ -91,6 +91,6 @@ fn size(request: &Request) -> usize {
     variable + 64
 }
 
-fn sizes(wants: &[Want]) -> usize {
+fn sizes(wants: &[LockSpec]) -> usize {
     wants.iter().map(|want| want.lock.as_str().len() + 12).sum()
 }

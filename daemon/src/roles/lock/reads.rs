@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::Fault;
-use dsync_core::lock::{Aged, Holding, LockMachine, Lookup, RequestKey, Token};
+use dsync_core::lock::{AdjustAge, GrantStatus, LockMachine, Lookup, RequestKey, Token};
 use dsync_core::name::Name;
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 use tokio::time::Instant;
 
 use super::state::PendingReply;
@@ -18,7 +18,7 @@ const SLICE: Duration = Duration::from_secs(5);
 /// Maximum number of items on one page.
 const PAGE: u32 = 1_000;
 /// Maximum number of events on one page.
-static EVENTS_PAGE: Bound = Bound::new("lock: events told at once", 1, 1_000);
+static EVENTS_PAGE: TunableLimit = TunableLimit::new("lock: events told at once", 1, 1_000);
 
 impl LockRole {
     pub(super) async fn read(
@@ -44,7 +44,7 @@ impl LockRole {
             | LockRequest::Validate { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. } => {
-                let look = |state: &LockState| look(&state.machine, now, request);
+                let look = |state: &LockState| query(&state.machine, now, request);
                 let seen = self.engine().read(within, look).await;
                 seen.map_err(read_fault)?.ok_or_else(not_a_read)
             }
@@ -96,16 +96,21 @@ impl LockRole {
         }
     }
 
-    async fn holding(&self, of: (&Name, Token), known: &Holding, slice: Duration) -> Holding {
+    async fn holding(
+        &self,
+        of: (&Name, Token),
+        known: &GrantStatus,
+        slice: Duration,
+    ) -> GrantStatus {
         let until = Instant::now() + slice;
         // Dropped after the receiver below, which then counts as gone.
         let _watching = StopWatching { role: self, of };
-        let same = |now: &Holding| std::mem::discriminant(now) == std::mem::discriminant(known);
+        let same = |now: &GrantStatus| std::mem::discriminant(now) == std::mem::discriminant(known);
         loop {
             let now = self.engine().leader_time().map_or(0, |(_, t)| t);
-            let (holding, change) = self.engine().peek(|state| state.holding(of.0, of.1, now));
-            if !same(&holding) || Instant::now() >= until {
-                return holding;
+            let (status, change) = self.engine().peek(|state| state.holding(of.0, of.1, now));
+            if !same(&status) || Instant::now() >= until {
+                return status;
             }
             // Ends with a change, with a restored state, or after the wait.
             drop(tokio::time::timeout_at(until, change).await);
@@ -114,7 +119,7 @@ impl LockRole {
 }
 
 /// Answers a plain read as of cluster time `now`.
-fn look(machine: &LockMachine, now: u64, request: &LockRequest) -> Option<LockReply> {
+fn query(machine: &LockMachine, now: u64, request: &LockRequest) -> Option<LockReply> {
     let age = now.saturating_sub(machine.now_ms());
     match request {
         LockRequest::Get { lock } => Some(LockReply::Lock(machine.get(lock.as_str()).aged(age))),

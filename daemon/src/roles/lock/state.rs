@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use dsync_core::format::Format;
 use dsync_core::lock::{
-    Aged, Applied, At, Batch, Event, Holding, LockMachine, Lookup, Outcome, PAGE_BYTES, RequestKey,
-    Room, Snapshot, Token,
+    AdjustAge, Applied, Batch, Event, GrantStatus, LockMachine, LogPosition, Lookup, Outcome,
+    PAGE_BYTES, PageBudget, RequestKey, Snapshot, Token,
 };
 use dsync_core::name::Name;
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 use dsync_core::unique_numbers::Origin;
 use tokio::sync::{oneshot, watch};
 
@@ -20,7 +20,7 @@ use crate::telemetry::Metrics;
 
 /// Maximum number of events that are kept for watchers. A watcher that is further behind must start
 /// again with a listing.
-static EVENTS_KEPT: Bound = Bound::new("lock: events kept", 1, 16_384);
+static EVENTS_KEPT: TunableLimit = TunableLimit::new("lock: events kept", 1, 16_384);
 
 /// The replicated lock state, and data that only this process needs.
 #[derive(Debug)]
@@ -102,14 +102,14 @@ impl LockState {
         lock: &Name,
         token: Token,
         now_ms: u64,
-    ) -> (Holding, oneshot::Receiver<()>) {
+    ) -> (GrantStatus, oneshot::Receiver<()>) {
         let age = now_ms.saturating_sub(self.machine.now_ms());
-        let holding = self.machine.holding(lock.as_str(), token).aged(age);
+        let status = self.machine.holding(lock.as_str(), token).aged(age);
         let (sender, change) = oneshot::channel();
-        if holding != Holding::Gone {
+        if status != GrantStatus::Gone {
             self.watching.add(lock, token, sender);
         }
-        (holding, change)
+        (status, change)
     }
 
     /// Removes watchers of a grant that have given up.
@@ -138,9 +138,9 @@ impl LockState {
         let gap = index < self.events_from;
         let start = self.events.partition_point(|event| event.index < index);
         let mut items: Vec<Event> = Vec::new();
-        let mut room = Room::new(PAGE_BYTES);
+        let mut budget = PageBudget::new(PAGE_BYTES);
         for event in self.events.range(start..) {
-            if items.len() < most && room.take(event) {
+            if items.len() < most && budget.take(event) {
                 items.push(event.clone());
                 continue;
             }
@@ -233,7 +233,7 @@ impl Machine for LockState {
     type Response = Applied;
     type State = LockMachine;
 
-    fn apply(&mut self, at: At, batch: Batch) -> Applied {
+    fn apply(&mut self, at: LogPosition, batch: Batch) -> Applied {
         let applied = self.machine.apply(at, &batch);
         self.publish(at.index, &applied);
         applied
@@ -261,7 +261,7 @@ impl Machine for LockState {
         LockMachine::restore(read_snapshot(bytes)?).map_err(io::Error::other)
     }
 
-    fn read_backup(&self, at: At, floor: u64) -> Read<LockMachine> {
+    fn read_backup(&self, at: LogPosition, floor: u64) -> Read<LockMachine> {
         let running = self.machine.outline();
         Box::new(move |bytes| {
             running.with_backup(read_snapshot(bytes)?, at, floor).map_err(io::Error::other)

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dsync::api::{Head, LockReply, LockRequest};
+use dsync::api::{LockReply, LockRequest, RequestHeader};
 use dsync_core::lock::{
-    At, Batch, Command, Event, Holding, Mode, Outcome, Policy, Request, RequestKey, SessionId,
-    Token, Want,
+    Batch, Command, Event, GrantStatus, LockSpec, LogPosition, Mode, Outcome, Policy, Request,
+    RequestKey, SessionId, Token,
 };
 use dsync_core::name::Name;
 
@@ -36,7 +36,7 @@ fn of(session: SessionId, seq: u64, command: Command) -> Request {
 
 fn acquire(lock: &str, mode: Mode) -> Command {
     Command::Acquire {
-        wants: vec![Want { lock: name(lock), mode }],
+        wants: vec![LockSpec { lock: name(lock), mode }],
         owner: name("o"),
         wait_ms: 0,
         policy: Policy::Detect,
@@ -65,7 +65,7 @@ impl Log {
 
     fn apply(&mut self, requests: Vec<Request>) -> Vec<Outcome> {
         self.index += 1;
-        let at = At { index: self.index, term: 1, t_ms: 1 };
+        let at = LogPosition { index: self.index, term: 1, t_ms: 1 };
         self.state.apply(at, Batch { requests, ..Batch::default() }).outcomes
     }
 
@@ -140,8 +140,8 @@ fn an_upgrade_wakes_who_watches_the_token_before() {
     let session = log.session;
     log.apply(vec![of(session, 1, acquire("x", Mode::Shared))]);
     let lock = name("x");
-    let (holding, mut change) = log.state.holding(&lock, Token(1), 0);
-    assert_eq!(holding, Holding::Held);
+    let (status, mut change) = log.state.holding(&lock, Token(1), 0);
+    assert_eq!(status, GrantStatus::Held);
     assert!(
         change.try_recv().is_err_and(|e| e == tokio::sync::oneshot::error::TryRecvError::Empty)
     );
@@ -152,9 +152,9 @@ fn an_upgrade_wakes_who_watches_the_token_before() {
     let woken =
         change.try_recv().is_err_and(|e| e == tokio::sync::oneshot::error::TryRecvError::Closed);
     assert!(woken && grant.token > Token(1));
-    assert_eq!(log.state.holding(&lock, Token(1), 0).0, Holding::Gone);
-    let (holding, mut change) = log.state.holding(&lock, grant.token, 0);
-    assert_eq!(holding, Holding::Held);
+    assert_eq!(log.state.holding(&lock, Token(1), 0).0, GrantStatus::Gone);
+    let (status, mut change) = log.state.holding(&lock, grant.token, 0);
+    assert_eq!(status, GrantStatus::Held);
     log.apply(vec![of(session, 3, acquire("x", Mode::Exclusive))]);
     assert!(
         change.try_recv().is_err_and(|e| e == tokio::sync::oneshot::error::TryRecvError::Empty)
@@ -171,7 +171,8 @@ async fn a_dropped_poll_leaves_no_watcher() {
     let recent = Recent::default();
     let node = start_node(lock_node(0, &[port], folder.path()), &recent).await.unwrap();
     let role = node.service().parts().role.lock().unwrap().clone();
-    let ask = async |request| role.call(&Head::default(), request, LONG).await.result.unwrap();
+    let ask =
+        async |request| role.call(&RequestHeader::default(), request, LONG).await.result.unwrap();
     let opened = ask(LockRequest::Do(open())).await;
     let LockReply::Outcome(Outcome::SessionOpened { session, .. }) = opened else {
         panic!("{opened:?}");
@@ -179,7 +180,7 @@ async fn a_dropped_poll_leaves_no_watcher() {
     let granted = ask(LockRequest::Do(of(session, 1, acquire("x", Mode::Exclusive)))).await;
     let LockReply::Outcome(Outcome::Granted(grants)) = granted else { panic!("{granted:?}") };
     let token = grants.first().unwrap().token;
-    let known = Holding::Held;
+    let known = GrantStatus::Held;
     let watch = LockRequest::Holding { lock: name("x"), token, known, wait_ms: 5_000 };
     let watched = || role.engine().peek(|state| state.is_watched());
     let begun = async {

@@ -6,7 +6,7 @@ use dsync_core::queue::{Command, Outcome, Pushed, Settled};
 use crate::telemetry::{JobEvent, Metrics};
 
 /// Counts one executed command.
-pub(super) fn tally(metrics: &Metrics, command: &Command, outcome: &Outcome) {
+pub(super) fn count_command(metrics: &Metrics, command: &Command, outcome: &Outcome) {
     match outcome {
         Outcome::Pushed(pushed) => {
             let count = |is: fn(&Pushed) -> bool| pushed.iter().filter(|one| is(one)).count();
@@ -44,12 +44,12 @@ mod tests {
             Pushed::Duplicate { state: State::Ready },
             Pushed::Refused(String::new()),
         ];
-        tally(&metrics, &push, &Outcome::Pushed(pushed));
-        tally(&metrics, &push, &Outcome::Popped(Popped::default()));
+        count_command(&metrics, &push, &Outcome::Pushed(pushed));
+        count_command(&metrics, &push, &Outcome::Popped(Popped::default()));
         let ack = Command::Ack { receipts: Vec::new() };
-        tally(&metrics, &ack, &Outcome::Settled(vec![Settled::Done, Settled::Stale]));
+        count_command(&metrics, &ack, &Outcome::Settled(vec![Settled::Done, Settled::Stale]));
         let release = Command::Release { receipts: Vec::new() };
-        tally(&metrics, &release, &Outcome::Settled(vec![Settled::Done, Settled::Dead]));
+        count_command(&metrics, &release, &Outcome::Settled(vec![Settled::Done, Settled::Dead]));
         let page = metrics.encode().unwrap();
         for (event, count) in [
             ("pushed", 2),

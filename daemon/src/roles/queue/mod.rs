@@ -10,10 +10,10 @@ mod waiting;
 use std::time::Duration;
 
 use dsync::api::{
-    ACK_WAIT, Answer, Head, POP_WAIT_MAX_MS, QueueReply, QueueRequest, ServiceRequest as _,
+    ACK_WAIT, Answer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader, ServiceRequest as _,
 };
 use dsync_core::queue::{Batch, Command, Outcome, check};
-use dsync_core::unknown_outcome::Doubt;
+use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -55,7 +55,7 @@ impl QueueRole {
     /// to the queue.
     pub async fn call(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: QueueRequest,
         within: Duration,
     ) -> Answer<QueueReply> {
@@ -74,7 +74,7 @@ impl QueueRole {
     /// answer is not kept, so they all have its id.
     async fn wait(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         (request, wait): (QueueRequest, Duration),
         within: Duration,
     ) -> Answer<QueueReply> {
@@ -92,7 +92,7 @@ impl QueueRole {
 
     async fn ask(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: QueueRequest,
         within: Duration,
     ) -> Answer<QueueReply> {
@@ -101,7 +101,7 @@ impl QueueRole {
             Self::Redis(queues) => queues.knows_once(),
         };
         let known_for = if knows_once { request.rules().known_for() } else { Duration::ZERO };
-        let (begun, mut doubt) = (Instant::now(), Doubt::new(known_for));
+        let (begun, mut unknown) = (Instant::now(), UnknownOutcome::new(known_for));
         let acknowledges = acknowledges(&request);
         let mut answer = match self {
             Self::Raft(queues) => queues.call(head, request, within).await,
@@ -110,8 +110,8 @@ impl QueueRole {
         if acknowledges && let Err(fault) = &mut answer.result {
             // Clients of earlier versions repeat it for as long as they are told that they may, and no client
             // knows whether the store keeps answers yet.
-            doubt.add(Duration::ZERO, fault);
-            fault.retryable &= doubt.may_repeat(begun.elapsed() + LAST_ANSWER);
+            unknown.add(Duration::ZERO, fault);
+            fault.retryable &= unknown.may_repeat(begun.elapsed() + LAST_ANSWER);
         }
         answer
     }
@@ -121,7 +121,7 @@ impl QueueRole {
     /// another node.
     async fn ask_last(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         at_once: QueueRequest,
         within: Duration,
     ) -> Answer<QueueReply> {

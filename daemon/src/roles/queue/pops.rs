@@ -26,7 +26,7 @@ pub(super) trait Store: Clone + Send + Sync + 'static {
     fn name(&self) -> String;
 }
 
-type Given = Result<Popped, Fault>;
+type PopResult = Result<Popped, Fault>;
 
 /// Which pop it is: one caller may use a request id for several queues.
 type PopKey = (Name, u128);
@@ -34,7 +34,7 @@ type PopKey = (Name, u128);
 /// The pops in progress. A repetition waits for the answer to the first one.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pops {
-    running: Arc<Mutex<HashMap<PopKey, Vec<oneshot::Sender<Given>>>>>,
+    running: Arc<Mutex<HashMap<PopKey, Vec<oneshot::Sender<PopResult>>>>>,
 }
 
 /// A pop request.
@@ -54,7 +54,7 @@ impl Pops {
     /// # Cancel safety
     /// Dropping the future returns the jobs to the queue, unless the pop acknowledges them
     /// immediately.
-    pub(super) async fn take<S: Store>(&self, store: &S, pop: Pop) -> Given {
+    pub(super) async fn take<S: Store>(&self, store: &S, pop: Pop) -> PopResult {
         let (sender, receiver) = oneshot::channel();
         let first = {
             let mut running = self.running.lock();
@@ -71,7 +71,7 @@ impl Pops {
 
     async fn run<S: Store>(&self, store: S, pop: Pop) {
         // If the store panics, waiting clients must not wait forever.
-        let asking = Asking { pops: self, key: (pop.queue.clone(), pop.request) };
+        let asking = PopWaiters { pops: self, key: (pop.queue.clone(), pop.request) };
         let given = match store.submit(pop.queue.clone(), pop.command).await {
             Ok(Outcome::Popped(popped)) => Ok(popped),
             Ok(other) => Err(super::not_done(other)),
@@ -95,18 +95,18 @@ impl Pops {
 }
 
 /// The clients that wait for one pop. Dropping this releases them, whatever happens to the pop.
-struct Asking<'a> {
+struct PopWaiters<'a> {
     pops: &'a Pops,
     key: PopKey,
 }
 
-impl Asking<'_> {
-    fn end(&self) -> Vec<oneshot::Sender<Given>> {
+impl PopWaiters<'_> {
+    fn end(&self) -> Vec<oneshot::Sender<PopResult>> {
         self.pops.running.lock().remove(&self.key).unwrap_or_default()
     }
 }
 
-impl Drop for Asking<'_> {
+impl Drop for PopWaiters<'_> {
     fn drop(&mut self) {
         drop(self.end());
     }

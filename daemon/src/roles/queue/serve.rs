@@ -8,7 +8,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{Command, Outcome, Popped};
 use tokio::time::Instant;
 
-use super::counters::tally;
+use super::counters::count_command;
 use super::pops::{Pop, Pops, Store};
 use super::waiting::Waiting;
 use crate::telemetry::Metrics;
@@ -28,8 +28,8 @@ impl<S: Store> QueueService<S> {
     }
 
     /// Counts an executed command.
-    pub(super) fn tally(&self, command: &Command, outcome: &Outcome) {
-        tally(&self.metrics, command, outcome);
+    pub(super) fn count_command(&self, command: &Command, outcome: &Outcome) {
+        count_command(&self.metrics, command, outcome);
     }
 
     /// Executes a command, once for each `request` if the store can remember that. A pop waits up
@@ -41,7 +41,7 @@ impl<S: Store> QueueService<S> {
     /// # Cancel safety
     /// A command that reached the store is executed nevertheless. The jobs of a pop return to the
     /// queue.
-    pub(super) async fn carry_out(
+    pub(super) async fn execute_command(
         &self,
         queue: &Name,
         (command, request): (&Command, Option<u128>),
@@ -54,7 +54,7 @@ impl<S: Store> QueueService<S> {
             return match done.await {
                 Ok(done) => {
                     let outcome = checked(done?)?;
-                    self.tally(command, &outcome);
+                    self.count_command(command, &outcome);
                     Ok(outcome)
                 }
                 Err(_) => Err(self.late()),
@@ -65,7 +65,7 @@ impl<S: Store> QueueService<S> {
         let mut popped = self.pop(&pop, (Instant::now() + wait).min(until), until).await?;
         popped.shorten_errors();
         let outcome = Outcome::Popped(popped);
-        self.tally(command, &outcome);
+        self.count_command(command, &outcome);
         Ok(outcome)
     }
 

@@ -18,19 +18,19 @@ use tokio_util::task::AbortOnDropHandle;
 /// The lines of all queues at this node. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Waiting {
-    lines: Arc<Mutex<HashMap<Name, Line>>>,
+    lines: Arc<Mutex<HashMap<Name, WaitQueue>>>,
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct WaitQueue {
     next: u64,
-    places: BTreeMap<u64, WaitingConsumer>,
+    consumers: BTreeMap<u64, WaitingConsumer>,
     /// A timer, which is removed with the line.
-    alarm: Option<Alarm>,
+    wake_timer: Option<WakeTimer>,
 }
 
 #[derive(Debug)]
-struct Alarm {
+struct WakeTimer {
     at: Instant,
     _sleeping: AbortOnDropHandle<()>,
 }
@@ -67,7 +67,7 @@ impl Waiting {
         line.next += 1;
         let place = WaitingConsumer::default();
         let notify = Arc::clone(&place.notify);
-        line.places.insert(number, place);
+        line.consumers.insert(number, place);
         let by_time = AtomicBool::new(false);
         WaitGuard { waiting: self.clone(), queue: queue.clone(), number, notify, by_time }
     }
@@ -76,14 +76,14 @@ impl Waiting {
     pub(crate) fn wake(&self, queue: &Name, jobs: usize) {
         let mut lines = self.lines.lock();
         if let Some(line) = lines.get_mut(queue) {
-            line.places.values_mut().take(jobs).for_each(|place| place.wake(WakeReason::Jobs));
+            line.consumers.values_mut().take(jobs).for_each(|place| place.wake(WakeReason::Jobs));
         }
     }
 
     /// Wakes all consumers, because the state of the queues is unknown.
     pub(crate) fn wake_all(&self) {
         for line in self.lines.lock().values_mut() {
-            line.places.values_mut().for_each(|place| place.wake(WakeReason::Jobs));
+            line.consumers.values_mut().for_each(|place| place.wake(WakeReason::Jobs));
         }
     }
 
@@ -92,25 +92,25 @@ impl Waiting {
         let at = Instant::now() + pause;
         let mut lines = self.lines.lock();
         let Some(line) = lines.get_mut(queue) else { return };
-        if line.alarm.as_ref().is_some_and(|set| set.at <= at) {
+        if line.wake_timer.as_ref().is_some_and(|set| set.at <= at) {
             return;
         }
         let (waiting, queue) = (self.clone(), queue.clone());
         let sleeping = AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::time::sleep_until(at).await;
             if let Some(line) = waiting.lines.lock().get_mut(&queue)
-                && line.alarm.as_ref().is_some_and(|set| set.at == at)
+                && line.wake_timer.as_ref().is_some_and(|set| set.at == at)
             {
-                line.alarm = None;
-                line.places.values_mut().take(1).for_each(|place| place.wake(WakeReason::Time));
+                line.wake_timer = None;
+                line.consumers.values_mut().take(1).for_each(|place| place.wake(WakeReason::Time));
             }
         }));
-        line.alarm = Some(Alarm { at, _sleeping: sleeping });
+        line.wake_timer = Some(WakeTimer { at, _sleeping: sleeping });
     }
 
     /// Number of waiting consumers, over all queues.
     pub(crate) fn count(&self) -> usize {
-        self.lines.lock().values().map(|line| line.places.len()).sum()
+        self.lines.lock().values().map(|line| line.consumers.len()).sum()
     }
 
     /// Whether consumers wait for this queue.
@@ -146,7 +146,8 @@ impl WaitGuard {
 
     fn use_up(&self) -> bool {
         let mut lines = self.waiting.lines.lock();
-        let place = lines.get_mut(&self.queue).and_then(|line| line.places.get_mut(&self.number));
+        let place =
+            lines.get_mut(&self.queue).and_then(|line| line.consumers.get_mut(&self.number));
         let woken = place.and_then(|place| place.woken.take());
         if let Some(why) = woken {
             self.by_time.store(why == WakeReason::Time, Ordering::Relaxed);
@@ -159,14 +160,14 @@ impl Drop for WaitGuard {
     fn drop(&mut self) {
         let mut lines = self.waiting.lines.lock();
         let Some(line) = lines.get_mut(&self.queue) else { return };
-        let unused = line.places.remove(&self.number).and_then(|place| place.woken);
+        let unused = line.consumers.remove(&self.number).and_then(|place| place.woken);
         let by_time = self.by_time.load(Ordering::Relaxed).then_some(WakeReason::Time);
         if let Some(why) = unused.or(by_time)
-            && let Some(next) = line.places.values_mut().find(|place| place.woken.is_none())
+            && let Some(next) = line.consumers.values_mut().find(|place| place.woken.is_none())
         {
             next.wake(why);
         }
-        if line.places.is_empty() {
+        if line.consumers.is_empty() {
             lines.remove(&self.queue);
         }
     }

@@ -29,7 +29,7 @@ use dsync_core::config::Redis;
 pub(super) use self::topology::hash_tag;
 use self::topology::{Topology, slot_of, slot_of_command};
 use super::connect::{self, ANSWER};
-use super::fault::said;
+use super::fault::error_message;
 use crate::task::{join_few, spawn};
 
 /// Interval at which the slots are read, so that new servers are known before they are needed.
@@ -158,7 +158,7 @@ impl ConnectionLike for Cluster {
             let address = self.master_for(commands.cmd_iter().next())?;
             let mut master = self.shared.master(&address).await?;
             let answers = master.connection.send_packed_commands(commands, offset, count).await;
-            answers.inspect_err(|error| self.shared.close(&address, &master, said(error)))
+            answers.inspect_err(|error| self.shared.close(&address, &master, error_message(error)))
         })
     }
 
@@ -190,7 +190,7 @@ impl Shared {
         let mut masters = self.masters.lock();
         let there = masters.entry(address.to_owned()).or_insert(Err(String::new()));
         if there.is_err() {
-            *there = new.map_err(|error| said(&error));
+            *there = new.map_err(|error| error_message(&error));
         }
         there.clone()
     }
@@ -207,7 +207,7 @@ impl Shared {
             master.connection.send_packed_command(command).await
         };
         match &answer {
-            Err(error) => self.close(address, &master, said(error)),
+            Err(error) => self.close(address, &master, error_message(error)),
             Ok(Value::ServerError(error)) if error.code() == "NOAUTH" => {
                 self.close(address, &master, error.to_string());
             }

@@ -16,8 +16,8 @@ use redis::{
 
 use super::cluster::Cluster;
 use super::dns::Names;
-use super::fault::{denied, judge, said};
-use super::format::{self, Standing};
+use super::fault::{classify, denied, error_message};
+use super::format::{self, StoreState};
 use super::history;
 use super::losses;
 use super::sentinel;
@@ -50,12 +50,12 @@ impl fmt::Display for CannotConnect {
 
 /// A single server or a Redis Cluster.
 #[derive(Clone)]
-pub(super) enum Wire {
+pub(super) enum RedisConnection {
     One(MultiplexedConnection),
     Cluster(Cluster),
 }
 
-impl Wire {
+impl RedisConnection {
     /// The same, whose commands without a key go to the server of this one.
     pub(super) fn toward(&self, key: &[u8]) -> Self {
         match self {
@@ -65,7 +65,7 @@ impl Wire {
     }
 }
 
-impl ConnectionLike for Wire {
+impl ConnectionLike for RedisConnection {
     fn req_packed_command<'a>(&'a mut self, cmd: &'a Cmd) -> RedisFuture<'a, Value> {
         match self {
             Self::One(one) => one.req_packed_command(cmd),
@@ -96,7 +96,7 @@ impl ConnectionLike for Wire {
 /// A connection to a checked server.
 #[derive(Clone)]
 pub(super) struct CheckedConnection {
-    pub(super) wire: Wire,
+    pub(super) wire: RedisConnection,
     /// Description of its address.
     pub(super) address: String,
     pub(super) server: Server,
@@ -106,14 +106,14 @@ pub(super) struct CheckedConnection {
     pub(super) home: String,
     /// See [`history::promotion`].
     pub(super) promotion: String,
-    pub(super) standing: Standing,
+    pub(super) standing: StoreState,
 }
 
 /// The store as this node last knew it.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Known {
+pub(super) struct LastKnownStore {
     pub(super) number: Option<u64>,
-    pub(super) standing: Option<Standing>,
+    pub(super) standing: Option<StoreState>,
 }
 
 /// The address of the server.
@@ -203,15 +203,15 @@ pub(super) fn options(redis: &Redis, connect: Duration, answer: Duration) -> Asy
 /// An error before any request was sent, so it had no effect.
 fn not_now(address: &str, error: &redis::RedisError) -> CannotConnect {
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
-        return CannotConnect::NotNow(denied(address, &said(error)));
+        return CannotConnect::NotNow(denied(address, &error_message(error)));
     }
-    let mut fault = judge(address, error).fault;
+    let mut fault = classify(address, error).fault;
     let foreign = error.kind() == redis::ErrorKind::Parse;
     if !foreign
         && fault.code == dsync_core::Code::Unavailable
         && fault.effect != dsync_core::Effect::None
     {
-        let said = said(error);
+        let said = error_message(error);
         let whose = if said.contains("certificate") {
             "; REDIS_TLS_CA must contain the CA that signed its certificate, and the certificate \
              must be valid for REDIS_HOST"
@@ -236,7 +236,7 @@ fn not_now(address: &str, error: &redis::RedisError) -> CannotConnect {
 pub(super) async fn connect(
     redis: &Redis,
     seed: u64,
-    known: Known,
+    known: LastKnownStore,
     learned: &[String],
 ) -> Result<CheckedConnection, CannotConnect> {
     if let Some(file) = &redis.tls_ca {
@@ -244,11 +244,11 @@ pub(super) async fn connect(
     }
     let (mut wire, address) = if redis.cluster.is_empty() {
         let (connection, address) = one(redis, ANSWER).await?;
-        (Wire::One(connection), address)
+        (RedisConnection::One(connection), address)
     } else {
         let address = format!("cluster {}", redis.cluster.join(","));
         let cluster = Cluster::open(redis, learned).await;
-        (Wire::Cluster(cluster.map_err(|error| not_now(&address, &error))?), address)
+        (RedisConnection::Cluster(cluster.map_err(|error| not_now(&address, &error))?), address)
     };
     let server = look(&mut wire).await.map_err(|error| not_now(&address, &error))?;
     if !server.master {
@@ -282,23 +282,23 @@ pub(super) async fn connect(
 }
 
 /// Information about the server; for several servers, the weakest values.
-pub(super) async fn look(wire: &mut Wire) -> RedisResult<Server> {
+pub(super) async fn look(wire: &mut RedisConnection) -> RedisResult<Server> {
     each(wire).await.map(weakest)
 }
 
 /// Information about each server.
-async fn each(wire: &mut Wire) -> RedisResult<Vec<Server>> {
+async fn each(wire: &mut RedisConnection) -> RedisResult<Vec<Server>> {
     let mut fsync = redis::cmd("CONFIG");
     // One pattern for both settings, because versions before 7 accept only one.
     fsync.arg("GET").arg("*appendfsync*");
     match wire {
-        Wire::One(one) => {
+        RedisConnection::One(one) => {
             let info: String = redis::cmd("INFO").query_async(one).await?;
             // Hosted servers may forbid this: then the policy is unknown.
             let pairs: Vec<String> = fsync.query_async(one).await.unwrap_or_default();
             Ok(vec![Server::read(&info, &pairs)])
         }
-        Wire::Cluster(all) => {
+        RedisConnection::Cluster(all) => {
             let infos = infos(all).await?;
             let policies = all.ask_all(&fsync).await;
             let policies = policies.iter().filter_map(|(_, policy)| policy.as_ref().ok());

@@ -28,12 +28,12 @@ impl Names {
     }
 }
 
-type Found<'a> = Box<dyn Iterator<Item = SocketAddr> + Send + 'a>;
+type Resolved<'a> = Box<dyn Iterator<Item = SocketAddr> + Send + 'a>;
 
 impl AsyncDNSResolver for Names {
-    fn resolve<'a, 'b: 'a>(&'a self, host: &'b str, port: u16) -> RedisFuture<'a, Found<'a>> {
+    fn resolve<'a, 'b: 'a>(&'a self, host: &'b str, port: u16) -> RedisFuture<'a, Resolved<'a>> {
         Box::pin(async move {
-            let found: Found<'a> = Box::new(self.find(host, port).await?.into_iter());
+            let found: Resolved<'a> = Box::new(self.find(host, port).await?.into_iter());
             Ok(found)
         })
     }

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::sentinel::{self, Event, Known, SHUT};
+use super::sentinel::{self, Event, MasterInfo, SHUT};
 use crate::task::spawn;
 
 /// Interval at which a Sentinel is asked how its failover goes.
@@ -23,7 +23,7 @@ const POLL: Duration = Duration::from_millis(100);
 /// Time without an answer after which the failover of a Sentinel counts as given up.
 const SILENCE: Duration = Duration::from_secs(5);
 /// How long a failover is waited for if its Sentinel does not say how it goes.
-const MUTE: Duration = Duration::from_secs(10);
+const SILENT_FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the word of the leading Sentinel counts: the others name the old master for seconds more.
 const TRUST: Duration = Duration::from_secs(10);
 /// Pause before subscribing again.
@@ -47,7 +47,7 @@ struct State {
     /// The Sentinels whose failover has no result yet.
     pending: BTreeSet<String>,
     /// The result of the last one, and when it came.
-    promoted: Option<(Known, Instant)>,
+    promoted: Option<(MasterInfo, Instant)>,
 }
 
 impl Failovers {
@@ -167,7 +167,7 @@ impl Failovers {
             match sentinel::ask(address, redis).await {
                 Ok(known) if known.promotes => heard = Instant::now(),
                 Ok(known) if known.master != *old => break Some(known),
-                Ok(known) if known.is_mute && heard.elapsed() < MUTE => {}
+                Ok(known) if known.is_mute && heard.elapsed() < SILENT_FAILOVER_TIMEOUT => {}
                 Ok(_) => break None,
                 Err(_) if heard.elapsed() >= SILENCE => break None,
                 Err(_) => {}
@@ -177,8 +177,9 @@ impl Failovers {
         self.state.send_modify(|state| {
             state.pending.remove(address);
             let last = state.promoted.as_ref().filter(|(_, at)| at.elapsed() < TRUST);
-            let is_later =
-                |new: &Known| last.is_none_or(|(last, _)| new.is_mute || new.epoch >= last.epoch);
+            let is_later = |new: &MasterInfo| {
+                last.is_none_or(|(last, _)| new.is_mute || new.epoch >= last.epoch)
+            };
             if let Some(new) = promoted.filter(is_later) {
                 state.promoted = Some((new, Instant::now()));
             }

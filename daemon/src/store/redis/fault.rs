@@ -5,7 +5,7 @@ use redis::{ErrorKind, RedisError};
 
 /// The consequences of an error for the request and the connection.
 #[derive(Debug, Clone)]
-pub(super) struct Judged {
+pub(super) struct ErrorClass {
     pub(super) fault: Fault,
     /// True if the connection must be closed.
     pub(super) broken: bool,
@@ -14,12 +14,12 @@ pub(super) struct Judged {
 }
 
 /// Classifies an error of a command that was sent to `server`.
-pub(super) fn judge(server: &str, error: &RedisError) -> Judged {
+pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
     if error.kind() == ErrorKind::Io || error.is_io_error() || error.is_timeout() {
         return of_the_way(server, error);
     }
     let code = code(error);
-    let said = said(error);
+    let said = error_message(error);
     let (fault, broken) = match code {
         "READONLY" => (unavailable(server, "is now a replica: it accepts no writes", &said), true),
         "REPLACED" => (unavailable(server, "may have other data now", &said), true),
@@ -63,7 +63,7 @@ pub(super) fn judge(server: &str, error: &RedisError) -> Judged {
             (Fault { effect: Effect::Unknown, ..Fault::new(Code::Internal, text) }, false)
         }
     };
-    Judged { fault, broken, no_script: code == "NOSCRIPT" }
+    ErrorClass { fault, broken, no_script: code == "NOSCRIPT" }
 }
 
 /// True if a command is not available there, directly or in a script.
@@ -98,13 +98,13 @@ fn code(error: &RedisError) -> &str {
 }
 
 /// The reply is missing, so the request may have been executed.
-fn of_the_way(server: &str, error: &RedisError) -> Judged {
+fn of_the_way(server: &str, error: &RedisError) -> ErrorClass {
     let fault = if error.is_connection_refusal() {
-        unavailable(server, "cannot be reached", &said(error))
+        unavailable(server, "cannot be reached", &error_message(error))
     } else {
-        Fault { code: Code::Unavailable, ..Fault::unknown(lost(server, &said(error))) }
+        Fault { code: Code::Unavailable, ..Fault::unknown(lost(server, &error_message(error))) }
     };
-    Judged { fault, broken: true, no_script: false }
+    ErrorClass { fault, broken: true, no_script: false }
 }
 
 fn lost(server: &str, why: &str) -> String {
@@ -131,7 +131,7 @@ pub(super) fn denied(server: &str, said: &str) -> Fault {
 }
 
 /// The message of Redis, or of the system.
-pub(super) fn said(error: &RedisError) -> String {
+pub(super) fn error_message(error: &RedisError) -> String {
     match (error.code(), error.detail()) {
         (Some(code), Some(detail)) => format!("{code} {detail}"),
         _ => error.to_string(),
@@ -144,34 +144,34 @@ mod tests {
 
     #[test]
     fn an_error_in_a_script_is_known_from_every_version() {
-        let judged = |answer: &str| {
+        let error_class = |answer: &str| {
             let value = redis::parse_redis_value(format!("-{answer}\r\n").as_bytes()).unwrap();
-            let fault = judge("r:6379", &value.extract_error().unwrap_err()).fault;
+            let fault = classify("r:6379", &value.extract_error().unwrap_err()).fault;
             (fault.code, fault.effect, fault.retryable)
         };
         let full = (Code::Unavailable, Effect::None, true);
-        assert_eq!(judged("OOM command not allowed. script: f0, on @user_script:184."), full);
+        assert_eq!(error_class("OOM command not allowed. script: f0, on @user_script:184."), full);
         let of_6_2 = "ERR Error running script (call to f_0): @user_script:7: -OOM command not \
                       allowed when used memory > 'maxmemory'.";
-        assert_eq!(judged(of_6_2), full);
+        assert_eq!(error_class(of_6_2), full);
         // Of versions 6.2, 7.0 and 7.2.
         for rights in [
             "ERR Error running script (call to f_0): @user_script:7: -NOPERM this user has no permissions",
             "ERR The user executing the script can't run this command or subcommand script: f0, on @user_script:9.",
             "ERR ACL failure in script: User dsync has no permissions to run the 'info' command script: f0",
         ] {
-            assert_eq!(judged(rights), (Code::Unavailable, Effect::None, false), "{rights}");
+            assert_eq!(error_class(rights), (Code::Unavailable, Effect::None, false), "{rights}");
         }
         let moved = "ERR Script attempted to access a non local key in a cluster node script: f0";
-        assert_eq!(judged(moved), full, "it is there again in a moment");
+        assert_eq!(error_class(moved), full, "it is there again in a moment");
         for hidden in [
             "ERR unknown command 'INFO', with args beginning with: ",
             "ERR Unknown Redis command called from script script: f0",
         ] {
-            assert_eq!(judged(hidden), (Code::Unavailable, Effect::None, false), "{hidden}");
+            assert_eq!(error_class(hidden), (Code::Unavailable, Effect::None, false), "{hidden}");
         }
         let own =
             "ERR Error running script (call to f_0): @user_script:7: attempt to index - a nil";
-        assert_eq!(judged(own).0, Code::Internal);
+        assert_eq!(error_class(own).0, Code::Internal);
     }
 }

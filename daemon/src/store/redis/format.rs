@@ -5,7 +5,7 @@ use dsync_core::redis::fence::FENCED;
 use dsync_core::redis::formats::{self, Announcement, FORMATS, LAYOUT, YOUNG};
 use redis::{RedisResult, Value};
 
-use super::connect::Wire;
+use super::connect::RedisConnection;
 
 /// Maximum number of announcements: nodes with `NODE_ID=auto` use a new name each time. Above that,
 /// all are deleted; live nodes announce themselves again within seconds.
@@ -13,26 +13,31 @@ const ANNOUNCED_MAX: usize = 1_024;
 
 /// The state of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct StoreState {
     /// Its format.
     pub(super) format: Format,
     /// True if the format is raised automatically.
     pub(super) young: bool,
 }
 
-async fn get(wire: &mut Wire, key: &str) -> RedisResult<Option<String>> {
+async fn get(connection: &mut RedisConnection, key: &str) -> RedisResult<Option<String>> {
     let mut get = redis::cmd("GET");
     get.arg(key);
-    get.query_async(wire).await
+    get.query_async(connection).await
 }
 
-async fn set(wire: &mut Wire, key: &str, value: &str, only_new: bool) -> RedisResult<()> {
+async fn set(
+    connection: &mut RedisConnection,
+    key: &str,
+    value: &str,
+    only_new: bool,
+) -> RedisResult<()> {
     let mut set = redis::cmd("SET");
     set.arg(key).arg(value);
     if only_new {
         set.arg("NX");
     }
-    set.query_async::<Value>(wire).await.map(drop)
+    set.query_async::<Value>(connection).await.map(drop)
 }
 
 /// The state of a store, or its layout if this program does not support it.
@@ -40,19 +45,19 @@ async fn set(wire: &mut Wire, key: &str, value: &str, only_new: bool) -> RedisRe
 /// An empty store starts at the first format. If a store lost its data while nodes used it, it
 /// continues at the format in `before`, so that no node is rejected that was accepted before.
 pub(super) async fn standing(
-    wire: &mut Wire,
-    before: Option<Standing>,
-) -> RedisResult<Result<Standing, String>> {
-    let mut layout = get(wire, LAYOUT).await?;
+    connection: &mut RedisConnection,
+    before: Option<StoreState>,
+) -> RedisResult<Result<StoreState, String>> {
+    let mut layout = get(connection, LAYOUT).await?;
     if layout.is_none() {
-        let start = before.unwrap_or(Standing { format: Format::FIRST, young: true });
+        let start = before.unwrap_or(StoreState { format: Format::FIRST, young: true });
         // This comes first, because a node of the first format may write the layout meanwhile: then
         // this is detected, and the format is no longer raised automatically.
         if start.young {
-            set(wire, YOUNG, "1", false).await?;
+            set(connection, YOUNG, "1", false).await?;
         }
-        set(wire, LAYOUT, &formats::layout(start.format), true).await?;
-        layout = get(wire, LAYOUT).await?;
+        set(connection, LAYOUT, &formats::layout(start.format), true).await?;
+        layout = get(connection, LAYOUT).await?;
     }
     let layout = layout.unwrap_or_default();
     let Some(format) = formats::format_of(&layout).filter(|format| *format <= Format::LATEST)
@@ -62,86 +67,98 @@ pub(super) async fn standing(
     // The format never falls: this may have been written by a node that did not know the higher one
     // yet.
     if let Some(before) = before.filter(|before| before.format > format) {
-        return match set(wire, LAYOUT, &formats::layout(before.format), false).await {
+        return match set(connection, LAYOUT, &formats::layout(before.format), false).await {
             // A full Redis must be usable, or no job could leave it. The next check writes it.
             Err(error) if error.code() != Some("OOM") => Err(error),
             Ok(()) | Err(_) => Ok(Ok(before)),
         };
     }
     // A mark that a raise has left behind must not end a later upgrade.
-    let young = format == Format::FIRST && get(wire, YOUNG).await?.is_some();
-    Ok(Ok(Standing { format, young }))
+    let young = format == Format::FIRST && get(connection, YOUNG).await?.is_some();
+    Ok(Ok(StoreState { format, young }))
 }
 
 /// Writes the announcement of a node, unless it is already there.
-pub(super) async fn announce(wire: &mut Wire, me: &Announcement) -> RedisResult<()> {
+pub(super) async fn announce(
+    connection: &mut RedisConnection,
+    me: &Announcement,
+) -> RedisResult<()> {
     let (field, value) = (me.field(), me.value());
     let mut known = redis::cmd("HGET");
     known.arg(FORMATS).arg(&field);
-    if known.query_async::<Option<String>>(&mut *wire).await?.as_ref() == Some(&value) {
+    if known.query_async::<Option<String>>(&mut *connection).await?.as_ref() == Some(&value) {
         return Ok(());
     }
     let mut set = redis::cmd("HSET");
     set.arg(FORMATS).arg(&field).arg(&value);
-    set.query_async::<Value>(&mut *wire).await?;
+    set.query_async::<Value>(&mut *connection).await?;
     let mut count = redis::cmd("HLEN");
     count.arg(FORMATS);
-    if count.query_async::<usize>(&mut *wire).await? > ANNOUNCED_MAX {
+    if count.query_async::<usize>(&mut *connection).await? > ANNOUNCED_MAX {
         let mut del = redis::cmd("DEL");
         del.arg(FORMATS);
-        del.query_async::<Value>(&mut *wire).await?;
-        set.query_async::<Value>(wire).await?;
+        del.query_async::<Value>(&mut *connection).await?;
+        set.query_async::<Value>(connection).await?;
     }
     Ok(())
 }
 
 /// Deletes the announcements with these fields.
-pub(super) async fn forget(wire: &mut Wire, fields: &[String]) -> RedisResult<()> {
+pub(super) async fn forget(connection: &mut RedisConnection, fields: &[String]) -> RedisResult<()> {
     let mut del = redis::cmd("HDEL");
     del.arg(FORMATS).arg(fields);
-    del.query_async::<Value>(wire).await.map(drop)
+    del.query_async::<Value>(connection).await.map(drop)
 }
 
 /// Activates a format.
-pub(super) async fn raise(wire: &mut Wire, format: Format) -> RedisResult<()> {
-    set(wire, LAYOUT, &formats::layout(format), false).await?;
-    grow_up(wire).await
+pub(super) async fn raise(connection: &mut RedisConnection, format: Format) -> RedisResult<()> {
+    set(connection, LAYOUT, &formats::layout(format), false).await?;
+    stop_auto_upgrade(connection).await
 }
 
 /// Whether nodes of formats before this one are fenced out of all keys.
-pub(super) async fn is_fenced(wire: &mut Wire, format: Format) -> RedisResult<bool> {
-    Ok(get(wire, FENCED).await? == Some(format.to_string()))
+pub(super) async fn is_fenced(
+    connection: &mut RedisConnection,
+    format: Format,
+) -> RedisResult<bool> {
+    Ok(get(connection, FENCED).await? == Some(format.to_string()))
 }
 
 /// Has them fenced again, because a server may have other data than it had.
-pub(super) async fn forget_fenced(wire: &mut Wire) -> RedisResult<()> {
+pub(super) async fn forget_fenced(connection: &mut RedisConnection) -> RedisResult<()> {
     let mut del = redis::cmd("DEL");
-    del.arg(FENCED).exec_async(wire).await
+    del.arg(FENCED).exec_async(connection).await
 }
 
 /// Notes that they are.
-pub(super) async fn note_fenced(wire: &mut Wire, format: Format) -> RedisResult<()> {
-    set(wire, FENCED, &format.to_string(), false).await
+pub(super) async fn note_fenced(
+    connection: &mut RedisConnection,
+    format: Format,
+) -> RedisResult<()> {
+    set(connection, FENCED, &format.to_string(), false).await
 }
 
 /// Reads the heartbeats of a role, before or after they were fenced.
-pub(super) async fn signs(wire: &mut Wire, [before, after]: [&str; 2]) -> RedisResult<Value> {
+pub(super) async fn signs(
+    connection: &mut RedisConnection,
+    [before, after]: [&str; 2],
+) -> RedisResult<Value> {
     let mut kind = redis::cmd("TYPE");
     kind.arg(before);
-    let is_fenced = kind.query_async::<String>(&mut *wire).await? == "string";
-    hash(wire, if is_fenced { after } else { before }).await
+    let is_fenced = kind.query_async::<String>(&mut *connection).await? == "string";
+    hash(connection, if is_fenced { after } else { before }).await
 }
 
 /// From now on, the format is only raised on request.
-pub(super) async fn grow_up(wire: &mut Wire) -> RedisResult<()> {
+pub(super) async fn stop_auto_upgrade(connection: &mut RedisConnection) -> RedisResult<()> {
     let mut del = redis::cmd("DEL");
     del.arg(YOUNG);
-    del.query_async::<Value>(wire).await.map(drop)
+    del.query_async::<Value>(connection).await.map(drop)
 }
 
 /// Reads a whole hash.
-pub(super) async fn hash(wire: &mut Wire, key: &str) -> RedisResult<Value> {
+pub(super) async fn hash(connection: &mut RedisConnection, key: &str) -> RedisResult<Value> {
     let mut all = redis::cmd("HGETALL");
     all.arg(key);
-    all.query_async(wire).await
+    all.query_async(connection).await
 }

@@ -7,7 +7,7 @@
 
 use redis::RedisResult;
 
-use super::connect::Wire;
+use super::connect::RedisConnection;
 
 /// Goes before a script, whose last argument is then the promotion that the caller knows. Only a check in the
 /// same step keeps a write from other data. A server that hides `INFO` from scripts is checked by its nodes
@@ -24,8 +24,8 @@ pub(super) const GUARD: &str = "do \
   end ";
 
 /// The replication id of a server that was promoted; empty for any other, and for a Redis Cluster.
-pub(super) async fn promotion(wire: &mut Wire) -> RedisResult<String> {
-    let Wire::One(one) = wire else { return Ok(String::new()) };
+pub(super) async fn promotion(connection: &mut RedisConnection) -> RedisResult<String> {
+    let RedisConnection::One(one) = connection else { return Ok(String::new()) };
     let mut info = redis::cmd("INFO");
     Ok(read(&info.arg("replication").query_async::<String>(one).await?))
 }

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
-use dsync_core::doctor::{RedisClass, RedisSeen, UNSYNCED};
+use dsync_core::doctor::{RedisClass, RedisObservation, UNSYNCED};
 use dsync_core::vec_map::VecMap;
 use futures::future::select_ok;
 use redis::RedisError;
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use super::cluster::Cluster;
 use super::connect::{client, find, infos, options};
 use super::dns::Names;
-use super::fault::said;
+use super::fault::error_message;
 use super::losses::store;
 use super::sentinel::split;
 use super::server::{Flush, Server, release, version};
@@ -39,15 +39,15 @@ pub async fn inspect(
     servers: &[String],
     writes: bool,
     limit: Duration,
-) -> RedisSeen {
+) -> RedisObservation {
     let named = name(redis);
     match timeout(limit, look(redis, servers, writes, limit)).await {
         Ok(look) => look,
-        Err(_) => RedisSeen {
+        Err(_) => RedisObservation {
             address: named,
             class: RedisClass::Timeout,
             detail: format!("no answer within {} ms", limit.as_millis()),
-            ..RedisSeen::default()
+            ..RedisObservation::default()
         },
     }
 }
@@ -65,11 +65,16 @@ fn name(redis: &Redis) -> String {
     format!("{}:{}", redis.host, redis.port)
 }
 
-async fn look(redis: &Redis, servers: &[String], writes: bool, limit: Duration) -> RedisSeen {
-    let mut seen = RedisSeen { address: name(redis), ..RedisSeen::default() };
+async fn look(
+    redis: &Redis,
+    servers: &[String],
+    writes: bool,
+    limit: Duration,
+) -> RedisObservation {
+    let mut observed = RedisObservation { address: name(redis), ..RedisObservation::default() };
     let mut end = |class: RedisClass, detail: String| {
-        seen.class = class;
-        seen.detail = detail;
+        observed.class = class;
+        observed.detail = detail;
     };
     let is_cluster = !redis.cluster.is_empty();
     let found = if is_cluster { seed(redis, servers).await } else { place(redis).await };
@@ -77,43 +82,43 @@ async fn look(redis: &Redis, servers: &[String], writes: bool, limit: Duration) 
         Ok(one) => one,
         Err((class, why)) => {
             end(class, why);
-            return seen;
+            return observed;
         }
     };
     if !is_cluster {
-        seen.address = format!("{}:{}", one.host, one.port);
+        observed.address = format!("{}:{}", one.host, one.port);
     }
     let (client, _) = match client(&one).await {
         Ok(client) => client,
         Err(why) => {
             end(RedisClass::Other, why.to_string());
-            return seen;
+            return observed;
         }
     };
     let config = options(redis, limit, limit);
     let asked = async {
         let mut to = client.get_multiplexed_async_connection_with_config(&config).await?;
-        ask(&mut to, &mut seen).await?;
+        ask(&mut to, &mut observed).await?;
         if is_cluster {
             let mut all = Cluster::open(redis, servers).await?;
-            ask_all(&mut all, &mut seen).await?;
-            return if writes { write(&mut all, &mut seen).await } else { Ok(()) };
+            ask_all(&mut all, &mut observed).await?;
+            return if writes { write(&mut all, &mut observed).await } else { Ok(()) };
         }
-        if writes { write(&mut to, &mut seen).await } else { Ok(()) }
+        if writes { write(&mut to, &mut observed).await } else { Ok(()) }
     };
     if let Err(error) = asked.await {
-        let (class, detail) = judge(&error);
-        seen.class = class;
-        seen.detail = detail;
+        let (class, detail) = classify(&error);
+        observed.class = class;
+        observed.detail = detail;
     }
-    seen
+    observed
 }
 
 /// Why Redis cannot be examined.
-type Unreached = (RedisClass, String);
+type InspectError = (RedisClass, String);
 
 /// The settings with the current address of the server, which answers there.
-async fn place(redis: &Redis) -> Result<Redis, Unreached> {
+async fn place(redis: &Redis) -> Result<Redis, InspectError> {
     let found = find(redis).await.map_err(|why| (RedisClass::Other, why.to_string()))?;
     let (host, port) = found;
     let stream = connect(redis, &host, port).await?;
@@ -125,7 +130,7 @@ async fn place(redis: &Redis) -> Result<Redis, Unreached> {
 }
 
 /// The same for the first server of a Redis Cluster that answers: the others may be down.
-async fn seed(redis: &Redis, learned: &[String]) -> Result<Redis, Unreached> {
+async fn seed(redis: &Redis, learned: &[String]) -> Result<Redis, InspectError> {
     let servers = redis.cluster.iter().chain(learned).filter_map(|server| split(server));
     let one = |(host, port)| Redis { host, port, cluster: Vec::new(), ..redis.clone() };
     let servers: Vec<Redis> = servers.map(one).collect();
@@ -136,7 +141,7 @@ async fn seed(redis: &Redis, learned: &[String]) -> Result<Redis, Unreached> {
     Ok(greeted.await?.0)
 }
 
-async fn connect(redis: &Redis, host: &str, port: u16) -> Result<TcpStream, Unreached> {
+async fn connect(redis: &Redis, host: &str, port: u16) -> Result<TcpStream, InspectError> {
     let found = Names::of(redis).find(host, port).await;
     let found = found.map_err(|error| (RedisClass::Dns, error.to_string()))?;
     TcpStream::connect(found.as_slice()).await.map_err(|error| {
@@ -150,7 +155,7 @@ async fn connect(redis: &Redis, host: &str, port: u16) -> Result<TcpStream, Unre
 
 /// Sends PING, and checks by the first line of the answer whether it is an accessible Redis. The
 /// client library would treat any answer as one of Redis.
-async fn greet(mut to: TcpStream) -> Result<(), Unreached> {
+async fn greet(mut to: TcpStream) -> Result<(), InspectError> {
     let exchange = async {
         to.write_all(b"*1\r\n$4\r\nPING\r\n").await?;
         let mut line = vec![0; 512];
@@ -179,74 +184,79 @@ async fn greet(mut to: TcpStream) -> Result<(), Unreached> {
     }
 }
 
-async fn ask(to: &mut MultiplexedConnection, seen: &mut RedisSeen) -> Result<(), RedisError> {
+async fn ask(
+    to: &mut MultiplexedConnection,
+    observed: &mut RedisObservation,
+) -> Result<(), RedisError> {
     let begun = Instant::now();
     let pong: Result<String, RedisError> = redis::cmd("PING").query_async(to).await;
-    seen.ping_us = u64::try_from(begun.elapsed().as_micros()).ok();
+    observed.ping_us = u64::try_from(begun.elapsed().as_micros()).ok();
     let pong = match pong {
         Err(error) if error.code() == Some("MISCONF") => {
-            seen.refuses_writes = Some(said(&error));
+            observed.refuses_writes = Some(error_message(&error));
             "MISCONF".to_owned()
         }
         other => other?,
     };
     let info: String = redis::cmd("INFO").query_async(to).await?;
-    read(&info, seen);
-    seen.class = RedisClass::Ok;
-    seen.detail = pong;
+    read(&info, observed);
+    observed.class = RedisClass::Ok;
+    observed.detail = pong;
     let mut config = redis::cmd("CONFIG");
     // Hosted servers may forbid this.
     let pairs: Vec<String> =
         config.arg("GET").arg("*appendfsync*").query_async(to).await.unwrap_or_default();
     if Server::read(&info, &pairs).flush == Flush::Never {
-        seen.detail.push_str(UNSYNCED);
+        observed.detail.push_str(UNSYNCED);
     }
     if info.contains("\nloading:1") {
-        seen.class = RedisClass::Loading;
-        "it is loading its data from disk".clone_into(&mut seen.detail);
+        observed.class = RedisClass::Loading;
+        "it is loading its data from disk".clone_into(&mut observed.detail);
     }
     let time: Result<(i64, i64), RedisError> = redis::cmd("TIME").query_async(to).await;
     if let Ok((seconds, micros)) = time {
         let mine = i64::try_from(wall_ms()).unwrap_or(i64::MAX);
         let theirs = seconds.saturating_mul(1_000).saturating_add(micros / 1_000);
-        seen.clock_ahead_ms = Some(theirs.saturating_sub(mine));
+        observed.clock_ahead_ms = Some(theirs.saturating_sub(mine));
     }
     Ok(())
 }
 
 /// Examines all masters of a Redis Cluster. The weakest values count, because each has some of the
 /// keys.
-async fn ask_all(all: &mut Cluster, seen: &mut RedisSeen) -> Result<(), RedisError> {
+async fn ask_all(all: &mut Cluster, observed: &mut RedisObservation) -> Result<(), RedisError> {
     if !all.outages().is_empty() {
         return Err(all.silence());
     }
     let servers = infos(all).await?;
     let servers = servers.iter().map(|(_, info)| {
-        let mut one = RedisSeen::default();
+        let mut one = RedisObservation::default();
         read(info, &mut one);
         one
     });
     if let Some(weakest) = servers.reduce(|a, b| weaker(&a, &b)) {
-        let RedisSeen { address, class, detail, clock_ahead_ms, ping_us, .. } = seen.clone();
-        *seen = RedisSeen { address, class, detail, clock_ahead_ms, ping_us, ..weakest };
+        let RedisObservation { address, class, detail, clock_ahead_ms, ping_us, .. } =
+            observed.clone();
+        *observed = RedisObservation { address, class, detail, clock_ahead_ms, ping_us, ..weakest };
     }
     // Each server has its own run id, but all of them have the same store.
-    seen.run_id = store(all).await?;
+    observed.run_id = store(all).await?;
     Ok(())
 }
 
 /// The weaker values of two servers.
-fn weaker(a: &RedisSeen, b: &RedisSeen) -> RedisSeen {
-    let evicts = |one: &RedisSeen| one.eviction.as_deref().is_some_and(|how| how != "noeviction");
-    let usage = |one: &RedisSeen| match (one.used, one.limit) {
+fn weaker(a: &RedisObservation, b: &RedisObservation) -> RedisObservation {
+    let evicts =
+        |one: &RedisObservation| one.eviction.as_deref().is_some_and(|how| how != "noeviction");
+    let usage = |one: &RedisObservation| match (one.used, one.limit) {
         (Some(used), Some(limit)) if limit > 0 => u128::from(used) * 1_000 / u128::from(limit),
         _ => 0,
     };
-    let number = |one: &RedisSeen| version(one.version.as_deref().unwrap_or_default());
+    let number = |one: &RedisObservation| version(one.version.as_deref().unwrap_or_default());
     let older = if number(b) < number(a) { b } else { a };
     let fuller = if usage(b) > usage(a) { b } else { a };
     let evicting = if evicts(b) { b } else { a };
-    RedisSeen {
+    RedisObservation {
         version: older.version.clone(),
         replica: a.replica.max(b.replica),
         aof: a.aof.min(b.aof),
@@ -254,43 +264,46 @@ fn weaker(a: &RedisSeen, b: &RedisSeen) -> RedisSeen {
         eviction: evicting.eviction.clone(),
         used: fuller.used,
         limit: fuller.limit,
-        ..RedisSeen::default()
+        ..RedisObservation::default()
     }
 }
 
 /// Tests whether Redis accepts a write.
-async fn write(to: &mut impl ConnectionLike, seen: &mut RedisSeen) -> Result<(), RedisError> {
+async fn write(
+    to: &mut impl ConnectionLike,
+    observed: &mut RedisObservation,
+) -> Result<(), RedisError> {
     let mut set = redis::cmd("SET");
     set.arg(SCRATCH).arg("x").arg("PX").arg(1_000);
     if let Err(error) = set.exec_async(to).await {
         match error.code() {
             Some("NOPERM") => return Err(error),
-            _ => seen.refuses_writes = Some(said(&error)),
+            _ => observed.refuses_writes = Some(error_message(&error)),
         }
     }
     Ok(())
 }
 
 /// Reads the fields of `INFO`.
-fn read(info: &str, seen: &mut RedisSeen) {
+fn read(info: &str, observed: &mut RedisObservation) {
     let fields: VecMap<&str, &str> =
         info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
     let get = |name: &str| fields.get(name).map(|value| (*value).to_owned());
     let number = |name: &str| fields.get(name).and_then(|value| value.parse().ok());
-    seen.run_id = get("run_id");
-    seen.version = release(&fields);
-    seen.replica = get("role").map(|role| role == "slave");
-    seen.aof = get("aof_enabled").map(|on| on == "1");
-    seen.eviction = get("maxmemory_policy");
-    seen.used = number("used_memory");
-    seen.limit = number("maxmemory");
+    observed.run_id = get("run_id");
+    observed.version = release(&fields);
+    observed.replica = get("role").map(|role| role == "slave");
+    observed.aof = get("aof_enabled").map(|on| on == "1");
+    observed.eviction = get("maxmemory_policy");
+    observed.used = number("used_memory");
+    observed.limit = number("maxmemory");
     let failed = DISK.iter().find(|name| fields.get(*name).is_some_and(|status| *status == "err"));
-    seen.disk_fault = failed.map(|name| format!("{name}:err"));
+    observed.disk_fault = failed.map(|name| format!("{name}:err"));
 }
 
 /// Classifies an error.
-fn judge(error: &RedisError) -> (RedisClass, String) {
-    let words = said(error);
+fn classify(error: &RedisError) -> (RedisClass, String) {
+    let words = error_message(error);
     let class = match error.code() {
         Some("NOAUTH" | "WRONGPASS") => RedisClass::Auth,
         Some("NOPERM") => RedisClass::Denied,
@@ -310,25 +323,25 @@ mod tests {
 
     #[test]
     fn what_info_tells() {
-        let mut seen = RedisSeen::default();
+        let mut observed = RedisObservation::default();
         let info = "redis_version:7.0.15\r\nrun_id:0f\r\nrole:slave\r\naof_enabled:0\r\nused_memory:10\r\n\
                     maxmemory:20\r\nmaxmemory_policy:noeviction\r\naof_last_write_status:err\r\n";
-        read(info, &mut seen);
-        assert_eq!((seen.replica, seen.aof), (Some(true), Some(false)));
-        assert_eq!((seen.used, seen.limit), (Some(10), Some(20)));
-        assert_eq!(seen.disk_fault.as_deref(), Some("aof_last_write_status:err"));
-        let mut silent = RedisSeen::default();
+        read(info, &mut observed);
+        assert_eq!((observed.replica, observed.aof), (Some(true), Some(false)));
+        assert_eq!((observed.used, observed.limit), (Some(10), Some(20)));
+        assert_eq!(observed.disk_fault.as_deref(), Some("aof_last_write_status:err"));
+        let mut silent = RedisObservation::default();
         read("", &mut silent);
-        assert_eq!(silent, RedisSeen::default(), "what is not told is not known");
+        assert_eq!(silent, RedisObservation::default(), "what is not told is not known");
     }
 
     /// One server of a Redis Cluster that is badly set up is enough to lose data.
     #[test]
     fn of_several_servers_the_weakest_values_count() {
         let server = |info: &str| {
-            let mut seen = RedisSeen::default();
-            read(info, &mut seen);
-            seen
+            let mut observed = RedisObservation::default();
+            read(info, &mut observed);
+            observed
         };
         let good = server(
             "redis_version:7.0.15\nrole:master\naof_enabled:1\nused_memory:10\nmaxmemory:100\n\

@@ -18,9 +18,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::connect::{self, CannotConnect, CheckedConnection, Known, Wire};
+use super::connect::{self, CannotConnect, CheckedConnection, LastKnownStore, RedisConnection};
 use super::failover::Failovers;
-use super::fault::{Judged, judge, out_of_memory};
+use super::fault::{ErrorClass, classify, out_of_memory};
 use super::reply::reply;
 use super::script::Script;
 use super::sentinel;
@@ -54,7 +54,7 @@ struct Shared {
     redis: Redis,
     seed: u64,
     state: watch::Sender<State>,
-    known: Mutex<Known>,
+    known: Mutex<LastKnownStore>,
     /// The servers that a Redis Cluster had when it was last seen.
     servers: Mutex<Vec<String>>,
     failovers: Failovers,
@@ -75,7 +75,7 @@ enum State {
 }
 
 /// A connection, and a token that is cancelled when it is no longer usable.
-type Way<'a> = (&'a Up, &'a CancellationToken);
+type CancellableConnection<'a> = (&'a Up, &'a CancellationToken);
 
 /// A connection in use.
 struct Up {
@@ -101,9 +101,12 @@ impl fmt::Debug for RedisLink {
 
 impl Up {
     /// Classifies an error. A Redis Cluster restores the connections to its masters by itself.
-    fn judge(&self, error: &RedisError) -> Judged {
-        let judged = judge(&self.met.address, error);
-        Judged { broken: judged.broken && matches!(self.met.wire, Wire::One(_)), ..judged }
+    fn classify(&self, error: &RedisError) -> ErrorClass {
+        let error_class = classify(&self.met.address, error);
+        ErrorClass {
+            broken: error_class.broken && matches!(self.met.wire, RedisConnection::One(_)),
+            ..error_class
+        }
     }
 }
 
@@ -120,7 +123,7 @@ impl RedisLink {
         stop: CancellationToken,
     ) -> Result<Self, CannotConnect> {
         let place = redis.in_words();
-        let known = Known {
+        let known = LastKnownStore {
             number: last_used.as_ref().and_then(|last| last.number(&place)),
             standing: None,
         };
@@ -210,8 +213,8 @@ impl RedisLink {
     pub(super) fn any_master(&self) -> Option<(String, CancellationToken)> {
         let up = self.up().ok()?;
         match &up.met.wire {
-            Wire::One(_) => Some((up.met.address.clone(), up.broken.clone())),
-            Wire::Cluster(all) => all.any_master(),
+            RedisConnection::One(_) => Some((up.met.address.clone(), up.broken.clone())),
+            RedisConnection::Cluster(all) => all.any_master(),
         }
     }
 
@@ -276,8 +279,8 @@ impl RedisLink {
     /// The script may still be executed.
     pub async fn run(&self, script: &Script, call: &Call) -> Result<Reply, Fault> {
         let up = self.up()?;
-        let mut wire = up.met.wire.clone();
-        self.call((&up, &up.broken), &mut wire, script, call).await.map(reply)
+        let mut connection = up.met.wire.clone();
+        self.call((&up, &up.broken), &mut connection, script, call).await.map(reply)
     }
 
     /// Calls a [guarded](Script::guarded) script at one run of the server: `wanted`, or the current one.
@@ -303,10 +306,10 @@ impl RedisLink {
             let text = format!("Redis at {address} was restarted, or is a different server");
             return Err(Fault::unavailable(text));
         }
-        let mut wire = up.met.wire.clone();
+        let mut connection = up.met.wire.clone();
         let mut command = script.call(&call.keys, &call.args);
         command.arg(promotion);
-        let value = self.execute((&up, &up.broken), &mut wire, script, &command).await?;
+        let value = self.execute((&up, &up.broken), &mut connection, script, &command).await?;
         Ok((reply(value), run))
     }
 
@@ -327,21 +330,21 @@ impl RedisLink {
 
     async fn call(
         &self,
-        up: Way<'_>,
-        wire: &mut Wire,
+        up: CancellableConnection<'_>,
+        connection: &mut RedisConnection,
         script: &Script,
         call: &Call,
     ) -> Result<Value, Fault> {
         let keys = if self.is_cluster() { with_absent(&call.keys) } else { call.keys.clone() };
-        let mut wire = wire.toward(keys.first().map_or(&[], Vec::as_slice));
-        self.execute(up, &mut wire, script, &script.call(&keys, &call.args)).await
+        let mut connection = connection.toward(keys.first().map_or(&[], Vec::as_slice));
+        self.execute(up, &mut connection, script, &script.call(&keys, &call.args)).await
     }
 
     /// Sends the `command` that calls this script, and the script itself if the server lacks it.
     async fn execute(
         &self,
-        way: Way<'_>,
-        wire: &mut Wire,
+        way: CancellableConnection<'_>,
+        connection: &mut RedisConnection,
         script: &Script,
         command: &Cmd,
     ) -> Result<Value, Fault> {
@@ -350,15 +353,15 @@ impl RedisLink {
         if is_deposed() {
             return Err(Fault::unavailable(sentinel::replacing(&up.met.address)));
         }
-        let answer = match self.send(way, wire, command).await {
+        let answer = match self.send(way, connection, command).await {
             Err((_, true)) => {
-                self.send(way, wire, &script.load()).await.map_err(|(fault, _)| fault)?;
-                self.send(way, wire, command).await
+                self.send(way, connection, &script.load()).await.map_err(|(fault, _)| fault)?;
+                self.send(way, connection, command).await
             }
             other => other,
         };
         let value = answer.map_err(|(fault, _)| fault)?;
-        if is_deposed() && !self.is_replicated(way, wire).await {
+        if is_deposed() && !self.is_replicated(way, connection).await {
             let fault = Fault::unknown(sentinel::replacing(&up.met.address));
             return Err(Fault { code: Code::Unavailable, ..fault });
         }
@@ -366,30 +369,34 @@ impl RedisLink {
     }
 
     /// Whether all replicas have what this connection has written, and so the one that will be promoted.
-    async fn is_replicated(&self, way: Way<'_>, wire: &mut Wire) -> bool {
+    async fn is_replicated(
+        &self,
+        way: CancellableConnection<'_>,
+        connection: &mut RedisConnection,
+    ) -> bool {
         let replicas = way.0.server.lock().replicas.max(1);
         let mut wait = redis::cmd("WAIT");
-        let answer = self.send(way, wire, wait.arg(replicas).arg(REPLICATED_MS)).await;
+        let answer = self.send(way, connection, wait.arg(replicas).arg(REPLICATED_MS)).await;
         matches!(answer, Ok(Value::Int(count)) if count >= replicas.into())
     }
 
     /// Sends a command; an error includes whether the server no longer has the script.
     async fn send(
         &self,
-        (up, broken): Way<'_>,
-        wire: &mut Wire,
+        (up, broken): CancellableConnection<'_>,
+        connection: &mut RedisConnection,
         command: &Cmd,
     ) -> Result<Value, (Fault, bool)> {
-        command.query_async::<Value>(wire).await.map_err(|error| {
-            let judged = up.judge(&error);
-            if judged.broken {
+        command.query_async::<Value>(connection).await.map_err(|error| {
+            let error_class = up.classify(&error);
+            if error_class.broken {
                 broken.cancel();
                 // An error code from the server itself applies to all its connections.
                 if error.code().is_some() {
                     up.broken.cancel();
                 }
             }
-            (judged.fault, judged.no_script)
+            (error_class.fault, error_class.no_script)
         })
     }
 
@@ -399,8 +406,8 @@ impl RedisLink {
         let mut publish = redis::cmd("PUBLISH");
         publish.arg(super::notifications::CHANNEL).arg(queue);
         tokio::spawn(async move {
-            let mut wire = up.met.wire.clone();
-            drop(publish.query_async::<Value>(&mut wire).await);
+            let mut connection = up.met.wire.clone();
+            drop(publish.query_async::<Value>(&mut connection).await);
         });
     }
 }

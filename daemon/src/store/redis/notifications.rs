@@ -26,7 +26,7 @@ impl RedisLink {
     ///
     /// # Guarantees
     /// None: notifications are lost while nobody listens. Also check each queue periodically.
-    pub fn wakes(&self) -> mpsc::Receiver<String> {
+    pub fn notifications(&self) -> mpsc::Receiver<String> {
         let (sender, receiver) = mpsc::channel(BACKLOG);
         let link = self.clone();
         let listening = async move {

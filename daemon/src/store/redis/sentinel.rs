@@ -11,11 +11,11 @@ use redis::aio::MultiplexedConnection;
 use redis::{ErrorKind, RedisError, RedisResult};
 
 use super::connect;
-use super::fault::said;
+use super::fault::error_message;
 use crate::task::join_few;
 
 /// Timeout of one Sentinel.
-const PATIENCE: Duration = Duration::from_millis(500);
+const SENTINEL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Ends the error of a Sentinel that answers, but refuses this node.
 pub(super) const SHUT: &str = "; a sentinel must have no password, or the same one as Redis \
@@ -23,7 +23,7 @@ pub(super) const SHUT: &str = "; a sentinel must have no password, or the same o
 
 /// What a Sentinel knows about the master.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Known {
+pub(super) struct MasterInfo {
     pub(super) master: (String, u16),
     /// It is about to promote a replica, or may have done so.
     pub(super) promotes: bool,
@@ -35,7 +35,7 @@ pub(super) struct Known {
     pub(super) epoch: u64,
 }
 
-impl Known {
+impl MasterInfo {
     /// Reads the answer to `SENTINEL master`, which is empty if this Sentinel does not permit it.
     fn read(master: (String, u16), fields: &BTreeMap<String, String>) -> Self {
         let get = |name: &str| fields.get(name).map(String::as_str).unwrap_or_default();
@@ -95,7 +95,7 @@ pub(super) async fn master(redis: &Redis) -> Result<(String, u16), String> {
             Err(why) => failures.push(why),
         }
     }
-    if let Some(Known { master: (host, port), .. }) = known.iter().find(|one| one.promotes) {
+    if let Some(MasterInfo { master: (host, port), .. }) = known.iter().find(|one| one.promotes) {
         return Err(replacing(&format!("{host}:{port}")));
     }
     latest(known).ok_or_else(|| {
@@ -105,13 +105,13 @@ pub(super) async fn master(redis: &Redis) -> Result<(String, u16), String> {
 
 /// The address in the latest answer; of equal ones, the first. Those of blind Sentinels count only if
 /// there are no others: then the master is down, or no Sentinel has the password of the servers.
-fn latest(known: Vec<Known>) -> Option<(String, u16)> {
+fn latest(known: Vec<MasterInfo>) -> Option<(String, u16)> {
     let latest = known.into_iter().rev().max_by_key(|one| (!one.blind, one.epoch));
     latest.map(|one| one.master)
 }
 
 /// What the Sentinel at that address knows about the master.
-pub(super) async fn ask(sentinel: &str, redis: &Redis) -> Result<Known, String> {
+pub(super) async fn ask(sentinel: &str, redis: &Redis) -> Result<MasterInfo, String> {
     let found = logged_in(sentinel, redis, ask_as).await?;
     found.ok_or_else(|| "it does not know a master of that name".to_owned())
 }
@@ -139,7 +139,7 @@ pub(super) async fn events(
             let mut pubsub = connect::open(&redis, host, port)?.get_async_pubsub().await?;
             pubsub.subscribe(&Event::CHANNELS).await.map(|()| pubsub)
         };
-        let subscribed = tokio::time::timeout(PATIENCE * 2, subscribed).await;
+        let subscribed = tokio::time::timeout(SENTINEL_TIMEOUT * 2, subscribed).await;
         subscribed.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     };
     let messages = logged_in(sentinel, redis, subscribe).await?.into_on_message();
@@ -174,7 +174,7 @@ async fn logged_in<T, F: Future<Output = RedisResult<T>>>(
     }
     found.map_err(|error| {
         let more = if is_shut(&error) { SHUT } else { "" };
-        format!("{}{more}", said(&error))
+        format!("{}{more}", error_message(&error))
     })
 }
 
@@ -188,11 +188,11 @@ async fn connection(
     (host, port): (String, u16),
     redis: &Redis,
 ) -> RedisResult<MultiplexedConnection> {
-    let config = connect::options(redis, PATIENCE, PATIENCE);
+    let config = connect::options(redis, SENTINEL_TIMEOUT, SENTINEL_TIMEOUT);
     connect::open(redis, host, port)?.get_multiplexed_async_connection_with_config(&config).await
 }
 
-async fn ask_as(place: (String, u16), redis: Redis) -> RedisResult<Option<Known>> {
+async fn ask_as(place: (String, u16), redis: Redis) -> RedisResult<Option<MasterInfo>> {
     let mut connection = connection(place, &redis).await?;
     // Its fields have another address while a failover is in progress, so only the rest is used. They are
     // read first: if they say that a failover has its result, the address is the new one.
@@ -205,7 +205,7 @@ async fn ask_as(place: (String, u16), redis: Redis) -> RedisResult<Option<Known>
     let mut question = redis::cmd("SENTINEL");
     question.arg("get-master-addr-by-name").arg(&redis.sentinel_master);
     let master = question.query_async::<Option<_>>(&mut connection).await?;
-    Ok(master.map(|master| Known::read(master, &fields)))
+    Ok(master.map(|master| MasterInfo::read(master, &fields)))
 }
 
 /// Splits `host:port`, with IPv6 in brackets.
@@ -224,9 +224,9 @@ mod tests {
         let says = |port: u16, flags: &str, epoch: &str| {
             let fields = [("flags", flags), ("config-epoch", epoch)];
             let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            Known::read(("r".to_owned(), port), &fields.into())
+            MasterInfo::read(("r".to_owned(), port), &fields.into())
         };
-        let port = |known: &[Known]| latest(known.to_vec()).map(|(_, port)| port);
+        let port = |known: &[MasterInfo]| latest(known.to_vec()).map(|(_, port)| port);
         let (blind, late) = (says(1, "s_down,master,disconnected", "0"), says(1, "master", "0"));
         let new = says(2, "master", "1");
         assert_eq!(port(&[blind.clone(), new.clone()]), Some(2), "it has missed the failover");
@@ -236,7 +236,7 @@ mod tests {
         let old = says(1, "s_down,master,disconnected", "7");
         assert_eq!(port(&[old, new]), Some(2), "it watches servers of an earlier time");
         assert_eq!(port(&[blind]), Some(1), "there is no better answer");
-        let silent = Known::read(("r".to_owned(), 3), &BTreeMap::new());
+        let silent = MasterInfo::read(("r".to_owned(), 3), &BTreeMap::new());
         assert_eq!(port(&[silent, late]), Some(3), "the first of equal ones");
         assert_eq!(port(&[]), None);
     }
@@ -246,7 +246,7 @@ mod tests {
         let promotes = |state: &str, flags: &str| {
             let fields = [("failover-state", state), ("flags", flags)];
             let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            Known::read(("r".to_owned(), 1), &fields.into()).promotes
+            MasterInfo::read(("r".to_owned(), 1), &fields.into()).promotes
         };
         assert!(promotes("wait_start", "master,failover_in_progress,force_failover"));
         assert!(!promotes("wait_start", "master,o_down,failover_in_progress"), "it may be cut off");

@@ -7,7 +7,7 @@ mod tokens;
 
 pub use member::Member;
 pub use tokens::{
-    Entry, TOKENS_FAILURE, TOKENS_LISTED, TokenList, check_name, hex, limited_beside,
+    Entry, TOKENS_FAILURE, TOKENS_LISTED, TokenList, check_name, hex, scoped_tokens_file,
 };
 
 /// What a client may do. Each right includes the previous ones.

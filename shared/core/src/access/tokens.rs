@@ -5,7 +5,7 @@
 //! writer   ci         9f86d081884c7d65…                   1830297600
 //! reader   prometheus 60303ae22b998861…                   never
 //! ```
-//! A token that is only for some names stands in a second file beside it ([`limited_beside`]), because nodes of the
+//! A token that is only for some names stands in a second file beside it ([`scoped_tokens_file`]), because nodes of the
 //! first release cannot read such a line. Its last word has what the names begin with:
 //! ```text
 //! writer   web        ef2d127de37b942b…                   never      web/,mails
@@ -53,7 +53,7 @@ const NAME_MAX: usize = 64;
 const MARK_BYTES: usize = 4;
 
 /// The file beside this one, with the tokens that are only for some names.
-pub fn limited_beside(file: &Path) -> PathBuf {
+pub fn scoped_tokens_file(file: &Path) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(".limited");
     name.into()

@@ -8,7 +8,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::command::By;
+use super::command::Writer;
 use super::item::{Item, Operation, Session};
 use super::line_events::Change;
 use crate::vec_map::VecMap;
@@ -35,7 +35,7 @@ pub fn skip_to(wall_ms: u64, found: u64) -> u64 {
 
 /// The permission to write, and the version of the last change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Gate<P: Ord, N: Ord> {
+pub struct WriteFence<P: Ord, N: Ord> {
     /// The epoch in which writes are accepted; 0: none.
     serving: u64,
     /// The first generation that may write, per partition and node.
@@ -46,7 +46,7 @@ pub struct Gate<P: Ord, N: Ord> {
 
 /// The state of a key: its item, and the last write with its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Known<I, V, Out> {
+pub struct KeyState<I, V, Out> {
     /// The item.
     pub item: Item<V>,
     /// The last write that changed it.
@@ -55,7 +55,7 @@ pub struct Known<I, V, Out> {
 
 /// The decision about a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Judged<V, Out> {
+pub enum WriteDecision<V, Out> {
     /// It was already executed, with this outcome: do nothing.
     Repeated(Option<Out>),
     /// The writer has lost its right: do nothing.
@@ -69,13 +69,13 @@ pub enum Judged<V, Out> {
     },
 }
 
-impl<P: Ord, N: Ord> Default for Gate<P, N> {
+impl<P: Ord, N: Ord> Default for WriteFence<P, N> {
     fn default() -> Self {
         Self { serving: 0, fences: VecMap::new(), versions: 0 }
     }
 }
 
-impl<P: Ord + Clone, N: Ord + Clone> Gate<P, N> {
+impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
     /// The epoch in which writes are accepted; 0: none.
     pub fn serving(&self) -> u64 {
         self.serving
@@ -129,25 +129,25 @@ impl<P: Ord + Clone, N: Ord + Clone> Gate<P, N> {
 
     /// Decides about a write to a key of this partition with this state. It changes nothing; call
     /// [`took`](Self::took) after the write was executed.
-    pub fn judge<I: PartialEq, O: Operation>(
+    pub fn decide_write<I: PartialEq, O: Operation>(
         &self,
-        (partition, by): (&P, &By<N>),
-        known: &Known<I, O::Value, O::Outcome>,
+        (partition, by): (&P, &Writer<N>),
+        known: &KeyState<I, O::Value, O::Outcome>,
         id: &I,
         change: &Change<O::Value, O>,
-    ) -> Judged<O::Value, O::Outcome> {
+    ) -> WriteDecision<O::Value, O::Outcome> {
         if let Some((_, outcome)) = known.last.as_ref().filter(|(last, _)| last == id) {
-            return Judged::Repeated(outcome.clone());
+            return WriteDecision::Repeated(outcome.clone());
         }
         if !self.takes(partition, by) {
-            return Judged::Fenced;
+            return WriteDecision::Fenced;
         }
         match change {
-            Change::Put(item) => Judged::Take { changed: Some(item.clone()), outcome: None },
+            Change::Put(item) => WriteDecision::Take { changed: Some(item.clone()), outcome: None },
             Change::Apply(change) => {
                 let (changed, outcome) = change.apply(&known.item);
                 let changed = changed.item(self.versions.saturating_add(1));
-                Judged::Take { changed, outcome: Some(outcome) }
+                WriteDecision::Take { changed, outcome: Some(outcome) }
             }
         }
     }
@@ -157,13 +157,13 @@ impl<P: Ord + Clone, N: Ord + Clone> Gate<P, N> {
         self.versions = self.versions.max(version);
     }
 
-    fn takes(&self, partition: &P, by: &By<N>) -> bool {
+    fn takes(&self, partition: &P, by: &Writer<N>) -> bool {
         if self.serving == 0 {
             return false;
         }
         match by {
-            By::Home(epoch) => *epoch == self.serving,
-            By::Holder(node, session) => {
+            Writer::Home(epoch) => *epoch == self.serving,
+            Writer::Holder(node, session) => {
                 let fence = self.fences.get(partition).and_then(|fences| fences.get(node));
                 let epoch = session.epoch == self.serving || mutant!(NoPartitionFence);
                 epoch && session.generation >= fence.copied().unwrap_or(0)
@@ -176,15 +176,15 @@ impl<P: Ord + Clone, N: Ord + Clone> Gate<P, N> {
 #[cfg(test)]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct OneKey<N: Ord, V, Out> {
-    pub(super) gate: Gate<(), N>,
-    known: Known<(N, u64), V, Out>,
+    pub(super) gate: WriteFence<(), N>,
+    known: KeyState<(N, u64), V, Out>,
 }
 
 #[cfg(test)]
 impl<N: Ord, V, Out> Default for OneKey<N, V, Out> {
     fn default() -> Self {
-        let known = Known { item: Item { version: 0, value: None }, last: None };
-        Self { gate: Gate::default(), known }
+        let known = KeyState { item: Item { version: 0, value: None }, last: None };
+        Self { gate: WriteFence::default(), known }
     }
 }
 
@@ -197,19 +197,19 @@ impl<N: Ord + Clone, V: Clone, Out: Clone> OneKey<N, V, Out> {
     /// The key has expired, by the clock of the backing store.
     pub(super) fn expire(&mut self) {
         self.known =
-            Known { item: Item { version: self.gate.versions(), value: None }, last: None };
+            KeyState { item: Item { version: self.gate.versions(), value: None }, last: None };
     }
 
     pub(super) fn write<O: Operation<Value = V, Outcome = Out>>(
         &mut self,
-        by: &By<N>,
+        by: &Writer<N>,
         id: (N, u64),
         change: &Change<V, O>,
-    ) -> super::line_events::Written<V, Out> {
-        let outcome = match self.gate.judge((&(), by), &self.known, &id, change) {
-            Judged::Fenced => return super::line_events::Written::Fenced,
-            Judged::Repeated(outcome) => outcome,
-            Judged::Take { changed, outcome } => {
+    ) -> super::line_events::WriteResult<V, Out> {
+        let outcome = match self.gate.decide_write((&(), by), &self.known, &id, change) {
+            WriteDecision::Fenced => return super::line_events::WriteResult::Fenced,
+            WriteDecision::Repeated(outcome) => outcome,
+            WriteDecision::Take { changed, outcome } => {
                 if let Some(item) = changed {
                     self.gate.took(item.version);
                     self.known.item = item;
@@ -218,14 +218,18 @@ impl<N: Ord + Clone, V: Clone, Out: Clone> OneKey<N, V, Out> {
                 outcome
             }
         };
-        super::line_events::Written::Done { item: self.known.item.clone(), outcome, until: None }
+        super::line_events::WriteResult::Done {
+            item: self.known.item.clone(),
+            outcome,
+            until: None,
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::item::Changed;
-    use super::super::line_events::Written;
+    use super::super::line_events::WriteResult;
     use super::*;
 
     #[derive(Debug, Clone, Copy)]
@@ -243,13 +247,13 @@ mod tests {
 
     type BackingStore = OneKey<&'static str, u64, u64>;
 
-    fn add(backing: &mut BackingStore, by: Session, id: u64, add: u64) -> Written<u64, u64> {
-        backing.write(&By::Holder("a", by), ("a", id), &Change::Apply(Add(add)))
+    fn add(backing: &mut BackingStore, by: Session, id: u64, add: u64) -> WriteResult<u64, u64> {
+        backing.write(&Writer::Holder("a", by), ("a", id), &Change::Apply(Add(add)))
     }
 
-    fn done(version: u64, value: u64) -> Written<u64, u64> {
+    fn done(version: u64, value: u64) -> WriteResult<u64, u64> {
         let item = Item { version, value: Some(value) };
-        Written::Done { item, outcome: Some(value), until: None }
+        WriteResult::Done { item, outcome: Some(value), until: None }
     }
 
     #[test]
@@ -261,7 +265,7 @@ mod tests {
         assert_eq!(add(&mut backing, by, 1, 5), done(1, 5));
         backing.gate.fence(&(), &"a", by, 0);
         assert_eq!(add(&mut backing, by, 1, 5), done(1, 5), "it was done, whoever may write now");
-        assert_eq!(add(&mut backing, by, 2, 5), Written::Fenced);
+        assert_eq!(add(&mut backing, by, 2, 5), WriteResult::Fenced);
     }
 
     #[test]
@@ -270,18 +274,21 @@ mod tests {
         let first = Session { epoch: 1, generation: 1 };
         let second = Session { epoch: 1, generation: 2 };
         let none = Session { epoch: 0, generation: 1 };
-        assert_eq!(add(&mut backing, none, 9, 1), Written::Fenced, "nobody serves yet");
+        assert_eq!(add(&mut backing, none, 9, 1), WriteResult::Fenced, "nobody serves yet");
         assert!(backing.gate.take_over(1, 0));
         assert!(backing.gate.fence(&(), &"a", first, 0));
         assert!(backing.gate.take_over(1, 0), "again: the fence stays");
-        assert_eq!(add(&mut backing, first, 1, 1), Written::Fenced);
+        assert_eq!(add(&mut backing, first, 1, 1), WriteResult::Fenced);
         assert_eq!(add(&mut backing, second, 2, 1), done(1, 1));
         assert!(backing.gate.take_over(2, 0) && !backing.gate.take_over(1, 0), "never back");
-        assert_eq!(add(&mut backing, second, 3, 1), Written::Fenced);
+        assert_eq!(add(&mut backing, second, 3, 1), WriteResult::Fenced);
         assert!(!backing.gate.fence(&(), &"a", second, 0), "a home of the past fences nobody off");
         assert_eq!(add(&mut backing, Session { epoch: 2, generation: 1 }, 4, 1), done(2, 2));
         backing.gate.shut(100);
-        assert_eq!(backing.write(&By::Home(0), ("a", 5), &Change::Apply(Add(1))), Written::Fenced);
+        assert_eq!(
+            backing.write(&Writer::Home(0), ("a", 5), &Change::Apply(Add(1))),
+            WriteResult::Fenced
+        );
         assert!(backing.gate.take_over(3, 0));
         assert_eq!(add(&mut backing, Session { epoch: 3, generation: 1 }, 6, 1), done(101, 3));
     }

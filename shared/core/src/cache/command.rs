@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::item::{Item, Session};
 use super::op::{Action, Key, Op, Outcome, Tag, Value};
-use super::view::{Member, Seen, View};
+use super::view::{HeartbeatReply, Member, View};
 use crate::name::Name;
 
 /// Identifies a write, unique among all writes.
@@ -14,7 +14,7 @@ pub type WriteId = u128;
 
 /// Who writes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum By<N = Name> {
+pub enum Writer<N = Name> {
     /// A node that holds the key exclusively, in that session with the key's home.
     Holder(N, Session),
     /// The home of the key, in that epoch.
@@ -23,7 +23,7 @@ pub enum By<N = Name> {
 
 /// What is written.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Written {
+pub enum WritePayload {
     /// A change that the backing store evaluates.
     Apply(Op),
     /// A value that was already acknowledged (write-back), with its version. The key already
@@ -44,11 +44,11 @@ pub enum Command {
         /// The key.
         key: Key,
         /// Who writes.
-        by: By,
+        by: Writer,
         /// Id of the write.
         id: WriteId,
         /// The change.
-        write: Written,
+        write: WritePayload,
     },
     /// Refuses writes of this session, and of earlier sessions of the node, to this partition.
     Fence {
@@ -79,7 +79,7 @@ pub enum Command {
 
 /// The result of a command. Append only: the variant's number is sent over the network.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Done {
+pub enum CommandResult {
     /// Result of `Write`: it was executed, now or earlier.
     Written {
         /// The item after the write.
@@ -136,7 +136,7 @@ pub enum Selector {
 
 /// The result of a query.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Found {
+pub enum QueryResult {
     /// Result of `Get`.
     Item {
         /// The item.
@@ -183,9 +183,9 @@ pub struct Size {
     pub limit: u64,
 }
 
-/// A heartbeat; the reply is [`Seen`].
+/// A heartbeat; the reply is [`HeartbeatReply`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Sign {
+pub struct HeartbeatRequest {
     /// The node.
     pub member: Member,
     /// Increases with each heartbeat.
@@ -196,27 +196,27 @@ pub struct Sign {
 
 /// A request of a node to the backing store.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Ask {
+pub enum StoreRequest {
     /// A command.
     Do(Command),
     /// A query.
     Look(Query),
     /// A heartbeat.
-    Live(Sign),
+    Live(HeartbeatRequest),
 }
 
 /// A reply of the backing store.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Told {
+pub enum StoreReply {
     /// Reply to `Do`.
-    Done(Done),
+    Done(CommandResult),
     /// Reply to `Look`.
-    Found(Found),
+    Found(QueryResult),
     /// Reply to `Live`.
-    Seen(Seen),
+    Seen(HeartbeatReply),
 }
 
-impl Written {
+impl WritePayload {
     /// The value.
     pub fn bytes(&self) -> &[u8] {
         self.value().map(|value| value.bytes.as_slice()).unwrap_or_default()

@@ -8,9 +8,9 @@
 
 use std::collections::VecDeque;
 
-pub use super::sequence::Numbers;
+pub use super::sequence::Sequences;
 
-use super::item::{Gid, Item, Right, Session, Take};
+use super::item::{GrantId, Item, RevokeKind, Right, Session};
 use crate::vec_map::VecMap;
 
 /// Id of a request, assigned by the home.
@@ -18,7 +18,7 @@ pub type RequestId = u64;
 
 /// A request to the home of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Want<O> {
+pub enum HomeRequest<O> {
     /// A cache line, in shared or exclusive mode.
     Line(Right),
     /// Execute a change at the home itself.
@@ -35,7 +35,7 @@ pub struct Request<N, O> {
     /// The session that requests the line; the line is granted only to this session.
     pub by: Option<(N, Session)>,
     /// The request.
-    pub want: Want<O>,
+    pub want: HomeRequest<O>,
 }
 
 /// An action that the home must perform for a key.
@@ -50,9 +50,9 @@ pub enum HomeEffect<N, V, O> {
         /// Id for the acknowledgement.
         id: u64,
         /// Revokes all grants up to this one.
-        upto: Gid,
+        upto: GrantId,
         /// The right that the node keeps, if any.
-        take: Take,
+        take: RevokeKind,
     },
     /// Fence off the session in the backing store, then call [`Entry::fenced`].
     Fence {
@@ -82,7 +82,7 @@ pub enum HomeEffect<N, V, O> {
         /// Value and version of the key.
         item: Item<V>,
         /// Number of the grant.
-        gid: Gid,
+        gid: GrantId,
     },
     /// The session of the request has ended: reply without a grant.
     Refuse {
@@ -99,7 +99,7 @@ pub enum HomeEffect<N, V, O> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Holder {
     session: Session,
-    gid: Gid,
+    gid: GrantId,
 }
 
 /// Nodes that hold the key.
@@ -120,7 +120,7 @@ enum Stage {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Serving<N, O> {
+struct ActiveRequest<N, O> {
     request: Request<N, O>,
     stage: Stage,
     /// Revocations that are not acknowledged yet.
@@ -135,7 +135,7 @@ pub struct Entry<N, O> {
     given: Option<(u64, bool)>,
     /// Sessions that ended while they had the right to write.
     unfenced: Vec<(N, Session)>,
-    serving: Option<Serving<N, O>>,
+    serving: Option<ActiveRequest<N, O>>,
     queue: VecDeque<Request<N, O>>,
 }
 
@@ -151,17 +151,17 @@ impl<N: Ord, O> Default for Entry<N, O> {
     }
 }
 
-type Out<N, V, O> = Vec<HomeEffect<N, V, O>>;
+type Effects<N, V, O> = Vec<HomeEffect<N, V, O>>;
 
 impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     /// Handles a new request. If it is for a line and its session has already ended, it is
     /// refused.
     pub fn request<V>(
         &mut self,
-        numbers: &mut Numbers,
+        numbers: &mut Sequences,
         live: &impl Fn(&N) -> Option<Session>,
         request: Request<N, O>,
-    ) -> Out<N, V, O> {
+    ) -> Effects<N, V, O> {
         let mut out = Vec::new();
         self.queue.push_back(request);
         self.next(numbers, live, &mut out);
@@ -169,7 +169,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Handles the acknowledgement of a revocation. Late and repeated ones have no effect.
-    pub fn acknowledged<V>(&mut self, node: &N, id: u64, kept: bool) -> Out<N, V, O> {
+    pub fn acknowledged<V>(&mut self, node: &N, id: u64, kept: bool) -> Effects<N, V, O> {
         let mut out = Vec::new();
         let Some(serving) = &mut self.serving else { return out };
         if serving.waiting.get(node).is_none_or(|(expected, _)| *expected != id) {
@@ -182,7 +182,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Handles the end of a session: it has expired, or the node has opened a new one.
-    pub fn session_over<V>(&mut self, node: &N, session: Session) -> Out<N, V, O> {
+    pub fn session_over<V>(&mut self, node: &N, session: Session) -> Effects<N, V, O> {
         let mut out = Vec::new();
         let held = match &self.holders {
             Holders::Shared(sharers) => sharers.get(node),
@@ -204,7 +204,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Handles a notice that a node has dropped the line of this grant.
-    pub fn evicted(&mut self, node: &N, gid: Gid) {
+    pub fn evicted(&mut self, node: &N, gid: GrantId) {
         let same = match &self.holders {
             Holders::Shared(sharers) => sharers.get(node).is_some_and(|holder| holder.gid == gid),
             Holders::Exclusive(owner, holder) => owner == node && holder.gid == gid,
@@ -215,7 +215,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Handles the confirmation that the session is fenced off.
-    pub fn fenced<V>(&mut self, node: &N, session: Session) -> Out<N, V, O> {
+    pub fn fenced<V>(&mut self, node: &N, session: Session) -> Effects<N, V, O> {
         let mut out = Vec::new();
         let before = self.unfenced.len();
         self.unfenced.retain(|one| (&one.0, one.1) != (node, session));
@@ -235,10 +235,10 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     /// Handles the item read from the backing store.
     pub fn read<V: Clone>(
         &mut self,
-        numbers: &mut Numbers,
+        numbers: &mut Sequences,
         live: &impl Fn(&N) -> Option<Session>,
         item: &Item<V>,
-    ) -> Out<N, V, O> {
+    ) -> Effects<N, V, O> {
         let mut out = Vec::new();
         let Some(serving) = self.serving.take_if(|one| one.stage == Stage::BackingStore) else {
             return out;
@@ -247,13 +247,13 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         let told = (if item.value.is_some() { item.version } else { 0 }, item.value.is_some());
         let request = serving.request.id;
         match (&serving.request.by, &serving.request.want) {
-            (Some((node, session)), Want::Line(right)) if live(node) == Some(*session) => {
+            (Some((node, session)), HomeRequest::Line(right)) if live(node) == Some(*session) => {
                 let other = self.given != Some(told) && !mutant!(OldCopiesStay);
                 if other && self.others(node).next().is_some() {
                     // The value has expired, or somebody else has changed it: first revoke the
                     // stale copies.
                     self.serving = Some(serving);
-                    self.revoke_all(numbers, Take::Invalidate, &mut out);
+                    self.revoke_all(numbers, RevokeKind::Invalidate, &mut out);
                     return out;
                 }
                 let gid = numbers.grant();
@@ -270,9 +270,9 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     /// Handles a failed read of the backing store: the request gets no grant.
     pub fn unread<V>(
         &mut self,
-        numbers: &mut Numbers,
+        numbers: &mut Sequences,
         live: &impl Fn(&N) -> Option<Session>,
-    ) -> Out<N, V, O> {
+    ) -> Effects<N, V, O> {
         let mut out = Vec::new();
         if let Some(serving) = self.serving.take_if(|one| one.stage == Stage::BackingStore) {
             out.push(HomeEffect::Refuse { request: serving.request.id });
@@ -284,9 +284,9 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     /// Handles the result of a change that the home executed.
     pub fn executed<V>(
         &mut self,
-        numbers: &mut Numbers,
+        numbers: &mut Sequences,
         live: &impl Fn(&N) -> Option<Session>,
-    ) -> Out<N, V, O> {
+    ) -> Effects<N, V, O> {
         let mut out = Vec::new();
         if self.serving.take_if(|one| one.stage == Stage::BackingStore).is_some() {
             self.given = None;
@@ -316,7 +316,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     /// The request whose change the backing store is executing.
     pub fn executing(&self) -> Option<RequestId> {
         let serving = self.serving.as_ref().filter(|one| one.stage == Stage::BackingStore)?;
-        matches!(serving.request.want, Want::Execute(_)).then_some(serving.request.id)
+        matches!(serving.request.want, HomeRequest::Execute(_)).then_some(serving.request.id)
     }
 
     /// Number of requests in the queue behind the current one; `None`: no request is being served.
@@ -360,7 +360,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         &mut self,
         node: N,
         session: Session,
-        gid: Gid,
+        gid: GrantId,
         (wanted, present): (Right, bool),
     ) -> Right {
         let holder = Holder { session, gid };
@@ -385,38 +385,46 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     /// Starts the next request, if none is being served.
     fn next<V>(
         &mut self,
-        numbers: &mut Numbers,
+        numbers: &mut Sequences,
         live: &impl Fn(&N) -> Option<Session>,
-        out: &mut Out<N, V, O>,
+        out: &mut Effects<N, V, O>,
     ) {
         while self.serving.is_none() {
             let Some(request) = self.queue.pop_front() else { return };
             let gone = |(node, session): &(N, Session)| live(node) != Some(*session);
-            if matches!(request.want, Want::Line(_)) && request.by.as_ref().is_none_or(gone) {
+            if matches!(request.want, HomeRequest::Line(_)) && request.by.as_ref().is_none_or(gone)
+            {
                 out.push(HomeEffect::Refuse { request: request.id });
                 continue;
             }
             let take = match request.want {
-                Want::Line(Right::Shared) => Take::Downgrade,
-                Want::Line(Right::Exclusive) | Want::Execute(_) | Want::Clear => Take::Invalidate,
+                HomeRequest::Line(Right::Shared) => RevokeKind::Downgrade,
+                HomeRequest::Line(Right::Exclusive)
+                | HomeRequest::Execute(_)
+                | HomeRequest::Clear => RevokeKind::Invalidate,
             };
             let stage = Stage::Revoking;
-            self.serving = Some(Serving { request, stage, waiting: VecMap::new() });
+            self.serving = Some(ActiveRequest { request, stage, waiting: VecMap::new() });
             self.revoke_all(numbers, take, out);
         }
     }
 
     /// Revokes all rights that conflict with the current request, then continues with it.
-    fn revoke_all<V>(&mut self, numbers: &mut Numbers, take: Take, out: &mut Out<N, V, O>) {
+    fn revoke_all<V>(
+        &mut self,
+        numbers: &mut Sequences,
+        take: RevokeKind,
+        out: &mut Effects<N, V, O>,
+    ) {
         let Some(serving) = &mut self.serving else { return };
         serving.stage = Stage::Revoking;
         // The node that requests a line has none, or is about to get a stronger right.
         let asks = |node: &N| match (&serving.request.by, &serving.request.want) {
-            (Some((by, _)), Want::Line(_)) => by == node,
+            (Some((by, _)), HomeRequest::Line(_)) => by == node,
             _ => false,
         };
         let from: Vec<(N, Session)> = match &self.holders {
-            Holders::Shared(_) if take == Take::Downgrade => Vec::new(),
+            Holders::Shared(_) if take == RevokeKind::Downgrade => Vec::new(),
             Holders::Shared(sharers) => {
                 sharers.iter().map(|(node, holder)| (node.clone(), holder.session)).collect()
             }
@@ -439,7 +447,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Continues with the current request once no conflicting right is left.
-    fn advance<V>(&mut self, out: &mut Out<N, V, O>) {
+    fn advance<V>(&mut self, out: &mut Effects<N, V, O>) {
         let Some(serving) = &mut self.serving else { return };
         if !serving.waiting.is_empty() || serving.stage != Stage::Revoking {
             return;
@@ -456,17 +464,17 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         serving.stage = Stage::BackingStore;
         let request = serving.request.id;
         match &serving.request.want {
-            Want::Line(_) => out.push(HomeEffect::Read { request }),
-            Want::Execute(change) => {
+            HomeRequest::Line(_) => out.push(HomeEffect::Read { request }),
+            HomeRequest::Execute(change) => {
                 out.push(HomeEffect::Execute { request, change: change.clone() });
             }
-            Want::Clear => {
+            HomeRequest::Clear => {
                 out.push(HomeEffect::Cleared { request });
                 // No node holds the key, so the next request need not wait.
                 let next = self.queue.pop_front();
                 let stage = Stage::Revoking;
                 self.serving =
-                    next.map(|request| Serving { request, stage, waiting: VecMap::new() });
+                    next.map(|request| ActiveRequest { request, stage, waiting: VecMap::new() });
                 self.advance(out);
             }
         }

@@ -1,6 +1,6 @@
 //! A case that the model does not cover: an entry that is about to be removed.
 
-use super::directory::{Entry, HomeEffect, Numbers, Request, Want};
+use super::directory::{Entry, HomeEffect, HomeRequest, Request, Sequences};
 use super::item::{Item, Right, Session};
 
 const SESSION: Session = Session { epoch: 1, generation: 1 };
@@ -8,17 +8,17 @@ const SESSION: Session = Session { epoch: 1, generation: 1 };
 type Effects = Vec<HomeEffect<&'static str, u8, u8>>;
 
 fn line(id: u64) -> Request<&'static str, u8> {
-    Request { id, by: Some(("a", SESSION)), want: Want::Line(Right::Shared) }
+    Request { id, by: Some(("a", SESSION)), want: HomeRequest::Line(Right::Shared) }
 }
 
 #[test]
 fn a_key_that_is_cleared_goes_on() {
     let live = |_: &&'static str| Some(SESSION);
-    let (mut entry, mut numbers) = (Entry::default(), Numbers::new(1));
+    let (mut entry, mut numbers) = (Entry::default(), Sequences::new(1));
     let item = Item { version: 1, value: Some(7) };
     drop::<Effects>(entry.request(&mut numbers, &live, line(1)));
     drop::<Effects>(entry.read(&mut numbers, &live, &item));
-    let clear = |id| Request { id, by: None, want: Want::Clear };
+    let clear = |id| Request { id, by: None, want: HomeRequest::Clear };
     let todo: Effects = entry.request(&mut numbers, &live, clear(2));
     assert!(matches!(todo.as_slice(), [HomeEffect::Revoke { id: 1, .. }]), "{todo:?}");
     let todo: Effects = entry.request(&mut numbers, &live, line(3));

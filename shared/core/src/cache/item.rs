@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
-pub struct Gid {
+pub struct GrantId {
     /// Epoch of the cache view in which it was assigned.
     pub epoch: u64,
     /// Sequence number among the grants of this home in this epoch, from 1.
@@ -44,7 +44,7 @@ pub enum Right {
 
 /// The right that remains after a revocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Take {
+pub enum RevokeKind {
     /// Read access: only the right to write is revoked.
     Downgrade,
     /// None: the line is revoked completely.

@@ -14,8 +14,7 @@
 //! Three rules are easy to overlook. The model has a mutant for each of them:
 //! - A pending miss remembers the highest grant number of all revocations it has seen. A grant with
 //!   that number or a lower one is not kept.
-//! - A reader that arrives after a revocation was acknowledged does not get the value of an older
-//!   grant.
+//! - A reader that arrives after a revocation was acknowledged does not get an older grant's value.
 //! - While a write of this node to the backing store is pending, local readers wait and revocations
 //!   are not acknowledged, however long it takes, because the write may still take effect.
 //!
@@ -26,9 +25,10 @@
 use std::collections::VecDeque;
 
 use super::backing::SKIP;
-use super::item::{Gid, Item, Operation, Right, Session, Take};
+use super::item::{GrantId, Item, Operation, RevokeKind, Right, Session};
 use super::line_events::{
-    Change, Effect, Failed, Grant, LineState, Noting, Revocation, Waiter, WritePolicy, Written,
+    Change, DirtyJournal, Effect, Grant, LineState, Revocation, WaitError, Waiter, WritePolicy,
+    WriteResult,
 };
 
 /// Inputs for each step of a line.
@@ -44,7 +44,7 @@ pub struct Env<'a> {
     /// When changes are written to the backing store.
     pub policy: WritePolicy,
     /// The journal of dirty keys.
-    pub noting: &'a mut dyn Noting,
+    pub noting: &'a mut dyn DirtyJournal,
 }
 
 impl Env<'_> {
@@ -55,10 +55,10 @@ impl Env<'_> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Held<V> {
+struct Cached<V> {
     right: Right,
     item: Item<V>,
-    gid: Gid,
+    gid: GrantId,
     session: Session,
     /// When the value expires.
     until: Option<u64>,
@@ -67,7 +67,7 @@ struct Held<V> {
     base: u64,
 }
 
-impl<V> Held<V> {
+impl<V> Cached<V> {
     /// The version of the next local change.
     fn next_version(&self) -> u64 {
         self.item.version.max(self.base).saturating_add(1)
@@ -80,7 +80,7 @@ struct Miss {
     right: Right,
     session: Session,
     /// The highest grant number of any revocation since the miss started.
-    floor: Option<Gid>,
+    floor: Option<GrantId>,
     /// Readers that joined before the first revocation.
     early: Vec<Waiter>,
     /// Readers that joined after a revocation, or without that session.
@@ -88,7 +88,7 @@ struct Miss {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Writing {
+struct PendingWrite {
     id: u64,
     session: Session,
     waiter: Option<Waiter>,
@@ -99,9 +99,9 @@ struct Writing {
 /// A key at a node. `Default`: the node has no copy, and nothing is pending.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Line<V, O> {
-    held: Option<Held<V>>,
+    held: Option<Cached<V>>,
     miss: Option<Miss>,
-    writing: Option<Writing>,
+    writing: Option<PendingWrite>,
     /// Readers that wait for the pending write.
     behind: Vec<Waiter>,
     changes: VecDeque<(Waiter, O)>,
@@ -121,18 +121,18 @@ impl<V, O> Default for Line<V, O> {
     }
 }
 
-type Out<V, O> = Vec<Effect<V, O>>;
+type Effects<V, O> = Vec<Effect<V, O>>;
 
 impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     /// Reads the key locally.
-    pub fn read(&mut self, env: &mut Env<'_>, waiter: Waiter) -> Out<V, O> {
+    pub fn read(&mut self, env: &mut Env<'_>, waiter: Waiter) -> Effects<V, O> {
         let mut out = Vec::new();
         self.join(env, waiter, &mut out);
         out
     }
 
     /// Changes the key locally.
-    pub fn change(&mut self, env: &mut Env<'_>, waiter: Waiter, change: O) -> Out<V, O> {
+    pub fn change(&mut self, env: &mut Env<'_>, waiter: Waiter, change: O) -> Effects<V, O> {
         let mut out = Vec::new();
         self.changes.push_back((waiter, change));
         self.pump(env, &mut out);
@@ -140,7 +140,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     }
 
     /// Handles a grant.
-    pub fn granted(&mut self, env: &mut Env<'_>, grant: Grant<V>) -> Out<V, O> {
+    pub fn granted(&mut self, env: &mut Env<'_>, grant: Grant<V>) -> Effects<V, O> {
         let mut out = Vec::new();
         let Some(miss) = self.miss.take_if(|miss| miss.request == grant.request) else {
             return out;
@@ -158,7 +158,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
             for &waiter in &miss.late {
                 out.push(Effect::Read { waiter, item: item.clone(), until });
             }
-            self.held = Some(Held { right, item, gid, session, until, dirty: false, base });
+            self.held = Some(Cached { right, item, gid, session, until, dirty: false, base });
         } else {
             for waiter in miss.late {
                 self.join(env, waiter, &mut out);
@@ -169,15 +169,15 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     }
 
     /// Handles a request that was refused or got no reply.
-    pub fn refused(&mut self, env: &mut Env<'_>, request: u64) -> Out<V, O> {
+    pub fn refused(&mut self, env: &mut Env<'_>, request: u64) -> Effects<V, O> {
         let Some(miss) = self.miss.take_if(|miss| miss.request == request) else {
             return Vec::new();
         };
         let readers = miss.early.into_iter().chain(miss.late);
-        let mut out: Out<V, O> =
-            readers.map(|waiter| Effect::Fail { waiter, why: Failed::NoGrant }).collect();
+        let mut out: Effects<V, O> =
+            readers.map(|waiter| Effect::Fail { waiter, why: WaitError::NoGrant }).collect();
         if miss.right == Right::Exclusive {
-            self.fail_changes(Failed::NoGrant, &mut out);
+            self.fail_changes(WaitError::NoGrant, &mut out);
         } else {
             self.pump(env, &mut out);
         }
@@ -186,7 +186,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
 
     /// Handles a revocation by the home. If there is no [`Effect::Acknowledge`] now, it follows
     /// later, with the result of the pending write, or never, if the session has ended.
-    pub fn revoke(&mut self, env: &mut Env<'_>, revocation: Revocation) -> Out<V, O> {
+    pub fn revoke(&mut self, env: &mut Env<'_>, revocation: Revocation) -> Effects<V, O> {
         let mut out = Vec::new();
         if env.session == Some(revocation.session) {
             self.held_up.push(revocation);
@@ -201,13 +201,13 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         &mut self,
         env: &mut Env<'_>,
         id: u64,
-        written: Written<V, O::Outcome>,
-    ) -> Out<V, O> {
+        written: WriteResult<V, O::Outcome>,
+    ) -> Effects<V, O> {
         let mut out = Vec::new();
         let Some(writing) = self.writing.take_if(|writing| writing.id == id) else { return out };
-        let same = |held: &&mut Held<V>| held.session == writing.session;
+        let same = |held: &&mut Cached<V>| held.session == writing.session;
         match written {
-            Written::Done { item, outcome, until } => {
+            WriteResult::Done { item, outcome, until } => {
                 if let (Some(waiter), Some(outcome)) = (writing.waiter, outcome) {
                     out.push(Effect::Changed { waiter, outcome, version: item.version });
                 }
@@ -216,7 +216,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
                     (held.item, held.until, held.dirty) = (item, until, false);
                 }
             }
-            Written::Not(outcome) => {
+            WriteResult::Not(outcome) => {
                 let version = self.held.as_ref().map_or(0, |held| held.item.version);
                 let told = |waiter| Effect::Changed { waiter, outcome, version };
                 out.extend(writing.waiter.map(told));
@@ -227,9 +227,9 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
                     out.extend(writing.flush.map(lost));
                 }
             }
-            Written::Fenced | Written::Unknown => {
-                let unknown = matches!(written, Written::Unknown);
-                let why = if unknown { Failed::Unknown } else { Failed::Fenced };
+            WriteResult::Fenced | WriteResult::Unknown => {
+                let unknown = matches!(written, WriteResult::Unknown);
+                let why = if unknown { WaitError::Unknown } else { WaitError::Fenced };
                 if let Some(waiter) = writing.waiter {
                     out.push(Effect::Fail { waiter, why });
                 }
@@ -248,7 +248,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     }
 
     /// Writes the dirty value to the backing store, if there is one.
-    pub fn flush(&mut self, env: &mut Env<'_>) -> Out<V, O> {
+    pub fn flush(&mut self, env: &mut Env<'_>) -> Effects<V, O> {
         let mut out = Vec::new();
         self.start_flush(env, &mut out);
         out
@@ -256,7 +256,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
 
     /// Gives up the line. Returns true if it can be removed. A dirty line is written back first;
     /// call this again later.
-    pub fn evict(&mut self, env: &mut Env<'_>) -> (bool, Out<V, O>) {
+    pub fn evict(&mut self, env: &mut Env<'_>) -> (bool, Effects<V, O>) {
         let mut out = Vec::new();
         self.lapse(env, &mut out);
         if !mutant!(DirtyDropped) {
@@ -270,7 +270,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     }
 
     /// Drops what the line got from another session, because that session has ended.
-    pub fn session_over(&mut self, env: &mut Env<'_>) -> Out<V, O> {
+    pub fn session_over(&mut self, env: &mut Env<'_>) -> Effects<V, O> {
         let mut out = Vec::new();
         self.lapse(env, &mut out);
         out
@@ -301,20 +301,20 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     /// The state, for reports.
     pub fn state(&self) -> LineState {
         match (&self.held, &self.miss, &self.writing) {
-            (_, _, Some(Writing { flush: Some(_), .. })) => LineState::Mf,
+            (_, _, Some(PendingWrite { flush: Some(_), .. })) => LineState::Mf,
             (_, _, Some(_)) => LineState::Ew,
             (Some(_), Some(Miss { right: Right::Exclusive, .. }), None) => LineState::SmD,
             (_, Some(Miss { right: Right::Exclusive, .. }), None) => LineState::ImD,
             (_, Some(Miss { right: Right::Shared, .. }), None) => LineState::IsD,
             (Some(held), None, None) if held.dirty => LineState::M,
-            (Some(Held { right: Right::Exclusive, .. }), None, None) => LineState::E,
-            (Some(Held { right: Right::Shared, .. }), None, None) => LineState::S,
+            (Some(Cached { right: Right::Exclusive, .. }), None, None) => LineState::E,
+            (Some(Cached { right: Right::Shared, .. }), None, None) => LineState::S,
             (None, None, None) => LineState::I,
         }
     }
 
     /// The held value with its grant, session and expiry, even if it may not be read now.
-    pub fn kept(&self) -> Option<(&Item<V>, Gid, Session, Option<u64>)> {
+    pub fn kept(&self) -> Option<(&Item<V>, GrantId, Session, Option<u64>)> {
         self.held.as_ref().map(|held| (&held.item, held.gid, held.session, held.until))
     }
 
@@ -348,8 +348,8 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         self.held.is_none() && self.miss.is_none() && self.writing.is_none()
     }
 
-    fn held(&self, now: u64, session: Option<Session>) -> Option<&Held<V>> {
-        let fresh = |held: &&Held<V>| held.until.is_none_or(|until| now < until);
+    fn held(&self, now: u64, session: Option<Session>) -> Option<&Cached<V>> {
+        let fresh = |held: &&Cached<V>| held.until.is_none_or(|until| now < until);
         self.held.as_ref().filter(|held| session == Some(held.session)).filter(fresh)
     }
 
@@ -358,7 +358,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     }
 
     /// Answers a reader, or queues it.
-    fn join(&mut self, env: &mut Env<'_>, waiter: Waiter, out: &mut Out<V, O>) {
+    fn join(&mut self, env: &mut Env<'_>, waiter: Waiter, out: &mut Effects<V, O>) {
         if let Some((item, _)) = self.readable(env.now, env.session) {
             let until = self.held.as_ref().and_then(|held| held.until);
             out.push(Effect::Read { waiter, item: item.clone(), until });
@@ -378,11 +378,11 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         &mut self,
         env: &mut Env<'_>,
         right: Right,
-        out: &mut Out<V, O>,
+        out: &mut Effects<V, O>,
         reader: Option<Waiter>,
     ) {
         let Some(session) = env.session else {
-            out.extend(reader.map(|waiter| Effect::Fail { waiter, why: Failed::NoLease }));
+            out.extend(reader.map(|waiter| Effect::Fail { waiter, why: WaitError::NoLease }));
             return;
         };
         let request = env.id();
@@ -392,10 +392,10 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     }
 
     /// Starts the next change, or requests the right to write.
-    fn pump(&mut self, env: &mut Env<'_>, out: &mut Out<V, O>) {
+    fn pump(&mut self, env: &mut Env<'_>, out: &mut Effects<V, O>) {
         while !self.changes.is_empty() && self.writing.is_none() && self.miss.is_none() {
             let Some(session) = env.session else {
-                return self.fail_changes(Failed::NoLease, out);
+                return self.fail_changes(WaitError::NoLease, out);
             };
             let held = self.held(env.now, env.session).filter(|h| h.right == Right::Exclusive);
             let Some(held) = held else {
@@ -414,14 +414,14 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
             }
             let Some((waiter, change)) = self.changes.pop_front() else { return };
             let id = env.id();
-            self.writing = Some(Writing { id, session, waiter: Some(waiter), flush: None });
+            self.writing = Some(PendingWrite { id, session, waiter: Some(waiter), flush: None });
             out.push(Effect::Write { id, change: Change::Apply(change), session });
         }
     }
 
     /// Executes the next change locally; false if the journal cannot record it, and nothing was
     /// changed.
-    fn change_here(&mut self, env: &mut Env<'_>, out: &mut Out<V, O>) -> bool {
+    fn change_here(&mut self, env: &mut Env<'_>, out: &mut Effects<V, O>) -> bool {
         let (Some(held), Some((waiter, change))) = (&mut self.held, self.changes.front()) else {
             return false;
         };
@@ -438,24 +438,24 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         true
     }
 
-    fn fail_changes(&mut self, why: Failed, out: &mut Out<V, O>) {
+    fn fail_changes(&mut self, why: WaitError, out: &mut Effects<V, O>) {
         let changes = std::mem::take(&mut self.changes);
         out.extend(changes.into_iter().map(|(waiter, _)| Effect::Fail { waiter, why }));
     }
 
-    fn start_flush(&mut self, env: &mut Env<'_>, out: &mut Out<V, O>) {
+    fn start_flush(&mut self, env: &mut Env<'_>, out: &mut Effects<V, O>) {
         if self.writing.is_some() {
             return;
         }
         let Some(held) = self.held.as_ref().filter(|held| held.dirty) else { return };
         let (id, session, item) = (env.id(), held.session, held.item.clone());
         let flush = Some(item.version);
-        self.writing = Some(Writing { id, session, waiter: None, flush });
+        self.writing = Some(PendingWrite { id, session, waiter: None, flush });
         out.push(Effect::Write { id, change: Change::Put(item), session });
     }
 
     /// Acknowledges the revocations that can be acknowledged now.
-    fn settle_revocations(&mut self, env: &mut Env<'_>, out: &mut Out<V, O>) {
+    fn settle_revocations(&mut self, env: &mut Env<'_>, out: &mut Effects<V, O>) {
         self.lapse(env, out);
         let mut waits = Vec::new();
         for revocation in std::mem::take(&mut self.held_up) {
@@ -472,12 +472,12 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
             }
             let mut kept = false;
             match (revocation.take, &mut self.held) {
-                (Take::Downgrade, Some(held)) if touched => {
+                (RevokeKind::Downgrade, Some(held)) if touched => {
                     held.right = Right::Shared;
                     kept = true;
                 }
-                (Take::Invalidate, held) if touched => *held = None,
-                (Take::Downgrade | Take::Invalidate, _) => {}
+                (RevokeKind::Invalidate, held) if touched => *held = None,
+                (RevokeKind::Downgrade | RevokeKind::Invalidate, _) => {}
             }
             if let Some(miss) = self.miss.as_mut().filter(|_| !mutant!(NoFloor)) {
                 miss.floor = miss.floor.max(Some(revocation.upto));
@@ -488,7 +488,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     }
 
     /// Drops the value of another session. A pending write may still reach the backing store.
-    fn lapse(&mut self, env: &Env<'_>, out: &mut Out<V, O>) {
+    fn lapse(&mut self, env: &Env<'_>, out: &mut Effects<V, O>) {
         let flushing = self.is_flushing();
         if let Some(held) = self.held.take_if(|held| env.session != Some(held.session))
             && held.dirty

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::item::{Gid, Item, Operation, Right, Session, Take};
+use super::item::{GrantId, Item, Operation, RevokeKind, Right, Session};
 
 /// A waiting caller, identified by a number that the caller chose.
 pub type Waiter = u64;
@@ -34,9 +34,9 @@ pub struct Revocation {
     /// The session it applies to.
     pub session: Session,
     /// All grants up to this one are revoked.
-    pub upto: Gid,
+    pub upto: GrantId,
     /// The right that remains.
-    pub take: Take,
+    pub take: RevokeKind,
 }
 
 /// A grant by a home.
@@ -49,7 +49,7 @@ pub struct Grant<V> {
     /// The item at the time of the grant.
     pub item: Item<V>,
     /// Number of the grant.
-    pub gid: Gid,
+    pub gid: GrantId,
     /// The session it belongs to.
     pub session: Session,
     /// When the value expires, by the clock of the receiving node.
@@ -59,7 +59,7 @@ pub struct Grant<V> {
 }
 
 /// The journal in which a node records dirty keys before it acknowledges their changes.
-pub trait Noting: std::fmt::Debug {
+pub trait DirtyJournal: std::fmt::Debug {
     /// Records that values from this version on may not be in the backing store. False: the
     /// journal cannot be written, so the change must first go to the backing store.
     fn dirty(&mut self, version: u64) -> bool;
@@ -67,7 +67,7 @@ pub trait Noting: std::fmt::Debug {
 
 /// Why a waiting caller got no result. Nothing was changed, except perhaps with `Unknown`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Failed {
+pub enum WaitError {
     /// The node has no lease.
     NoLease,
     /// The home did not answer, or is no longer the home.
@@ -122,7 +122,7 @@ pub enum Effect<V, O: Operation> {
         /// The caller.
         waiter: Waiter,
         /// The reason.
-        why: Failed,
+        why: WaitError,
     },
     /// Acknowledge a revocation.
     Acknowledge {
@@ -142,7 +142,7 @@ pub enum Effect<V, O: Operation> {
 
 /// The result of a write to the backing store.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Written<V, Out> {
+pub enum WriteResult<V, Out> {
     /// It was executed, now or earlier.
     Done {
         /// The item after the write.

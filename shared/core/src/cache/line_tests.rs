@@ -1,9 +1,9 @@
 //! Cases of write-back lines that the model does not cover.
 
 use super::backing::SKIP;
-use super::item::{Changed, Gid, Item, Operation, Right, Session};
+use super::item::{Changed, GrantId, Item, Operation, Right, Session};
 use super::line::{Env, Line};
-use super::line_events::{Change, Effect, Grant, Noting, WritePolicy, Written};
+use super::line_events::{Change, DirtyJournal, Effect, Grant, WritePolicy, WriteResult};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Set(u8);
@@ -24,7 +24,7 @@ struct Notes {
     full: bool,
 }
 
-impl Noting for Notes {
+impl DirtyJournal for Notes {
     fn dirty(&mut self, version: u64) -> bool {
         if !self.full {
             self.noted.push(version);
@@ -63,7 +63,7 @@ impl Node {
     /// The home gives the key, of that version, when the backing store has had `after`.
     fn granted(&mut self, session: Session, version: u64, after: u64) -> Effects {
         let request = self.ids;
-        let (right, gid) = (Right::Exclusive, Gid { epoch: 1, seq: session.generation });
+        let (right, gid) = (Right::Exclusive, GrantId { epoch: 1, seq: session.generation });
         let item = Item { version, value: Some(0) };
         let grant = Grant { request, right, item, gid, session, until: None, after };
         self.step(session, |line, env| line.granted(env, grant))
@@ -87,7 +87,7 @@ fn what_cannot_be_noted_is_written_through() {
     };
     let (id, item) = (*id, item.clone());
     assert!(node.line.owes());
-    let done = Written::Done { item, outcome: None, until: None };
+    let done = WriteResult::Done { item, outcome: None, until: None };
     assert_eq!(node.step(FIRST, |line, env| line.written(env, id, done)), []);
     assert!(!node.line.owes());
     node.notes.full = true;
@@ -113,7 +113,7 @@ fn no_more_versions_than_are_passed_over() {
     };
     assert_eq!(item.version, 8 + SKIP);
     let (id, item) = (*id, item.clone());
-    let done = Written::Done { item, outcome: None, until: None };
+    let done = WriteResult::Done { item, outcome: None, until: None };
     let next = node.step(FIRST, |line, env| line.written(env, id, done));
     assert_eq!(next, changed(9 + SKIP), "then it goes on");
 }
@@ -136,11 +136,15 @@ fn what_a_session_took_along_is_told_when_the_next_one_has_the_key() {
 #[test]
 fn a_flush_that_outlives_its_session_and_was_not_done_is_lost() {
     for (written, certain) in [
-        (Written::Not(()), Some(true)),
-        (Written::Fenced, Some(true)),
-        (Written::Unknown, Some(false)),
+        (WriteResult::Not(()), Some(true)),
+        (WriteResult::Fenced, Some(true)),
+        (WriteResult::Unknown, Some(false)),
         (
-            Written::Done { item: Item { version: 4, value: Some(1) }, outcome: None, until: None },
+            WriteResult::Done {
+                item: Item { version: 4, value: Some(1) },
+                outcome: None,
+                until: None,
+            },
             None,
         ),
     ] {
@@ -167,6 +171,6 @@ fn a_flush_that_outlives_its_session_and_was_not_done_is_lost() {
     let flush = node.step(FIRST, Line::flush);
     let [Effect::Write { id, .. }] = &flush[..] else { panic!("{flush:?}") };
     let id = *id;
-    assert_eq!(node.step(FIRST, |line, env| line.written(env, id, Written::Not(()))), []);
+    assert_eq!(node.step(FIRST, |line, env| line.written(env, id, WriteResult::Not(()))), []);
     assert!(node.line.is_dirty() && node.line.owes());
 }

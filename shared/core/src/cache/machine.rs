@@ -6,21 +6,23 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::backing::{Gate, Judged};
-use super::command::{By, Command, Done, Found, Query, Size, WriteId, Written};
+use super::backing::{WriteDecision, WriteFence};
+use super::command::{
+    Command, CommandResult, Query, QueryResult, Size, WriteId, WritePayload, Writer,
+};
 use super::item::{Expiry, Item, Operation as _};
 use super::line_events::Change;
 use super::op::{Key, Op, Outcome, Value};
 use super::records::{Record, Records};
 use super::view::{View, partition_of};
 use crate::format::Format;
-use crate::lock::At;
+use crate::lock::LogPosition;
 use crate::name::Name;
-use crate::tunable_limit::Bound;
+use crate::tunable_limit::TunableLimit;
 use crate::unique_numbers::Origin;
 
 /// Maximum number of expired keys, and of deleted keys, that one log entry removes.
-pub static SWEEP_MAX: Bound = Bound::new("cache: sweep", 1, 256);
+pub static SWEEP_MAX: TunableLimit = TunableLimit::new("cache: sweep", 1, 256);
 
 /// One log entry of the backing store.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -35,7 +37,7 @@ pub struct Batch {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BackingMachine {
     pub(super) view: View,
-    pub(super) gate: Gate<u16, Name>,
+    pub(super) gate: WriteFence<u16, Name>,
     pub(super) records: Records,
     pub(super) limit: u64,
     pub(super) now_ms: u64,
@@ -108,16 +110,16 @@ impl BackingMachine {
 
     /// Applies a log entry, with one answer per command, in order. Time never goes back, even if
     /// `at` does.
-    pub fn apply(&mut self, at: At, batch: &Batch) -> Vec<Done> {
+    pub fn apply(&mut self, at: LogPosition, batch: &Batch) -> Vec<CommandResult> {
         self.now_ms = self.now_ms.max(at.t_ms);
         self.index = at.index;
         self.limit = batch.limit;
         self.records.sweep(self.now_ms, SWEEP_MAX.get());
-        batch.commands.iter().map(|command| self.carry_out(command)).collect()
+        batch.commands.iter().map(|command| self.execute_command(command)).collect()
     }
 
     /// Executes a query at this cluster time or later.
-    pub fn look(&self, now: u64, query: &Query) -> Found {
+    pub fn look(&self, now: u64, query: &Query) -> QueryResult {
         let mut left = query.clone();
         loop {
             match self.look_at_some(now, &left) {
@@ -131,20 +133,20 @@ impl BackingMachine {
     ///
     /// # Errors
     /// What to ask next: nothing was found yet, for many keys are there whose time is over.
-    pub fn look_at_some(&self, now: u64, query: &Query) -> Result<Found, Query> {
+    pub fn look_at_some(&self, now: u64, query: &Query) -> Result<QueryResult, Query> {
         let now = now.max(self.now_ms);
         Ok(match query {
             Query::Get(key) => {
                 let (item, ttl_ms) = self.item(now, key);
-                Found::Item { item, ttl_ms, versions: self.gate.versions() }
+                QueryResult::Item { item, ttl_ms, versions: self.gate.versions() }
             }
             Query::Keys { of, after, limit } => {
                 let page = self.records.page(now, of, after.as_ref(), *limit);
                 let rest = |last| Query::Keys { of: of.clone(), after: Some(last), limit: *limit };
                 let (keys, more) = page.map_err(rest)?;
-                Found::Keys { keys, more }
+                QueryResult::Keys { keys, more }
             }
-            Query::Size => Found::Size(Size {
+            Query::Size => QueryResult::Size(Size {
                 keys: self.records.count(now),
                 bytes: self.records.bytes(),
                 limit: self.limit,
@@ -158,35 +160,41 @@ impl BackingMachine {
         (known.item, ttl_ms)
     }
 
-    fn carry_out(&mut self, command: &Command) -> Done {
+    fn execute_command(&mut self, command: &Command) -> CommandResult {
         match command {
             Command::Write { key, by, id, write } => self.write(key, by, *id, write),
             Command::Fence { partition, node, session, skip } => {
-                Done::Is(self.gate.fence(partition, node, *session, *skip))
+                CommandResult::Is(self.gate.fence(partition, node, *session, *skip))
             }
             Command::Replace { epoch, view } => {
                 let is_next = self.view.epoch == *epoch && view.epoch > *epoch;
                 if is_next {
                     self.view = view.clone();
                 }
-                Done::Is(is_next)
+                CommandResult::Is(is_next)
             }
             Command::TakeOver { epoch, skip } => {
-                Done::Is(*epoch == self.view.epoch && self.gate.take_over(*epoch, *skip))
+                CommandResult::Is(*epoch == self.view.epoch && self.gate.take_over(*epoch, *skip))
             }
         }
     }
 
-    fn write(&mut self, key: &Key, by: &By, id: WriteId, write: &Written) -> Done {
+    fn write(
+        &mut self,
+        key: &Key,
+        by: &Writer,
+        id: WriteId,
+        write: &WritePayload,
+    ) -> CommandResult {
         let now = self.now_ms;
         self.records.drop_if_over(now, key);
         let known = self.records.known(now, self.gate.versions(), key);
         let change = change(write);
-        let judged = self.gate.judge((&partition_of(key), by), &known, &id, &change);
-        let outcome = match judged {
-            Judged::Fenced => return Done::Fenced,
-            Judged::Repeated(outcome) => outcome,
-            Judged::Take { changed, outcome } => {
+        let decision = self.gate.decide_write((&partition_of(key), by), &known, &id, &change);
+        let outcome = match decision {
+            WriteDecision::Fenced => return CommandResult::Fenced,
+            WriteDecision::Repeated(outcome) => outcome,
+            WriteDecision::Take { changed, outcome } => {
                 // A write that changed nothing may be executed again, but the previous one may not.
                 if let Some(item) = changed {
                     let until = self.until(key, &change);
@@ -198,7 +206,7 @@ impl BackingMachine {
             }
         };
         let (item, ttl_ms) = self.item(now, key);
-        Done::Written { item, outcome, ttl_ms }
+        CommandResult::Written { item, outcome, ttl_ms }
     }
 
     /// When the key expires after this change.
@@ -218,7 +226,7 @@ impl BackingMachine {
         item: Item<Value>,
         until: Option<u64>,
         last: (WriteId, Option<Outcome>),
-    ) -> Result<(), Done> {
+    ) -> Result<(), CommandResult> {
         let version = item.version;
         match item.value {
             None => {
@@ -242,7 +250,7 @@ impl BackingMachine {
                 }
                 let used = self.records.bytes();
                 if !fits(used) {
-                    return Err(Done::Full { used, limit: self.limit });
+                    return Err(CommandResult::Full { used, limit: self.limit });
                 }
                 self.records.put(key.clone(), record);
             }
@@ -252,10 +260,10 @@ impl BackingMachine {
     }
 }
 
-fn change(write: &Written) -> Change<Value, Op> {
+fn change(write: &WritePayload) -> Change<Value, Op> {
     match write {
-        Written::Apply(op) => Change::Apply(op.clone()),
-        Written::Put { value, version } => {
+        WritePayload::Apply(op) => Change::Apply(op.clone()),
+        WritePayload::Put { value, version } => {
             Change::Put(Item { version: *version, value: Some(value.clone()) })
         }
     }

@@ -18,13 +18,13 @@ use std::collections::BTreeSet;
 
 use super::session::with_margin;
 use super::snapshot::RAFT_RUN;
-use super::view::{Member, Seen, View, next_view, view_anew, view_without};
+use super::view::{HeartbeatReply, Member, View, next_view, view_anew, view_without};
 use crate::name::Name;
 use crate::vec_map::{VecMap, VecSet};
 
 /// An action for the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Todo {
+pub enum MembershipAction {
     /// Use this view from now on, and drop everything that earlier views granted.
     Adopt(View),
     /// Ask these members whether they use the view.
@@ -62,9 +62,9 @@ pub struct Membership {
     /// When the fence was last requested.
     asked_at: Option<u64>,
     /// Heartbeats of other runs, including those with the name of this node.
-    lives: VecMap<Name, (Member, Heartbeat)>,
+    heartbeats: VecMap<Name, (Member, Heartbeat)>,
     /// How often the backing store was read.
-    looks: u64,
+    store_reads: u64,
     /// Since when a new view is needed.
     wanted: Option<u64>,
     leaving: bool,
@@ -82,8 +82,8 @@ impl Membership {
             ready: BTreeSet::new(),
             taken_over: false,
             asked_at: None,
-            lives: VecMap::new(),
-            looks: 0,
+            heartbeats: VecMap::new(),
+            store_reads: 0,
             wanted: None,
             leaving: false,
         }
@@ -115,8 +115,8 @@ impl Membership {
     }
 
     /// The address of another live process with the same NODE_ID.
-    pub fn namesake(&self, now: u64) -> Option<&str> {
-        let (member, life) = self.lives.get(&self.me.node)?;
+    pub fn duplicate_node(&self, now: u64) -> Option<&str> {
+        let (member, life) = self.heartbeats.get(&self.me.node)?;
         let other = member.address != self.me.address;
         (other && is_fresh(member, life, now)).then_some(member.address.as_str())
     }
@@ -124,16 +124,21 @@ impl Membership {
     /// True unless the node was removed from the view.
     pub fn is_live(&self, node: &Name, now: u64) -> bool {
         *node == self.me.node
-            || self.lives.get(node).is_some_and(|(member, life)| is_fresh(member, life, now))
+            || self.heartbeats.get(node).is_some_and(|(member, life)| is_fresh(member, life, now))
     }
 
     /// Handles a read of the backing store that was sent at `sent` and answered by `now`.
-    pub fn saw(&mut self, sent: u64, now: u64, seen: &Seen) -> Vec<Todo> {
-        let mut todo = Vec::new();
-        self.hear(now, seen);
-        self.adopt(now, &seen.view, &mut todo);
+    pub fn on_store_read(
+        &mut self,
+        sent: u64,
+        now: u64,
+        reply: &HeartbeatReply,
+    ) -> Vec<MembershipAction> {
+        let mut actions = Vec::new();
+        self.hear(now, reply);
+        self.adopt(now, &reply.view, &mut actions);
         let before = self.current;
-        self.current = seen.view == self.view && seen.run == self.view.run;
+        self.current = reply.view == self.view && reply.run == self.view.run;
         if self.current && !before {
             // Another node may have reported the view too early or too late; this read is reliable.
             self.seen_at = now;
@@ -142,34 +147,34 @@ impl Membership {
             let from = if mutant!(LeaseFromReceipt) { now } else { sent };
             self.until = self.until.max(from + self.me.lease_ms);
         }
-        self.change(sent, now, seen, &mut todo);
-        self.go_on(now, &mut todo);
-        todo
+        self.change(sent, now, reply, &mut actions);
+        self.advance(now, &mut actions);
+        actions
     }
 
     /// Handles a view that another node uses or reported. It may not be the newest one, so it
     /// gives no lease.
-    pub fn told(&mut self, now: u64, view: &View) -> Vec<Todo> {
-        let mut todo = Vec::new();
-        self.adopt(now, view, &mut todo);
-        todo
+    pub fn on_peer_view(&mut self, now: u64, view: &View) -> Vec<MembershipAction> {
+        let mut actions = Vec::new();
+        self.adopt(now, view, &mut actions);
+        actions
     }
 
     /// Handles the confirmation that a member uses the view with this epoch.
-    pub fn ready(&mut self, now: u64, node: &Name, epoch: u64) -> Vec<Todo> {
-        let mut todo = Vec::new();
+    pub fn ready(&mut self, now: u64, node: &Name, epoch: u64) -> Vec<MembershipAction> {
+        let mut actions = Vec::new();
         if epoch == self.view.epoch {
             self.ready.insert(node.clone());
-            self.go_on(now, &mut todo);
+            self.advance(now, &mut actions);
         }
-        todo
+        actions
     }
 
     /// Handles the passing of time.
-    pub fn tick(&mut self, now: u64) -> Vec<Todo> {
-        let mut todo = Vec::new();
-        self.go_on(now, &mut todo);
-        todo
+    pub fn tick(&mut self, now: u64) -> Vec<MembershipAction> {
+        let mut actions = Vec::new();
+        self.advance(now, &mut actions);
+        actions
     }
 
     /// Handles the confirmation that epochs before this one are fenced off.
@@ -211,10 +216,10 @@ impl Membership {
     }
 
     /// A node is alive if its heartbeat changes.
-    fn hear(&mut self, now: u64, seen: &Seen) {
-        for beat in seen.beats.iter().filter(|beat| !is_run(&beat.member, &self.me)) {
+    fn hear(&mut self, now: u64, reply: &HeartbeatReply) {
+        for beat in reply.beats.iter().filter(|beat| !is_run(&beat.member, &self.me)) {
             let member = &beat.member;
-            let known = self.lives.get(&member.node);
+            let known = self.heartbeats.get(&member.node);
             let same = known.is_some_and(|(_, life)| {
                 (life.incarnation, life.count) == (member.incarnation, beat.count)
             });
@@ -223,20 +228,21 @@ impl Membership {
             }
             // Two processes with the same name overwrite each other's heartbeats. Only they can
             // detect this; all others treat them as the member, as long as either is alive.
-            let hidden = seen.view.member(&member.node).filter(|one| {
+            let hidden = reply.view.member(&member.node).filter(|one| {
                 let apart = !is_run(one, member) && one.address != member.address;
                 apart && member.node != self.me.node
             });
-            let lives = self.looks > 0 || hidden.is_some() || seen.view.members.contains(member);
-            let since = lives.then_some(now);
+            let heartbeats =
+                self.store_reads > 0 || hidden.is_some() || reply.view.members.contains(member);
+            let since = heartbeats.then_some(now);
             let life = Heartbeat { incarnation: member.incarnation, count: beat.count, since };
             let member = hidden.unwrap_or(member);
-            self.lives.insert(member.node.clone(), (member.clone(), life));
+            self.heartbeats.insert(member.node.clone(), (member.clone(), life));
         }
-        self.looks += 1;
+        self.store_reads += 1;
     }
 
-    fn adopt(&mut self, now: u64, view: &View, todo: &mut Vec<Todo>) {
+    fn adopt(&mut self, now: u64, view: &View, actions: &mut Vec<MembershipAction>) {
         if view.epoch <= self.view.epoch {
             return;
         }
@@ -244,7 +250,7 @@ impl Membership {
         let left = self.view.members.iter().filter(|one| !view.members.contains(one));
         for one in left.filter(|one| !view.silent.contains(one)) {
             if let Some((_, life)) =
-                self.lives.get_mut(&one.node).filter(|(member, _)| is_run(member, one))
+                self.heartbeats.get_mut(&one.node).filter(|(member, _)| is_run(member, one))
             {
                 life.since = None;
             }
@@ -252,12 +258,12 @@ impl Membership {
         // A member's heartbeat may be missing because the backing store has a new leader: allow it
         // one lease to send one.
         for one in view.members.iter().filter(|one| one.node != self.me.node) {
-            let known = self.lives.get(&one.node);
+            let known = self.heartbeats.get(&one.node);
             if known
                 .is_none_or(|(member, life)| !is_run(member, one) && !is_fresh(member, life, now))
             {
                 let life = Heartbeat { incarnation: one.incarnation, count: 0, since: Some(now) };
-                self.lives.insert(one.node.clone(), (one.clone(), life));
+                self.heartbeats.insert(one.node.clone(), (one.clone(), life));
             }
         }
         self.view = view.clone();
@@ -266,15 +272,15 @@ impl Membership {
         self.asked_at = None;
         self.ready.clear();
         self.wanted = None;
-        todo.push(Todo::Adopt(view.clone()));
+        actions.push(MembershipAction::Adopt(view.clone()));
         if self.is_member() {
             let me = &self.me;
             let others = view.members.iter().filter(|member| *member != me).cloned().collect();
-            todo.push(Todo::Prepare(others));
+            actions.push(MembershipAction::Prepare(others));
         }
     }
 
-    fn go_on(&mut self, now: u64, todo: &mut Vec<Todo>) {
+    fn advance(&mut self, now: u64, actions: &mut Vec<MembershipAction>) {
         let asked = self.asked_at.is_some_and(|at| now < at + self.pause());
         // A view that was only reported by others may belong to a backing store that no longer
         // exists.
@@ -286,14 +292,20 @@ impl Membership {
         let all = heard && self.view.members.iter().all(ready);
         if all || now >= self.all_over() {
             self.asked_at = Some(now);
-            todo.push(Todo::TakeOver(self.view.epoch));
+            actions.push(MembershipAction::TakeOver(self.view.epoch));
         }
     }
 
     /// Proposes a new view if one is needed. The first of the live nodes proposes immediately, the
     /// others later, one after the other; the backing store accepts one of them.
-    fn change(&mut self, sent: u64, now: u64, seen: &Seen, todo: &mut Vec<Todo>) {
-        if self.leaving || self.namesake(now).is_some() {
+    fn change(
+        &mut self,
+        sent: u64,
+        now: u64,
+        reply: &HeartbeatReply,
+        actions: &mut Vec<MembershipAction>,
+    ) {
+        if self.leaving || self.duplicate_node(now).is_some() {
             return;
         }
         // The backing store has lost its data, or answers late: then it does not accept the
@@ -302,7 +314,7 @@ impl Membership {
         // Nothing is known about the time after the request was sent, so a late answer removes no
         // node.
         let mut live: VecSet<Member> = self
-            .lives
+            .heartbeats
             .values()
             .filter(|(member, life)| is_fresh(member, life, sent))
             .map(|(member, _)| member.clone())
@@ -324,15 +336,15 @@ impl Membership {
         let turn = u64::try_from(before).unwrap_or(u64::MAX).saturating_mul(self.pause());
         if now >= since.saturating_add(turn) {
             // The first home that serves skips the unknown versions of earlier epochs.
-            let served = !self.view.is_anew() || seen.serving == self.view.epoch;
+            let served = !self.view.is_anew() || reply.serving == self.view.epoch;
             let settled = now >= self.all_over() && served;
             let next = if forgotten {
-                let keeps = seen.run == RAFT_RUN;
-                view_anew((&self.view, &seen.view), &seen.run, &live, keeps)
+                let keeps = reply.run == RAFT_RUN;
+                view_anew((&self.view, &reply.view), &reply.run, &live, keeps)
             } else {
                 next_view(&self.view, &live, settled)
             };
-            todo.push(Todo::Replace(seen.view.epoch, next));
+            actions.push(MembershipAction::Replace(reply.view.epoch, next));
         }
     }
 }

@@ -5,11 +5,11 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use super::backing::Known;
+use super::backing::KeyState;
 use super::command::{KeyView, PAGE_BYTES, PAGE_MAX, Selector, WriteId};
 use super::item::Item;
 use super::op::{Key, Outcome, Tag, Value};
-use crate::rank_map::Ranked;
+use crate::rank_map::RankMap;
 use crate::tree::Tree;
 use crate::tunable_limit;
 
@@ -18,13 +18,14 @@ pub(super) const OVERHEAD: u64 = 256;
 /// How long the last write of a deleted key is remembered, in milliseconds.
 pub(super) const GONE_MS: u64 = 60_000;
 /// Maximum number of expired keys that one request for a page skips.
-static LOOKS: tunable_limit::Bound = tunable_limit::Bound::new("cache: keys passed over", 1, 4_096);
+static LOOKS: tunable_limit::TunableLimit =
+    tunable_limit::TunableLimit::new("cache: keys passed over", 1, 4_096);
 /// Maximum number of deleted keys whose last write is remembered.
-pub(super) static GONE_MAX: tunable_limit::Bound =
-    tunable_limit::Bound::new("cache: deleted keys", 1, 65_536);
+pub(super) static GONE_MAX: tunable_limit::TunableLimit =
+    tunable_limit::TunableLimit::new("cache: deleted keys", 1, 65_536);
 
 /// The last write of a key, with its outcome.
-pub(super) type Last = (WriteId, Option<Outcome>);
+pub(super) type LastWrite = (WriteId, Option<Outcome>);
 
 /// Record of an existing key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,25 +34,25 @@ pub(super) struct Record {
     pub(super) version: u64,
     /// When the key expires, by the clock of the backing store.
     pub(super) until: Option<u64>,
-    pub(super) last: Last,
+    pub(super) last: LastWrite,
 }
 
 /// Record of a deleted key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Gone {
+pub(super) struct Tombstone {
     /// Sequence number among the deleted keys; the first is forgotten first.
     number: u64,
     until: u64,
-    last: Last,
+    last: LastWrite,
 }
 
 /// All keys. The indexes made by [`rebuild`](Self::rebuild) are not stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Records {
     pub(super) by_key: Tree<Key, Record>,
-    pub(super) gone: Tree<Key, Gone>,
+    pub(super) gone: Tree<Key, Tombstone>,
     by_tag: BTreeMap<Tag, BTreeSet<Key>>,
-    due: Ranked<(u64, Key), ()>,
+    due: RankMap<(u64, Key), ()>,
     gone_order: BTreeMap<u64, Key>,
     bytes: u64,
 }
@@ -76,7 +77,7 @@ impl Record {
 
 impl Records {
     /// Creates the collection from stored keys.
-    pub(super) fn rebuild(by_key: Tree<Key, Record>, gone: Tree<Key, Gone>) -> Self {
+    pub(super) fn rebuild(by_key: Tree<Key, Record>, gone: Tree<Key, Tombstone>) -> Self {
         let gone_order = gone.iter().map(|(key, one)| (one.number, key.clone())).collect();
         let mut all = Self { gone, gone_order, ..Self::default() };
         for (key, record) in by_key {
@@ -119,13 +120,13 @@ impl Records {
         now: u64,
         versions: u64,
         key: &Key,
-    ) -> Known<WriteId, Value, Outcome> {
+    ) -> KeyState<WriteId, Value, Outcome> {
         if let Some(record) = self.get(now, key) {
             let item = Item { version: record.version, value: Some(record.value.clone()) };
-            return Known { item, last: Some(record.last) };
+            return KeyState { item, last: Some(record.last) };
         }
         let gone = self.gone.get(key).filter(|gone| gone.until > now);
-        Known { item: Item { version: versions, value: None }, last: gone.map(|gone| gone.last) }
+        KeyState { item: Item { version: versions, value: None }, last: gone.map(|gone| gone.last) }
     }
 
     /// Number of existing keys.
@@ -166,10 +167,10 @@ impl Records {
     }
 
     /// Remembers the write that deleted a key.
-    pub(super) fn remember(&mut self, now: u64, key: &Key, last: Last) {
+    pub(super) fn remember(&mut self, now: u64, key: &Key, last: LastWrite) {
         self.forget(key);
         let number = self.last_gone() + 1;
-        let gone = Gone { number, until: now.saturating_add(GONE_MS), last };
+        let gone = Tombstone { number, until: now.saturating_add(GONE_MS), last };
         self.gone.insert(key.clone(), gone);
         self.gone_order.insert(number, key.clone());
         if self.gone.len() > GONE_MAX.get()

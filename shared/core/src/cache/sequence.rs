@@ -1,28 +1,28 @@
 //! The numbers that a home gives to its grants and revocations.
 
-use super::item::Gid;
+use super::item::GrantId;
 
 /// Counters of a home, shared by all its keys.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Numbers {
+pub struct Sequences {
     epoch: u64,
     grants: u64,
     revocations: u64,
 }
 
-impl Numbers {
+impl Sequences {
     /// Counters for a new epoch.
     pub fn new(epoch: u64) -> Self {
         Self { epoch, grants: 0, revocations: 0 }
     }
 
-    pub(super) fn grant(&mut self) -> Gid {
+    pub(super) fn grant(&mut self) -> GrantId {
         self.grants += 1;
         self.so_far()
     }
 
-    pub(super) fn so_far(&self) -> Gid {
-        Gid { epoch: self.epoch, seq: self.grants }
+    pub(super) fn so_far(&self) -> GrantId {
+        GrantId { epoch: self.epoch, seq: self.grants }
     }
 
     pub(super) fn revocation(&mut self) -> u64 {

@@ -68,7 +68,7 @@ struct Opened {
 
 /// The result of a request for a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Opening {
+pub enum OpenResult {
     /// A new session. It ends an earlier session of the same run of the node.
     Opened {
         /// The new session.
@@ -105,15 +105,15 @@ impl<N: Ord + Clone> HomeSessions<N> {
     /// node has dropped everything from earlier sessions of this run. So a late request must not
     /// open a session, because it would end a newer one. Another run with the same NODE_ID may be
     /// paused rather than dead, so its lease must expire first.
-    pub fn open(&mut self, node: &N, (incarnation, number): (u64, u64), now: u64) -> Opening {
+    pub fn open(&mut self, node: &N, (incarnation, number): (u64, u64), now: u64) -> OpenResult {
         let last = self.asked.get(node).filter(|(run, _)| *run == incarnation);
         if last.is_some_and(|(_, last)| number <= *last) && !mutant!(OpenLateAccepted) {
-            return Opening::Late;
+            return OpenResult::Late;
         }
         let before = self.open.get(node);
         if let Some(other) = before.filter(|one| one.incarnation != incarnation && now < one.until)
         {
-            return Opening::Wait(other.until - now);
+            return OpenResult::Wait(other.until - now);
         }
         let ended = before.map(|one| one.session);
         self.asked.insert(node.clone(), (incarnation, number));
@@ -122,7 +122,7 @@ impl<N: Ord + Clone> HomeSessions<N> {
         let session = Session { epoch: self.epoch, generation: *generation };
         let until = now + with_margin(self.lease_ms);
         self.open.insert(node.clone(), Opened { incarnation, session, until });
-        Opening::Opened { session, ended }
+        OpenResult::Opened { session, ended }
     }
 
     /// Renews an open session; false if it has ended.
@@ -186,7 +186,7 @@ mod tests {
             let of_node = |home: u64| home * rate / 100;
             let mut home = HomeSessions::new(1, LEASE);
             let mut now = 1_000;
-            let Opening::Opened { session, .. } = home.open(&"n", (7, 1), now) else { panic!("free") };
+            let OpenResult::Opened { session, .. } = home.open(&"n", (7, 1), now) else { panic!("free") };
             let mut node = NodeLease::opened(session, of_node(now), LEASE);
             for (pause, trip) in beats {
                 let sent = now + pause;
@@ -207,13 +207,13 @@ mod tests {
     fn another_run_of_a_node_waits_for_the_lease() {
         let mut home = HomeSessions::new(3, LEASE);
         let first = Session { epoch: 3, generation: 1 };
-        assert_eq!(home.open(&"n", (1, 1), 0), Opening::Opened { session: first, ended: None });
-        assert_eq!(home.open(&"n", (2, 1), 100), Opening::Wait(with_margin(LEASE) - 100));
+        assert_eq!(home.open(&"n", (1, 1), 0), OpenResult::Opened { session: first, ended: None });
+        assert_eq!(home.open(&"n", (2, 1), 100), OpenResult::Wait(with_margin(LEASE) - 100));
         let second = Session { epoch: 3, generation: 2 };
-        let again = Opening::Opened { session: second, ended: Some(first) };
-        assert_eq!(home.open(&"n", (1, 1), 100), Opening::Late, "a copy that comes late");
+        let again = OpenResult::Opened { session: second, ended: Some(first) };
+        assert_eq!(home.open(&"n", (1, 1), 100), OpenResult::Late, "a copy that comes late");
         assert_eq!(home.open(&"n", (1, 2), 100), again, "the same run dropped what it had");
-        assert_eq!(home.open(&"n", (1, 2), 100), Opening::Late, "and ends nothing");
+        assert_eq!(home.open(&"n", (1, 2), 100), OpenResult::Late, "and ends nothing");
         assert_eq!(home.live(&"n"), Some(second));
         assert!(!home.renew(&"n", first, 100));
         assert_eq!(home.next_end(), Some(100 + with_margin(LEASE)));

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::backing::Gate;
+use super::backing::WriteFence;
 use super::machine::BackingMachine;
 use super::op::Key;
-use super::records::{Gone, Record, Records};
+use super::records::{Record, Records, Tombstone};
 use super::view::{Member, View};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
@@ -38,9 +38,9 @@ pub struct Snapshot {
     now_ms: u64,
     limit: u64,
     view: View,
-    gate: Gate<u16, Name>,
+    gate: WriteFence<u16, Name>,
     records: Tree<Key, Record>,
-    gone: Tree<Key, Gone>,
+    gone: Tree<Key, Tombstone>,
 }
 
 impl BackingMachine {

@@ -170,7 +170,7 @@ impl Homes {
 
 /// The heartbeat of a node in the backing store.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Beat {
+pub struct MemberHeartbeat {
     /// The run of the node.
     pub member: Member,
     /// Increases with each heartbeat of this run.
@@ -179,7 +179,7 @@ pub struct Beat {
 
 /// The reply to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct Seen {
+pub struct HeartbeatReply {
     /// The current view.
     pub view: View,
     /// The epoch in which the backing store accepts writes.
@@ -187,7 +187,7 @@ pub struct Seen {
     /// The run of the backing store.
     pub run: String,
     /// The heartbeats, one per name.
-    pub beats: Vec<Beat>,
+    pub beats: Vec<MemberHeartbeat>,
 }
 
 /// Some node in these views, or some live node, uses write-back.

@@ -108,13 +108,13 @@ fn place(name: &str, number: usize) -> String {
     format!("{}:{number}", one_line(name))
 }
 
-type Bad = (String, String);
+type LineError = (String, String);
 
-fn bad<T>(message: impl Into<String>, fix: impl Into<String>) -> Result<T, Bad> {
+fn bad<T>(message: impl Into<String>, fix: impl Into<String>) -> Result<T, LineError> {
     Err((message.into(), fix.into()))
 }
 
-fn prepare_line(raw: &[u8]) -> Result<Option<String>, Bad> {
+fn prepare_line(raw: &[u8]) -> Result<Option<String>, LineError> {
     let raw = raw.strip_suffix(b"\r").unwrap_or(raw);
     if raw.len() > LINE_MAX {
         let message = format!("the line has {} bytes, the limit is {LINE_MAX}", raw.len());
@@ -149,7 +149,7 @@ fn prepare_line(raw: &[u8]) -> Result<Option<String>, Bad> {
 }
 
 /// The line as text. A comment at its end may be in another encoding.
-fn readable(raw: &[u8]) -> Result<&str, Bad> {
+fn readable(raw: &[u8]) -> Result<&str, LineError> {
     let error = match std::str::from_utf8(raw) {
         Ok(line) => return Ok(line),
         Err(error) => error,
@@ -170,7 +170,7 @@ fn is_key(key: &str) -> bool {
 
 /// Reports a line without `=`. Shows its beginning only if it looks like a key, because anything
 /// else may be part of a secret.
-fn missing_equals(line: &str) -> Result<Option<String>, Bad> {
+fn missing_equals(line: &str) -> Result<Option<String>, LineError> {
     let end = line.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_')).unwrap_or(line.len());
     let word = line.get(..end).unwrap_or_default();
     match Key::nearest(word) {
@@ -188,7 +188,7 @@ fn missing_equals(line: &str) -> Result<Option<String>, Bad> {
 const QUOTE_FIX: &str = "put the whole value in single quotes";
 
 /// Parses an unquoted value after the `=`.
-fn unquoted(key: &str, text: &str) -> Result<String, Bad> {
+fn unquoted(key: &str, text: &str) -> Result<String, LineError> {
     if text.starts_with('#') {
         return bad(format!("the value of {key} begins with #"), QUOTE_FIX);
     }
@@ -214,7 +214,7 @@ fn unquoted(key: &str, text: &str) -> Result<String, Bad> {
 }
 
 /// Parses a value in single quotes: its content is literal.
-fn single_quoted(key: &str, text: &str) -> Result<String, Bad> {
+fn single_quoted(key: &str, text: &str) -> Result<String, LineError> {
     let inside = text.strip_prefix('\'').unwrap_or(text);
     let Some((value, rest)) = inside.split_once('\'') else {
         return bad(format!("the quote before the value of {key} is never closed"), QUOTE_FIX);
@@ -224,7 +224,7 @@ fn single_quoted(key: &str, text: &str) -> Result<String, Bad> {
 }
 
 /// Parses a value in double quotes: the parser resolves the escapes; `$` is made literal.
-fn double_quoted(key: &str, text: &str) -> Result<String, Bad> {
+fn double_quoted(key: &str, text: &str) -> Result<String, LineError> {
     let mut value = String::new();
     let mut escaped = false;
     for (at, c) in text.char_indices().skip(1) {
@@ -242,7 +242,7 @@ fn double_quoted(key: &str, text: &str) -> Result<String, Bad> {
 }
 
 /// Only a comment may follow a closing quote.
-fn nothing_after(key: &str, rest: &str) -> Result<(), Bad> {
+fn nothing_after(key: &str, rest: &str) -> Result<(), LineError> {
     let comment = rest.starts_with([' ', '\t']) && rest.trim_start().starts_with('#');
     if rest.trim().is_empty() || comment {
         return Ok(());

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::Key;
-use super::tuning::{milliseconds, number, truth};
+use super::tuning::{milliseconds, number, parse_bool};
 use super::values::Values;
 
 const MIB: usize = 1024 * 1024;
@@ -92,7 +92,7 @@ pub(super) fn limits(values: &mut Values, peers: usize) -> LimitsConfig {
 }
 
 fn http(values: &mut Values, default: bool) -> bool {
-    let http = values.read(Key::Http, default, "HTTP=true or HTTP=false", truth);
+    let http = values.read(Key::Http, default, "HTTP=true or HTTP=false", parse_bool);
     values.settle(Key::Http, http.to_string());
     http
 }

@@ -2,7 +2,7 @@
 
 use super::address::{parse_host, parse_port};
 use super::identity::{absolute_in, addresses as address_list};
-use super::tuning::{number, truth};
+use super::tuning::{number, parse_bool};
 use super::values::Values;
 use super::{Address, Key, Redis};
 
@@ -20,7 +20,7 @@ pub(super) fn redis(values: &mut Values) -> Option<Redis> {
     let db = values.read(Key::RedisDb, 0, "REDIS_DB=0", |text| {
         number(text, 0, u64::from(u16::MAX)).map(|db| u16::try_from(db).unwrap_or_default())
     });
-    let tls = values.read(Key::RedisTls, false, TLS_FIX, truth);
+    let tls = values.read(Key::RedisTls, false, TLS_FIX, parse_bool);
     let tls_ca = values.get(Key::RedisTlsCa).map(|given| given.value);
     values.settle(Key::RedisTlsCa, tls_ca.clone().unwrap_or_default());
     if tls_ca.is_some() && !tls {
@@ -43,7 +43,7 @@ pub(super) fn redis(values: &mut Values) -> Option<Redis> {
     let master = values.get(Key::RedisSentinelMaster).map(|given| given.value);
     let sentinel_master = master.unwrap_or_else(|| SENTINEL_MASTER.to_owned());
     values.settle(Key::RedisSentinelMaster, sentinel_master.clone());
-    let allow_unsafe = values.read(Key::RedisAllowUnsafe, false, UNSAFE_FIX, truth);
+    let allow_unsafe = values.read(Key::RedisAllowUnsafe, false, UNSAFE_FIX, parse_bool);
     values.settle(Key::RedisAllowUnsafe, allow_unsafe.to_string());
     if !sentinels.is_empty() && !cluster.is_empty() {
         let place = values.place(Key::RedisCluster);

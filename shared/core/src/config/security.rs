@@ -2,7 +2,7 @@
 
 use super::address::is_loopback;
 use super::problem::shown;
-use super::tuning::truth;
+use super::tuning::parse_bool;
 use super::values::{Setting, Values};
 use super::{Key, Secret};
 
@@ -98,7 +98,7 @@ pub(super) fn security(values: &mut Values, host: &str) -> Security {
         );
     }
     let fix = "DSYNC_INSECURE=true or DSYNC_INSECURE=false";
-    let insecure = values.read(Key::DsyncInsecure, false, fix, truth);
+    let insecure = values.read(Key::DsyncInsecure, false, fix, parse_bool);
     values.settle(Key::DsyncInsecure, insecure.to_string());
     open_to_all(values, Key::NodeHost, host, secret.is_some());
     Security { secret, previous, tls, names, tokens_file }
@@ -155,7 +155,8 @@ pub(super) fn open_to_all(values: &mut Values, key: Key, host: &str, closed: boo
     if closed || is_loopback(host) {
         return;
     }
-    let insecure = values.get(Key::DsyncInsecure).is_some_and(|it| truth(&it.value) == Ok(true));
+    let insecure =
+        values.get(Key::DsyncInsecure).is_some_and(|it| parse_bool(&it.value) == Ok(true));
     let (place, name) = (values.place(key), key.name());
     if insecure {
         let may = if key == Key::MetricsAddr { "read its metrics" } else { "do everything" };

@@ -64,7 +64,7 @@ pub(super) fn number(text: &str, least: u64, most: u64) -> Result<u64, String> {
     }
 }
 
-pub(super) fn truth(text: &str) -> Result<bool, String> {
+pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
         "false" | "no" | "off" | "0" => Ok(false),

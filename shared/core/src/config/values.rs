@@ -74,7 +74,7 @@ pub struct Setting {
 
 /// A value and its place.
 #[derive(Debug, Clone)]
-pub(super) struct Given {
+pub(super) struct SourcedValue {
     pub(super) value: String,
     pub(super) place: String,
 }
@@ -82,10 +82,10 @@ pub(super) struct Given {
 /// The effective values, problems and warnings; filled while the configuration is built.
 #[derive(Debug, Default)]
 pub(super) struct Values {
-    given: VecMap<Key, Given>,
+    given: VecMap<Key, SourcedValue>,
     texts: VecMap<String, Result<String, String>>,
     /// Secrets in files that the environment overrides with another value.
-    hidden: Vec<(Key, Given)>,
+    hidden: Vec<(Key, SourcedValue)>,
     refused: VecSet<Key>,
     settings: VecMap<Key, Setting>,
     pub(super) problems: Vec<Problem>,
@@ -197,11 +197,11 @@ impl Values {
             self.refused.insert(key);
             return;
         }
-        self.given.insert(key, Given { value, place });
+        self.given.insert(key, SourcedValue { value, place });
     }
 
     /// The value of a key, unless there is none or it is empty.
-    pub(super) fn get(&self, key: Key) -> Option<Given> {
+    pub(super) fn get(&self, key: Key) -> Option<SourcedValue> {
         self.given.get(&key).filter(|given| !given.value.is_empty()).cloned()
     }
 
@@ -261,7 +261,7 @@ impl Values {
     }
 
     /// The value of a required key: reports a problem if it is missing.
-    pub(super) fn require(&mut self, key: Key, purpose: &str, fix: &str) -> Option<Given> {
+    pub(super) fn require(&mut self, key: Key, purpose: &str, fix: &str) -> Option<SourcedValue> {
         let given = self.get(key);
         if given.is_none() && !self.refused.contains(&key) {
             let message = format!("{} {purpose} and has no default", key.name());

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::observations::{NodeSeen, Observations, RaftSeen};
+use super::observations::{NodeObservation, Observations, RaftObservation};
 use super::{Check, list};
 use crate::node::{ClusterId, Role};
 
@@ -10,12 +10,12 @@ use crate::node::{ClusterId, Role};
 pub(super) const ROLES: [Role; 3] = [Role::Lock, Role::Queue, Role::Cache];
 
 /// Nodes with a Raft, each with its state.
-pub(super) type Members<'a> = Vec<(&'a NodeSeen, &'a RaftSeen)>;
+pub(super) type Members<'a> = Vec<(&'a NodeObservation, &'a RaftObservation)>;
 
 /// The nodes of a type, by cluster, the largest cluster first. Nodes that are in no cluster yet are
 /// counted with the first one, because they wait for it.
-pub(super) fn of(seen: &Observations, role: Role) -> Vec<Members<'_>> {
-    let nodes = seen.nodes.iter().filter(|node| node.role == role);
+pub(super) fn of(observed: &Observations, role: Role) -> Vec<Members<'_>> {
+    let nodes = observed.nodes.iter().filter(|node| node.role == role);
     let nodes = nodes.filter_map(|node| node.raft_now().map(|raft| (node, raft)));
     let mut forming = Members::new();
     let mut formed: Vec<(ClusterId, Members<'_>)> = Vec::new();
@@ -44,8 +44,8 @@ pub(super) fn of(seen: &Observations, role: Role) -> Vec<Members<'_>> {
 
 /// Nodes of one type in different clusters: one started with the data of another cluster, or each
 /// formed its own because PEER_ADDRESSES are empty.
-pub(super) fn checks(seen: &Observations) -> impl Iterator<Item = Check> + '_ {
-    ROLES.into_iter().filter_map(|role| apart(role, &of(seen, role)))
+pub(super) fn checks(observed: &Observations) -> impl Iterator<Item = Check> + '_ {
+    ROLES.into_iter().filter_map(|role| apart(role, &of(observed, role)))
 }
 
 fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
@@ -54,7 +54,7 @@ fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
     let (node, _) = odd.first()?;
     // The first cluster has a place for all of them.
     let voters = || first.iter().flat_map(|(_, raft)| &raft.voters);
-    let is_missed = |node: &NodeSeen| voters().any(|(name, _)| *name == node.node);
+    let is_missed = |node: &NodeObservation| voters().any(|(name, _)| *name == node.node);
     let strayed = others.iter().flatten().all(|(node, _)| is_missed(node));
     let strangers = names(&others.concat());
     let (text, fix) = if strayed {
@@ -87,6 +87,6 @@ fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
     Some(Check::fail("DS-NET-008", text).at(&node.node).evidence(lists).fix(fix))
 }
 
-fn names(members: &[(&NodeSeen, &RaftSeen)]) -> String {
+fn names(members: &[(&NodeObservation, &RaftObservation)]) -> String {
     list(&members.iter().map(|(node, _)| node.node.clone()).collect::<Vec<_>>())
 }

@@ -1,6 +1,6 @@
 //! Disks that are slow, hanging, full or damaged, and nodes that lost their data.
 
-use super::observations::{NodeSeen, RaftSeen};
+use super::observations::{NodeObservation, RaftObservation};
 use super::raft::{Group, ms};
 use super::{Check, list, replicas};
 use crate::raft::replicas::CONTRADICTED;
@@ -22,12 +22,12 @@ const ADVICE: &str = "If the other nodes have a leader";
 
 /// The reason that a stopped node reported.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct LastWords {
+pub(super) struct ShutdownReason {
     pub(super) cause: String,
     pub(super) fix: String,
 }
 
-impl LastWords {
+impl ShutdownReason {
     /// Extracts it from what another node says about the address.
     pub(super) fn of(name: &str, detail: &str) -> Option<Self> {
         let (_, words) = detail.split_once(ENDED)?;
@@ -75,7 +75,7 @@ fn taken<'a>(name: &str, why: &'a str) -> Option<(&'a str, String)> {
 }
 
 /// Disk problems that a node reports.
-fn troubles(node: &NodeSeen, raft: &RaftSeen) -> Vec<Check> {
+fn troubles(node: &NodeObservation, raft: &RaftObservation) -> Vec<Check> {
     let dir = node.settings.get("DATA_DIR").map_or("DATA_DIR", String::as_str);
     let name = &node.node;
     let said = |words: &str| raft.problems.iter().find(|why| why.contains(words)).cloned();
@@ -102,7 +102,7 @@ fn troubles(node: &NodeSeen, raft: &RaftSeen) -> Vec<Check> {
 pub(super) fn wiped(group: &Group<'_>, led: bool) -> Option<Check> {
     let first = group.wiped.first()?;
     let names = list(&group.wiped);
-    let lacks = |(node, _): &(&NodeSeen, &RaftSeen)| {
+    let lacks = |(node, _): &(&NodeObservation, &RaftObservation)| {
         let dir = node.settings.get("DATA_DIR").map_or(String::new(), |dir| format!(" {dir}"));
         let said =
             format!("{}: DATA_DIR{dir} is new, without the data of its old raft id", node.node);
@@ -176,7 +176,7 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
     found
 }
 
-fn others(group: &Group<'_>, node: &NodeSeen) -> String {
+fn others(group: &Group<'_>, node: &NodeObservation) -> String {
     let rest = group.nodes.iter().filter(|(other, _)| other.node != node.node);
     let rest: Vec<String> = rest
         .map(|(other, raft)| format!("{} {:.0} ms", other.node, ms(raft.fsync_p99_us)))

@@ -1,6 +1,6 @@
 //! Checks of the machine.
 
-use super::observations::{NodeSeen, Observations};
+use super::observations::{NodeObservation, Observations};
 use super::{Check, Report, off};
 
 /// Open files and sockets that a busy node needs.
@@ -17,7 +17,7 @@ const SKEW_MS: u64 = 1_000;
 
 /// Observations about a machine.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct HostSeen {
+pub struct HostObservation {
     /// Ports of node files on this machine: the address, the node, and what uses the port.
     pub ports: Vec<(String, Option<String>, Occupied)>,
     /// Limit of open files and sockets of a process.
@@ -44,9 +44,9 @@ pub enum Occupied {
 }
 
 /// Checks the observations.
-pub fn check_host(seen: &HostSeen) -> Report {
-    let mut checks = ports(seen);
-    if let Some(most) = seen.open_files {
+pub fn check_host(observed: &HostObservation) -> Report {
+    let mut checks = ports(observed);
+    if let Some(most) = observed.open_files {
         let text = format!("a process can open {most} files");
         checks.push(if most < OPEN_FILES {
             Check::warn("DS-HOST-002", text)
@@ -57,7 +57,7 @@ pub fn check_host(seen: &HostSeen) -> Report {
         });
     }
     let mib = |bytes: u64| bytes / 1024 / 1024;
-    if let Some(free) = seen.disk_free {
+    if let Some(free) = observed.disk_free {
         let text = format!("{} MiB are free on the disk here", mib(free));
         checks.push(if free < DISK {
             Check::warn("DS-HOST-003", text)
@@ -67,7 +67,7 @@ pub fn check_host(seen: &HostSeen) -> Report {
             Check::pass("DS-HOST-003", text)
         });
     }
-    if let Some(left) = seen.inodes_free.filter(|left| *left < INODES) {
+    if let Some(left) = observed.inodes_free.filter(|left| *left < INODES) {
         checks.push(
             Check::warn(
                 "DS-HOST-003",
@@ -77,7 +77,7 @@ pub fn check_host(seen: &HostSeen) -> Report {
             .fix("remove folders with many small files, or move DATA_DIR to another disk"),
         );
     }
-    if let Some(free) = seen.memory_free {
+    if let Some(free) = observed.memory_free {
         let text = format!("{} MiB of memory are available", mib(free));
         checks.push(if free < MEMORY {
             Check::warn("DS-HOST-004", text)
@@ -91,9 +91,10 @@ pub fn check_host(seen: &HostSeen) -> Report {
 }
 
 /// Nodes whose clock differs from that of this machine.
-pub(super) fn clocks(seen: &Observations) -> Vec<Check> {
-    let ahead = |node: &NodeSeen| node.clock_ahead_ms.filter(|ms| ms.unsigned_abs() > SKEW_MS);
-    let skewed = seen.nodes.iter().filter_map(|node| Some((node, ahead(node)?)));
+pub(super) fn clocks(observed: &Observations) -> Vec<Check> {
+    let ahead =
+        |node: &NodeObservation| node.clock_ahead_ms.filter(|ms| ms.unsigned_abs() > SKEW_MS);
+    let skewed = observed.nodes.iter().filter_map(|node| Some((node, ahead(node)?)));
     let found: Vec<Check> = skewed
         .map(|(node, ahead)| {
             let text = format!("the clock of {} does not agree with this machine", node.node);
@@ -103,15 +104,15 @@ pub(super) fn clocks(seen: &Observations) -> Vec<Check> {
                 .fix("synchronise the clocks of all machines (for example with chrony)")
         })
         .collect();
-    if found.is_empty() && seen.nodes.iter().any(|node| node.clock_ahead_ms.is_some()) {
+    if found.is_empty() && observed.nodes.iter().any(|node| node.clock_ahead_ms.is_some()) {
         return vec![Check::pass("DS-HOST-005", "the clocks of the nodes agree with this machine")];
     }
     found
 }
 
-fn ports(seen: &HostSeen) -> Vec<Check> {
+fn ports(observed: &HostObservation) -> Vec<Check> {
     let mut found = Vec::new();
-    for (address, node, occupied) in &seen.ports {
+    for (address, node, occupied) in &observed.ports {
         let name = node.clone().unwrap_or_else(|| address.clone());
         found.extend(match occupied {
             Occupied::Free => None,
@@ -140,7 +141,7 @@ fn ports(seen: &HostSeen) -> Vec<Check> {
         });
     }
     if found.is_empty() {
-        found.push(match seen.ports.len() {
+        found.push(match observed.ports.len() {
             0 => Check::skip(
                 "DS-HOST-001",
                 "no node file has a port of this machine: use --env-file FILE",

@@ -1,46 +1,47 @@
 //! Nodes that are not in the cluster of their peers: left out when it formed, renamed, or with a
 //! different advertised address.
 
-use super::observations::{DialClass, NodeSeen, Observations};
+use super::observations::{DialClass, NodeObservation, Observations};
 use super::raft::Group;
 use super::{Check, list};
 
 /// All checks of membership.
-pub(super) fn checks(seen: &Observations, group: &Group<'_>, led: bool) -> Vec<Check> {
+pub(super) fn checks(observed: &Observations, group: &Group<'_>, led: bool) -> Vec<Check> {
     if group.forming() {
         return misnamed(group);
     }
     let outside = group.nodes.iter().filter(|(node, raft)| {
         raft.voters.is_empty() && !group.voters.contains(&node.node) && !group.voters.is_empty()
     });
-    let outside: Vec<&NodeSeen> = outside.map(|(node, _)| *node).collect();
+    let outside: Vec<&NodeObservation> = outside.map(|(node, _)| *node).collect();
     let mut found: Vec<Check> = left_out(group, &outside).into_iter().collect();
     if found.is_empty() {
         found.extend(outside.into_iter().map(|node| stranger(group, node)));
     }
-    let mute = without_a_word(seen, group);
+    let mute = without_a_word(observed, group);
     found.extend(mute.into_iter().map(|check| if led { check.only_warns() } else { check }));
     found
 }
 
 /// Nodes with incomplete lists have formed a cluster without the others. The lists may have been
 /// completed since, but the cluster keeps its members.
-fn left_out(group: &Group<'_>, outside: &[&NodeSeen]) -> Option<Check> {
-    let has = |one: &NodeSeen, other: &NodeSeen| one.peers().contains(&other.address);
-    let lacks = |node: &NodeSeen| !outside.iter().any(|other| has(node, other));
+fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
+    let has = |one: &NodeObservation, other: &NodeObservation| one.peers().contains(&other.address);
+    let lacks = |node: &NodeObservation| !outside.iter().any(|other| has(node, other));
     // If a member is missing, one of the others may be this member under a new name.
     let is_whole = group.missing().is_empty();
-    let is_founder = |node: &NodeSeen| {
+    let is_founder = |node: &NodeObservation| {
         let is_small = is_whole && group.voters.len() <= node.peers().len();
         group.voters.contains(&node.node)
             && outside.iter().any(|other| has(other, node))
             && (lacks(node) || is_small)
     };
     let founders = group.nodes.iter().map(|(node, _)| *node).filter(|node| is_founder(node));
-    let founders: Vec<&NodeSeen> = founders.collect();
+    let founders: Vec<&NodeObservation> = founders.collect();
     let first = founders.first()?;
-    let names =
-        |nodes: &[&NodeSeen]| list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>());
+    let names = |nodes: &[&NodeObservation]| {
+        list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
+    };
     let addresses: Vec<String> = outside.iter().map(|node| node.address.clone()).collect();
     let (inside, others) = (names(&founders), names(outside));
     let anew = format!(
@@ -70,7 +71,7 @@ fn none_or(all: &[String]) -> String {
 }
 
 /// A node that is unknown to the cluster, probably a member under another name.
-fn stranger(group: &Group<'_>, node: &NodeSeen) -> Check {
+fn stranger(group: &Group<'_>, node: &NodeObservation) -> Check {
     let name = &node.node;
     let voters: Vec<String> = group.voters.iter().cloned().collect();
     let missing = group.missing();
@@ -96,7 +97,7 @@ fn misnamed(group: &Group<'_>) -> Vec<Check> {
     let mut found = Vec::new();
     for (node, raft) in &group.nodes {
         let others = || group.nodes.iter().filter(|(other, _)| other.node != node.node);
-        let leads_here = |other: &NodeSeen| {
+        let leads_here = |other: &NodeObservation| {
             let mut dials = other.dials.iter();
             let it = dials.find(|(_, dial)| {
                 dial.class == DialClass::Ok && dial.node.as_deref() == Some(&*node.node)
@@ -123,10 +124,10 @@ fn misnamed(group: &Group<'_>) -> Vec<Check> {
 }
 
 /// Voters that answer, but do not report the state of Raft in time.
-fn without_a_word(seen: &Observations, group: &Group<'_>) -> Vec<Check> {
+fn without_a_word(observed: &Observations, group: &Group<'_>) -> Vec<Check> {
     let missing = group.missing();
     let mute =
-        seen.nodes.iter().filter(|node| node.raft.is_empty() && missing.contains(&node.node));
+        observed.nodes.iter().filter(|node| node.raft.is_empty() && missing.contains(&node.node));
     mute.map(|node| {
         let name = &node.node;
         Check::fail("DS-RAFT-011", format!("{name} answers, but its Raft does not"))

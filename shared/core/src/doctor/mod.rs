@@ -39,14 +39,15 @@ pub use catalog::{Category, Entry, catalog, entry};
 pub use config::{NodeFile, check_files};
 pub use disks::ENDED;
 pub use docker::{
-    Build, Compose, ContainerSeen, Copy, DockerSeen, DockerfileSeen, Port, Service, Tool,
-    check_docker, copies, expanded, is_ignored, locked,
+    Build, Compose, ContainerObservation, Copy, DockerObservation, DockerfileObservation, Port,
+    Service, Tool, check_docker, copies, expanded, is_ignored, locked,
 };
-pub use host::{HostSeen, Occupied, check_host};
+pub use host::{HostObservation, Occupied, check_host};
 pub use network::LookUp;
 pub use observations::{
-    Dial, DialClass, HandedSeen, Listed, NodeSeen, Observations, ProbeSeen, QueuesSeen, RaftSeen,
-    Reach, RedisClass, RedisSeen, Silence, WriteSeen, is_missed,
+    AddressSource, Dial, DialClass, DialResult, ForwardedWrite, NodeObservation, Observations,
+    ProbeObservation, QueuesObservation, RaftObservation, RedisClass, RedisObservation, Unanswered,
+    WriteObservation, is_missed,
 };
 pub use redis::{UNSYNCED, VALKEY};
 
@@ -310,20 +311,20 @@ impl Scope {
 }
 
 /// Derives the findings from the observations. If no node answers, only the network is checked.
-pub fn diagnose(seen: &Observations, scope: Scope) -> Report {
-    let mut checks = network::checks(seen);
-    checks.extend(raft::checks(seen));
-    checks.extend(redis::checks(seen));
-    checks.extend(stores::checks(seen));
-    checks.extend(write::checks(seen));
-    checks.extend(queues::checks(seen));
-    checks.extend(host::clocks(seen));
-    checks.extend(security::checks(seen));
-    checks.extend(upgrade::checks(seen));
+pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
+    let mut checks = network::checks(observed);
+    checks.extend(raft::checks(observed));
+    checks.extend(redis::checks(observed));
+    checks.extend(stores::checks(observed));
+    checks.extend(write::checks(observed));
+    checks.extend(queues::checks(observed));
+    checks.extend(host::clocks(observed));
+    checks.extend(security::checks(observed));
+    checks.extend(upgrade::checks(observed));
     // A node that is copying its data does not serve meanwhile.
     let explained = |check: &Check| check.status == Status::Fail || check.id == "DS-RAFT-013";
     if !checks.iter().any(explained) {
-        checks.extend(network::idle(seen));
+        checks.extend(network::idle(observed));
     }
     let (mut shown, others): (Vec<Check>, Vec<Check>) =
         checks.into_iter().partition(|check| scope.shows(check));

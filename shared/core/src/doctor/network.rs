@@ -7,9 +7,11 @@ mod passed;
 mod peer_lists;
 mod unanswered;
 
-use super::disks::{ENDED, LastWords};
-use super::docker::ContainerSeen;
-use super::observations::{Dial, DialClass, Listed, NodeSeen, Observations, Reach};
+use super::disks::{ENDED, ShutdownReason};
+use super::docker::ContainerObservation;
+use super::observations::{
+    AddressSource, Dial, DialClass, DialResult, NodeObservation, Observations,
+};
 use super::security::{self, shut};
 use super::{Check, clusters, list};
 use crate::vec_map::VecMap;
@@ -17,25 +19,25 @@ use crate::vec_map::VecMap;
 pub use dns::LookUp;
 
 /// All checks of the network.
-pub(super) fn checks(seen: &Observations) -> Vec<Check> {
+pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
-    found.extend(anybody(seen));
-    for node in &seen.nodes {
+    found.extend(anybody(observed));
+    for node in &observed.nodes {
         found.extend(in_a_container(node));
-        found.extend(of_its_peers(seen, node));
+        found.extend(of_its_peers(observed, node));
     }
-    found.extend(seen.nodes.iter().filter_map(links::narrow));
-    found.extend(names(seen));
-    found.extend(clusters::checks(seen));
-    found.extend(other_roles::checks(seen));
-    found.extend(unanswered::checks(seen));
-    found.extend(peer_lists::beside(seen));
-    found.extend(from_here(seen));
-    found.extend(peer_lists::agreement(seen));
-    found.extend(versions(seen));
-    found.extend(dns::checks(seen, &found));
+    found.extend(observed.nodes.iter().filter_map(links::narrow));
+    found.extend(names(observed));
+    found.extend(clusters::checks(observed));
+    found.extend(other_roles::checks(observed));
+    found.extend(unanswered::checks(observed));
+    found.extend(peer_lists::beside(observed));
+    found.extend(from_here(observed));
+    found.extend(peer_lists::agreement(observed));
+    found.extend(versions(observed));
+    found.extend(dns::checks(observed, &found));
     once(&mut found);
-    found.extend(passed::checks(seen, &found));
+    found.extend(passed::checks(observed, &found));
     found
 }
 
@@ -62,17 +64,17 @@ fn once(found: &mut Vec<Check>) {
 }
 
 /// Checks that a node answers. `None`: none does, but other checks report why.
-fn anybody(seen: &Observations) -> Option<Check> {
-    if !seen.nodes.is_empty() {
-        let count = seen.nodes.len();
+fn anybody(observed: &Observations) -> Option<Check> {
+    if !observed.nodes.is_empty() {
+        let count = observed.nodes.len();
         let text =
             if count == 1 { "1 node answers".to_owned() } else { format!("{count} nodes answer") };
         return Some(Check::pass("DS-NET-001", text));
     }
-    if is_any_mute(seen) {
+    if is_any_mute(observed) {
         return None;
     }
-    let knocked = seen.reach.iter().find_map(|one| Some((one, shut(&one.address, &one.dial)?)));
+    let knocked = observed.reach.iter().find_map(|one| Some((one, shut(&one.address, &one.dial)?)));
     if let Some((one, mut check)) = knocked {
         if one.dial.class == DialClass::Secret {
             // No node accepts this caller, so the nodes are probably not at fault.
@@ -88,23 +90,26 @@ fn anybody(seen: &Observations) -> Option<Check> {
         }
         return Some(check.because(format!("from here: {}: {}", one.address, one.dial.detail)));
     }
-    let tried = seen.reach.iter().map(|one| format!("{}: {}", one.address, one.dial.detail));
-    let behind = |one: &&ContainerSeen| seen.reach.iter().any(|dialed| one.is_at(&dialed.address));
-    let behind: Vec<_> = seen.containers.iter().filter(behind).collect();
+    let tried = observed.reach.iter().map(|one| format!("{}: {}", one.address, one.dial.detail));
+    let behind = |one: &&ContainerObservation| {
+        observed.reach.iter().any(|dialed| one.is_at(&dialed.address))
+    };
+    let behind: Vec<_> = observed.containers.iter().filter(behind).collect();
     // After a failed init, Compose 1 does not even create the containers of nodes.
-    let is_local = seen.reach.iter().any(|one| is_loopback(&one.address));
-    let is_meant = |init: &&ContainerSeen| {
+    let is_local = observed.reach.iter().any(|one| is_loopback(&one.address));
+    let is_meant = |init: &&ContainerObservation| {
         behind.iter().all(|one| one.project == init.project && one.state == "created")
     };
-    let mut inits = seen.containers.iter().filter(|one| is_local && one.is_failed_init());
+    let mut inits = observed.containers.iter().filter(|one| is_local && one.is_failed_init());
     let ended: Vec<_> = match inits.find(is_meant) {
         Some(init) => vec![init.init_trouble()],
-        None => behind.iter().filter_map(|one| one.trouble(&seen.containers)).collect(),
+        None => behind.iter().filter_map(|one| one.trouble(&observed.containers)).collect(),
     };
     let down: Vec<&str> =
         behind.iter().filter(|one| one.state == "exited").map(|one| one.name.as_str()).collect();
-    let all =
-        |class| !seen.reach.is_empty() && seen.reach.iter().all(|one| one.dial.class == class);
+    let all = |class| {
+        !observed.reach.is_empty() && observed.reach.iter().all(|one| one.dial.class == class)
+    };
     let fix = match (ended.first(), down.as_slice()) {
         (None, _) if all(DialClass::Dns) => {
             "check the host names of the endpoints, and DNS on this machine (getent hosts)"
@@ -132,27 +137,27 @@ fn anybody(seen: &Observations) -> Option<Check> {
 }
 
 /// True if some address accepts connections but does not answer.
-fn is_any_mute(seen: &Observations) -> bool {
-    seen.reach.iter().any(|one| one.dial.class.is_mute() || unanswered::is_greeted(one))
+fn is_any_mute(observed: &Observations) -> bool {
+    observed.reach.iter().any(|one| one.dial.class.is_mute() || unanswered::is_greeted(one))
 }
 
 /// The NODE_ID for an address, as other nodes know it.
-fn who(seen: &Observations, address: &str) -> Option<String> {
-    let by_address = seen.nodes.iter().find(|node| node.address == address);
+fn who(observed: &Observations, address: &str) -> Option<String> {
+    let by_address = observed.nodes.iter().find(|node| node.address == address);
     let voters = || {
-        let rafts = seen.nodes.iter().filter_map(NodeSeen::raft_now);
+        let rafts = observed.nodes.iter().filter_map(NodeObservation::raft_now);
         rafts
             .flat_map(|raft| &raft.voters)
             .find(|(_, at)| at == address)
             .map(|(node, _)| node.clone())
     };
-    let known = || seen.reach.iter().find(|one| one.address == address)?.node.clone();
+    let known = || observed.reach.iter().find(|one| one.address == address)?.node.clone();
     by_address.map(|node| node.node.clone()).or_else(voters).or_else(known)
 }
 
 /// The NODE_ID, or the address if it is unknown.
-pub(super) fn label(seen: &Observations, address: &str) -> String {
-    who(seen, address).unwrap_or_else(|| address.to_owned())
+pub(super) fn label(observed: &Observations, address: &str) -> String {
+    who(observed, address).unwrap_or_else(|| address.to_owned())
 }
 
 pub(super) fn is_loopback(address: &str) -> bool {
@@ -165,11 +170,11 @@ pub(super) fn is_loopback(address: &str) -> bool {
 
 /// True if the node runs in a container and advertises an address outside of it. If the whole
 /// cluster is in one container, localhost is a valid name.
-pub(super) fn is_contained(node: &NodeSeen) -> bool {
+pub(super) fn is_contained(node: &NodeObservation) -> bool {
     node.container == Some(true) && !is_loopback(&node.address)
 }
 
-fn in_a_container(node: &NodeSeen) -> Vec<Check> {
+fn in_a_container(node: &NodeObservation) -> Vec<Check> {
     if !is_contained(node) {
         return Vec::new();
     }
@@ -198,17 +203,17 @@ fn in_a_container(node: &NodeSeen) -> Vec<Check> {
 }
 
 /// Checks the connections of a node to its peers.
-fn of_its_peers(seen: &Observations, node: &NodeSeen) -> Vec<Check> {
+fn of_its_peers(observed: &Observations, node: &NodeObservation) -> Vec<Check> {
     let mut found = Vec::new();
     let mut at: VecMap<&str, &str> = VecMap::new();
     for peer in node.peers() {
         let Some((peer, dial)) = node.dials.get_key_value(&peer) else { continue };
-        let dial = heard(seen, peer, dial);
+        let dial = heard(observed, peer, dial);
         if dial.class == DialClass::Ok {
-            found.extend(of_a_peer_that_answers(seen, node, peer, dial));
+            found.extend(of_a_peer_that_answers(observed, node, peer, dial));
             if let Some(name) = dial.node.as_deref()
                 && let Some(other) = at.insert(name, peer)
-                && !is_twin(seen, name)
+                && !is_twin(observed, name)
             {
                 let text = format!("{} lists {name} twice", node.node);
                 found.push(
@@ -219,26 +224,26 @@ fn of_its_peers(seen: &Observations, node: &NodeSeen) -> Vec<Check> {
                 );
             }
         } else {
-            found.extend(of_a_peer_that_does_not(seen, node, peer, dial));
+            found.extend(of_a_peer_that_does_not(observed, node, peer, dial));
         }
     }
     found
 }
 
 /// True if several processes have that name, which another check reports.
-fn is_twin(seen: &Observations, name: &str) -> bool {
-    seen.nodes.iter().filter(|node| node.node == name).count() > 1
+fn is_twin(observed: &Observations, name: &str) -> bool {
+    observed.nodes.iter().filter(|node| node.node == name).count() > 1
 }
 
 fn of_a_peer_that_answers(
-    seen: &Observations,
-    node: &NodeSeen,
+    observed: &Observations,
+    node: &NodeObservation,
     peer: &str,
     dial: &Dial,
 ) -> Option<Check> {
     let name = dial.node.as_deref()?;
     if name == node.node {
-        return (!is_twin(seen, name)).then(|| {
+        return (!is_twin(observed, name)).then(|| {
             Check::fail("DS-NET-005", format!("{name} has itself in PEER_ADDRESSES"))
                 .at(name)
                 .because(format!("{peer} in PEER_ADDRESSES of {name} leads back to {name}"))
@@ -246,7 +251,7 @@ fn of_a_peer_that_answers(
         });
     }
     // The peer may share its name with a node of another type.
-    let mut others = seen.nodes.iter().filter(|other| other.node == name);
+    let mut others = observed.nodes.iter().filter(|other| other.node == name);
     let other = others.clone().find(|other| other.address == peer).or_else(|| others.next())?;
     (other.role != node.role).then(|| {
         let text = format!("{} has {name}, a {} node, in PEER_ADDRESSES", node.node, other.role);
@@ -262,8 +267,8 @@ fn of_a_peer_that_answers(
 }
 
 fn of_a_peer_that_does_not(
-    seen: &Observations,
-    node: &NodeSeen,
+    observed: &Observations,
+    node: &NodeObservation,
     peer: &str,
     dial: &Dial,
 ) -> Option<Check> {
@@ -272,7 +277,7 @@ fn of_a_peer_that_does_not(
         return None;
     }
     let said = format!("{} connected to {peer}: {}", node.node, dial.detail);
-    let name = label(seen, peer);
+    let name = label(observed, peer);
     if dial.class == DialClass::WrongCluster {
         let text = format!("{name} belongs to another cluster than {}", node.node);
         let fix = format!(
@@ -285,42 +290,42 @@ fn of_a_peer_that_does_not(
         return Some(absent(&name, peer, dial).at(name).because(said));
     }
     if dial.class.is_shut() {
-        let odd = security::odd(seen, (&node.node, &name), dial.class);
+        let odd = security::odd(observed, (&node.node, &name), dial.class);
         return Some(absent(odd, peer, dial).at(odd).because(said));
     }
-    if let Some(check) = peer_lists::elsewhere(seen, node, peer, dial) {
+    if let Some(check) = peer_lists::elsewhere(observed, node, peer, dial) {
         return Some(check.because(said));
     }
-    let way = links::closed(seen, node, (peer, &name));
+    let way = links::closed(observed, node, (peer, &name));
     let check = match way {
         Some(_) if dial.class == DialClass::Dns => dns::unresolved(node, (peer, &name)),
         Some(check) => check,
         None => absent(&name, peer, dial).at(name),
     };
-    Some(explained(seen, peer, check.because(said)))
+    Some(explained(observed, peer, check.because(said)))
 }
 
 /// The connection attempt of a node that knows why the target stopped, otherwise the given one.
-fn heard<'a>(seen: &'a Observations, address: &str, dial: &'a Dial) -> &'a Dial {
-    let dials = seen.nodes.iter().filter_map(|node| node.dials.get(address));
+fn heard<'a>(observed: &'a Observations, address: &str, dial: &'a Dial) -> &'a Dial {
+    let dials = observed.nodes.iter().filter_map(|node| node.dials.get(address));
     let mut heard = dials.filter(|other| other.detail.contains(ENDED));
     let is_there = dial.class == DialClass::Ok;
     heard.next().filter(|_| !is_there).unwrap_or(dial)
 }
 
 /// Adds the state of the container at that address, which is closer to the cause.
-fn explained(seen: &Observations, address: &str, mut check: Check) -> Check {
-    let behind = seen.containers.iter().filter(|one| one.is_at(address));
-    for (said, fix) in behind.filter_map(|one| one.trouble(&seen.containers)) {
+fn explained(observed: &Observations, address: &str, mut check: Check) -> Check {
+    let behind = observed.containers.iter().filter(|one| one.is_at(address));
+    for (said, fix) in behind.filter_map(|one| one.trouble(&observed.containers)) {
         check = check.because(said).fix(fix);
     }
     check
 }
 
 /// Nodes that report that they do not serve.
-pub(super) fn idle(seen: &Observations) -> Vec<Check> {
+pub(super) fn idle(observed: &Observations) -> Vec<Check> {
     let idle =
-        seen.nodes.iter().filter(|node| node.state != "serving" && !node.problems.is_empty());
+        observed.nodes.iter().filter(|node| node.state != "serving" && !node.problems.is_empty());
     idle.map(|node| {
         Check::fail("DS-NET-014", format!("{} answers but does not serve requests", node.node))
             .at(&node.node)
@@ -339,7 +344,7 @@ fn absent(name: &str, address: &str, dial: &Dial) -> Check {
         return other_program(address, dial);
     }
     let where_ = if name == address { String::new() } else { format!(" ({address})") };
-    if let Some(LastWords { cause, fix }) = LastWords::of(name, &dial.detail) {
+    if let Some(ShutdownReason { cause, fix }) = ShutdownReason::of(name, &dial.detail) {
         return Check::fail("DS-NET-017", format!("{name}{where_} is down: {cause}")).fix(fix);
     }
     match dial.class {
@@ -392,10 +397,10 @@ fn other_program(address: &str, dial: &Dial) -> Check {
 }
 
 /// Names that two processes use as their NODE_ID.
-fn names(seen: &Observations) -> Vec<Check> {
+fn names(observed: &Observations) -> Vec<Check> {
     let mut found: Vec<Check> = Vec::new();
-    for (at, node) in seen.nodes.iter().enumerate() {
-        let earlier = seen.nodes.iter().take(at);
+    for (at, node) in observed.nodes.iter().enumerate() {
+        let earlier = observed.nodes.iter().take(at);
         let mut twins = earlier.filter(|other| other.node == node.node && other.run != node.run);
         if let Some(twin) = twins.next() {
             let text = format!("two nodes have the NODE_ID {}", node.node);
@@ -415,14 +420,14 @@ fn names(seen: &Observations) -> Vec<Check> {
         }
     }
     // A node whose NODE_ID also answers at another address.
-    for node in &seen.nodes {
+    for node in &observed.nodes {
         for (address, dial) in &node.dials {
             let Some(name) = dial.node.as_deref().filter(|_| dial.class == DialClass::Ok) else {
                 continue;
             };
-            let told = seen.nodes.iter().find(|other| other.node == name);
+            let told = observed.nodes.iter().find(|other| other.node == name);
             let twin = told.is_some_and(|other| other.address != *address && name == node.node)
-                && seen.nodes.iter().filter(|other| other.node == name).count() > 1;
+                && observed.nodes.iter().filter(|other| other.node == name).count() > 1;
             if twin && !found.iter().any(|check| check.node.as_deref() == Some(name)) {
                 found.push(
                     Check::fail("DS-NET-006", format!("two nodes have the NODE_ID {name}"))
@@ -438,39 +443,43 @@ fn names(seen: &Observations) -> Vec<Check> {
 
 /// Checks the connections from `dsctl`. Addresses that other nodes can reach are not reported,
 /// because container names do not resolve on the host.
-fn from_here(seen: &Observations) -> Vec<Check> {
+fn from_here(observed: &Observations) -> Vec<Check> {
     // If no node answers at all, report this once instead of once per address.
-    if seen.nodes.is_empty() && !is_any_mute(seen) {
+    if observed.nodes.is_empty() && !is_any_mute(observed) {
         return Vec::new();
     }
     let mut found = Vec::new();
-    for one in seen.reach.iter().filter(|one| one.listed != Listed::Told) {
-        let Reach { address, listed, dial, .. } = one;
-        let name = label(seen, address);
-        let answers = |node: &NodeSeen| {
+    for one in observed.reach.iter().filter(|one| one.listed != AddressSource::Told) {
+        let DialResult { address, listed, dial, .. } = one;
+        let name = label(observed, address);
+        let answers = |node: &NodeObservation| {
             node.reached == *address || node.address == *address || node.node == name
         };
         let class = dial.class;
         // A node is only missing if it is configured somewhere or was requested.
-        let missed =
-            *listed != Listed::Default || class.is_other() || class.is_mute() || class.is_shut();
-        let told = seen.nodes.iter().any(answers) || peer_lists::is_elsewhere(seen, address);
+        let missed = *listed != AddressSource::Default
+            || class.is_other()
+            || class.is_mute()
+            || class.is_shut();
+        let told =
+            observed.nodes.iter().any(answers) || peer_lists::is_elsewhere(observed, address);
         if class == DialClass::Ok || !missed || told {
             continue;
         }
         let said = format!("from here: {address}: {}", dial.detail);
-        let check = absent(&name, address, heard(seen, address, dial)).because(said);
+        let check = absent(&name, address, heard(observed, address, dial)).because(said);
         // If other nodes answer, and none of them knows a node there, there is probably none.
-        let guess = *listed == Listed::Default && !seen.nodes.is_empty() && name == *address;
+        let guess =
+            *listed == AddressSource::Default && !observed.nodes.is_empty() && name == *address;
         let check = if guess { check.only_warns() } else { check }.at(name);
-        found.push(explained(seen, address, check));
+        found.push(explained(observed, address, check));
     }
     found
 }
 
-fn versions(seen: &Observations) -> Option<Check> {
+fn versions(observed: &Observations) -> Option<Check> {
     let mut of: VecMap<&str, Vec<String>> = VecMap::new();
-    for node in &seen.nodes {
+    for node in &observed.nodes {
         of.get_or_default(&node.version).push(node.node.clone());
     }
     (of.len() > 1).then(|| {

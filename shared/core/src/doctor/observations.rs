@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::docker::ContainerSeen;
+use super::docker::ContainerObservation;
 use crate::format::Upgrade;
 use crate::name::Name;
 use crate::node::{ClusterId, Role};
@@ -152,7 +152,7 @@ pub struct Dial {
 
 /// Why an address is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Listed {
+pub enum AddressSource {
     /// A default endpoint of `dsctl`.
     Default,
     /// A given endpoint.
@@ -165,11 +165,11 @@ pub enum Listed {
 
 /// An address that `dsctl` tried to reach.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reach {
+pub struct DialResult {
     /// `host:port`.
     pub address: String,
     /// Why it is checked.
-    pub listed: Listed,
+    pub listed: AddressSource,
     /// Expected NODE_ID, if known.
     pub node: Option<String>,
     /// Expected role, if known.
@@ -177,12 +177,12 @@ pub struct Reach {
     /// The result.
     pub dial: Dial,
     /// The node there did not answer a request.
-    pub silence: Option<Silence>,
+    pub silence: Option<Unanswered>,
 }
 
 /// A request that was not answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Silence {
+pub struct Unanswered {
     /// The node that forwarded the request; `None`: `dsctl` sent it directly.
     pub through: Option<String>,
     /// What the sender said.
@@ -191,7 +191,7 @@ pub struct Silence {
 
 /// The state of Raft at one node at one time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RaftSeen {
+pub struct RaftObservation {
     /// `leader`, `follower`, `candidate`, `learner`, `forming`, `stopped`.
     pub state: String,
     /// Term.
@@ -302,7 +302,7 @@ impl RedisClass {
 
 /// Redis as seen by one node. Values that are not known are `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct RedisSeen {
+pub struct RedisObservation {
     /// Its address in the settings of the node, `host:port`.
     pub address: String,
     /// The result.
@@ -335,7 +335,7 @@ pub struct RedisSeen {
 
 /// A node that answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeSeen {
+pub struct NodeObservation {
     /// NODE_ID.
     pub node: String,
     /// Its role.
@@ -363,16 +363,16 @@ pub struct NodeSeen {
     /// Its connection attempts to all configured addresses.
     pub dials: BTreeMap<String, Dial>,
     /// The state of Raft, observed once or twice, in order.
-    pub raft: Vec<RaftSeen>,
+    pub raft: Vec<RaftObservation>,
     /// Its Redis, if it uses one.
-    pub redis: Option<RedisSeen>,
+    pub redis: Option<RedisObservation>,
     /// Free bytes on the disk of its data.
     pub disk_free: Option<u64>,
     /// How far its clock is ahead of this machine's clock, within the accuracy of the request.
     pub clock_ahead_ms: Option<i64>,
 }
 
-impl NodeSeen {
+impl NodeObservation {
     /// The addresses in a setting.
     pub(super) fn addresses(&self, key: &str) -> Vec<String> {
         let text = self.settings.get(key).map_or("", String::as_str);
@@ -385,25 +385,25 @@ impl NodeSeen {
     }
 
     /// The latest observation of Raft.
-    pub(super) fn raft_now(&self) -> Option<&RaftSeen> {
+    pub(super) fn raft_now(&self) -> Option<&RaftObservation> {
         self.raft.last()
     }
 
     /// Something may be in motion there, or stand still that should move: a second look tells.
-    pub fn is_uneasy(&self) -> bool {
+    pub fn needs_second_sample(&self) -> bool {
         self.raft_now().is_some_and(|raft| raft.leader.is_none() || raft.applied < raft.committed)
     }
 }
 
 /// A node that should be there does not answer somebody.
-pub fn is_missed(reach: &[Reach], nodes: &[NodeSeen]) -> bool {
+pub fn is_missed(reach: &[DialResult], nodes: &[NodeObservation]) -> bool {
     let dials = nodes.iter().flat_map(|node| node.dials.values());
     reach.iter().map(|one| &one.dial).chain(dials).any(|dial| dial.class != DialClass::Ok)
 }
 
 /// Times of the stages of a write, in microseconds since it was received.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProbeSeen {
+pub struct ProbeObservation {
     /// The leader.
     pub leader: String,
     /// Duration of the whole request, as measured by `dsctl`.
@@ -420,7 +420,7 @@ pub struct ProbeSeen {
 
 /// A write sent to a node that is not the leader, which forwards it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HandedSeen {
+pub struct ForwardedWrite {
     /// The node that received it.
     pub by: String,
     /// The leader.
@@ -431,11 +431,11 @@ pub struct HandedSeen {
 
 /// Results of test writes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct WriteSeen {
+pub struct WriteObservation {
     /// Successful writes.
-    pub probes: Vec<ProbeSeen>,
+    pub probes: Vec<ProbeObservation>,
     /// Writes through other nodes.
-    pub handed: Vec<HandedSeen>,
+    pub handed: Vec<ForwardedWrite>,
     /// Failures.
     pub failures: Vec<String>,
     /// The caller has no permission to write.
@@ -446,7 +446,7 @@ pub struct WriteSeen {
 
 /// Results of counting the jobs of queues.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct QueuesSeen {
+pub struct QueuesObservation {
     /// Number of checked queues.
     pub audited: usize,
     /// There are more queues than the doctor checks.
@@ -461,15 +461,15 @@ pub struct QueuesSeen {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observations {
     /// Addresses that `dsctl` tried to reach.
-    pub reach: Vec<Reach>,
+    pub reach: Vec<DialResult>,
     /// Nodes that answered.
-    pub nodes: Vec<NodeSeen>,
+    pub nodes: Vec<NodeObservation>,
     /// Test writes; `None`: there were none.
-    pub write: Option<WriteSeen>,
+    pub write: Option<WriteObservation>,
     /// Queues; `None`: they could not be checked.
-    pub queues: Option<QueuesSeen>,
+    pub queues: Option<QueuesObservation>,
     /// Progress of upgrades, for each role.
     pub upgrades: Vec<Upgrade>,
     /// Containers created by Compose on the machine of `dsctl`, if they can be listed.
-    pub containers: Vec<ContainerSeen>,
+    pub containers: Vec<ContainerObservation>,
 }

@@ -1,11 +1,11 @@
 //! Queues whose counts do not match their jobs.
 
 use super::Check;
-use super::observations::{Observations, QueuesSeen};
+use super::observations::{Observations, QueuesObservation};
 
 /// The check of queues, if any could be counted.
-pub(super) fn checks(seen: &Observations) -> Vec<Check> {
-    let Some(queues) = &seen.queues else { return Vec::new() };
+pub(super) fn checks(observed: &Observations) -> Vec<Check> {
+    let Some(queues) = &observed.queues else { return Vec::new() };
     if queues.findings.is_empty() {
         return good(queues).into_iter().collect();
     }
@@ -21,8 +21,8 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
 }
 
 /// What was checked, and why not everything; `None`: there are no queues.
-fn good(queues: &QueuesSeen) -> Option<Check> {
-    let QueuesSeen { audited, more, late, .. } = queues;
+fn good(queues: &QueuesObservation) -> Option<Check> {
+    let QueuesObservation { audited, more, late, .. } = queues;
     let left = match (late, audited) {
         (Some(queue), 0) => {
             let text = format!(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::clusters::{self, Members};
 use super::disks::{self, ENDED};
-use super::observations::{Dial, DialClass, NodeSeen, Observations, RaftSeen};
+use super::observations::{Dial, DialClass, NodeObservation, Observations, RaftObservation};
 use super::{Check, list, members, replicas};
 use crate::node::Role;
 use crate::vec_map::VecMap;
@@ -40,12 +40,12 @@ impl<'a> Group<'a> {
         let (former, here): (Vec<_>, Vec<_>) =
             nodes.iter().partition(|(_, raft)| is_former(raft, known));
         let former = former.into_iter().map(|(node, _)| node.node.clone()).collect();
-        let is_wiped = |raft: &RaftSeen| {
+        let is_wiped = |raft: &RaftObservation| {
             !known.is_empty() && raft.voters.is_empty() && !known.contains(&raft.id)
         };
         let (wiped, here): (Vec<_>, Vec<_>) =
             here.into_iter().partition(|(_, raft)| is_wiped(raft));
-        let voting = |all: Vec<(&NodeSeen, &RaftSeen)>| -> Vec<String> {
+        let voting = |all: Vec<(&NodeObservation, &RaftObservation)>| -> Vec<String> {
             let names = all.into_iter().map(|(node, _)| node.node.clone());
             names.filter(|node| voters.contains(node)).collect()
         };
@@ -62,13 +62,14 @@ impl<'a> Group<'a> {
     }
 
     /// Nodes that claim to lead.
-    fn leaders(&self) -> Vec<(&'a NodeSeen, &'a RaftSeen)> {
+    fn leaders(&self) -> Vec<(&'a NodeObservation, &'a RaftObservation)> {
         self.nodes.iter().filter(|(_, raft)| raft.state == "leader").copied().collect()
     }
 
     /// The leader that a majority acknowledges.
-    fn leader(&self) -> Option<&'a NodeSeen> {
-        let fresh = |raft: &RaftSeen| raft.quorum_ack_age_ms.is_none_or(|age| age < FRESH_MS);
+    fn leader(&self) -> Option<&'a NodeObservation> {
+        let fresh =
+            |raft: &RaftObservation| raft.quorum_ack_age_ms.is_none_or(|age| age < FRESH_MS);
         let leaders = self.leaders();
         let fresh = leaders.iter().filter(|(_, raft)| fresh(raft));
         fresh.max_by_key(|(_, raft)| raft.term).map(|(node, _)| *node)
@@ -109,7 +110,7 @@ fn bring_back(nodes: &[String], gone: bool) -> String {
 }
 
 /// True if the node considers itself a voter, with an id that the others have removed.
-fn is_former(raft: &RaftSeen, known: &[u64]) -> bool {
+fn is_former(raft: &RaftObservation, known: &[u64]) -> bool {
     !known.is_empty() && raft.voter_ids.contains(&raft.id) && !known.contains(&raft.id)
 }
 
@@ -127,7 +128,7 @@ fn former<'a>(group: &'a Group<'_>) -> impl Iterator<Item = Check> + 'a {
 }
 
 /// The future voters, according to the configuration of the nodes.
-fn planned(nodes: &[(&NodeSeen, &RaftSeen)]) -> BTreeSet<String> {
+fn planned(nodes: &[(&NodeObservation, &RaftObservation)]) -> BTreeSet<String> {
     let mut all: BTreeSet<String> = nodes.iter().map(|(node, _)| node.node.clone()).collect();
     for (node, _) in nodes {
         for peer in node.peers() {
@@ -141,10 +142,11 @@ fn planned(nodes: &[(&NodeSeen, &RaftSeen)]) -> BTreeSet<String> {
 }
 
 /// All checks of Raft.
-pub(super) fn checks(seen: &Observations) -> Vec<Check> {
+pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
     for role in clusters::ROLES {
-        let mut groups = clusters::of(seen, role).into_iter().map(|nodes| Group::of(role, nodes));
+        let mut groups =
+            clusters::of(observed, role).into_iter().map(|nodes| Group::of(role, nodes));
         let Some(group) = groups.next() else { continue };
         // Another check reports nodes in other clusters. Only their disks matter here.
         found.extend(groups.flat_map(|other| disks::checks(&other)).filter(Check::is_finding));
@@ -154,7 +156,7 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
         found.extend(enough(&group));
         found.extend(former(&group));
         found.extend(disks::wiped(&group, led.is_some()));
-        found.extend(members::checks(seen, &group, led.is_some()));
+        found.extend(members::checks(observed, &group, led.is_some()));
         if led.is_none() && group.forming() {
             found.extend(formation(&group));
         } else if led.is_none() && group.has_majority() {
@@ -167,13 +169,13 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
         found.extend(replicas::checks(&group));
         found.extend(disks::checks(&group));
     }
-    if found.is_empty() && !seen.nodes.is_empty() {
+    if found.is_empty() && !observed.nodes.is_empty() {
         found.push(Check::skip("DS-RAFT-001", "no node with a Raft group answers"));
     }
     found
 }
 
-fn has_leader(group: &Group<'_>, leader: Option<&NodeSeen>) -> Check {
+fn has_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
     let role = group.role;
     if let Some(leader) = leader {
         let term = leader.raft_now().map_or(0, |raft| raft.term);
@@ -283,7 +285,7 @@ fn formation(group: &Group<'_>) -> Option<Check> {
 
 /// The term rises although the nodes can reach each other.
 fn elections(group: &Group<'_>) -> Option<Check> {
-    let rises = |node: &NodeSeen| match (node.raft.first(), node.raft.last()) {
+    let rises = |node: &NodeObservation| match (node.raft.first(), node.raft.last()) {
         (Some(first), Some(last)) => last.term.saturating_sub(first.term),
         _ => 0,
     };

@@ -1,7 +1,7 @@
 //! Redis, as each node sees it.
 
 use super::network::is_contained;
-use super::observations::{NodeSeen, Observations, RedisClass, RedisSeen};
+use super::observations::{NodeObservation, Observations, RedisClass, RedisObservation};
 use super::{Check, list, off};
 use crate::vec_map::VecMap;
 
@@ -18,23 +18,24 @@ pub const UNSYNCED: &str = "; appendfsync no";
 pub const VALKEY: &str = " (Valkey)";
 
 /// All checks of Redis.
-pub(super) fn checks(seen: &Observations) -> Vec<Check> {
-    let users: Vec<(&NodeSeen, &RedisSeen)> = seen
+pub(super) fn checks(observed: &Observations) -> Vec<Check> {
+    let users: Vec<(&NodeObservation, &RedisObservation)> = observed
         .nodes
         .iter()
         .filter_map(|node| node.redis.as_ref().map(|redis| (node, redis)))
         .collect();
-    let uses = |node: &&NodeSeen| node.settings.get("STORE").is_some_and(|store| store == "redis");
-    let silent = seen.nodes.iter().filter(uses).filter(|node| node.redis.is_none());
+    let uses =
+        |node: &&NodeObservation| node.settings.get("STORE").is_some_and(|store| store == "redis");
+    let silent = observed.nodes.iter().filter(uses).filter(|node| node.redis.is_none());
     let silent: Vec<String> = silent.map(|node| node.node.clone()).collect();
     let mut found: Vec<Check> = Vec::new();
-    for check in seen.nodes.iter().flat_map(reported) {
+    for check in observed.nodes.iter().flat_map(reported) {
         merge(&mut found, check);
     }
     if !silent.is_empty() {
         let text = format!("the Redis of {} was not checked: no answer in time", list(&silent));
         found.push(Check::unknown("DS-REDIS-001", text));
-    } else if users.is_empty() && !seen.nodes.is_empty() {
+    } else if users.is_empty() && !observed.nodes.is_empty() {
         found.push(Check::skip("DS-REDIS-001", "no node that answers uses Redis"));
     }
     if users.is_empty() {
@@ -92,7 +93,7 @@ fn merge(found: &mut Vec<Check>, check: Check) {
 }
 
 /// What a node has found out by itself about single servers, while it used them.
-fn reported(node: &NodeSeen) -> Vec<Check> {
+fn reported(node: &NodeObservation) -> Vec<Check> {
     let detail = node.redis.iter().map(|redis| &redis.detail);
     let mut found: Vec<Check> = Vec::new();
     for said in node.problems.iter().chain(detail) {
@@ -140,7 +141,7 @@ fn problem(said: &str) -> Option<Check> {
 }
 
 /// A node that uses this Redis has reported which server keeps it from answering.
-fn is_explained(redis: &RedisSeen, users: &[(&NodeSeen, &RedisSeen)]) -> bool {
+fn is_explained(redis: &RedisObservation, users: &[(&NodeObservation, &RedisObservation)]) -> bool {
     let same = users.iter().filter(|(_, other)| other.address == redis.address);
     same.flat_map(|(node, _)| reported(node)).any(|check| check.id == "DS-REDIS-001")
 }
@@ -150,9 +151,13 @@ fn host(address: &str) -> &str {
 }
 
 /// A single node with wrong settings: others of its type can use their Redis.
-fn alone(node: &NodeSeen, redis: &RedisSeen, users: &[(&NodeSeen, &RedisSeen)]) -> Option<Check> {
-    let gets_on = |(other, seen): &&(&NodeSeen, &RedisSeen)| {
-        other.role == node.role && other.node != node.node && seen.class == RedisClass::Ok
+fn alone(
+    node: &NodeObservation,
+    redis: &RedisObservation,
+    users: &[(&NodeObservation, &RedisObservation)],
+) -> Option<Check> {
+    let gets_on = |(other, observed): &&(&NodeObservation, &RedisObservation)| {
+        other.role == node.role && other.node != node.node && observed.class == RedisClass::Ok
     };
     let (other, theirs) = users.iter().find(gets_on)?;
     let (name, other) = (&node.node, &other.node);
@@ -184,7 +189,11 @@ fn alone(node: &NodeSeen, redis: &RedisSeen, users: &[(&NodeSeen, &RedisSeen)]) 
     Some(Check::fail(id, text).at(name).fix(format!("set {keys} of {name} as on {other}")))
 }
 
-fn unreached(node: &NodeSeen, redis: &RedisSeen, users: &[(&NodeSeen, &RedisSeen)]) -> Check {
+fn unreached(
+    node: &NodeObservation,
+    redis: &RedisObservation,
+    users: &[(&NodeObservation, &RedisObservation)],
+) -> Check {
     let said = format!("{}: {}: {}", node.node, redis.address, redis.detail);
     let at = &redis.address;
     let inward = matches!(host(at), "localhost" | "127.0.0.1" | "[::1]" | "::1");
@@ -239,7 +248,7 @@ fn unreached(node: &NodeSeen, redis: &RedisSeen, users: &[(&NodeSeen, &RedisSeen
     check.at(&node.node).because(said)
 }
 
-fn of_server(node: &NodeSeen, redis: &RedisSeen) -> Vec<Check> {
+fn of_server(node: &NodeObservation, redis: &RedisObservation) -> Vec<Check> {
     let found = [
         writes(redis),
         memory(redis),
@@ -261,9 +270,9 @@ fn of_server(node: &NodeSeen, redis: &RedisSeen) -> Vec<Check> {
 }
 
 /// A finding with its evidence.
-type Found = Option<(Check, String)>;
+type RedisFinding = Option<(Check, String)>;
 
-fn writes(redis: &RedisSeen) -> Found {
+fn writes(redis: &RedisObservation) -> RedisFinding {
     let at = &redis.address;
     if redis.replica == Some(true) {
         let check = Check::fail(
@@ -285,7 +294,7 @@ fn writes(redis: &RedisSeen) -> Found {
     Some((check, why.clone()))
 }
 
-fn memory(redis: &RedisSeen) -> Found {
+fn memory(redis: &RedisObservation) -> RedisFinding {
     let (used, limit) = (redis.used?, redis.limit.filter(|limit| *limit > 0)?);
     let percent = u128::from(used) * 100 / u128::from(limit);
     if percent < FULL_PERCENT || redis.refuses_writes.is_some() {
@@ -299,7 +308,7 @@ fn memory(redis: &RedisSeen) -> Found {
     Some((check, format!("used_memory {used} of maxmemory {limit}: {percent} %")))
 }
 
-fn disk(redis: &RedisSeen) -> Found {
+fn disk(redis: &RedisObservation) -> RedisFinding {
     let why = redis.disk_fault.clone()?;
     let check = Check::fail(
         "DS-REDIS-009",
@@ -321,7 +330,7 @@ fn setting(at: &str, what: &str) -> String {
     format!("{} CONFIG SET {what}, and the same in redis.conf", redis_cli(at))
 }
 
-fn keeping(redis: &RedisSeen) -> Found {
+fn keeping(redis: &RedisObservation) -> RedisFinding {
     let at = &redis.address;
     if let Some(policy) = redis.eviction.as_deref().filter(|policy| *policy != "noeviction") {
         let check = Check::fail(
@@ -344,14 +353,14 @@ fn keeping(redis: &RedisSeen) -> Found {
     })
 }
 
-fn version(redis: &RedisSeen) -> Found {
+fn version(redis: &RedisObservation) -> RedisFinding {
     let version = redis.version.as_deref().filter(|version| is_old(version))?;
     let check = Check::fail("DS-REDIS-012", format!("the Redis at {} is too old", redis.address))
         .fix("run Redis 6.2 or later");
     Some((check, format!("redis_version:{version}")))
 }
 
-fn clock(node: &NodeSeen, redis: &RedisSeen) -> Found {
+fn clock(node: &NodeObservation, redis: &RedisObservation) -> RedisFinding {
     let ahead = redis.clock_ahead_ms.filter(|ahead| ahead.unsigned_abs() > SKEW_MS)?;
     let text =
         format!("the clock of the Redis at {} does not agree with {}", redis.address, node.node);
@@ -366,9 +375,9 @@ fn is_old(version: &str) -> bool {
 }
 
 /// Nodes of one type that use different servers.
-fn several(users: &[(&NodeSeen, &RedisSeen)]) -> Vec<Check> {
+fn several(users: &[(&NodeObservation, &RedisObservation)]) -> Vec<Check> {
     let mut found = Vec::new();
-    let mut by_role: VecMap<&str, VecMap<String, Vec<&NodeSeen>>> = VecMap::new();
+    let mut by_role: VecMap<&str, VecMap<String, Vec<&NodeObservation>>> = VecMap::new();
     for (node, redis) in users {
         if let Some(run) = redis.run_id.as_deref().filter(|run| !run.is_empty()) {
             // Each database is a separate store.

@@ -2,16 +2,16 @@
 
 use super::Check;
 use super::network::label;
-use super::observations::{Dial, DialClass, NodeSeen, Observations};
+use super::observations::{Dial, DialClass, NodeObservation, Observations};
 use crate::access::{TOKENS_FAILURE, TOKENS_LISTED};
 use crate::config::{OLD_REDIS_PASSWORD, is_exposed, is_writable};
 use crate::vec_map::VecMap;
 
-pub(super) fn checks(seen: &Observations) -> Vec<Check> {
+pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let of = |node| {
         [open(node), redis(node), readable(node), writable(node), broken(node), outlived(node)]
     };
-    seen.nodes.iter().flat_map(of).flatten().chain(lists(&seen.nodes)).collect()
+    observed.nodes.iter().flat_map(of).flatten().chain(lists(&observed.nodes)).collect()
 }
 
 /// A node that rejects the connection; `None`: the attempt had another result.
@@ -56,18 +56,19 @@ pub(super) fn shut(name: &str, dial: &Dial) -> Option<Check> {
 /// Of two nodes that reject each other, the one that has this problem with more nodes, or whose
 /// clock differs more.
 pub(super) fn odd<'a>(
-    seen: &Observations,
+    observed: &Observations,
     (one, other): (&'a str, &'a str),
     class: DialClass,
 ) -> &'a str {
     let troubles = |name: &str| {
         let dials =
-            seen.nodes.iter().flat_map(|node| node.dials.iter().map(move |dial| (node, dial)));
-        let is_its = |node: &NodeSeen, at: &str| node.node == name || label(seen, at) == name;
+            observed.nodes.iter().flat_map(|node| node.dials.iter().map(move |dial| (node, dial)));
+        let is_its =
+            |node: &NodeObservation, at: &str| node.node == name || label(observed, at) == name;
         dials.filter(|(node, (at, dial))| dial.class == class && is_its(node, at)).count()
     };
     let off = |name: &str| {
-        let node = seen.nodes.iter().find(|node| node.node == name);
+        let node = observed.nodes.iter().find(|node| node.node == name);
         node.and_then(|node| node.clock_ahead_ms).map_or(0, i64::unsigned_abs)
     };
     let clocks = class == DialClass::Clock;
@@ -75,7 +76,7 @@ pub(super) fn odd<'a>(
     if weight(one) > weight(other) { one } else { other }
 }
 
-fn setting<'a>(node: &'a NodeSeen, key: &str) -> &'a str {
+fn setting<'a>(node: &'a NodeObservation, key: &str) -> &'a str {
     node.settings.get(key).map_or("", String::as_str)
 }
 
@@ -84,7 +85,7 @@ fn is_here(host: &str) -> bool {
 }
 
 /// A node without a secret that other machines can reach.
-fn open(node: &NodeSeen) -> Option<Check> {
+fn open(node: &NodeObservation) -> Option<Check> {
     let host = setting(node, "NODE_HOST");
     let bare = setting(node, "CLUSTER_SECRET").is_empty() && !is_here(host);
     // Settings of a version without secrets have no information about this.
@@ -97,7 +98,7 @@ fn open(node: &NodeSeen) -> Option<Check> {
 }
 
 /// A node with a secret whose Redis has no password.
-fn redis(node: &NodeSeen) -> Option<Check> {
+fn redis(node: &NodeObservation) -> Option<Check> {
     let host = setting(node, "REDIS_HOST");
     let closed = !setting(node, "CLUSTER_SECRET").is_empty();
     let bare = setting(node, "REDIS_PASSWORD").is_empty() && !is_here(host);
@@ -114,7 +115,7 @@ fn redis(node: &NodeSeen) -> Option<Check> {
 }
 
 /// A secret that all users of its machine can read.
-fn readable(node: &NodeSeen) -> Option<Check> {
+fn readable(node: &NodeObservation) -> Option<Check> {
     let mode = node.settings.get("CLUSTER_SECRET_FILE mode")?;
     let others = u32::from_str_radix(mode, 8).is_ok_and(is_exposed);
     others.then(|| {
@@ -130,7 +131,7 @@ fn readable(node: &NodeSeen) -> Option<Check> {
 }
 
 /// A list of tokens that other users can change.
-fn writable(node: &NodeSeen) -> Option<Check> {
+fn writable(node: &NodeObservation) -> Option<Check> {
     let mode = node.settings.get("TOKENS_FILE mode")?;
     let others = u32::from_str_radix(mode, 8).is_ok_and(is_writable);
     others.then(|| {
@@ -144,7 +145,7 @@ fn writable(node: &NodeSeen) -> Option<Check> {
 }
 
 /// A list of tokens that cannot be read any more: the previous one is still used.
-fn broken(node: &NodeSeen) -> Option<Check> {
+fn broken(node: &NodeObservation) -> Option<Check> {
     let why = node.settings.get(TOKENS_FAILURE)?;
     let file = setting(node, "TOKENS_FILE");
     let text = format!("{} cannot read its list of tokens", node.node);
@@ -158,9 +159,9 @@ fn broken(node: &NodeSeen) -> Option<Check> {
 }
 
 /// Nodes that accept other tokens than most nodes. Another check reports lists that cannot be read.
-fn lists(nodes: &[NodeSeen]) -> Option<Check> {
+fn lists(nodes: &[NodeObservation]) -> Option<Check> {
     let readable = nodes.iter().filter(|node| !node.settings.contains_key(TOKENS_FAILURE));
-    let mut lists: VecMap<&str, Vec<&NodeSeen>> = VecMap::new();
+    let mut lists: VecMap<&str, Vec<&NodeObservation>> = VecMap::new();
     for node in readable {
         if let Some(marks) = node.settings.get(TOKENS_LISTED) {
             lists.get_or_default(marks).push(node);
@@ -169,7 +170,7 @@ fn lists(nodes: &[NodeSeen]) -> Option<Check> {
     let (usual, _) = lists.iter().max_by_key(|(_, nodes)| nodes.len())?;
     let usual = *usual;
     let others = lists.iter().filter(|(marks, _)| **marks != usual);
-    let others: Vec<&NodeSeen> = others.flat_map(|(_, nodes)| nodes).copied().collect();
+    let others: Vec<&NodeObservation> = others.flat_map(|(_, nodes)| nodes).copied().collect();
     let first = others.first()?;
     let names: Vec<&str> = others.iter().map(|node| node.node.as_str()).collect();
     let count = |marks: &str| marks.split_whitespace().count();
@@ -190,7 +191,7 @@ fn lists(nodes: &[NodeSeen]) -> Option<Check> {
 }
 
 /// A Redis password that is derived from an old secret.
-fn outlived(node: &NodeSeen) -> Option<Check> {
+fn outlived(node: &NodeObservation) -> Option<Check> {
     let secret = node.settings.get(OLD_REDIS_PASSWORD)?;
     Some(
         Check::warn("DS-SEC-010", format!("{} uses an old password for Redis", node.node))
@@ -207,13 +208,13 @@ mod tests {
     use super::super::tests::healthy;
     use super::*;
 
-    fn found(change: impl Fn(&mut NodeSeen)) -> Vec<&'static str> {
-        let mut seen = healthy();
-        change(seen.nodes.first_mut().unwrap());
-        checks(&seen).iter().map(|check| check.id).collect()
+    fn found(change: impl Fn(&mut NodeObservation)) -> Vec<&'static str> {
+        let mut observed = healthy();
+        change(observed.nodes.first_mut().unwrap());
+        checks(&observed).iter().map(|check| check.id).collect()
     }
 
-    fn set(node: &mut NodeSeen, pairs: &[(&str, &str)]) {
+    fn set(node: &mut NodeObservation, pairs: &[(&str, &str)]) {
         for (key, value) in pairs {
             node.settings.insert((*key).to_owned(), (*value).to_owned());
         }
@@ -240,19 +241,19 @@ mod tests {
     #[test]
     fn lists_of_tokens_that_differ_or_are_broken_are_told() {
         let lists = |all: [&str; 3]| {
-            let mut seen = healthy();
-            for (node, marks) in seen.nodes.iter_mut().zip(all) {
+            let mut observed = healthy();
+            for (node, marks) in observed.nodes.iter_mut().zip(all) {
                 set(node, &[("TOKENS_FILE", "tokens"), (TOKENS_LISTED, marks)]);
             }
-            seen
+            observed
         };
         assert!(checks(&lists(["writer:01"; 3])).is_empty());
         let found = checks(&lists(["writer:01", "", "writer:01"]));
         let [check] = &found[..] else { panic!("{found:?}") };
         assert_eq!((check.id, check.node.as_deref()), ("DS-SEC-009", Some("lock-2")));
-        let mut seen = lists(["writer:01", "writer:01", ""]);
-        set(seen.nodes.last_mut().unwrap(), &[(TOKENS_FAILURE, "line 3: it has no end")]);
-        let found: Vec<_> = checks(&seen).iter().map(|check| check.id).collect();
+        let mut observed = lists(["writer:01", "writer:01", ""]);
+        set(observed.nodes.last_mut().unwrap(), &[(TOKENS_FAILURE, "line 3: it has no end")]);
+        let found: Vec<_> = checks(&observed).iter().map(|check| check.id).collect();
         assert_eq!(found, ["DS-SEC-008"], "one cause, one finding");
         assert_eq!(found_old(), ["DS-SEC-010"]);
     }

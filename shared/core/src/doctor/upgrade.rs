@@ -2,8 +2,8 @@
 
 use super::{Check, Observations};
 
-pub(super) fn checks(seen: &Observations) -> impl Iterator<Item = Check> {
-    let missed = seen.upgrades.iter().filter_map(|one| {
+pub(super) fn checks(observed: &Observations) -> impl Iterator<Item = Check> {
+    let missed = observed.upgrades.iter().filter_map(|one| {
         let behind = Some(one.left_behind()).filter(|behind| !behind.is_empty())?;
         let (role, in_force) = (one.role, one.in_force);
         let check =
@@ -15,7 +15,7 @@ pub(super) fn checks(seen: &Observations) -> impl Iterator<Item = Check> {
                 .fix("start this version on that node, or stop it");
         Some(check)
     });
-    let open = seen.upgrades.iter().filter(|one| one.is_left_open()).map(|one| {
+    let open = observed.upgrades.iter().filter(|one| one.is_left_open()).map(|one| {
         let (role, in_force, latest) = (one.role, one.in_force, one.latest);
         let missing = one.missing();
         let first =

@@ -1,23 +1,26 @@
 //! The performance of writes.
 
 use super::Check;
-use super::observations::{HandedSeen, NodeSeen, Observations, ProbeSeen, RaftSeen, WriteSeen};
+use super::observations::{
+    ForwardedWrite, NodeObservation, Observations, ProbeObservation, RaftObservation,
+    WriteObservation,
+};
 
 /// Writes that take longer than this are slow.
 const SLOW_US: u64 = 500_000;
 /// Recommended client timeout, as a multiple of the p99.
-const PATIENCE: u64 = 3;
+const TIMEOUT_FACTOR: u64 = 3;
 /// Acceptable number of committed entries that are not applied yet.
 const BEHIND: u64 = 1_000;
 
 /// All checks of writes.
-pub(super) fn checks(seen: &Observations) -> Vec<Check> {
-    let mut found = stalled(seen);
-    let tried = |write: &&WriteSeen| !write.probes.is_empty() || !write.failures.is_empty();
-    let Some(write) = seen.write.as_ref().filter(tried) else {
-        if !seen.nodes.is_empty() {
+pub(super) fn checks(observed: &Observations) -> Vec<Check> {
+    let mut found = stalled(observed);
+    let tried = |write: &&WriteObservation| !write.probes.is_empty() || !write.failures.is_empty();
+    let Some(write) = observed.write.as_ref().filter(tried) else {
+        if !observed.nodes.is_empty() {
             let skip = |text| Check::skip("DS-WRITE-001", text);
-            found.push(match &seen.write {
+            found.push(match &observed.write {
                 Some(write) if write.denied => {
                     skip("no write was tried: that needs a token with more rights")
                 }
@@ -31,8 +34,8 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
         return found;
     };
     if !write.failures.is_empty() {
-        let leads = |raft: &RaftSeen| raft.state == "leader";
-        let text = if seen.nodes.iter().filter_map(NodeSeen::raft_now).any(leads) {
+        let leads = |raft: &RaftObservation| raft.state == "leader";
+        let text = if observed.nodes.iter().filter_map(NodeObservation::raft_now).any(leads) {
             "a write did not finish"
         } else {
             "no write was tried: there is no leader"
@@ -52,7 +55,7 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
         found.extend(slow(slowest));
     }
     found.extend(handed_on(write));
-    let needs = slowest.trip_us / 1_000 * PATIENCE;
+    let needs = slowest.trip_us / 1_000 * TIMEOUT_FACTOR;
     if slowest.trip_us / 1_000 > write.timeout_ms {
         found.push(
             Check::warn(
@@ -71,11 +74,11 @@ fn ms(us: u64) -> String {
 }
 
 /// The overhead of writes through nodes that are not the leader.
-fn handed_on(write: &WriteSeen) -> Vec<Check> {
+fn handed_on(write: &WriteObservation) -> Vec<Check> {
     let direct = |leader: &str| {
         write.probes.iter().filter(|probe| probe.leader == leader).map(|probe| probe.trip_us).max()
     };
-    let late = |one: &HandedSeen| {
+    let late = |one: &ForwardedWrite| {
         let direct = direct(&one.leader)?;
         let (text, said) = match &one.trip_us {
             Ok(trip) if *trip <= SLOW_US || trip / 2 <= direct => return None,
@@ -107,7 +110,7 @@ fn handed_on(write: &WriteSeen) -> Vec<Check> {
 }
 
 /// The duration of each stage, in milliseconds.
-fn stages(probe: &ProbeSeen) -> String {
+fn stages(probe: &ProbeObservation) -> String {
     let mut parts = vec![format!("on the disk of {} after {}", probe.leader, ms(probe.flushed_us))];
     parts.extend(
         probe.acked_us.iter().map(|(node, us)| format!("acknowledged by {node} after {}", ms(*us))),
@@ -119,7 +122,7 @@ fn stages(probe: &ProbeSeen) -> String {
 }
 
 /// The slowest stage of a slow write.
-fn slow(probe: &ProbeSeen) -> Option<Check> {
+fn slow(probe: &ProbeObservation) -> Option<Check> {
     let half = probe.trip_us / 2;
     let leader = &probe.leader;
     if probe.flushed_us >= half {
@@ -156,14 +159,14 @@ fn slow(probe: &ProbeSeen) -> Option<Check> {
 }
 
 /// Nodes that do not apply committed entries.
-fn stalled(seen: &Observations) -> Vec<Check> {
-    let gap = |raft: &RaftSeen| raft.committed.saturating_sub(raft.applied);
-    let is_stalled = |node: &&NodeSeen| {
+fn stalled(observed: &Observations) -> Vec<Check> {
+    let gap = |raft: &RaftObservation| raft.committed.saturating_sub(raft.applied);
+    let is_stalled = |node: &&NodeObservation| {
         let [first, .., last] = &node.raft[..] else { return false };
         let moved = last.applied > first.applied;
         gap(last) > 0 && !moved && gap(first) > 0 || gap(last) > BEHIND && gap(last) > gap(first)
     };
-    let stalled = seen.nodes.iter().filter(is_stalled);
+    let stalled = observed.nodes.iter().filter(is_stalled);
     stalled
         .map(|node| {
             let raft = node.raft_now();

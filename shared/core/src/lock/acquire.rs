@@ -2,20 +2,20 @@
 
 use super::grant::Grantee;
 use super::machine::{LockMachine, Step};
-use super::state::{Standing, Ticket, TicketWant};
+use super::state::{Ticket, TicketLock, TicketStatus};
 use super::{
-    Command, GRANTS_MAX, Grant, LOCKS_MAX, Mode, Outcome, Policy, RequestKey, SessionId,
-    WITH_LEVELS, Want,
+    Command, GRANTS_MAX, Grant, LOCKS_MAX, LockSpec, Mode, Outcome, Policy, RequestKey, SessionId,
+    WITH_LEVELS,
 };
 use crate::name::Name;
 
 /// An `Acquire` request.
 #[derive(Debug)]
-pub(super) struct Ask<'a> {
+pub(super) struct AcquireRequest<'a> {
     pub(super) key: RequestKey,
     pub(super) session: SessionId,
     pub(super) owner: &'a Name,
-    pub(super) wants: &'a [Want],
+    pub(super) wants: &'a [LockSpec],
     pub(super) wait_ms: u64,
     pub(super) policy: Policy,
     pub(super) age: u64,
@@ -38,33 +38,36 @@ impl LockMachine {
             return Outcome::SessionExpired;
         };
         // So each level of a grant that commands share is one session.
-        if self.format >= WITH_LEVELS && self.has_line(session) {
+        if self.format >= WITH_LEVELS && self.has_ancestors(session) {
             let text = "a Take with ids makes no other request in its session: send another Take";
             return Outcome::Invalid(text.to_owned());
         }
         let age = if *age == 0 { session.0 } else { *age };
         let (wait_ms, policy, max_hold_ms) = (*wait_ms, *policy, *max_hold_ms);
-        self.acquire(step, &Ask { key, session, owner, wants, wait_ms, policy, age, max_hold_ms })
+        self.acquire(
+            step,
+            &AcquireRequest { key, session, owner, wants, wait_ms, policy, age, max_hold_ms },
+        )
     }
 
     /// Grants the locks, starts to wait, or returns why neither is possible.
-    pub(super) fn acquire(&mut self, step: &mut Step, ask: &Ask<'_>) -> Outcome {
-        if let Some(refusal) = self.already_waits(ask.session, ask.owner) {
+    pub(super) fn acquire(&mut self, step: &mut Step, request: &AcquireRequest<'_>) -> Outcome {
+        if let Some(refusal) = self.already_waits(request.session, request.owner) {
             return refusal;
         }
-        let wants = match self.stand(ask) {
+        let wants = match self.stand(request) {
             Ok(wants) => wants,
             Err(outcome) => return outcome,
         };
-        if let Some(limit) = self.over_limit(ask, &wants) {
+        if let Some(limit) = self.over_limit(request, &wants) {
             return Outcome::LimitReached(limit);
         }
-        if wants.iter().all(|w| w.standing == Standing::Held || self.is_open(&w.want)) {
+        if wants.iter().all(|w| w.status == TicketStatus::Held || self.is_open(&w.want)) {
             let to = Grantee {
-                session: ask.session,
-                owner: ask.owner,
-                age: ask.age,
-                max_hold_ms: ask.max_hold_ms,
+                session: request.session,
+                owner: request.owner,
+                age: request.age,
+                max_hold_ms: request.max_hold_ms,
             };
             let grants = self.grant_all(step, &wants, to);
             for grant in &grants {
@@ -74,39 +77,39 @@ impl LockMachine {
             }
             return Outcome::Granted(grants);
         }
-        if ask.wait_ms == 0 {
-            return self.would_block(ask.session, ask.owner, &wants);
+        if request.wait_ms == 0 {
+            return self.would_block(request.session, request.owner, &wants);
         }
         let ticket = Ticket {
-            key: ask.key,
-            session: ask.session,
-            owner: ask.owner.clone(),
+            key: request.key,
+            session: request.session,
+            owner: request.owner.clone(),
             wants,
             since_ms: step.now_ms,
-            until_ms: step.now_ms.saturating_add(ask.wait_ms),
-            age: ask.age,
-            max_hold_ms: ask.max_hold_ms,
+            until_ms: step.now_ms.saturating_add(request.wait_ms),
+            age: request.age,
+            max_hold_ms: request.max_hold_ms,
         };
-        self.wait(step, ticket, ask.policy)
+        self.wait(step, ticket, request.policy)
     }
 
     /// Finds the locks that the owner already holds, and those that it must queue for.
-    fn stand(&self, ask: &Ask<'_>) -> Result<Vec<TicketWant>, Outcome> {
-        if !self.state.sessions.contains_key(&ask.session) {
+    fn stand(&self, request: &AcquireRequest<'_>) -> Result<Vec<TicketLock>, Outcome> {
+        if !self.state.sessions.contains_key(&request.session) {
             return Err(Outcome::SessionExpired);
         }
-        let mut wants = Vec::with_capacity(ask.wants.len());
-        for want in ask.wants {
-            let held = self.entry(ask.session, ask.owner, &want.lock);
+        let mut wants = Vec::with_capacity(request.wants.len());
+        for want in request.wants {
+            let held = self.entry(request.session, request.owner, &want.lock);
             let held = held.and_then(|token| Some((token, self.held(&want.lock, token)?)));
-            let standing = match held {
-                None => Standing::Queued,
-                Some((_, held)) if held.mode.covers(want.mode) => Standing::Held,
+            let status = match held {
+                None => TicketStatus::Queued,
+                Some((_, held)) if held.mode.covers(want.mode) => TicketStatus::Held,
                 Some((token, held)) => {
                     return Err(Outcome::Invalid(format!(
                         "{} holds lock {:?} {} with token {}, which does not cover {}: \
                          convert the grant, release it first, or use another owner label",
-                        ask.owner,
+                        request.owner,
                         want.lock.as_str(),
                         words(held.mode),
                         token.0,
@@ -122,21 +125,21 @@ impl LockMachine {
                     want.mode.permits_of().unwrap_or_default(),
                 )));
             }
-            wants.push(TicketWant { want: want.clone(), standing });
+            wants.push(TicketLock { want: want.clone(), status });
         }
         Ok(wants)
     }
 
     /// The limit that this request would exceed, as a message.
-    fn over_limit(&self, ask: &Ask<'_>, wants: &[TicketWant]) -> Option<String> {
-        let session = self.state.sessions.get(&ask.session)?;
-        let new = wants.iter().filter(|w| w.standing.is_ordinary()).count();
-        if session.held + session.places + new > GRANTS_MAX {
+    fn over_limit(&self, request: &AcquireRequest<'_>, wants: &[TicketLock]) -> Option<String> {
+        let session = self.state.sessions.get(&request.session)?;
+        let new = wants.iter().filter(|w| w.status.is_ordinary()).count();
+        if session.held + session.positions + new > GRANTS_MAX {
             return Some(format!(
                 "session {} has {} grants and tickets, {new} more make over {GRANTS_MAX}: \
                  release some or use more sessions",
-                ask.session.0,
-                session.held + session.places,
+                request.session.0,
+                session.held + session.positions,
             ));
         }
         // Counting names takes a lookup each, so do it only near the limit.
@@ -150,7 +153,7 @@ impl LockMachine {
     }
 
     /// True if a new request need not wait for this lock.
-    pub(super) fn is_open(&self, want: &Want) -> bool {
+    pub(super) fn is_open(&self, want: &LockSpec) -> bool {
         self.state.locks.get(&want.lock).is_none_or(|lock| lock.open_to(want.mode))
     }
 
@@ -158,12 +161,12 @@ impl LockMachine {
     pub(super) fn grant_all(
         &mut self,
         step: &mut Step,
-        wants: &[TicketWant],
+        wants: &[TicketLock],
         to: Grantee<'_>,
     ) -> Vec<Grant> {
         let mut grants = Vec::with_capacity(wants.len());
-        for TicketWant { want, standing } in wants {
-            let held = (*standing == Standing::Held)
+        for TicketLock { want, status } in wants {
+            let held = (*status == TicketStatus::Held)
                 .then(|| self.entry(to.session, to.owner, &want.lock))
                 .flatten()
                 .and_then(|token| self.enter(to.session, &want.lock, token));

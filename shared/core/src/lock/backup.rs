@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::machine::LockMachine;
 use super::merge::NAMELESS;
 use super::snapshot::Snapshot;
-use super::state::{Lock, Lost, State};
-use super::{At, Batch, DEFAULT_LOCK_DELAY_MS, Mode, SessionId, Token};
+use super::state::{Lock, LostGrant, State};
+use super::{Batch, DEFAULT_LOCK_DELAY_MS, LogPosition, Mode, SessionId, Token};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::Name;
@@ -64,7 +64,7 @@ impl Snapshot {
         let token = token.max(running.state.last_token);
         let session = session.max(running.state.last_session);
         if running.format >= WITH_MERGE {
-            let merged = std::mem::take(state).beside(running, (token, session));
+            let merged = std::mem::take(state).merge_with(running, (token, session));
             return Ok(Self::of(running.format, State { index: 0, term: 0, ..merged }));
         }
         (state.last_token, state.last_session) = (token, session);
@@ -101,7 +101,12 @@ impl LockMachine {
     ///
     /// # Errors
     /// Those of that function, and of [`restore`](Self::restore).
-    pub fn with_backup(&self, backup: Snapshot, at: At, floor: u64) -> Result<Self, Fault> {
+    pub fn with_backup(
+        &self,
+        backup: Snapshot,
+        at: LogPosition,
+        floor: u64,
+    ) -> Result<Self, Fault> {
         let mut running = self.outline();
         if self.format >= WITH_ORIGIN {
             // The time since the last entry has passed for the leases that run here. So there is
@@ -190,7 +195,7 @@ impl State {
                 let lease = running.lease_left(held.session).max(DEFAULT_LOCK_DELAY_MS);
                 let until_ms = self.now_ms.saturating_add(lease);
                 let reason = format!("held by {} when a backup was restored", held.owner);
-                out.push((*token, Lost { mode: held.mode, until_ms, reason }));
+                out.push((*token, LostGrant { mode: held.mode, until_ms, reason }));
             }
             out.extend(lock.lost.iter().map(|(token, lost)| (*token, lost.clone())));
             for (token, lost) in out {
@@ -206,7 +211,13 @@ impl State {
     }
 
     /// Adds a lost grant, with a new token if another cluster issued the same one.
-    fn lose(&mut self, name: &Name, mut token: Token, mut lost: Lost, waited_for: Option<u32>) {
+    fn lose(
+        &mut self,
+        name: &Name,
+        mut token: Token,
+        mut lost: LostGrant,
+        waited_for: Option<u32>,
+    ) {
         let last_token = &mut self.last_token;
         self.locks.change(name.clone(), |lock| {
             if let Some(known) = lock.lost.get_mut(&token)

@@ -4,7 +4,8 @@
 
 use super::*;
 use crate::lock::{
-    At, Batch, Command, Outcome, Policy, REMEMBER_MS, Request, RequestKey, Settings, Want,
+    Batch, Command, LockSpec, LogPosition, Outcome, Policy, REMEMBER_MS, Request, RequestKey,
+    Settings,
 };
 
 const TTL: u64 = 15_000;
@@ -29,7 +30,7 @@ impl Cluster {
 
     fn apply(&mut self, requests: Vec<Request>) -> Vec<Outcome> {
         self.index += 1;
-        let at = At { index: self.index, term: 1, t_ms: self.t_ms };
+        let at = LogPosition { index: self.index, term: 1, t_ms: self.t_ms };
         let settings = Settings { new_term_grace_ms: 0, ..Settings::default() };
         self.machine.apply(at, &Batch { settings, requests, ..Batch::default() }).outcomes
     }
@@ -55,7 +56,7 @@ impl Cluster {
         (wait_ms, max_hold_ms): (u64, u64),
     ) -> Outcome {
         let acquire = Command::Acquire {
-            wants: vec![Want { lock: name(lock), mode }],
+            wants: vec![LockSpec { lock: name(lock), mode }],
             owner: name(&format!("w{seq}")),
             wait_ms,
             policy: Policy::Detect,
@@ -245,7 +246,7 @@ impl Cluster {
     /// Restores a backup as a node does, when the clock has that number.
     fn merge(&mut self, backup: &Snapshot, clock: u64) {
         self.index += 1;
-        let at = At { index: self.index, term: 1, t_ms: self.t_ms };
+        let at = LogPosition { index: self.index, term: 1, t_ms: self.t_ms };
         self.machine = self.machine.with_backup(backup.clone(), at, clock).unwrap();
     }
 }

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    AWAITED_MAX, Command, DAY_MS, GROUP_MAX, LINE_MAX, META_MAX, MIN_TTL_MS, Mode, Request,
-    RequestKey, TOKEN_MAX, Want,
+    AWAITED_MAX, Command, DAY_MS, GROUP_MAX, LINE_MAX, LockSpec, META_MAX, MIN_TTL_MS, Mode,
+    Request, RequestKey, TOKEN_MAX,
 };
 use crate::fault::{Code, Fault};
 use crate::name::Name;
@@ -127,7 +127,7 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
     }
 }
 
-fn check_wants(wants: &[Want]) -> Result<(), Fault> {
+fn check_wants(wants: &[LockSpec]) -> Result<(), Fault> {
     if wants.is_empty() {
         return Err(invalid("no lock is named", format!("name 1 to {GROUP_MAX} locks")));
     }
@@ -149,7 +149,7 @@ fn check_wants(wants: &[Want]) -> Result<(), Fault> {
     Ok(())
 }
 
-fn check_mode(want: &Want) -> Result<(), Fault> {
+fn check_mode(want: &LockSpec) -> Result<(), Fault> {
     let Mode::Permits { take, of } = want.mode else { return Ok(()) };
     if take == 0 || take > of {
         return Err(invalid(

@@ -97,7 +97,7 @@ pub enum Policy {
 
 /// A requested lock.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Want {
+pub struct LockSpec {
     /// Its name.
     pub lock: Name,
     /// Requested mode.
@@ -136,7 +136,7 @@ pub enum Command {
     /// Requests one lock, or a group of which all or none are granted (session key).
     Acquire {
         /// The locks, 1 to [`GROUP_MAX`], each listed once.
-        wants: Vec<Want>,
+        wants: Vec<LockSpec>,
         /// Owner label: the holder is identified by (session, owner).
         owner: Name,
         /// Maximum wait; with 0, the answer is `WouldBlock` instead of waiting.
@@ -214,7 +214,7 @@ pub enum Command {
     /// are granted (detached key). The session ends with its last grant. Since [`WITH_TAKE`].
     Take {
         /// The locks, 1 to [`GROUP_MAX`], each listed once.
-        wants: Vec<Want>,
+        wants: Vec<LockSpec>,
         /// Name of the owner.
         owner: Name,
         /// Any description of the session, at most [`META_MAX`] bytes.
@@ -238,7 +238,7 @@ pub enum Command {
     /// [`WITH_LEVELS`].
     TakeAndKeep {
         /// The locks.
-        wants: Vec<Want>,
+        wants: Vec<LockSpec>,
         /// Name of the owner.
         owner: Name,
         /// Any description of the session.
@@ -346,7 +346,7 @@ impl Default for Settings {
 
 /// Position and time of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct At {
+pub struct LogPosition {
     /// Log index of the entry.
     pub index: u64,
     /// Term of the leader that proposed it.

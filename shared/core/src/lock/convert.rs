@@ -3,8 +3,8 @@
 use super::acquire::words;
 use super::machine::{LockMachine, Step};
 use super::mode_compatibility::Occupancy;
-use super::state::{Standing, Ticket, TicketWant};
-use super::{Grant, Mode, Outcome, Policy, RequestKey, Token, Want};
+use super::state::{Ticket, TicketLock, TicketStatus};
+use super::{Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token};
 use crate::name::Name;
 
 impl LockMachine {
@@ -34,9 +34,9 @@ impl LockMachine {
                     key,
                     session: held.session,
                     owner: held.owner.clone(),
-                    wants: vec![TicketWant {
-                        want: Want { lock: lock.clone(), mode: to },
-                        standing: Standing::Upgrade,
+                    wants: vec![TicketLock {
+                        want: LockSpec { lock: lock.clone(), mode: to },
+                        status: TicketStatus::Upgrade,
                     }],
                     since_ms: step.now_ms,
                     until_ms: step.now_ms.saturating_add(wait_ms),
@@ -71,7 +71,7 @@ impl LockMachine {
         if let Some(refusal) = self.already_waits(ticket.session, &ticket.owner) {
             return refusal;
         }
-        let second = lock.queue.first_key_value().is_some_and(|(place, _)| !place.ordinary);
+        let second = lock.queue.first_key_value().is_some_and(|(position, _)| !position.ordinary);
         if !second && lock.occupancy == Occupancy::ONE_SHARER {
             return match self.upgrade(step, name, token) {
                 Some(grant) => Outcome::Converted(grant),
@@ -99,7 +99,7 @@ impl LockMachine {
         let (session, owner, count) = (held.session, held.owner.clone(), held.count);
         step.touched.insert(name.clone());
         self.levels(name, token).for_each(|level| self.level_changed(step, level, name));
-        self.end_leaning(step, (session, &owner), name, Some(Mode::Shared));
+        self.end_dependents(step, (session, &owner), name, Some(Mode::Shared));
         Outcome::Converted(Grant { lock: name.clone(), mode: Mode::Shared, token, count })
     }
 }

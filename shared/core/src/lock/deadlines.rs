@@ -8,7 +8,7 @@ use crate::name::Name;
 
 /// Something with a deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Due {
+pub(super) enum Deadline {
     /// The lease of a session.
     Session(SessionId),
     /// The maximum hold time of a grant.
@@ -21,7 +21,7 @@ pub(super) enum Due {
     Wait(TicketId),
 }
 
-impl Due {
+impl Deadline {
     /// True if the deadline takes a grant away: it is postponed during the grace period of a new
     /// term (T2).
     fn takes_a_grant(&self) -> bool {
@@ -35,28 +35,28 @@ impl Due {
 /// All deadlines.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Deadlines {
-    takes: BTreeSet<(u64, Due)>,
-    other: BTreeSet<(u64, Due)>,
+    takes: BTreeSet<(u64, Deadline)>,
+    other: BTreeSet<(u64, Deadline)>,
 }
 
 impl Deadlines {
     /// Adds a deadline.
-    pub(super) fn add(&mut self, at_ms: u64, due: Due) {
+    pub(super) fn add(&mut self, at_ms: u64, due: Deadline) {
         self.side(&due).insert((at_ms, due));
     }
 
     /// Removes a deadline, if it exists.
-    pub(super) fn remove(&mut self, at_ms: u64, due: Due) {
+    pub(super) fn remove(&mut self, at_ms: u64, due: Deadline) {
         self.side(&due).remove(&(at_ms, due));
     }
 
-    fn side(&mut self, due: &Due) -> &mut BTreeSet<(u64, Due)> {
+    fn side(&mut self, due: &Deadline) -> &mut BTreeSet<(u64, Deadline)> {
         if due.takes_a_grant() { &mut self.takes } else { &mut self.other }
     }
 
     /// Removes and returns the next expired deadline: first those that take grants away, then the
     /// others, each in order of time.
-    pub(super) fn pop(&mut self, now_ms: u64, no_expiry_before_ms: u64) -> Option<Due> {
+    pub(super) fn pop(&mut self, now_ms: u64, no_expiry_before_ms: u64) -> Option<Deadline> {
         if now_ms >= no_expiry_before_ms
             && let Some(due) = pop_before(&mut self.takes, now_ms)
         {
@@ -73,7 +73,7 @@ impl Deadlines {
     }
 }
 
-fn pop_before(set: &mut BTreeSet<(u64, Due)>, now_ms: u64) -> Option<Due> {
+fn pop_before(set: &mut BTreeSet<(u64, Deadline)>, now_ms: u64) -> Option<Deadline> {
     if set.first()?.0 > now_ms {
         return None;
     }
@@ -87,13 +87,13 @@ mod tests {
     #[test]
     fn a_new_term_holds_back_only_what_takes_grants() {
         let mut deadlines = Deadlines::default();
-        deadlines.add(10, Due::Session(SessionId(1)));
-        deadlines.add(20, Due::Wait(TicketId(1)));
+        deadlines.add(10, Deadline::Session(SessionId(1)));
+        deadlines.add(20, Deadline::Wait(TicketId(1)));
         assert_eq!(deadlines.next(0), Some(10));
         assert_eq!(deadlines.next(50), Some(20));
-        assert_eq!(deadlines.pop(30, 50), Some(Due::Wait(TicketId(1))));
+        assert_eq!(deadlines.pop(30, 50), Some(Deadline::Wait(TicketId(1))));
         assert_eq!(deadlines.pop(49, 50), None);
-        assert_eq!(deadlines.pop(50, 50), Some(Due::Session(SessionId(1))));
+        assert_eq!(deadlines.pop(50, 50), Some(Deadline::Session(SessionId(1))));
         assert_eq!(deadlines.next(0), None);
     }
 }

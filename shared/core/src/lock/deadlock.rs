@@ -19,7 +19,7 @@ use std::ops::Bound;
 
 use super::machine::LockMachine;
 use super::mode_compatibility::Occupancy;
-use super::state::{Held, Lock, Place, Ticket, TicketId};
+use super::state::{HeldGrant, Lock, QueuePosition, Ticket, TicketId};
 use super::{CycleStep, Mode, Token, WITH_LEVELS};
 use crate::name::Name;
 
@@ -30,8 +30,8 @@ const CYCLE_SHOWN_MAX: usize = 64;
 type Victims = BTreeSet<(Name, Token)>;
 
 /// True if a ticket at this place of a queue could be granted with this occupancy.
-fn is_free(place: Place, mode: Mode, taken: Occupancy) -> bool {
-    if place.ordinary { taken.fits(mode) } else { taken == Occupancy::ONE_SHARER }
+fn is_free(position: QueuePosition, mode: Mode, taken: Occupancy) -> bool {
+    if position.ordinary { taken.fits(mode) } else { taken == Occupancy::ONE_SHARER }
 }
 
 struct Search<'a> {
@@ -59,7 +59,7 @@ impl LockMachine {
     }
 
     /// The request for which the holder of a grant waits.
-    pub(super) fn ticket_of(&self, held: &Held) -> Option<TicketId> {
+    pub(super) fn ticket_of(&self, held: &HeldGrant) -> Option<TicketId> {
         self.state.sessions.get(&held.session)?.tickets.get(&held.owner).copied()
     }
 
@@ -68,7 +68,7 @@ impl LockMachine {
         &self,
         lock: &Name,
         token: Token,
-        held: &Held,
+        held: &HeldGrant,
     ) -> impl Iterator<Item = TicketId> + use<> {
         self.ticket_of(held).into_iter().chain(self.waiting_inside(held.session, lock, token))
     }
@@ -86,7 +86,7 @@ impl<'a> Search<'a> {
 
     /// True if a ticket can wait for a command around it, which cannot end before it: a cycle of one.
     fn can_wait_for_itself(&self, ticket: &Ticket) -> bool {
-        self.machine.format >= WITH_LEVELS && self.machine.has_line(ticket.session)
+        self.machine.format >= WITH_LEVELS && self.machine.has_ancestors(ticket.session)
     }
 
     /// True if no one waits for a lock of the owner. Checks only a few grants: if there are many,
@@ -104,28 +104,28 @@ impl<'a> Search<'a> {
         let state = &self.machine.state;
         let own: Vec<_> = self.machine.kept_by(from.session, &from.owner).collect();
         let mut seen = BTreeSet::from([start]);
-        let mut covered: BTreeMap<&Name, Option<Place>> = BTreeMap::new();
+        let mut covered: BTreeMap<&Name, Option<QueuePosition>> = BTreeMap::new();
         let mut open = vec![start];
         let mut back = false;
         while let Some(id) = open.pop() {
             let Some(ticket) = state.tickets.get(&id) else { continue };
-            for (name, _, place) in ticket.places(id) {
+            for (name, _, position) in ticket.positions(id) {
                 let Some(lock) = state.locks.get(name) else { continue };
                 back |= (id != start || self.can_wait_for_itself(from))
                     && own
                         .iter()
                         .filter_map(|grants| lock.holders.get_key_value(grants.get(name)?))
                         .any(|(token, held)| !self.ends_by_itself(name, *token, held));
-                let (first, done) = match covered.insert(name, Some(place)) {
+                let (first, done) = match covered.insert(name, Some(position)) {
                     None => (true, None),
                     Some(done) => (false, done),
                 };
-                if done >= Some(place) {
+                if done >= Some(position) {
                     covered.insert(name, done);
                     continue;
                 }
                 let from = done.map_or(Bound::Unbounded, Bound::Excluded);
-                let ahead = lock.queue.range((from, Bound::Excluded(place)));
+                let ahead = lock.queue.range((from, Bound::Excluded(position)));
                 open.extend(ahead.map(|(p, _)| p.ticket).filter(|t| seen.insert(*t)));
                 if first {
                     let holders = lock.holders.iter();
@@ -162,8 +162,9 @@ impl<'a> Search<'a> {
         // The locks that each ticket still waits for, as far as known.
         let mut waits: BTreeMap<TicketId, BTreeSet<&'a Name>> = BTreeMap::new();
         for id in &tickets {
-            let places = state.tickets.get(id).into_iter().flat_map(|ticket| ticket.places(*id));
-            waits.insert(*id, places.map(|(name, ..)| name).collect());
+            let positions =
+                state.tickets.get(id).into_iter().flat_map(|ticket| ticket.positions(*id));
+            waits.insert(*id, positions.map(|(name, ..)| name).collect());
         }
         let all: BTreeSet<&'a Name> = waits.values().flatten().copied().collect();
         let mut open = all.clone();
@@ -191,15 +192,15 @@ impl<'a> Search<'a> {
             taken.add(held.mode);
         }
         let mut served = Vec::new();
-        for (place, mode) in &lock.queue {
-            let Some(left) = waits.get_mut(&place.ticket) else { continue };
-            if !tickets.contains(&place.ticket) {
+        for (position, mode) in &lock.queue {
+            let Some(left) = waits.get_mut(&position.ticket) else { continue };
+            if !tickets.contains(&position.ticket) {
                 continue;
             }
-            if is_free(*place, *mode, taken) {
+            if is_free(*position, *mode, taken) {
                 left.remove(name);
                 if left.is_empty() {
-                    served.push(place.ticket);
+                    served.push(position.ticket);
                     continue;
                 }
             }
@@ -220,7 +221,7 @@ impl<'a> Search<'a> {
                 held.extend(all.iter().copied().filter(|name| grants.contains_key(*name)));
             }
         }
-        held.into_iter().chain(ticket.places(id).map(|(name, ..)| name)).collect()
+        held.into_iter().chain(ticket.positions(id).map(|(name, ..)| name)).collect()
     }
 
     /// The tickets that could not be granted even if all other owners released everything.
@@ -229,7 +230,7 @@ impl<'a> Search<'a> {
         let names: BTreeSet<&'a Name> = tickets
             .iter()
             .filter_map(|id| Some((*id, state.tickets.get(id)?)))
-            .flat_map(|(id, ticket)| ticket.places(id).map(|(name, _, _)| name))
+            .flat_map(|(id, ticket)| ticket.positions(id).map(|(name, _, _)| name))
             .collect();
         let mut stuck = BTreeSet::new();
         for name in names {
@@ -238,13 +239,13 @@ impl<'a> Search<'a> {
             for (_, held) in self.lasting(name, lock, tickets) {
                 taken.add(held.mode);
             }
-            for (place, mode) in &lock.queue {
-                if !tickets.contains(&place.ticket) {
+            for (position, mode) in &lock.queue {
+                if !tickets.contains(&position.ticket) {
                     continue;
                 }
-                if !is_free(*place, *mode, taken) {
-                    stuck.insert((place.ticket, name));
-                } else if state.tickets.get(&place.ticket).is_some_and(|t| t.wants.len() == 1) {
+                if !is_free(*position, *mode, taken) {
+                    stuck.insert((position.ticket, name));
+                } else if state.tickets.get(&position.ticket).is_some_and(|t| t.wants.len() == 1) {
                     // It waits for no other lock, so it will be granted and release everything.
                     // Finding this out step by step would need as many passes as there are waiters.
                     continue;
@@ -289,7 +290,7 @@ impl<'a> Search<'a> {
         let state = &self.machine.state;
         let Some(ticket) = state.tickets.get(&id) else { return Vec::new() };
         let mut found = Vec::new();
-        for (name, mode, place) in ticket.places(id) {
+        for (name, mode, position) in ticket.positions(id) {
             let Some(lock) = state.locks.get(name).filter(|_| stuck.contains(&(id, name))) else {
                 continue;
             };
@@ -299,7 +300,7 @@ impl<'a> Search<'a> {
             let holders = holders.filter(|(_, held)| !itself || held.who() != ticket.who());
             let holders = holders.flat_map(|(waiting, _)| waiting);
             let holders = holders.filter(|other| itself || *other != id);
-            let ahead = lock.queue.range(..place);
+            let ahead = lock.queue.range(..position);
             let ahead = ahead.filter(|(p, other)| ids.contains(&p.ticket) && other.conflicts(mode));
             found.extend(holders.map(|t| (t, name)));
             found.extend(ahead.map(|(p, _)| (p.ticket, name)));
@@ -313,7 +314,7 @@ impl<'a> Search<'a> {
         name: &'a Name,
         lock: &'a Lock,
         tickets: &BTreeSet<TicketId>,
-    ) -> impl Iterator<Item = (Vec<TicketId>, &'a Held)> {
+    ) -> impl Iterator<Item = (Vec<TicketId>, &'a HeldGrant)> {
         lock.holders
             .iter()
             .filter(|(token, held)| !self.ends_by_itself(name, **token, held))
@@ -329,7 +330,7 @@ impl<'a> Search<'a> {
     fn leans_on_an_ending_grant(&self, id: TicketId) -> bool {
         let state = &self.machine.state;
         let Some(ticket) = state.tickets.get(&id) else { return false };
-        ticket.wants.iter().filter(|w| !w.standing.is_ordinary()).any(|w| {
+        ticket.wants.iter().filter(|w| !w.status.is_ordinary()).any(|w| {
             let name = &w.want.lock;
             let held = self
                 .machine
@@ -339,7 +340,7 @@ impl<'a> Search<'a> {
         })
     }
 
-    fn ends_by_itself(&self, name: &Name, token: Token, held: &Held) -> bool {
+    fn ends_by_itself(&self, name: &Name, token: Token, held: &HeldGrant) -> bool {
         held.wound.is_some()
             || (!self.victims.is_empty() && self.victims.contains(&(name.clone(), token)))
     }

@@ -1,6 +1,6 @@
 //! Idempotency (L8): repeated requests, lookups and cancellations.
 
-use super::grant::End;
+use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::{Lookup, Outcome, Request, RequestKey, WITH_ACKNOWLEDGE};
 
@@ -116,7 +116,7 @@ impl LockMachine {
             }
             Lookup::Done(Outcome::Granted(grants)) => {
                 for grant in grants {
-                    self.leave(step, &grant.lock, grant.token, false, &End::released());
+                    self.leave(step, &grant.lock, grant.token, false, &EndReason::released());
                 }
                 self.save(target, Outcome::Cancelled);
                 Outcome::Cancelled

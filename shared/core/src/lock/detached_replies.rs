@@ -7,22 +7,22 @@ use serde::{Deserialize, Serialize};
 
 use super::{Outcome, RequestKey};
 use crate::tree::Tree;
-use crate::tunable_limit::Bound;
+use crate::tunable_limit::TunableLimit;
 
 /// How long such an outcome is kept: after that, a repetition counts as a new request.
 pub const REMEMBER_MS: u64 = 10 * 60 * 1000;
 /// Maximum number of such outcomes; the oldest are deleted first.
-pub static REMEMBER_MAX: Bound = Bound::new("lock: remembered answers", 64, 100_000);
+pub static REMEMBER_MAX: TunableLimit = TunableLimit::new("lock: remembered answers", 64, 100_000);
 
 /// The outcomes, indexed by key and by age.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Remembered {
+pub(super) struct DetachedReplies {
     by_key: Tree<RequestKey, (u64, Outcome)>,
     #[serde(skip)]
     by_age: BTreeSet<(u64, RequestKey)>,
 }
 
-impl Remembered {
+impl DetachedReplies {
     /// Saves an outcome; replaces an earlier one of the same key.
     pub(super) fn keep(&mut self, now_ms: u64, key: RequestKey, outcome: Outcome) {
         if let Some((since, _)) = self.by_key.insert(key, (now_ms, outcome)) {
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn forgets_by_age_and_by_number() {
-        let mut kept = Remembered::default();
+        let mut kept = DetachedReplies::default();
         let key = |n: usize| RequestKey::Detached(n.try_into().unwrap());
         kept.keep(0, key(0), Outcome::Timeout);
         kept.keep(5, key(0), Outcome::Cancelled);

@@ -1,10 +1,10 @@
 //! Grants: creating, re-entering, releasing and revoking them.
 
-use super::deadlines::Due;
+use super::deadlines::Deadline;
 use super::levels::Expired;
 use super::machine::{LockMachine, Step};
-use super::state::{Held, Lost};
-use super::{EventKind, Grant, MAX_HOLD, Mode, SessionId, Token, WITH_LEVELS, Want};
+use super::state::{HeldGrant, LostGrant};
+use super::{EventKind, Grant, LockSpec, MAX_HOLD, Mode, SessionId, Token, WITH_LEVELS};
 use crate::format::Format;
 use crate::name::Name;
 
@@ -22,14 +22,14 @@ pub(super) struct Grantee<'a> {
 
 /// How a grant ends.
 #[derive(Debug)]
-pub(super) struct End {
+pub(super) struct EndReason {
     /// The reason, for watchers.
     pub(super) why: String,
     /// The reason of the lock delay; `None`: there is no delay.
     pub(super) delay: Option<String>,
 }
 
-impl End {
+impl EndReason {
     /// A release by the owner.
     pub(super) fn released() -> Self {
         Self { why: "released".to_owned(), delay: None }
@@ -38,18 +38,18 @@ impl End {
 
 impl LockMachine {
     /// Grants a free lock to `to`. The caller must update the run of the lock.
-    pub(super) fn grant(&mut self, step: &mut Step, want: &Want, to: Grantee<'_>) -> Grant {
+    pub(super) fn grant(&mut self, step: &mut Step, want: &LockSpec, to: Grantee<'_>) -> Grant {
         let token = self.new_token();
         let hold_until_ms =
             (to.max_hold_ms > 0).then(|| step.now_ms.saturating_add(to.max_hold_ms));
         if let Some(until) = hold_until_ms {
-            self.deadlines.add(until, Due::Hold(want.lock.clone(), token));
+            self.deadlines.add(until, Deadline::Hold(want.lock.clone(), token));
         }
         if !self.state.locks.contains_key(&want.lock) {
             self.state.locks.insert(want.lock.clone(), super::state::Lock::default());
         }
         if let Some(lock) = self.state.locks.get_mut(&want.lock) {
-            let held = Held {
+            let held = HeldGrant {
                 session: to.session,
                 owner: to.owner.clone(),
                 mode: want.mode,
@@ -90,14 +90,14 @@ impl LockMachine {
         lock: &Name,
         token: Token,
         all: bool,
-        end: &End,
+        end: &EndReason,
     ) -> Option<u32> {
         let held = self.state.locks.get_mut(lock)?.holders.get_mut(&token)?;
         if !all && held.count > 1 {
             held.count -= 1;
             let count = held.count;
             if self.format < WITH_LEVELS {
-                self.dismiss(step, lock, token, count);
+                self.drop_last_reentrant(step, lock, token, count);
             }
             return Some(count);
         }
@@ -106,16 +106,22 @@ impl LockMachine {
     }
 
     /// Ends a grant. A request of its owner that depends on it ends too.
-    pub(super) fn end_grant(&mut self, step: &mut Step, name: &Name, token: Token, end: &End) {
+    pub(super) fn end_grant(
+        &mut self,
+        step: &mut Step,
+        name: &Name,
+        token: Token,
+        end: &EndReason,
+    ) {
         let Some(lock) = self.state.locks.get_mut(name) else { return };
         let Some(held) = lock.holders.remove(&token) else { return };
         let delay_ms = step.settings.lock_delay_ms;
         match &end.delay {
             Some(reason) if delay_ms > 0 => {
                 let until_ms = step.now_ms.saturating_add(delay_ms);
-                let lost = Lost { mode: held.mode, until_ms, reason: reason.clone() };
+                let lost = LostGrant { mode: held.mode, until_ms, reason: reason.clone() };
                 lock.lost.insert(token, lost);
-                self.deadlines.add(until_ms, Due::Delay(name.clone(), token));
+                self.deadlines.add(until_ms, Deadline::Delay(name.clone(), token));
             }
             Some(_) | None => {
                 lock.occupancy.remove(held.mode);
@@ -124,12 +130,12 @@ impl LockMachine {
         }
         self.grants = self.grants.saturating_sub(1);
         if let Some(until) = held.hold_until_ms {
-            self.deadlines.remove(until, Due::Hold(name.clone(), token));
+            self.deadlines.remove(until, Deadline::Hold(name.clone(), token));
         }
         if let Some(wound) = &held.wound {
-            self.deadlines.remove(wound.until_ms, Due::Wound(name.clone(), token));
+            self.deadlines.remove(wound.until_ms, Deadline::Wound(name.clone(), token));
         }
-        self.dismiss_all(step, name, token);
+        self.drop_reentrants(step, name, token);
         self.level_changed(step, held.session, name);
         step.touched.insert(name.clone());
         step.event(EventKind::Released {
@@ -144,12 +150,12 @@ impl LockMachine {
                 step.maybe_idle.insert(held.session);
             }
         }
-        self.end_leaning(step, (held.session, &held.owner), name, None);
+        self.end_dependents(step, (held.session, &held.owner), name, None);
     }
 
     /// Ends the pending request of an owner that depends on its grant of `lock`, because that grant
     /// has ended, or now has an unsuitable mode (`Some`).
-    pub(super) fn end_leaning(
+    pub(super) fn end_dependents(
         &mut self,
         step: &mut Step,
         (session, owner): (SessionId, &Name),
@@ -160,7 +166,7 @@ impl LockMachine {
         let Some(ticket) = ticket else { return };
         let leans = self.state.tickets.get(&ticket).is_some_and(|t| {
             t.wants.iter().any(|w| {
-                !w.standing.is_ordinary()
+                !w.status.is_ordinary()
                     && w.want.lock == *lock
                     && !now.is_some_and(|mode| mode.covers(w.want.mode))
             })
@@ -174,7 +180,7 @@ impl LockMachine {
     /// Handles the end of the maximum hold time of a grant.
     pub(super) fn end_hold(&mut self, step: &mut Step, lock: &Name, token: Token) {
         let Some(held) = self.held(lock, token) else { return };
-        let end = End {
+        let end = EndReason {
             why: MAX_HOLD.to_owned(),
             delay: Some(format!("max hold of {} reached", held.owner)),
         };
@@ -184,11 +190,11 @@ impl LockMachine {
     /// Handles the end of the grace period of a wounded grant. There is no further delay, because
     /// the holder had time to release it.
     pub(super) fn end_wound(&mut self, step: &mut Step, lock: &Name, token: Token) {
-        if self.format >= WITH_WOUNDING && self.heals(lock, token) {
+        if self.format >= WITH_WOUNDING && self.lift_wound(lock, token) {
             return;
         }
         let Some(wound) = self.held(lock, token).and_then(|h| h.wound.as_ref()) else { return };
-        let end = End { why: format!("wounded by {}", wound.by), delay: None };
+        let end = EndReason { why: format!("wounded by {}", wound.by), delay: None };
         self.end_grant(step, lock, token, &end);
     }
 
@@ -202,12 +208,12 @@ impl LockMachine {
     }
 
     /// The grant with that token, mutable.
-    pub(super) fn held_mut(&mut self, lock: &Name, token: Token) -> Option<&mut Held> {
+    pub(super) fn held_mut(&mut self, lock: &Name, token: Token) -> Option<&mut HeldGrant> {
         self.state.locks.get_mut(lock)?.holders.get_mut(&token)
     }
 
     /// The grant with that token.
-    pub(super) fn held(&self, lock: &Name, token: Token) -> Option<&Held> {
+    pub(super) fn held(&self, lock: &Name, token: Token) -> Option<&HeldGrant> {
         self.state.locks.get(lock)?.holders.get(&token)
     }
 }

@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::machine::LockMachine;
-use super::{Aged, Token};
+use super::{AdjustAge, Token};
 use crate::name::Name;
 
 /// The state of a grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Holding {
+pub enum GrantStatus {
     /// It is held.
     Held,
     /// An older request wants the lock: the grant ends after the grace period, unless it is
@@ -23,7 +23,7 @@ pub enum Holding {
     Gone,
 }
 
-impl Aged for Holding {
+impl AdjustAge for GrantStatus {
     fn aged(self, by_ms: u64) -> Self {
         match self {
             Self::Revoked { by, grace_ms } => {
@@ -36,17 +36,17 @@ impl Aged for Holding {
 
 impl LockMachine {
     /// The state of the grant with that token.
-    pub fn holding(&self, lock: &str, token: Token) -> Holding {
+    pub fn holding(&self, lock: &str, token: Token) -> GrantStatus {
         let locks = &self.state.locks;
         let Some(held) = locks.get(lock).and_then(|lock| lock.holders.get(&token)) else {
-            return Holding::Gone;
+            return GrantStatus::Gone;
         };
         match &held.wound {
-            Some(wound) => Holding::Revoked {
+            Some(wound) => GrantStatus::Revoked {
                 by: wound.by.clone(),
                 grace_ms: wound.until_ms.saturating_sub(self.now_ms()),
             },
-            None => Holding::Held,
+            None => GrantStatus::Held,
         }
     }
 }

@@ -12,16 +12,16 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::deadlines::Due;
-use super::grant::End;
+use super::deadlines::Deadline;
+use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
-use super::nested_owners::Kin;
+use super::nested_owners::Nesting;
 use super::{EXPIRED_MAX, Outcome, RequestKey, SessionId, Token, WITH_LEVELS};
 use crate::name::Name;
 
 /// Who renews a session and ends it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) enum Keeper {
+pub(super) enum Renewer {
     /// Whoever has the token of its grant.
     #[default]
     Token,
@@ -49,8 +49,8 @@ impl Expired {
 
     /// The late release of a level has come.
     fn forget(&mut self, session: SessionId) {
-        if let Some(place) = self.sessions.iter().position(|expired| *expired == session) {
-            self.sessions.remove(place);
+        if let Some(position) = self.sessions.iter().position(|expired| *expired == session) {
+            self.sessions.remove(position);
         }
         self.renewed &= !self.is_empty();
     }
@@ -60,20 +60,20 @@ impl LockMachine {
     /// The sessions that have a level of a grant, its holder first.
     pub(super) fn levels(&self, lock: &Name, token: Token) -> impl Iterator<Item = SessionId> {
         let holder = self.held(lock, token).map(|held| held.session);
-        holder.into_iter().chain(self.guests(lock, token))
+        holder.into_iter().chain(self.reentrants(lock, token))
     }
 
     /// The grants of which a session has a level, if it can share them with others.
     fn levels_of(&self, id: SessionId) -> Vec<(Name, Token)> {
-        let kin = self.state.kin.get(&id).filter(|kin| kin.has_line());
-        let both = kin.zip(self.state.sessions.get(&id));
-        let levels = both.into_iter().flat_map(|(kin, session)| kin.levels(session));
+        let nesting = self.state.nesting.get(&id).filter(|nesting| nesting.has_ancestors());
+        let both = nesting.zip(self.state.sessions.get(&id));
+        let levels = both.into_iter().flat_map(|(nesting, session)| nesting.levels(session));
         levels.map(|(lock, token)| (lock.clone(), *token)).collect()
     }
 
     /// True if a request with the token of this grant may come from one of several commands.
     pub(super) fn has_levels(&self, lock: &Name, token: Token) -> bool {
-        self.guests(lock, token).next().is_some()
+        self.reentrants(lock, token).next().is_some()
             || self.held(lock, token).is_some_and(|held| !held.expired.is_empty())
     }
 
@@ -81,9 +81,9 @@ impl LockMachine {
     /// client has yet to hear of the grant.
     fn is_kept_by_token(&self, session: SessionId) -> bool {
         self.state
-            .kin
+            .nesting
             .get(&session)
-            .is_none_or(|kin| kin.keeper == Keeper::Token && kin.has_begun())
+            .is_none_or(|nesting| nesting.renewer == Renewer::Token && nesting.has_begun())
     }
 
     fn kept_by_token(&self, lock: &Name, token: Token) -> Vec<SessionId> {
@@ -127,10 +127,10 @@ impl LockMachine {
         else {
             return;
         };
-        self.deadlines.remove(session.expires_at_ms, Due::Session(id));
+        self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));
         session.expires_at_ms = session.expires_at_ms.max(until_ms);
         session.ttl_ms = session.ttl_ms.max(ttl_ms);
-        self.deadlines.add(session.expires_at_ms, Due::Session(id));
+        self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
     }
 
     /// The token of the grant of which a session has a level: another of its commands may have
@@ -186,10 +186,10 @@ impl LockMachine {
         session: SessionId,
     ) -> Outcome {
         if self.held(lock, token).is_some_and(|held| held.session != session) {
-            self.let_go(step, lock, token, session);
+            self.leave_grant(step, lock, token, session);
             self.count_down(lock, token);
-        } else if !self.hand_on(step, lock, token) {
-            self.leave(step, lock, token, false, &End::released());
+        } else if !self.pass_to_reentrant(step, lock, token) {
+            self.leave(step, lock, token, false, &EndReason::released());
         }
         Outcome::Released { token, remaining: self.held(lock, token).map_or(0, |held| held.count) }
     }
@@ -275,26 +275,26 @@ impl LockMachine {
         let Some(session) = self.state.sessions.get_mut(&id) else {
             return Outcome::SessionExpired;
         };
-        self.deadlines.remove(session.expires_at_ms, Due::Session(id));
+        self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));
         // A time of 0 would be a deadline that has passed.
         session.ttl_ms = after_ms.max(1);
         session.expires_at_ms = step.now_ms.saturating_add(session.ttl_ms);
         meta.clone_into(&mut session.meta);
-        self.deadlines.add(session.expires_at_ms, Due::Session(id));
+        self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
         let expires_in_ms = session.ttl_ms;
-        self.state.kin.change(id, Kin::leave_to_cluster);
+        self.state.nesting.change(id, Nesting::leave_to_cluster);
         Outcome::Renewed { expires_in_ms, session: id }
     }
 
     /// True if the time of a session is that of a release, not of a lease.
     pub(super) fn closes_later(&self, id: SessionId) -> bool {
-        self.state.kin.get(&id).is_some_and(|kin| kin.keeper == Keeper::Cluster)
+        self.state.nesting.get(&id).is_some_and(|nesting| nesting.renewer == Renewer::Cluster)
     }
 
     /// Counts the levels anew after a restore, which may have brought only some of them.
     pub(super) fn recount_levels(&mut self) {
         let grants: BTreeSet<_> =
-            self.state.kin.keys().flat_map(|id| self.levels_of(*id)).collect();
+            self.state.nesting.keys().flat_map(|id| self.levels_of(*id)).collect();
         for (lock, token) in grants {
             let count = u32::try_from(self.levels(&lock, token).count()).unwrap_or(u32::MAX);
             if let Some(held) = self.held_mut(&lock, token) {

@@ -4,16 +4,16 @@
 //! They count levels without knowing whose they are, and know a client that keeps its session by the
 //! session's description.
 
-use super::levels::Keeper;
+use super::levels::Renewer;
 use super::machine::{LockMachine, Step};
-use super::nested_owners::Kin;
+use super::nested_owners::Nesting;
 use super::state::State;
 use super::{Command, Outcome, SessionId, Token};
 use crate::name::Name;
 
 /// What `lock run` and `lock acquire --keepalive` say about their sessions. These keep a lock until
 /// they close them.
-pub const KEEPERS: [&str; 2] = ["dsctl lock run", "dsctl lock acquire --keepalive"];
+pub const SELF_RENEWING_LABELS: [&str; 2] = ["dsctl lock run", "dsctl lock acquire --keepalive"];
 
 impl Command {
     /// The request of a `dsctl` that does not know `TakeAndKeep`, as a later one would make it.
@@ -21,7 +21,7 @@ impl Command {
     #[doc(hidden)]
     pub fn with_keeper_named(self) -> Self {
         if let Self::Take { meta, .. } = &self
-            && KEEPERS.contains(&meta.as_str())
+            && SELF_RENEWING_LABELS.contains(&meta.as_str())
             && let Self::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line } =
                 self
         {
@@ -40,21 +40,21 @@ impl Command {
     }
 }
 
-impl Kin {
+impl Nesting {
     /// Takes the keeper from the description of the session, for the time after the upgrade.
-    pub(super) fn read_keeper(&mut self, meta: &str) {
-        if self.has_line() && KEEPERS.contains(&meta) {
-            self.keeper = Keeper::Client;
+    pub(super) fn read_renewer(&mut self, meta: &str) {
+        if self.has_ancestors() && SELF_RENEWING_LABELS.contains(&meta) {
+            self.renewer = Renewer::Client;
         }
     }
 }
 
 impl State {
     /// The same for all sessions of a snapshot that has no keepers.
-    pub(super) fn read_keepers(&mut self) {
-        for (id, kin) in self.kin.iter_mut() {
+    pub(super) fn read_renewers(&mut self) {
+        for (id, nesting) in self.nesting.iter_mut() {
             if let Some(session) = self.sessions.get(id) {
-                kin.read_keeper(&session.meta);
+                nesting.read_renewer(&session.meta);
             }
         }
     }
@@ -63,17 +63,23 @@ impl State {
 impl LockMachine {
     /// One level of a grant was released. If each session has only one left, it was that of the last
     /// one that does not keep its own until it ends.
-    pub(super) fn dismiss(&mut self, step: &mut Step, lock: &Name, token: Token, count: u32) {
+    pub(super) fn drop_last_reentrant(
+        &mut self,
+        step: &mut Step,
+        lock: &Name,
+        token: Token,
+        count: u32,
+    ) {
         let Some(holder) = self.held(lock, token).map(|held| held.session) else { return };
-        let guests: Vec<SessionId> = self.guests(lock, token).collect();
-        if guests.is_empty() || guests.len() < usize::try_from(count).unwrap_or(0) {
+        let reentrants: Vec<SessionId> = self.reentrants(lock, token).collect();
+        if reentrants.is_empty() || reentrants.len() < usize::try_from(count).unwrap_or(0) {
             return;
         }
-        let last = guests.iter().rev().find(|guest| !self.keeps(**guest)).copied();
-        match last.or_else(|| guests.last().copied().filter(|_| self.keeps(holder))) {
-            Some(last) => self.let_go(step, lock, token, last),
+        let last = reentrants.iter().rev().find(|reentrant| !self.keeps(**reentrant)).copied();
+        match last.or_else(|| reentrants.last().copied().filter(|_| self.keeps(holder))) {
+            Some(last) => self.leave_grant(step, lock, token, last),
             None => {
-                self.hand_on(step, lock, token);
+                self.pass_to_reentrant(step, lock, token);
             }
         }
     }
@@ -97,9 +103,10 @@ impl LockMachine {
         session: SessionId,
         ttl_ms: Option<u64>,
     ) -> Outcome {
-        let guests: Vec<_> = self.guests(lock, token).filter(|id| !self.keeps(*id)).collect();
-        let is_alone = guests.is_empty();
-        let all = std::iter::once(session).chain(guests);
+        let reentrants: Vec<_> =
+            self.reentrants(lock, token).filter(|id| !self.keeps(*id)).collect();
+        let is_alone = reentrants.is_empty();
+        let all = std::iter::once(session).chain(reentrants);
         match all.filter_map(|id| self.renew_session(step, id, ttl_ms, is_alone)).min() {
             Some(expires_in_ms) => Outcome::Renewed { expires_in_ms, session },
             None => Outcome::SessionExpired,
@@ -107,6 +114,9 @@ impl LockMachine {
     }
 
     fn keeps(&self, session: SessionId) -> bool {
-        self.state.sessions.get(&session).is_some_and(|s| KEEPERS.contains(&s.meta.as_str()))
+        self.state
+            .sessions
+            .get(&session)
+            .is_some_and(|s| SELF_RENEWING_LABELS.contains(&s.meta.as_str()))
     }
 }

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::backup::WITH_MERGE;
 use super::check::{check_command, check_key};
-use super::deadlines::{Deadlines, Due};
-use super::nested_owners::Kinship;
-use super::nested_waiters::Doubts;
+use super::deadlines::{Deadline, Deadlines};
+use super::nested_owners::NestingIndex;
+use super::nested_waiters::Rechecks;
 use super::snapshot::WITH_HISTORY;
 use super::state::{State, TicketId};
 use super::{
-    Applied, At, Batch, Command, Event, EventKind, Outcome, Request, RequestKey, SessionId,
-    Settings, Token, WITH_LEVELS,
+    Applied, Batch, Command, Event, EventKind, LogPosition, Outcome, Request, RequestKey,
+    SessionId, Settings, Token, WITH_LEVELS,
 };
 use crate::fault::{Code, Fault};
 use crate::format::Format;
@@ -28,7 +28,7 @@ pub struct LockMachine {
     pub(super) pending: BTreeMap<RequestKey, TicketId>,
     pub(super) deadlines: Deadlines,
     /// Sessions of owners that span several.
-    pub(super) kinship: Kinship,
+    pub(super) nested: NestingIndex,
     /// Locks with waiters.
     pub(super) awaited: BTreeSet<Name>,
     /// Total number of grants.
@@ -49,7 +49,7 @@ pub(super) struct Step {
     /// Ephemeral sessions that may have nothing left.
     pub(super) maybe_idle: BTreeSet<SessionId>,
     /// Waiting requests that a change of levels may concern.
-    pub(super) doubts: Doubts,
+    pub(super) rechecks: Rechecks,
 }
 
 impl Step {
@@ -75,7 +75,7 @@ impl LockMachine {
         let other_rules = (self.format < WITH_LEVELS) != (format < WITH_LEVELS);
         self.format = format;
         if other_rules {
-            self.kinship = Kinship::of(&self.state.kin, format);
+            self.nested = NestingIndex::of(&self.state.nesting, format);
         }
     }
 
@@ -83,7 +83,7 @@ impl LockMachine {
     ///
     /// An empty batch is a tick, or the first entry of a term: it advances the time and ends what
     /// has expired.
-    pub fn apply(&mut self, at: At, batch: &Batch) -> Applied {
+    pub fn apply(&mut self, at: LogPosition, batch: &Batch) -> Applied {
         let is_first = self.state.index == 0;
         self.advance(at, &batch.settings);
         let mut step = Step {
@@ -93,7 +93,7 @@ impl LockMachine {
             applied: Applied::default(),
             touched: BTreeSet::new(),
             maybe_idle: BTreeSet::new(),
-            doubts: Doubts::default(),
+            rechecks: Rechecks::default(),
         };
         if is_first && self.format >= WITH_MERGE {
             // A restore may have freed them.
@@ -101,7 +101,7 @@ impl LockMachine {
         }
         if is_first && self.format >= WITH_LEVELS {
             self.recount_levels();
-            self.doubt_all(&mut step);
+            self.recheck_all(&mut step);
         }
         step.applied.keep_alives =
             batch.keep_alives.iter().map(|s| self.keep_alive_with_levels(*s)).collect();
@@ -130,7 +130,7 @@ impl LockMachine {
     }
 
     /// T2, T3: time never goes back, and a new term starts with a grace period.
-    fn advance(&mut self, at: At, settings: &Settings) {
+    fn advance(&mut self, at: LogPosition, settings: &Settings) {
         if self.state.index == 0 {
             self.begin_at(at.t_ms);
         }
@@ -148,21 +148,21 @@ impl LockMachine {
 
     /// First ends everything that has expired, then serves the queues, so that nothing is granted
     /// to an owner that ends now.
-    fn end_what_is_due(&mut self, step: &mut Step, at: At) {
+    fn end_what_is_due(&mut self, step: &mut Step, at: LogPosition) {
         let mut clock = self.state.now_ms;
         if super::mutant!(ExpiryByLocalClock) {
             clock = at.t_ms.saturating_add((at.term % 2) * 60 * 60 * 1000);
         }
         while let Some(due) = self.deadlines.pop(clock, self.state.no_expiry_before_ms) {
             match due {
-                Due::Session(session) if self.closes_later(session) => {
+                Deadline::Session(session) if self.closes_later(session) => {
                     self.end_session(step, session);
                 }
-                Due::Session(session) => self.expire_session(step, session),
-                Due::Hold(lock, token) => self.end_hold(step, &lock, token),
-                Due::Wound(lock, token) => self.end_wound(step, &lock, token),
-                Due::Delay(lock, token) => self.end_delay(step, lock, token),
-                Due::Wait(ticket) => self.settle(step, ticket, Outcome::Timeout),
+                Deadline::Session(session) => self.expire_session(step, session),
+                Deadline::Hold(lock, token) => self.end_hold(step, &lock, token),
+                Deadline::Wound(lock, token) => self.end_wound(step, &lock, token),
+                Deadline::Delay(lock, token) => self.end_delay(step, lock, token),
+                Deadline::Wait(ticket) => self.settle(step, ticket, Outcome::Timeout),
             }
         }
         self.finish(step);

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::levels::Keeper;
+use super::levels::Renewer;
 use super::mode_compatibility::Occupancy;
 use super::session_replies::lose;
-use super::state::{Brought, Held, Lock, Session, State};
+use super::state::{HeldGrant, Lock, RestoredFrom, Session, State};
 use super::{Grant, LockMachine, Mode, Outcome, RequestKey, SessionId, Token};
 use crate::format::Format;
 use crate::name::Name;
@@ -23,12 +23,12 @@ const ALL: SessionId = SessionId(u64::MAX);
 pub(super) const NAMELESS: u64 = 0;
 
 /// Grants of a backup that did not come back.
-struct Gone {
+struct LostGrants {
     locks: BTreeMap<Token, BTreeSet<Name>>,
     format: Format,
 }
 
-impl Gone {
+impl LostGrants {
     /// After a merge, grants of different locks may have the same token. Earlier formats go by the
     /// token alone.
     fn has(&self, lock: &Name, token: Token) -> bool {
@@ -42,7 +42,7 @@ type RestoredSessions = BTreeMap<SessionId, SessionId>;
 
 /// Sessions of a backup that an earlier one has brought. If they make way for those of the later one:
 /// their ids here, and the ends of their leases.
-type Earlier = BTreeMap<SessionId, Option<(SessionId, u64)>>;
+type EarlierRestores = BTreeMap<SessionId, Option<(SessionId, u64)>>;
 
 impl State {
     /// Merges this state of a backup with that of the running machine; its next tokens and sessions
@@ -60,14 +60,14 @@ impl State {
     ///   brought, except for sessions that were used since.
     /// - Requests that were waiting at the time of the backup are dropped: nobody waits for their
     ///   answers.
-    pub(super) fn beside(mut self, running: &LockMachine, last: (Token, SessionId)) -> Self {
+    pub(super) fn merge_with(mut self, running: &LockMachine, last: (Token, SessionId)) -> Self {
         let mut state = running.state.canonical();
         (state.last_token, state.last_session) = last;
         let source = self.source(running.format);
         let known = self.known_in(&running.state, source);
         let earlier = state.make_way_for(&self);
         self.move_to(state.now_ms);
-        let mut brought = RestoredSessions::new();
+        let mut restored_from = RestoredSessions::new();
         for (id, session) in std::mem::take(&mut self.sessions) {
             let (mut now, promised) = match earlier.get(&id) {
                 Some(Some(replaced)) => *replaced,
@@ -80,44 +80,45 @@ impl State {
                 now = state.last_session;
             }
             // A session that was left to the cluster has no client that could be alive.
-            let is_left = self.kin.get(&id).is_some_and(|kin| kin.keeper == Keeper::Cluster);
+            let is_left =
+                self.nesting.get(&id).is_some_and(|nesting| nesting.renewer == Renewer::Cluster);
             let full = state.now_ms.saturating_add(session.ttl_ms);
             let expires_at_ms = if is_left { session.expires_at_ms } else { full }.max(promised);
             state.sessions.insert(now, Session { expires_at_ms, ..session });
-            brought.insert(id, now);
+            restored_from.insert(id, now);
         }
         let waiting = state.permits_waited_for();
-        let mut gone = Gone { locks: BTreeMap::new(), format: running.format };
+        let mut gone = LostGrants { locks: BTreeMap::new(), format: running.format };
         for (name, lock) in self.locks {
             let waited_for = waiting.get(&name).copied();
             let mut known = state.locks.remove(&name).unwrap_or_default();
-            for token in known.take_in(lock, &brought, waited_for) {
+            for token in known.take_in(lock, &restored_from, waited_for) {
                 gone.locks.entry(token).or_default().insert(name.clone());
             }
             if !(known.holders.is_empty() && known.lost.is_empty()) {
                 state.locks.insert(name, known);
             }
         }
-        for (id, mut kin) in self.kin {
-            let Some(now) = brought.get(&id) else { continue };
-            kin.keep(|lock, token| {
+        for (id, mut nesting) in self.nesting {
+            let Some(now) = restored_from.get(&id) else { continue };
+            nesting.keep(|lock, token| {
                 let holds = |lock: &Lock| lock.holders.contains_key(&token);
                 !gone.has(lock, token) && state.locks.get(lock).is_some_and(holds)
             });
-            state.kin.insert(*now, kin);
+            state.nesting.insert(*now, nesting);
         }
         let is_gone = |grant: &Grant| gone.has(&grant.lock, grant.token);
-        for id in brought.values() {
+        for id in restored_from.values() {
             if let Some(session) = state.sessions.get_mut(id) {
                 session.saved.lose(&is_gone);
             }
         }
         state.remembered.take_in(self.remembered, |key, outcome| {
-            let wanted = known == ALL || is_of_brought(key, outcome, &brought);
+            let wanted = known == ALL || is_of_brought(key, outcome, &restored_from);
             lose(outcome, &is_gone);
             wanted
         });
-        state.note_brought(&brought, (self.history.name, self.index));
+        state.note_brought(&restored_from, (self.history.name, self.index));
         state.note_taken_in(self.history.taken_in.into_iter().chain([(source, self.last_session)]));
         state
     }
@@ -160,9 +161,9 @@ impl State {
 
     /// Finds what earlier backups of the same cluster have brought. If `backup` is later, it knows
     /// better: then all sessions that nobody has used since are removed, with their grants.
-    fn make_way_for(&mut self, backup: &Self) -> Earlier {
+    fn make_way_for(&mut self, backup: &Self) -> EarlierRestores {
         let (marks, cluster) = (self.marks(), backup.history.name);
-        let is_same = |here: &SessionId, one: &Brought| {
+        let is_same = |here: &SessionId, one: &RestoredFrom| {
             // A cluster without a name is recognised by its clients.
             let client = |session: &Session| (session.owner.clone(), session.meta.clone());
             let client_there = backup.sessions.get(&one.session).map(client);
@@ -170,9 +171,10 @@ impl State {
             one.cluster == cluster && cluster != 0
                 || is_nameless && self.sessions.get(here).map(client) == client_there
         };
-        let brought = self.history.brought.iter().filter(|(here, one)| is_same(here, one));
+        let restored_from =
+            self.history.restored_from.iter().filter(|(here, one)| is_same(here, one));
         let (replaced, kept): (Vec<_>, Vec<_>) =
-            brought.map(|(here, one)| (*here, one.clone())).partition(|(here, one)| {
+            restored_from.map(|(here, one)| (*here, one.clone())).partition(|(here, one)| {
                 one.index < backup.index && marks.get(here) == Some(&one.mark)
             });
         let gone: BTreeSet<SessionId> = replaced.iter().map(|(here, _)| *here).collect();
@@ -188,24 +190,26 @@ impl State {
             }
         }
         let replaced = replaced.into_iter().map(|(here, one)| {
-            self.kin.remove(&here);
-            self.history.brought.remove(&here);
+            self.nesting.remove(&here);
+            self.history.restored_from.remove(&here);
             let session = self.sessions.remove(&here);
             (one.session, session.map(|session| (here, session.expires_at_ms)))
         });
-        let replaced: Earlier = replaced.collect();
+        let replaced: EarlierRestores = replaced.collect();
         kept.into_iter().map(|(_, one)| (one.session, None)).chain(replaced).collect()
     }
 
     /// Remembers the sessions that a backup of this cluster, at this log index, has brought.
-    fn note_brought(&mut self, brought: &RestoredSessions, (cluster, index): (u64, u64)) {
-        for (session, now) in brought {
-            let one = Brought { cluster, session: *session, index, mark: 0 };
-            self.history.brought.insert(*now, one);
+    fn note_brought(&mut self, restored_from: &RestoredSessions, (cluster, index): (u64, u64)) {
+        for (session, now) in restored_from {
+            let one = RestoredFrom { cluster, session: *session, index, mark: 0 };
+            self.history.restored_from.insert(*now, one);
         }
         let marks = self.marks();
-        for now in brought.values() {
-            if let (Some(one), Some(mark)) = (self.history.brought.get_mut(now), marks.get(now)) {
+        for now in restored_from.values() {
+            if let (Some(one), Some(mark)) =
+                (self.history.restored_from.get_mut(now), marks.get(now))
+            {
                 one.mark = *mark;
             }
         }
@@ -214,9 +218,9 @@ impl State {
     /// A checksum for each session that a backup brought. It changes when the session is used, and
     /// is missing while the session waits.
     fn marks(&self) -> BTreeMap<SessionId, u64> {
-        let brought = self.history.brought.keys();
+        let restored_from = self.history.restored_from.keys();
         let decided = |id: &SessionId| Some((*id, self.sessions.get(id)?.saved.decided()));
-        let mut marks: BTreeMap<_, _> = brought.filter_map(decided).collect();
+        let mut marks: BTreeMap<_, _> = restored_from.filter_map(decided).collect();
         for (token, held) in self.locks.values().flat_map(|lock| lock.holders.iter()) {
             if let Some(mark) = marks.get_mut(&held.session) {
                 *mark = mark.wrapping_add(held.mark(*token));
@@ -229,7 +233,7 @@ impl State {
     }
 }
 
-impl Held {
+impl HeldGrant {
     /// A checksum of the grant, which changes when it is entered, converted or wanted by others.
     fn mark(&self, token: Token) -> u64 {
         let (take, of) = match self.mode {
@@ -245,13 +249,17 @@ impl Held {
 
 /// Answers from another cluster are only useful for restored sessions: a repeated request to open
 /// one gets its new id.
-fn is_of_brought(key: &RequestKey, outcome: &mut Outcome, brought: &RestoredSessions) -> bool {
+fn is_of_brought(
+    key: &RequestKey,
+    outcome: &mut Outcome,
+    restored_from: &RestoredSessions,
+) -> bool {
     match (key, outcome) {
         (RequestKey::Session { .. }, _) => false,
         (
             RequestKey::Detached(_),
             Outcome::SessionOpened { session, .. } | Outcome::Taken { session, .. },
-        ) => brought.get(session).map(|now| *session = *now).is_some(),
+        ) => restored_from.get(session).map(|now| *session = *now).is_some(),
         (RequestKey::Detached(_), _) => true,
     }
 }
@@ -262,12 +270,12 @@ impl Lock {
     fn take_in(
         &mut self,
         backup: Self,
-        brought: &RestoredSessions,
+        restored_from: &RestoredSessions,
         waited_for: Option<u32>,
     ) -> Vec<Token> {
         let mut gone = Vec::new();
         for (token, held) in backup.holders {
-            let Some(session) = brought.get(&held.session).copied() else { continue };
+            let Some(session) = restored_from.get(&held.session).copied() else { continue };
             let agrees =
                 |of| self.modes().filter_map(Mode::permits_of).chain(waited_for).all(|n| n == of);
             let mut taken = Occupancy::default();
@@ -276,7 +284,7 @@ impl Lock {
             let is_free = !self.lost.contains_key(&token) && !self.holders.contains_key(&token);
             if fits && is_free {
                 // The older request that wanted the lock no longer exists.
-                self.holders.insert(token, Held { session, wound: None, ..held });
+                self.holders.insert(token, HeldGrant { session, wound: None, ..held });
             } else {
                 gone.push(token);
             }

@@ -135,16 +135,16 @@ mod view_age;
 pub use check::check;
 pub use command::*;
 pub use detached_replies::{REMEMBER_MAX, REMEMBER_MS};
-pub use grant_status::Holding;
+pub use grant_status::GrantStatus;
 pub use lease::Lease;
-pub use levels_format2::KEEPERS;
+pub use levels_format2::SELF_RENEWING_LABELS;
 pub use machine::LockMachine;
 pub use outcome::*;
-pub use page::{PAGE_BYTES, Room, Weight};
+pub use page::{PAGE_BYTES, PageBudget, Weight};
 pub use session_replies::SAVED_MAX;
 pub use snapshot::{Frozen, SNAPSHOT_VERSION, Snapshot};
 pub use view::{Counts, HOLDERS_SHOWN_MAX, WAIT_GRAPH_MAX};
-pub use view_age::Aged;
+pub use view_age::AdjustAge;
 
 /// True while a known bug is reintroduced; only in unit tests of this crate.
 macro_rules! mutant {

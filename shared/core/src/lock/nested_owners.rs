@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::acquire::Ask;
-use super::grant::End;
-use super::levels::Keeper;
+use super::acquire::AcquireRequest;
+use super::grant::EndReason;
+use super::levels::Renewer;
 use super::machine::{LockMachine, Step};
 use super::state::{Session, TicketId};
 use super::{Command, DAY_MS, Grant, Outcome, RequestKey, SessionId, Token, WITH_LEVELS};
@@ -22,39 +22,39 @@ use crate::tree::Tree;
 
 /// What a `Take` adds to its session.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Kin {
+pub(super) struct Nesting {
     /// Ids of the commands around it, the outermost first, and its own last.
-    line: Vec<u128>,
+    ancestors: Vec<u128>,
     /// The lease from the grant on, until it has begun; then 0.
     ttl_ms: u64,
     /// Grants of other sessions that it has entered.
     entered: Tree<Name, Token>,
     /// Since format 3, stored after the rest of the state.
     #[serde(skip)]
-    pub(super) keeper: Keeper,
+    pub(super) renewer: Renewer,
 }
 
-/// The indexes of [`Kin`].
+/// The indexes of [`Nesting`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Kinship {
+pub(super) struct NestingIndex {
     /// Sessions by their own ids.
     own: BTreeMap<u128, BTreeSet<SessionId>>,
     /// Sessions by all ids of their lines.
     inside: BTreeMap<u128, BTreeSet<SessionId>>,
     /// Sessions that have entered a grant of another one.
-    guests: BTreeMap<(Token, Option<Name>), BTreeSet<SessionId>>,
+    reentrants: BTreeMap<(Token, Option<Name>), BTreeSet<SessionId>>,
     /// Grants are known by their tokens alone, as by the rules of format 2.
     by_token_alone: bool,
 }
 
-impl Kinship {
+impl NestingIndex {
     /// The indexes of these sessions.
-    pub(super) fn of(sessions: &Tree<SessionId, Kin>, format: Format) -> Self {
-        let mut kinship = Self { by_token_alone: format < WITH_LEVELS, ..Self::default() };
-        for (id, kin) in sessions {
-            kinship.add(*id, kin);
+    pub(super) fn of(sessions: &Tree<SessionId, Nesting>, format: Format) -> Self {
+        let mut nested = Self { by_token_alone: format < WITH_LEVELS, ..Self::default() };
+        for (id, nesting) in sessions {
+            nested.add(*id, nesting);
         }
-        kinship
+        nested
     }
 
     /// Names a grant. After a restore from another cluster, grants of two locks can have one token.
@@ -63,35 +63,35 @@ impl Kinship {
     }
 
     /// Returns false if the session has entered the grant before.
-    fn add_guest(&mut self, lock: &Name, token: Token, session: SessionId) -> bool {
+    fn add_reentrant(&mut self, lock: &Name, token: Token, session: SessionId) -> bool {
         let key = self.key(lock, token);
-        self.guests.entry(key).or_default().insert(session)
+        self.reentrants.entry(key).or_default().insert(session)
     }
 
-    fn remove_guest(&mut self, lock: &Name, token: Token, session: SessionId) {
+    fn remove_reentrant(&mut self, lock: &Name, token: Token, session: SessionId) {
         let key = self.key(lock, token);
-        take_out(&mut self.guests, &key, session);
+        take_out(&mut self.reentrants, &key, session);
     }
 
-    fn add(&mut self, session: SessionId, kin: &Kin) {
-        for id in &kin.line {
+    fn add(&mut self, session: SessionId, nesting: &Nesting) {
+        for id in &nesting.ancestors {
             self.inside.entry(*id).or_default().insert(session);
         }
-        if let Some(own) = kin.line.last() {
+        if let Some(own) = nesting.ancestors.last() {
             self.own.entry(*own).or_default().insert(session);
         }
-        for (lock, token) in &kin.entered {
-            self.add_guest(lock, *token, session);
+        for (lock, token) in &nesting.entered {
+            self.add_reentrant(lock, *token, session);
         }
     }
 
-    fn remove(&mut self, session: SessionId, kin: &Kin) {
-        for id in &kin.line {
+    fn remove(&mut self, session: SessionId, nesting: &Nesting) {
+        for id in &nesting.ancestors {
             take_out(&mut self.inside, id, session);
             take_out(&mut self.own, id, session);
         }
-        for (lock, token) in &kin.entered {
-            self.remove_guest(lock, *token, session);
+        for (lock, token) in &nesting.entered {
+            self.remove_reentrant(lock, *token, session);
         }
     }
 }
@@ -105,7 +105,7 @@ fn take_out<K: Ord>(index: &mut BTreeMap<K, BTreeSet<SessionId>>, key: &K, sessi
     }
 }
 
-impl Kin {
+impl Nesting {
     /// Drops entries whose grants no longer exist.
     pub(super) fn keep(&mut self, exists: impl Fn(&Name, Token) -> bool) {
         let entered = std::mem::take(&mut self.entered);
@@ -113,8 +113,8 @@ impl Kin {
     }
 
     /// True if the session may depend on grants of others.
-    pub(super) fn has_line(&self) -> bool {
-        !self.line.is_empty()
+    pub(super) fn has_ancestors(&self) -> bool {
+        !self.ancestors.is_empty()
     }
 
     /// The grants that its session has, or has entered.
@@ -127,7 +127,7 @@ impl Kin {
 
     /// The id of its own command.
     pub(super) fn own_id(&self) -> Option<u128> {
-        self.line.last().copied()
+        self.ancestors.last().copied()
     }
 
     /// True if the session has the lease that it asked for.
@@ -137,14 +137,23 @@ impl Kin {
 
     /// Its client leaves, and renews it no more.
     pub(super) fn leave_to_cluster(&mut self) {
-        (self.keeper, self.ttl_ms) = (Keeper::Cluster, 0);
+        (self.renewer, self.ttl_ms) = (Renewer::Cluster, 0);
     }
 }
 
 impl LockMachine {
     /// Opens a session and makes its only request. Nothing remains after a refusal.
     pub(super) fn take(&mut self, step: &mut Step, key: RequestKey, command: &Command) -> Outcome {
-        let (Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
+        let (Command::Take {
+            wants,
+            owner,
+            meta,
+            ttl_ms,
+            waiting_ttl_ms,
+            wait_ms,
+            policy,
+            line: ancestors,
+        }
         | Command::TakeAndKeep {
             wants,
             owner,
@@ -153,7 +162,7 @@ impl LockMachine {
             waiting_ttl_ms,
             wait_ms,
             policy,
-            line,
+            line: ancestors,
         }) = command
         else {
             return Outcome::SessionExpired;
@@ -161,17 +170,17 @@ impl LockMachine {
         let opened = self.open_session(step, *waiting_ttl_ms, owner, meta, true);
         let Outcome::SessionOpened { session, .. } = opened else { return opened };
         let ttl_ms = (*ttl_ms).max(step.settings.min_ttl_ms).min(DAY_MS);
-        let mut kin = Kin { line: line.clone(), ttl_ms, ..Kin::default() };
+        let mut nesting = Nesting { ancestors: ancestors.clone(), ttl_ms, ..Nesting::default() };
         if self.format < WITH_LEVELS {
-            kin.read_keeper(meta);
+            nesting.read_renewer(meta);
         } else if matches!(command, Command::TakeAndKeep { .. }) {
-            kin.keeper = Keeper::Client;
+            nesting.renewer = Renewer::Client;
         }
-        self.kinship.add(session, &kin);
-        self.state.kin.insert(session, kin);
+        self.nested.add(session, &nesting);
+        self.state.nesting.insert(session, nesting);
         // An owner is as old as its oldest session.
-        let age = self.around(session).min().map_or(session, |oldest| oldest.min(session)).0;
-        let ask = Ask {
+        let age = self.enclosing(session).min().map_or(session, |oldest| oldest.min(session)).0;
+        let request = AcquireRequest {
             key,
             session,
             owner,
@@ -181,7 +190,7 @@ impl LockMachine {
             age,
             max_hold_ms: 0,
         };
-        let outcome = self.acquire(step, &ask);
+        let outcome = self.acquire(step, &request);
         if let Outcome::Granted(grants) = outcome {
             self.keep_alive(session);
             return self.taken(session, grants);
@@ -201,28 +210,33 @@ impl LockMachine {
     /// Begins the lease that a `Take` asked for, with the first keep-alive after the grant: the
     /// client of a request that waited may be dead.
     pub(super) fn begin_lease(&mut self, id: SessionId) {
-        if let Some(kin) = self.state.kin.get(&id)
-            && kin.ttl_ms > 0
+        if let Some(nesting) = self.state.nesting.get(&id)
+            && nesting.ttl_ms > 0
             && let Some(session) = self.state.sessions.get_mut(&id)
             && session.tickets.is_empty()
         {
-            session.ttl_ms = kin.ttl_ms;
-            self.change_kin(id, |kin| kin.ttl_ms = 0);
+            session.ttl_ms = nesting.ttl_ms;
+            self.change_nesting(id, |nesting| nesting.ttl_ms = 0);
         }
     }
 
-    fn change_kin(&mut self, id: SessionId, change: impl FnOnce(&mut Kin)) {
-        let Some(kin) = self.state.kin.get_mut(&id) else { return };
-        change(kin);
-        if *kin == Kin::default() {
-            self.state.kin.remove(&id);
+    fn change_nesting(&mut self, id: SessionId, change: impl FnOnce(&mut Nesting)) {
+        let Some(nesting) = self.state.nesting.get_mut(&id) else { return };
+        change(nesting);
+        if *nesting == Nesting::default() {
+            self.state.nesting.remove(&id);
         }
     }
 
     /// The sessions of the commands around this one.
-    fn around(&self, session: SessionId) -> impl Iterator<Item = SessionId> {
-        let line = self.state.kin.get(&session).map(|kin| kin.line.as_slice()).unwrap_or_default();
-        let sessions = line.iter().filter_map(move |id| self.kinship.own.get(id)).flatten();
+    fn enclosing(&self, session: SessionId) -> impl Iterator<Item = SessionId> {
+        let ancestors = self
+            .state
+            .nesting
+            .get(&session)
+            .map(|nesting| nesting.ancestors.as_slice())
+            .unwrap_or_default();
+        let sessions = ancestors.iter().filter_map(move |id| self.nested.own.get(id)).flatten();
         sessions.copied().filter(move |other| *other != session)
     }
 
@@ -233,9 +247,9 @@ impl LockMachine {
         session: SessionId,
         owner: &Name,
     ) -> impl Iterator<Item = &'a Tree<Name, Token>> {
-        let entered = move |id| self.state.kin.get(&id).map(|kin| &kin.entered);
+        let entered = move |id| self.state.nesting.get(&id).map(|nesting| &nesting.entered);
         let own = self.state.sessions.get(&session).and_then(|session| session.grants.get(owner));
-        let others = self.around(session).flat_map(move |id| {
+        let others = self.enclosing(session).flat_map(move |id| {
             let grants = self.state.sessions.get(&id).into_iter();
             grants.flat_map(|session| session.grants.values()).chain(entered(id))
         });
@@ -254,11 +268,11 @@ impl LockMachine {
         if holder == session {
             return self.enter_again(lock, token);
         }
-        if !self.kinship.add_guest(lock, token, session) {
+        if !self.nested.add_reentrant(lock, token, session) {
             return Some(Grant { lock: lock.clone(), mode, token, count });
         }
-        self.change_kin(session, |kin| {
-            kin.entered.insert(lock.clone(), token);
+        self.change_nesting(session, |nesting| {
+            nesting.entered.insert(lock.clone(), token);
         });
         self.enter_again(lock, token)
     }
@@ -271,18 +285,18 @@ impl LockMachine {
         lock: &Name,
         token: Token,
     ) -> Vec<TicketId> {
-        let mut sessions: BTreeSet<SessionId> = self.guests(lock, token).collect();
-        let guests = sessions.iter().filter(|_| self.format >= WITH_LEVELS);
-        let levels = guests.chain([&holder]).filter_map(|id| self.state.kin.get(id));
-        let owners: BTreeSet<u128> = levels.filter_map(Kin::own_id).collect();
-        sessions.extend(owners.iter().filter_map(|id| self.kinship.inside.get(id)).flatten());
+        let mut sessions: BTreeSet<SessionId> = self.reentrants(lock, token).collect();
+        let reentrants = sessions.iter().filter(|_| self.format >= WITH_LEVELS);
+        let levels = reentrants.chain([&holder]).filter_map(|id| self.state.nesting.get(id));
+        let owners: BTreeSet<u128> = levels.filter_map(Nesting::own_id).collect();
+        sessions.extend(owners.iter().filter_map(|id| self.nested.inside.get(id)).flatten());
         sessions.remove(&holder);
         self.tickets_in(&sessions).collect()
     }
 
     /// Requests of the commands that have this id, and of those inside them.
     pub(super) fn waiting_with(&self, owner: u128) -> impl Iterator<Item = TicketId> {
-        self.kinship.inside.get(&owner).into_iter().flat_map(|sessions| self.tickets_in(sessions))
+        self.nested.inside.get(&owner).into_iter().flat_map(|sessions| self.tickets_in(sessions))
     }
 
     fn tickets_in(&self, sessions: &BTreeSet<SessionId>) -> impl Iterator<Item = TicketId> {
@@ -291,75 +305,81 @@ impl LockMachine {
     }
 
     /// The sessions that have entered a grant.
-    pub(super) fn guests(&self, lock: &Name, token: Token) -> impl Iterator<Item = SessionId> {
-        self.kinship.guests.get(&self.kinship.key(lock, token)).into_iter().flatten().copied()
+    pub(super) fn reentrants(&self, lock: &Name, token: Token) -> impl Iterator<Item = SessionId> {
+        self.nested.reentrants.get(&self.nested.key(lock, token)).into_iter().flatten().copied()
     }
 
     /// True if a session belongs to an owner that may span several.
-    pub(super) fn has_line(&self, session: SessionId) -> bool {
-        self.state.kin.get(&session).is_some_and(Kin::has_line)
+    pub(super) fn has_ancestors(&self, session: SessionId) -> bool {
+        self.state.nesting.get(&session).is_some_and(Nesting::has_ancestors)
     }
 
     /// True if a session has entered a grant of another one.
-    pub(super) fn is_guest(&self, session: SessionId) -> bool {
-        self.state.kin.get(&session).is_some_and(|kin| !kin.entered.is_empty())
+    pub(super) fn is_reentrant(&self, session: SessionId) -> bool {
+        self.state.nesting.get(&session).is_some_and(|nesting| !nesting.entered.is_empty())
     }
 
     /// Leaves the grants that an ended session had entered.
     pub(super) fn leave_entered(&mut self, step: &mut Step, session: SessionId, ended: &Session) {
-        let Some(kin) = self.state.kin.get(&session) else { return };
-        for lock in kin.levels(ended).map(|(lock, _)| lock) {
+        let Some(nesting) = self.state.nesting.get(&session) else { return };
+        for lock in nesting.levels(ended).map(|(lock, _)| lock) {
             self.level_changed(step, session, lock);
         }
-        let Some(kin) = self.state.kin.remove(&session) else { return };
-        self.kinship.remove(session, &kin);
+        let Some(nesting) = self.state.nesting.remove(&session) else { return };
+        self.nested.remove(session, &nesting);
         if self.format < WITH_LEVELS {
-            for (lock, token) in kin.entered {
-                self.leave(step, &lock, token, false, &End::released());
+            for (lock, token) in nesting.entered {
+                self.leave(step, &lock, token, false, &EndReason::released());
             }
             return;
         }
-        kin.entered.iter().for_each(|(lock, token)| self.count_down(lock, *token));
+        nesting.entered.iter().for_each(|(lock, token)| self.count_down(lock, *token));
     }
 
     /// The holder has released its level, and the lock stays with those that have entered it. Returns
     /// false if there are none.
-    pub(super) fn hand_on(&mut self, step: &mut Step, lock: &Name, token: Token) -> bool {
+    pub(super) fn pass_to_reentrant(&mut self, step: &mut Step, lock: &Name, token: Token) -> bool {
         let Some(held) = self.held(lock, token) else { return false };
         let (holder, owner) = (held.session, held.owner.clone());
         let passed = self.pass_on(lock, token);
         if passed && let Some(session) = self.state.sessions.get_mut(&holder) {
             session.forget_grant(&owner, lock);
             step.maybe_idle.insert(holder);
-            self.end_leaning(step, (holder, &owner), lock, None);
+            self.end_dependents(step, (holder, &owner), lock, None);
             self.level_changed(step, holder, lock);
         }
         passed
     }
 
     /// A grant has ended, also for those that have entered it.
-    pub(super) fn dismiss_all(&mut self, step: &mut Step, lock: &Name, token: Token) {
-        for guest in self.guests(lock, token).collect::<Vec<_>>() {
-            self.let_go(step, lock, token, guest);
+    pub(super) fn drop_reentrants(&mut self, step: &mut Step, lock: &Name, token: Token) {
+        for reentrant in self.reentrants(lock, token).collect::<Vec<_>>() {
+            self.leave_grant(step, lock, token, reentrant);
         }
     }
 
     /// Takes a session out of a grant that it has entered.
-    pub(super) fn let_go(&mut self, step: &mut Step, lock: &Name, token: Token, guest: SessionId) {
-        self.kinship.remove_guest(lock, token, guest);
-        self.level_changed(step, guest, lock);
-        self.change_kin(guest, |kin| {
-            kin.entered.remove(lock);
+    pub(super) fn leave_grant(
+        &mut self,
+        step: &mut Step,
+        lock: &Name,
+        token: Token,
+        reentrant: SessionId,
+    ) {
+        self.nested.remove_reentrant(lock, token, reentrant);
+        self.level_changed(step, reentrant, lock);
+        self.change_nesting(reentrant, |nesting| {
+            nesting.entered.remove(lock);
         });
-        step.maybe_idle.insert(guest);
+        step.maybe_idle.insert(reentrant);
     }
 
     /// Passes a grant of an ended session on to one that has entered it. Returns false if there is
     /// none.
     pub(super) fn pass_on(&mut self, lock: &Name, token: Token) -> bool {
-        let guests = self.kinship.guests.get(&self.kinship.key(lock, token));
-        let count = guests.map_or(0, BTreeSet::len);
-        let heir = guests.and_then(BTreeSet::first);
+        let reentrants = self.nested.reentrants.get(&self.nested.key(lock, token));
+        let count = reentrants.map_or(0, BTreeSet::len);
+        let heir = reentrants.and_then(BTreeSet::first);
         let heir = heir.and_then(|id| Some((*id, self.state.sessions.get(id)?)));
         let Some((heir, owner)) = heir.map(|(id, session)| (id, session.owner.clone())) else {
             return false;
@@ -368,9 +388,9 @@ impl LockMachine {
         held.session = heir;
         held.owner = owner.clone();
         held.count = u32::try_from(count).unwrap_or(u32::MAX);
-        self.kinship.remove_guest(lock, token, heir);
-        self.change_kin(heir, |kin| {
-            kin.entered.remove(lock);
+        self.nested.remove_reentrant(lock, token, heir);
+        self.change_nesting(heir, |nesting| {
+            nesting.entered.remove(lock);
         });
         if let Some(session) = self.state.sessions.get_mut(&heir) {
             session.note_grant(&owner, lock, token);
@@ -380,13 +400,13 @@ impl LockMachine {
 
     /// A conversion has given a grant a new token.
     pub(super) fn renumber(&mut self, lock: &Name, old: Token, new: Token) {
-        let (old, key) = (self.kinship.key(lock, old), self.kinship.key(lock, new));
-        let Some(guests) = self.kinship.guests.remove(&old) else { return };
-        for guest in &guests {
-            self.change_kin(*guest, |kin| {
-                kin.entered.insert(lock.clone(), new);
+        let (old, key) = (self.nested.key(lock, old), self.nested.key(lock, new));
+        let Some(reentrants) = self.nested.reentrants.remove(&old) else { return };
+        for reentrant in &reentrants {
+            self.change_nesting(*reentrant, |nesting| {
+                nesting.entered.insert(lock.clone(), new);
             });
         }
-        self.kinship.guests.insert(key, guests);
+        self.nested.reentrants.insert(key, reentrants);
     }
 }

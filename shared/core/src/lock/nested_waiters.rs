@@ -8,25 +8,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::machine::{LockMachine, Step};
-use super::nested_owners::Kin;
-use super::state::{Standing, Ticket, TicketId};
+use super::nested_owners::Nesting;
+use super::state::{Ticket, TicketId, TicketStatus};
 use super::{EventKind, Outcome, SessionId, WITH_LEVELS};
 use crate::name::Name;
 
 /// What an entry has left to look at.
 #[derive(Debug, Default)]
-pub(super) struct Doubts {
+pub(super) struct Rechecks {
     /// Ids of commands whose levels have changed; true if somebody waits for such a lock.
     owners: BTreeMap<u128, bool>,
     /// Requests that may stand differently to their locks.
-    standings: BTreeSet<TicketId>,
+    statuses: BTreeSet<TicketId>,
     /// Requests that may be on a cycle.
     cycles: BTreeSet<TicketId>,
 }
 
-impl Doubts {
+impl Rechecks {
     fn of_ticket(&mut self, id: TicketId) {
-        self.standings.insert(id);
+        self.statuses.insert(id);
         self.cycles.insert(id);
     }
 }
@@ -35,36 +35,36 @@ impl LockMachine {
     /// A session has gained a level of this lock, lost it, or has it in another mode.
     pub(super) fn level_changed(&self, step: &mut Step, session: SessionId, lock: &Name) {
         if self.format >= WITH_LEVELS
-            && let Some(id) = self.state.kin.get(&session).and_then(Kin::own_id)
+            && let Some(id) = self.state.nesting.get(&session).and_then(Nesting::own_id)
         {
-            *step.doubts.owners.entry(id).or_default() |= self.awaited.contains(lock);
+            *step.rechecks.owners.entry(id).or_default() |= self.awaited.contains(lock);
         }
     }
 
     /// A restore may have brought levels of any owner.
-    pub(super) fn doubt_all(&self, step: &mut Step) {
-        let inside = self.state.tickets.iter().filter(|(_, t)| self.has_line(t.session));
-        inside.for_each(|(id, _)| step.doubts.of_ticket(*id));
+    pub(super) fn recheck_all(&self, step: &mut Step) {
+        let inside = self.state.tickets.iter().filter(|(_, t)| self.has_ancestors(t.session));
+        inside.for_each(|(id, _)| step.rechecks.of_ticket(*id));
     }
 
     /// Puts the next request right that needs it. Returns false if there is none; otherwise the queues
     /// must be served again.
     pub(super) fn reconsider(&mut self, step: &mut Step) -> bool {
-        for (owner, is_awaited) in std::mem::take(&mut step.doubts.owners) {
+        for (owner, is_awaited) in std::mem::take(&mut step.rechecks.owners) {
             for id in self.waiting_with(owner) {
-                let leans = |t: &Ticket| t.wants.iter().any(|w| !w.standing.is_ordinary());
+                let leans = |t: &Ticket| t.wants.iter().any(|w| !w.status.is_ordinary());
                 if is_awaited || self.state.tickets.get(&id).is_some_and(leans) {
-                    step.doubts.of_ticket(id);
+                    step.rechecks.of_ticket(id);
                 }
             }
         }
-        while let Some(id) = step.doubts.standings.pop_first() {
+        while let Some(id) = step.rechecks.statuses.pop_first() {
             if self.stand_again(step, id) {
                 return true;
             }
         }
         // As always, the youngest request of a cycle is refused.
-        while let Some(id) = step.doubts.cycles.pop_last() {
+        while let Some(id) = step.rechecks.cycles.pop_last() {
             if let Some(cycle) = self.cycle_through(id) {
                 step.event(EventKind::Deadlock(cycle.clone()));
                 self.settle(step, id, Outcome::Deadlock(cycle));
@@ -77,14 +77,14 @@ impl LockMachine {
     /// Makes a request count on entering the locks that a command around it has gained since it began
     /// to wait. Returns whether there are any.
     pub(super) fn enter_what_it_can(&self, ticket: &mut Ticket) -> bool {
-        if !self.has_line(ticket.session) {
+        if !self.has_ancestors(ticket.session) {
             return false;
         }
         let wants = ticket.wants.iter();
         let enters: Vec<bool> =
-            wants.map(|w| w.standing.is_ordinary() && self.can_enter(ticket, &w.want)).collect();
+            wants.map(|w| w.status.is_ordinary() && self.can_enter(ticket, &w.want)).collect();
         for (want, _) in ticket.wants.iter_mut().zip(&enters).filter(|(_, enters)| **enters) {
-            want.standing = Standing::Held;
+            want.status = TicketStatus::Held;
         }
         enters.contains(&true)
     }
@@ -103,7 +103,7 @@ impl LockMachine {
             return false;
         }
         self.remove_ticket(step, id);
-        let waits = ticket.places(id).next().is_some();
+        let waits = ticket.positions(id).next().is_some();
         self.index_ticket(id, &ticket);
         self.state.tickets.insert(id, ticket);
         if !waits {

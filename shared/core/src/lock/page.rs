@@ -16,12 +16,12 @@ pub trait Weight {
 
 /// The remaining space of a page.
 #[derive(Debug)]
-pub struct Room {
+pub struct PageBudget {
     bytes: usize,
     begun: bool,
 }
 
-impl Room {
+impl PageBudget {
     /// An empty page of this size.
     pub const fn new(bytes: usize) -> Self {
         Self { bytes, begun: false }
@@ -40,8 +40,8 @@ impl Room {
 
 /// The first items that fit into this size.
 pub(super) fn fitting<T: Weight>(items: impl Iterator<Item = T>, bytes: usize) -> Vec<T> {
-    let mut room = Room::new(bytes);
-    items.take_while(|item| room.take(item)).collect()
+    let mut budget = PageBudget::new(bytes);
+    items.take_while(|item| budget.take(item)).collect()
 }
 
 impl Weight for Name {

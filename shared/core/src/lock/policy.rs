@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::deadlines::Due;
+use super::deadlines::Deadline;
 use super::machine::{LockMachine, Step};
-use super::state::{Held, Lock, Standing, Ticket, TicketId, TicketWant, Wound};
+use super::state::{HeldGrant, Lock, Ticket, TicketId, TicketLock, TicketStatus, Wound};
 use super::{EventKind, Mode, Outcome, Token, WITH_LEVELS};
 use crate::name::Name;
 
 impl LockMachine {
     /// Wait-die: refuses the request if a holder or waiter in its way is older.
     pub(super) fn elder_in_the_way(&self, ticket: &Ticket) -> Option<Outcome> {
-        for (name, mode, _) in ticket.places(TicketId(0)) {
+        for (name, mode, _) in ticket.positions(TicketId(0)) {
             let Some(lock) = self.state.locks.get(name).filter(|lock| !lock.open_to(mode)) else {
                 continue;
             };
@@ -24,7 +24,7 @@ impl LockMachine {
                 lock.queue
                     .iter()
                     .filter(|(_, ahead)| ahead.conflicts(mode))
-                    .filter_map(|(place, _)| self.state.tickets.get(&place.ticket))
+                    .filter_map(|(position, _)| self.state.tickets.get(&position.ticket))
                     .find(|ahead| ahead.age < ticket.age && ahead.who() != ticket.who())
                     .map(|ahead| &ahead.owner)
             };
@@ -39,7 +39,7 @@ impl LockMachine {
     /// youngest first.
     pub(super) fn younger_in_the_way(&self, ticket: &Ticket) -> BTreeSet<(Name, Token)> {
         let mut victims = BTreeSet::new();
-        for (name, mode, _) in ticket.places(TicketId(0)) {
+        for (name, mode, _) in ticket.positions(TicketId(0)) {
             let Some(lock) = self.state.locks.get(name).filter(|lock| !lock.open_to(mode)) else {
                 continue;
             };
@@ -69,19 +69,19 @@ impl LockMachine {
     /// Lets a wounded holder keep its grant if the older request has given up, and returns whether
     /// it does. But not if this would complete a cycle: deadlock detection has ignored the grant,
     /// because it was about to end.
-    pub(super) fn heals(&mut self, name: &Name, token: Token) -> bool {
+    pub(super) fn lift_wound(&mut self, name: &Name, token: Token) -> bool {
         let Some(lock) = self.state.locks.get_mut(name) else { return false };
         let Some(held) = lock.holders.get_mut(&token) else { return false };
         let wants = |id: &TicketId, mode: &Mode| {
             self.state.tickets.get(id).is_some_and(|ticket| {
                 let by_wound =
-                    |w: &TicketWant| w.standing == Standing::Wounding && w.want.lock == *name;
+                    |w: &TicketLock| w.status == TicketStatus::Wounding && w.want.lock == *name;
                 ticket.age < held.age
                     && stands_in_way(held, *mode, ticket)
                     && ticket.wants.iter().any(by_wound)
             })
         };
-        if lock.queue.iter().any(|(place, mode)| wants(&place.ticket, mode)) {
+        if lock.queue.iter().any(|(position, mode)| wants(&position.ticket, mode)) {
             return false;
         }
         let wound = held.wound.take();
@@ -118,7 +118,7 @@ impl LockMachine {
             let Some(held) = self.held_mut(&name, token) else { continue };
             held.wound = Some(Wound { by: by.clone(), until_ms });
             let session = held.session;
-            self.deadlines.add(until_ms, Due::Wound(name.clone(), token));
+            self.deadlines.add(until_ms, Deadline::Wound(name.clone(), token));
             step.event(EventKind::Revoke {
                 lock: name.clone(),
                 token,
@@ -140,7 +140,7 @@ impl LockMachine {
 }
 
 /// True if the grant of another owner is incompatible with `mode`.
-fn stands_in_way(held: &Held, mode: Mode, ticket: &Ticket) -> bool {
+fn stands_in_way(held: &HeldGrant, mode: Mode, ticket: &Ticket) -> bool {
     held.mode.conflicts(mode) && held.who() != ticket.who()
 }
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::deadlines::Due;
+use super::deadlines::Deadline;
 use super::grant::{Grantee, WITH_WOUNDING};
 use super::machine::{LockMachine, Step};
-use super::state::{Standing, Ticket, TicketId};
+use super::state::{Ticket, TicketId, TicketStatus};
 use super::{
-    EventKind, Grant, Mode, Outcome, Policy, RequestKey, SessionId, Token, WAITERS_MAX,
-    WITH_LEVELS, Want,
+    EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, SessionId, Token, WAITERS_MAX,
+    WITH_LEVELS,
 };
 use crate::name::Name;
 
@@ -28,8 +28,8 @@ impl LockMachine {
             Policy::Detect | Policy::WaitDie => BTreeSet::new(),
         };
         if policy == Policy::WoundWait && self.format >= WITH_WOUNDING {
-            let queued = ticket.wants.iter_mut().filter(|w| w.standing == Standing::Queued);
-            queued.for_each(|want| want.standing = Standing::Wounding);
+            let queued = ticket.wants.iter_mut().filter(|w| w.status == TicketStatus::Queued);
+            queued.for_each(|want| want.status = TicketStatus::Wounding);
         }
         let by = ticket.owner.clone();
         let id = self.insert_ticket(ticket);
@@ -62,7 +62,7 @@ impl LockMachine {
 
     /// Refuses a request if a queue is full.
     fn queue_full(&self, ticket: &Ticket) -> Option<Outcome> {
-        for (name, _, _) in ticket.places(TicketId(0)) {
+        for (name, _, _) in ticket.positions(TicketId(0)) {
             let waiters = self.state.locks.get(name).map_or(0, |lock| lock.queue.len());
             if waiters >= WAITERS_MAX {
                 return Some(Outcome::LimitReached(format!(
@@ -85,56 +85,56 @@ impl LockMachine {
 
     /// Adds a ticket to all indexes.
     pub(super) fn index_ticket(&mut self, id: TicketId, ticket: &Ticket) {
-        let mut places = 0;
-        for (name, mode, place) in ticket.places(id) {
+        let mut positions = 0;
+        for (name, mode, position) in ticket.positions(id) {
             if !self.state.locks.contains_key(name) {
                 self.state.locks.insert(name.clone(), super::state::Lock::default());
             }
             if let Some(lock) = self.state.locks.get_mut(name) {
-                lock.queue.insert(place, mode);
+                lock.queue.insert(position, mode);
                 if !self.awaited.contains(name) {
                     self.awaited.insert(name.clone());
                 }
                 lock.count_user(mode);
                 lock.refresh_run();
-                places += 1;
+                positions += 1;
             }
         }
         if let Some(session) = self.state.sessions.get_mut(&ticket.session) {
             session.tickets.insert(ticket.owner.clone(), id);
-            session.places += places;
+            session.positions += positions;
         }
         self.pending.insert(ticket.key, id);
-        self.deadlines.add(ticket.until_ms, Due::Wait(id));
+        self.deadlines.add(ticket.until_ms, Deadline::Wait(id));
     }
 
     /// Removes a ticket from all queues and indexes (L6); its locks are served later.
     pub(super) fn remove_ticket(&mut self, step: &mut Step, id: TicketId) -> Option<Ticket> {
         let ticket = self.state.tickets.remove(&id)?;
-        let mut places = 0;
-        for (name, mode, place) in ticket.places(id) {
+        let mut positions = 0;
+        for (name, mode, position) in ticket.positions(id) {
             if super::mutant!(WaiterLeftBehind) {
                 continue;
             }
             if let Some(lock) = self.state.locks.get_mut(name) {
-                lock.queue.remove(&place);
+                lock.queue.remove(&position);
                 if lock.queue.is_empty() {
                     self.awaited.remove(name);
                 }
                 lock.uncount_user(mode);
             }
             step.touched.insert(name.clone());
-            places += 1;
+            positions += 1;
         }
         if let Some(session) = self.state.sessions.get_mut(&ticket.session) {
             session.tickets.remove(&ticket.owner);
-            session.places = session.places.saturating_sub(places);
+            session.positions = session.positions.saturating_sub(positions);
             if session.ephemeral {
                 step.maybe_idle.insert(ticket.session);
             }
         }
         self.pending.remove(&ticket.key);
-        self.deadlines.remove(ticket.until_ms, Due::Wait(id));
+        self.deadlines.remove(ticket.until_ms, Deadline::Wait(id));
         Some(ticket)
     }
 
@@ -178,7 +178,7 @@ impl LockMachine {
             }
             lock.refresh_run();
             if let Some(end) = lock.run.end {
-                candidates.extend(lock.queue.range(..=end).map(|(place, _)| place.ticket));
+                candidates.extend(lock.queue.range(..=end).map(|(position, _)| position.ticket));
             }
         }
         let mut unused = false;
@@ -198,13 +198,13 @@ impl LockMachine {
     /// True if the ticket is in the run of every lock that it waits for.
     fn is_clear(&self, id: TicketId) -> bool {
         self.state.tickets.get(&id).is_some_and(|ticket| {
-            ticket.places(id).all(|(name, _, place)| self.is_clear_at(name, place))
+            ticket.positions(id).all(|(name, _, position)| self.is_clear_at(name, position))
         })
     }
 
     /// True if the ticket at this place can be granted.
-    pub(super) fn is_clear_at(&self, lock: &Name, place: super::state::Place) -> bool {
-        self.state.locks.get(lock).is_some_and(|lock| lock.run.end >= Some(place))
+    pub(super) fn is_clear_at(&self, lock: &Name, position: super::state::QueuePosition) -> bool {
+        self.state.locks.get(lock).is_some_and(|lock| lock.run.end >= Some(position))
     }
 
     /// Returns false if the request leaves a place unused: it enters what a command around it was just
@@ -236,7 +236,7 @@ impl LockMachine {
     }
 
     /// True if the owner of a ticket, or a command around it, holds a lock as the ticket wants it.
-    pub(super) fn can_enter(&self, ticket: &Ticket, want: &Want) -> bool {
+    pub(super) fn can_enter(&self, ticket: &Ticket, want: &LockSpec) -> bool {
         let token = self.entry(ticket.session, &ticket.owner, &want.lock);
         let held = token.and_then(|token| self.held(&want.lock, token));
         held.is_some_and(|held| held.mode.covers(want.mode))
@@ -244,7 +244,7 @@ impl LockMachine {
 
     /// A lock that a ticket counts on entering, and cannot any more.
     pub(super) fn lost_entry<'a>(&self, ticket: &'a Ticket) -> Option<&'a Name> {
-        let entered = ticket.wants.iter().filter(|w| w.standing == Standing::Held);
+        let entered = ticket.wants.iter().filter(|w| w.status == TicketStatus::Held);
         entered.map(|w| &w.want).find(|want| !self.can_enter(ticket, want)).map(|want| &want.lock)
     }
 
@@ -270,12 +270,12 @@ impl LockMachine {
         held.mode = Mode::Exclusive;
         lock.occupancy.add(held.mode);
         if let Some(until) = held.hold_until_ms {
-            self.deadlines.remove(until, Due::Hold(name.clone(), old));
-            self.deadlines.add(until, Due::Hold(name.clone(), token));
+            self.deadlines.remove(until, Deadline::Hold(name.clone(), old));
+            self.deadlines.add(until, Deadline::Hold(name.clone(), token));
         }
         if let Some(wound) = &held.wound {
-            self.deadlines.remove(wound.until_ms, Due::Wound(name.clone(), old));
-            self.deadlines.add(wound.until_ms, Due::Wound(name.clone(), token));
+            self.deadlines.remove(wound.until_ms, Deadline::Wound(name.clone(), old));
+            self.deadlines.add(wound.until_ms, Deadline::Wound(name.clone(), token));
         }
         if let Some(session) = self.state.sessions.get_mut(&held.session) {
             session.note_grant(&held.owner, name, token);

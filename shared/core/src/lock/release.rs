@@ -1,6 +1,6 @@
 //! Releasing, renewing and revoking grants: permissions and effects.
 
-use super::grant::End;
+use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::{Outcome, RequestKey, SessionId, Token, WITH_LEVELS};
 use crate::name::Name;
@@ -34,7 +34,7 @@ impl LockMachine {
         if !all && self.format < WITH_LEVELS && self.is_kept_by_all(lock, token) {
             return self.not_holder(lock);
         }
-        match self.leave(step, lock, token, all, &End::released()) {
+        match self.leave(step, lock, token, all, &EndReason::released()) {
             Some(remaining) => Outcome::Released { token, remaining },
             None => self.not_holder(lock),
         }
@@ -92,7 +92,7 @@ impl LockMachine {
             return self.not_holder(lock);
         }
         let why = format!("force-released by {actor}: {reason}");
-        self.end_grant(step, lock, token, &End { why: why.clone(), delay: Some(why) });
+        self.end_grant(step, lock, token, &EndReason { why: why.clone(), delay: Some(why) });
         Outcome::Released { token, remaining: 0 }
     }
 }

@@ -1,9 +1,9 @@
 //! Sessions: open, renew, close and expire them.
 
-use super::deadlines::Due;
-use super::grant::End;
+use super::deadlines::Deadline;
+use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
-use super::session_replies::Saved;
+use super::session_replies::SessionReplies;
 use super::state::Session;
 use super::{DAY_MS, EventKind, Outcome, RequestKey, SESSIONS_MAX, SessionId, WITH_LEVELS};
 use crate::name::Name;
@@ -30,7 +30,7 @@ impl LockMachine {
         let ttl_ms = ttl_ms.max(step.settings.min_ttl_ms).min(DAY_MS);
         let expires_at_ms = step.now_ms.saturating_add(ttl_ms);
         self.state.last_session = session;
-        self.deadlines.add(expires_at_ms, Due::Session(session));
+        self.deadlines.add(expires_at_ms, Deadline::Session(session));
         self.state.sessions.insert(
             session,
             Session {
@@ -39,11 +39,11 @@ impl LockMachine {
                 ttl_ms,
                 ephemeral,
                 expires_at_ms,
-                saved: Saved::default(),
+                saved: SessionReplies::default(),
                 grants: Tree::default(),
                 held: 0,
                 tickets: Tree::default(),
-                places: 0,
+                positions: 0,
             },
         );
         Outcome::SessionOpened { session, ttl_ms }
@@ -54,10 +54,10 @@ impl LockMachine {
     pub(super) fn keep_alive(&mut self, id: SessionId) -> Option<u64> {
         self.begin_lease(id);
         let session = self.state.sessions.get_mut(&id)?;
-        self.deadlines.remove(session.expires_at_ms, Due::Session(id));
+        self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));
         let anew = self.state.now_ms.saturating_add(session.ttl_ms);
         session.expires_at_ms = session.expires_at_ms.max(anew);
-        self.deadlines.add(session.expires_at_ms, Due::Session(id));
+        self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
         Some(session.expires_at_ms.saturating_sub(self.state.now_ms))
     }
 
@@ -89,7 +89,7 @@ impl LockMachine {
         let Some(session) = self.remove_session(step, id, &Outcome::SessionExpired) else { return };
         step.event(EventKind::SessionExpired { session: id, owner: session.owner });
         for (owner, locks) in session.grants {
-            let end = End {
+            let end = EndReason {
                 why: "lease expired".to_owned(),
                 delay: Some(format!("lease of {owner} expired")),
             };
@@ -118,7 +118,7 @@ impl LockMachine {
         };
         for (lock, token) in session.grants.into_iter().flat_map(|(_, locks)| locks) {
             if !self.pass_on(&lock, token) {
-                self.end_grant(step, &lock, token, &End::released());
+                self.end_grant(step, &lock, token, &EndReason::released());
             }
         }
         true
@@ -128,7 +128,7 @@ impl LockMachine {
     /// clients may still ask.
     pub(super) fn end_idle(&mut self, step: &mut Step) {
         while let Some(id) = step.maybe_idle.pop_first() {
-            let is_idle = |s: &Session| s.ephemeral && s.is_idle() && !self.is_guest(id);
+            let is_idle = |s: &Session| s.ephemeral && s.is_idle() && !self.is_reentrant(id);
             if !self.state.sessions.get(&id).is_some_and(is_idle) {
                 continue;
             }
@@ -150,8 +150,8 @@ impl LockMachine {
         outcome: &Outcome,
     ) -> Option<Session> {
         let session = self.state.sessions.remove(&id)?;
-        self.state.history.brought.remove(&id);
-        self.deadlines.remove(session.expires_at_ms, Due::Session(id));
+        self.state.history.restored_from.remove(&id);
+        self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));
         for ticket in session.tickets.values() {
             self.settle(step, *ticket, outcome.clone());
         }

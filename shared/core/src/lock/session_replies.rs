@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{Grant, Outcome};
 use crate::format::Format;
-use crate::tunable_limit::Bound;
+use crate::tunable_limit::TunableLimit;
 
 /// Maximum number of saved outcomes of a session whose client does not acknowledge them. When there
 /// are more, the older half is deleted. Current clients acknowledge after a few hundred.
-pub static SAVED_MAX: Bound = Bound::new("lock: saved outcomes", 64, 65_536);
+pub static SAVED_MAX: TunableLimit = TunableLimit::new("lock: saved outcomes", 64, 65_536);
 /// The same by the rules of format 1.
 const SAVED_MAX_FIRST: usize = 1_024;
 
@@ -21,7 +21,7 @@ const OPEN: u64 = 0;
 
 /// Outcomes, by `seq`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Saved {
+pub(super) struct SessionReplies {
     /// With the order in which they were decided, from 1.
     outcomes: Arc<BTreeMap<u64, (u64, Outcome)>>,
     decided: u64,
@@ -29,7 +29,7 @@ pub(super) struct Saved {
     floor: u64,
 }
 
-impl Saved {
+impl SessionReplies {
     /// Handles the information that the client waits for nothing below `first_outstanding`.
     pub(super) fn raise_floor(&mut self, first_outstanding: u64) {
         if first_outstanding > self.floor {
@@ -169,8 +169,8 @@ mod tests {
     use super::*;
     use crate::tunable_limit::draw;
 
-    fn saved(seqs: impl IntoIterator<Item = u64>) -> Saved {
-        let mut saved = Saved::default();
+    fn saved(seqs: impl IntoIterator<Item = u64>) -> SessionReplies {
+        let mut saved = SessionReplies::default();
         seqs.into_iter().for_each(|seq| saved.keep(seq, Outcome::Timeout));
         saved
     }
@@ -219,7 +219,7 @@ mod tests {
     fn however_many_are_kept_what_was_not_seen_is_never_over() {
         for seed in 1..200 {
             let _drawn = draw(seed);
-            let mut saved = Saved::default();
+            let mut saved = SessionReplies::default();
             for seq in (1..400).filter(|seq| seq % 10 != 0) {
                 saved.keep(seq, Outcome::Timeout);
                 saved.make_room(Format::LATEST);

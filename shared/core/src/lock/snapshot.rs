@@ -7,10 +7,10 @@ use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::deadlines::{Deadlines, Due};
-use super::levels::{Expired, Keeper};
+use super::deadlines::{Deadline, Deadlines};
+use super::levels::{Expired, Renewer};
 use super::machine::LockMachine;
-use super::nested_owners::{Kin, Kinship};
+use super::nested_owners::{Nesting, NestingIndex};
 use super::state::State;
 use super::{SessionId, Token, WITH_LEVELS};
 use crate::fault::{Code, Fault};
@@ -46,25 +46,25 @@ impl Serialize for Frozen {
 /// What format 3 adds to sessions and grants, for those that have any of it.
 #[derive(Serialize, Deserialize)]
 struct Levels {
-    keepers: Vec<(SessionId, Keeper)>,
+    renewers: Vec<(SessionId, Renewer)>,
     expired: Vec<(Name, Token, Expired)>,
 }
 
 impl Levels {
     fn of(state: &State) -> Self {
-        let keepers = state.kin.iter().map(|(id, kin)| (*id, kin.keeper));
+        let renewers = state.nesting.iter().map(|(id, nesting)| (*id, nesting.renewer));
         let expired = state.locks.iter().flat_map(|(name, lock)| {
             let grants = lock.holders.iter().filter(|(_, held)| held.expired != Expired::default());
             grants.map(|(token, held)| (name.clone(), *token, held.expired.clone()))
         });
-        let keepers = keepers.filter(|(_, keeper)| *keeper != Keeper::default()).collect();
-        Self { keepers, expired: expired.collect() }
+        let renewers = renewers.filter(|(_, renewer)| *renewer != Renewer::default()).collect();
+        Self { renewers, expired: expired.collect() }
     }
 
     fn add_to(self, state: &mut State) {
-        for (id, keeper) in self.keepers {
-            if let Some(kin) = state.kin.get_mut(&id) {
-                kin.keeper = keeper;
+        for (id, renewer) in self.renewers {
+            if let Some(nesting) = state.nesting.get_mut(&id) {
+                nesting.renewer = renewer;
             }
         }
         for (name, token, expired) in self.expired {
@@ -80,7 +80,7 @@ impl Levels {
 /// later version.
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let State { history, kin, .. } = &self.state;
+        let State { history, nesting, .. } = &self.state;
         let mut parts = to.serialize_tuple(match self.version {
             1 => 2,
             2 => 4,
@@ -91,10 +91,10 @@ impl Serialize for Snapshot {
         parts.serialize_element(&self.state)?;
         if self.version > 1 {
             parts.serialize_element(history)?;
-            parts.serialize_element(kin)?;
+            parts.serialize_element(nesting)?;
         }
         if self.version > 2 {
-            parts.serialize_element(&history.brought)?;
+            parts.serialize_element(&history.restored_from)?;
         }
         if self.version > 3 {
             parts.serialize_element(&Levels::of(&self.state))?;
@@ -125,16 +125,16 @@ impl<'de> Visitor<'de> for Parts {
         // The rest of a later version cannot be read; it is refused by its number.
         if matches!(version, 2..=4) {
             state.history = parts.next_element()?.ok_or_else(|| missing(2))?;
-            state.kin = parts.next_element()?.ok_or_else(|| missing(3))?;
+            state.nesting = parts.next_element()?.ok_or_else(|| missing(3))?;
         }
         if matches!(version, 3 | 4) {
-            state.history.brought = parts.next_element()?.ok_or_else(|| missing(4))?;
+            state.history.restored_from = parts.next_element()?.ok_or_else(|| missing(4))?;
         }
         if version == 4 {
             let levels: Levels = parts.next_element()?.ok_or_else(|| missing(5))?;
             levels.add_to(&mut state);
         } else {
-            state.read_keepers();
+            state.read_renewers();
         }
         Ok(Snapshot { version, state })
     }
@@ -147,7 +147,7 @@ impl Snapshot {
             1
         } else if format >= WITH_LEVELS {
             4
-        } else if state.history.brought.is_empty() {
+        } else if state.history.restored_from.is_empty() {
             2
         } else {
             3
@@ -213,16 +213,16 @@ impl LockMachine {
         self.awaited.clear();
         self.state.remembered.reindex();
         for (id, session) in &self.state.sessions {
-            deadlines.add(session.expires_at_ms, Due::Session(*id));
+            deadlines.add(session.expires_at_ms, Deadline::Session(*id));
         }
         for (name, lock) in self.state.locks.iter_mut() {
             for (token, held) in &lock.holders {
                 lock.occupancy.add(held.mode);
                 if let Some(until) = held.hold_until_ms {
-                    deadlines.add(until, Due::Hold(name.clone(), *token));
+                    deadlines.add(until, Deadline::Hold(name.clone(), *token));
                 }
                 if let Some(wound) = &held.wound {
-                    deadlines.add(wound.until_ms, Due::Wound(name.clone(), *token));
+                    deadlines.add(wound.until_ms, Deadline::Wound(name.clone(), *token));
                 }
                 if let Some(session) = self.state.sessions.get_mut(&held.session) {
                     session.note_grant(&held.owner, name, *token);
@@ -230,7 +230,7 @@ impl LockMachine {
             }
             for (token, lost) in &lock.lost {
                 lock.occupancy.add(lost.mode);
-                deadlines.add(lost.until_ms, Due::Delay(name.clone(), *token));
+                deadlines.add(lost.until_ms, Deadline::Delay(name.clone(), *token));
             }
             let users = lock.holders.values().map(|h| h.mode);
             let users: Vec<_> = users.chain(lock.lost.values().map(|l| l.mode)).collect();
@@ -241,7 +241,7 @@ impl LockMachine {
             lock.refresh_run();
         }
         self.deadlines = deadlines;
-        self.kinship = Kinship::of(&self.state.kin, self.format);
+        self.nested = NestingIndex::of(&self.state.nesting, self.format);
         let tickets = std::mem::take(&mut self.state.tickets);
         for (id, ticket) in &tickets {
             self.index_ticket(*id, ticket);
@@ -281,9 +281,9 @@ fn consistent(state: &State) -> Result<(), Fault> {
         if waiting.insert((ticket.session, &ticket.owner), id).is_some() {
             return Err(wrong(format!("{} waits twice", ticket.owner)));
         }
-        let leans = |w: &super::state::TicketWant| {
-            w.standing.is_ordinary()
-                || state.kin.get(&ticket.session).is_some_and(Kin::has_line)
+        let leans = |w: &super::state::TicketLock| {
+            w.status.is_ordinary()
+                || state.nesting.get(&ticket.session).is_some_and(Nesting::has_ancestors)
                 || owners.contains_key(&(ticket.session, &ticket.owner, &w.want.lock))
         };
         if !ticket.wants.iter().all(leans) {
@@ -296,10 +296,10 @@ fn consistent(state: &State) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lock::state::Standing;
+    use crate::lock::state::TicketStatus;
     use crate::lock::{
-        At, Batch, Command, Mode, Outcome, Policy, Request, RequestKey, SessionId, Settings, Token,
-        Want,
+        Batch, Command, LockSpec, LogPosition, Mode, Outcome, Policy, Request, RequestKey,
+        SessionId, Settings, Token,
     };
     use crate::tree::Tree;
 
@@ -307,7 +307,7 @@ mod tests {
     fn machine() -> LockMachine {
         let name = |text| Name::parse("name", text).unwrap();
         let acquire = |owner| Command::Acquire {
-            wants: vec![Want { lock: name("x"), mode: Mode::Exclusive }],
+            wants: vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
             owner: name(owner),
             wait_ms: 1_000,
             policy: Policy::Detect,
@@ -326,7 +326,7 @@ mod tests {
         let requests =
             requests.map(|(key, command)| Request { key, first_outstanding: 0, command }).collect();
         let mut machine = LockMachine::new();
-        let at = At { index: 1, term: 1, t_ms: 0 };
+        let at = LogPosition { index: 1, term: 1, t_ms: 0 };
         machine.apply(at, &Batch { requests, ..Batch::default() });
         machine
     }
@@ -360,7 +360,7 @@ mod tests {
             (
                 |state| {
                     let ticket = state.tickets.values_mut().next().unwrap();
-                    ticket.wants[0].standing = Standing::Held;
+                    ticket.wants[0].status = TicketStatus::Held;
                 },
                 "refers to a grant",
             ),
@@ -377,11 +377,11 @@ mod tests {
     /// Opens a session and takes a lock in it; gives the session and the token.
     fn grant(machine: &mut LockMachine, index: u64, key: u128) -> (SessionId, Token) {
         let owner = Name::parse("owner", "o").unwrap();
-        let mut carry_out = |index: u64, key, command| {
+        let mut execute_command = |index: u64, key, command| {
             let request = Request { key, first_outstanding: 0, command };
             let settings = Settings::default();
             let batch = Batch { settings, requests: vec![request], ..Batch::default() };
-            machine.apply(At { index, term: 1, t_ms: index }, &batch).outcomes.remove(0)
+            machine.apply(LogPosition { index, term: 1, t_ms: index }, &batch).outcomes.remove(0)
         };
         let open = Command::OpenSession {
             ttl_ms: 15_000,
@@ -389,18 +389,18 @@ mod tests {
             meta: String::new(),
             ephemeral: false,
         };
-        let opened = carry_out(index, RequestKey::Detached(key), open);
+        let opened = execute_command(index, RequestKey::Detached(key), open);
         let Outcome::SessionOpened { session, .. } = opened else { panic!("{opened:?}") };
         let lock = Name::parse("lock", &format!("l{key}")).unwrap();
         let acquire = Command::Acquire {
-            wants: vec![Want { lock, mode: Mode::Exclusive }],
+            wants: vec![LockSpec { lock, mode: Mode::Exclusive }],
             owner,
             wait_ms: 0,
             policy: Policy::Detect,
             age: 0,
             max_hold_ms: 0,
         };
-        let granted = carry_out(index + 1, RequestKey::Session { session, seq: 1 }, acquire);
+        let granted = execute_command(index + 1, RequestKey::Session { session, seq: 1 }, acquire);
         let Outcome::Granted(grants) = granted else { panic!("{granted:?}") };
         (session, grants[0].token)
     }

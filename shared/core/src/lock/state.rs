@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::detached_replies::Remembered;
+use super::detached_replies::DetachedReplies;
 use super::levels::Expired;
 use super::mode_compatibility::Occupancy;
-use super::nested_owners::Kin;
-use super::session_replies::Saved;
-use super::{Mode, RequestKey, SessionId, Token, Want};
+use super::nested_owners::Nesting;
+use super::session_replies::SessionReplies;
+use super::{LockSpec, Mode, RequestKey, SessionId, Token};
 use crate::name::Name;
 use crate::tree::Tree;
 
@@ -33,13 +33,13 @@ pub(super) struct State {
     pub(super) sessions: Tree<SessionId, Session>,
     pub(super) locks: Tree<Name, Lock>,
     pub(super) tickets: Tree<TicketId, Ticket>,
-    pub(super) remembered: Remembered,
+    pub(super) remembered: DetachedReplies,
     /// Since format 2, stored after the rest.
     #[serde(skip)]
     pub(super) history: History,
     /// Since format 2, stored after that.
     #[serde(skip)]
-    pub(super) kin: Tree<SessionId, Kin>,
+    pub(super) nesting: Tree<SessionId, Nesting>,
 }
 
 /// Origin of the sessions, because different clusters use the same ids.
@@ -51,12 +51,12 @@ pub(super) struct History {
     pub(super) taken_in: BTreeMap<u64, SessionId>,
     /// Live sessions that such a backup brought; stored after the rest of the state.
     #[serde(skip)]
-    pub(super) brought: Tree<SessionId, Brought>,
+    pub(super) restored_from: Tree<SessionId, RestoredFrom>,
 }
 
 /// The origin of a session that a backup of another cluster brought.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Brought {
+pub(super) struct RestoredFrom {
     /// Name of that cluster; 0: it had none.
     pub(super) cluster: u64,
     /// Its id there.
@@ -81,7 +81,7 @@ pub(super) struct Session {
     pub(super) ttl_ms: u64,
     pub(super) ephemeral: bool,
     pub(super) expires_at_ms: u64,
-    pub(super) saved: Saved,
+    pub(super) saved: SessionReplies,
     /// Grants, by owner label.
     #[serde(skip)]
     pub(super) grants: Tree<Name, Tree<Name, Token>>,
@@ -93,24 +93,24 @@ pub(super) struct Session {
     pub(super) tickets: Tree<Name, TicketId>,
     /// Number of places in queues.
     #[serde(skip)]
-    pub(super) places: usize,
+    pub(super) positions: usize,
 }
 
 /// A lock that is held, delayed or waited for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Lock {
-    pub(super) holders: Tree<Token, Held>,
+    pub(super) holders: Tree<Token, HeldGrant>,
     /// Lost grants, which block the lock until their lock delay is over.
-    pub(super) lost: Tree<Token, Lost>,
+    pub(super) lost: Tree<Token, LostGrant>,
     /// The waiters, in order.
     #[serde(skip)]
-    pub(super) queue: BTreeMap<Place, Mode>,
+    pub(super) queue: BTreeMap<QueuePosition, Mode>,
     /// The occupancy by holders and lost grants.
     #[serde(skip)]
     pub(super) occupancy: Occupancy,
     /// The waiters at the head of the queue that could be granted.
     #[serde(skip)]
-    pub(super) run: Run,
+    pub(super) run: CompatiblePrefix,
     /// Number of users (holding, lost, waiting) with permits, and the total that they agree on.
     #[serde(skip)]
     pub(super) permit_users: usize,
@@ -120,7 +120,7 @@ pub(super) struct Lock {
 
 /// A grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Held {
+pub(super) struct HeldGrant {
     pub(super) session: SessionId,
     pub(super) owner: Name,
     pub(super) mode: Mode,
@@ -143,7 +143,7 @@ pub(super) struct Wound {
 
 /// A grant that was taken away, not released.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Lost {
+pub(super) struct LostGrant {
     pub(super) mode: Mode,
     pub(super) until_ms: u64,
     pub(super) reason: String,
@@ -155,7 +155,7 @@ pub(super) struct Ticket {
     pub(super) key: RequestKey,
     pub(super) session: SessionId,
     pub(super) owner: Name,
-    pub(super) wants: Vec<TicketWant>,
+    pub(super) wants: Vec<TicketLock>,
     pub(super) since_ms: u64,
     pub(super) until_ms: u64,
     pub(super) age: u64,
@@ -164,14 +164,14 @@ pub(super) struct Ticket {
 
 /// One lock of a ticket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct TicketWant {
-    pub(super) want: Want,
-    pub(super) standing: Standing,
+pub(super) struct TicketLock {
+    pub(super) want: LockSpec,
+    pub(super) status: TicketStatus,
 }
 
 /// How a ticket relates to one of its locks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Standing {
+pub(super) enum TicketStatus {
     /// It waits in the queue.
     Queued,
     /// It waits at the head of the queue, to upgrade the grant of its owner.
@@ -185,7 +185,7 @@ pub(super) enum Standing {
 
 /// Place in a queue: upgrades first, then by ticket number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Place {
+pub(super) struct QueuePosition {
     /// False for upgrades, so that they are sorted first.
     pub(super) ordinary: bool,
     pub(super) ticket: TicketId,
@@ -194,9 +194,9 @@ pub(super) struct Place {
 /// The longest head of a queue whose members could all hold the lock together with the holders.
 /// Granting one of them does not affect the others, so one pass over a queue is enough.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Run {
+pub(super) struct CompatiblePrefix {
     /// Its last place.
-    pub(super) end: Option<Place>,
+    pub(super) end: Option<QueuePosition>,
     /// The occupancy by the holders and the run together.
     pub(super) occupancy: Occupancy,
 }
@@ -210,7 +210,7 @@ impl State {
             tickets: self.tickets.clone(),
             remembered: self.remembered.canonical(),
             history: self.history.clone(),
-            kin: self.kin.clone(),
+            nesting: self.nesting.clone(),
             ..*self
         }
     }
@@ -224,7 +224,7 @@ impl State {
             grants: Tree::default(),
             held: 0,
             tickets: Tree::default(),
-            places: 0,
+            positions: 0,
             ..*s
         };
         let lock =
@@ -268,17 +268,17 @@ impl Session {
     }
 }
 
-impl Standing {
+impl TicketStatus {
     /// True if it does not depend on a grant of its owner.
     pub(super) fn is_ordinary(self) -> bool {
         matches!(self, Self::Queued | Self::Wounding)
     }
 
     /// The place in the queue, if there is one.
-    pub(super) fn place(self, ticket: TicketId) -> Option<Place> {
+    pub(super) fn position(self, ticket: TicketId) -> Option<QueuePosition> {
         match self {
-            Self::Queued | Self::Wounding => Some(Place { ordinary: true, ticket }),
-            Self::Upgrade => Some(Place { ordinary: false, ticket }),
+            Self::Queued | Self::Wounding => Some(QueuePosition { ordinary: true, ticket }),
+            Self::Upgrade => Some(QueuePosition { ordinary: false, ticket }),
             Self::Held => None,
         }
     }
@@ -286,15 +286,18 @@ impl Standing {
 
 impl Ticket {
     /// The locks in whose queues it waits, with mode and place.
-    pub(super) fn places(&self, id: TicketId) -> impl Iterator<Item = (&Name, Mode, Place)> {
+    pub(super) fn positions(
+        &self,
+        id: TicketId,
+    ) -> impl Iterator<Item = (&Name, Mode, QueuePosition)> {
         self.wants
             .iter()
-            .filter_map(move |w| Some((&w.want.lock, w.want.mode, w.standing.place(id)?)))
+            .filter_map(move |w| Some((&w.want.lock, w.want.mode, w.status.position(id)?)))
     }
 
     /// True when it is an upgrade.
     pub(super) fn is_upgrade(&self) -> bool {
-        self.wants.iter().any(|w| w.standing == Standing::Upgrade)
+        self.wants.iter().any(|w| w.status == TicketStatus::Upgrade)
     }
 
     /// True when it is the request of a `Take`.
@@ -308,7 +311,7 @@ impl Ticket {
     }
 }
 
-impl Held {
+impl HeldGrant {
     /// The holder: (session, owner label).
     pub(super) fn who(&self) -> (SessionId, &Name) {
         (self.session, &self.owner)
@@ -333,16 +336,16 @@ impl Lock {
 
     /// Recalculates the run.
     pub(super) fn refresh_run(&mut self) {
-        let mut run = Run { end: None, occupancy: self.occupancy };
-        for (place, mode) in &self.queue {
-            if place.ordinary && run.occupancy.fits(*mode) {
+        let mut run = CompatiblePrefix { end: None, occupancy: self.occupancy };
+        for (position, mode) in &self.queue {
+            if position.ordinary && run.occupancy.fits(*mode) {
                 run.occupancy.add(*mode);
-            } else if !place.ordinary && run.occupancy == Occupancy::ONE_SHARER {
+            } else if !position.ordinary && run.occupancy == Occupancy::ONE_SHARER {
                 run.occupancy = Occupancy::EXCLUSIVE;
             } else {
                 break;
             }
-            run.end = Some(*place);
+            run.end = Some(*position);
         }
         self.run = run;
     }

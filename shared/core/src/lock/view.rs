@@ -3,8 +3,8 @@
 use std::ops::Bound;
 
 use super::machine::LockMachine;
-use super::page::{PAGE_BYTES, Room, fitting};
-use super::state::{Held, Lock, Place, Standing, TicketId, TicketWant};
+use super::page::{PAGE_BYTES, PageBudget, fitting};
+use super::state::{HeldGrant, Lock, QueuePosition, TicketId, TicketLock, TicketStatus};
 use super::{
     CycleStep, Delay, Holder, LockView, Mode, Outcome, SessionId, SessionView, Token, WITH_LEVELS,
     Waiter,
@@ -23,7 +23,7 @@ const LISTED_BYTES: usize = PAGE_BYTES / 16;
 /// Maximum number of steps in the wait-for graph.
 pub const WAIT_GRAPH_MAX: usize = 10_000;
 /// Maximum number of places in queues that are looked at for it, which takes some milliseconds.
-const LOOKS_MAX: usize = 200_000;
+const SCAN_MAX: usize = 200_000;
 
 /// Number of objects in the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -71,7 +71,7 @@ impl LockMachine {
             _ => Bound::Included(prefix),
         };
         let mut items = Vec::new();
-        let mut room = Room::new(PAGE_BYTES);
+        let mut budget = PageBudget::new(PAGE_BYTES);
         let locks = &self.state.locks;
         let range: Box<dyn Iterator<Item = (&Name, &Lock)>> = if waiting {
             // Few of a million, perhaps: nobody is served while they are looked for.
@@ -85,7 +85,7 @@ impl LockMachine {
                 return (items, true);
             }
             let view = self.lock_view(name, lock, LISTED_BYTES);
-            if !room.take(&view) {
+            if !budget.take(&view) {
                 return (items, true);
             }
             items.push(view);
@@ -107,16 +107,16 @@ impl LockMachine {
     /// longest waiting requests come first.
     pub fn wait_graph(&self) -> (Vec<CycleStep>, bool) {
         let mut steps = Vec::new();
-        let mut room = Room::new(PAGE_BYTES);
+        let mut budget = PageBudget::new(PAGE_BYTES);
         let mut looks = 0;
         for (id, ticket) in &self.state.tickets {
-            for (name, mode, place) in ticket.places(*id) {
+            for (name, mode, position) in ticket.positions(*id) {
                 let Some(lock) = self.state.locks.get(name) else { continue };
-                if self.is_clear_at(name, place) {
+                if self.is_clear_at(name, position) {
                     continue;
                 }
-                let ahead = self.nearest_ahead(lock, place, mode, &mut looks);
-                if looks > LOOKS_MAX {
+                let ahead = self.nearest_ahead(lock, position, mode, &mut looks);
+                if looks > SCAN_MAX {
                     return (steps, true);
                 }
                 let holders = lock
@@ -133,7 +133,7 @@ impl LockMachine {
                         lock: name.clone(),
                         holder: holder.clone(),
                     };
-                    if steps.len() >= WAIT_GRAPH_MAX || !room.take(&step) {
+                    if steps.len() >= WAIT_GRAPH_MAX || !budget.take(&step) {
                         return (steps, true);
                     }
                     steps.push(step);
@@ -156,7 +156,7 @@ impl LockMachine {
             ttl_ms: session.ttl_ms,
             expires_in_ms: self.lease_left(*id),
             grants: counted(session.held),
-            tickets: counted(session.places),
+            tickets: counted(session.positions),
         });
         let items = fitting(views, PAGE_BYTES);
         let last = items.last().map_or(after, |view| view.session);
@@ -181,7 +181,7 @@ impl LockMachine {
         let holders = lock.holders.iter().map(|(token, held)| self.holder_view(name, *token, held));
         let holders = fitting(holders.take(VIEW_HOLDERS_MAX), bytes);
         let queue = lock.queue.keys().zip(1_u32..);
-        let waiters = queue.filter_map(|(place, at)| self.waiter_view(name, *place, at));
+        let waiters = queue.filter_map(|(position, at)| self.waiter_view(name, *position, at));
         let waiters = fitting(waiters, bytes);
         LockView {
             name: name.clone(),
@@ -194,10 +194,11 @@ impl LockMachine {
         }
     }
 
-    fn holder_view(&self, lock: &Name, token: Token, held: &Held) -> Holder {
+    fn holder_view(&self, lock: &Name, token: Token, held: &HeldGrant) -> Holder {
         let mut lease = self.lease_left(held.session);
         if held.count > 1 && self.format >= WITH_LEVELS {
-            lease = self.guests(lock, token).map(|id| self.lease_left(id)).fold(lease, u64::max);
+            lease =
+                self.reentrants(lock, token).map(|id| self.lease_left(id)).fold(lease, u64::max);
         }
         let hold = held.hold_until_ms.map(|until| self.left(until));
         Holder {
@@ -210,8 +211,8 @@ impl LockMachine {
         }
     }
 
-    fn waiter_view(&self, name: &Name, place: Place, position: u32) -> Option<Waiter> {
-        let ticket = self.state.tickets.get(&place.ticket)?;
+    fn waiter_view(&self, name: &Name, at: QueuePosition, position: u32) -> Option<Waiter> {
+        let ticket = self.state.tickets.get(&at.ticket)?;
         let own = ticket.wants.iter().find(|w| w.want.lock == *name)?;
         let group = ticket.wants.iter().map(|w| &w.want.lock).filter(|other| *other != name);
         Some(Waiter {
@@ -221,7 +222,7 @@ impl LockMachine {
             position,
             waiting_ms: self.state.now_ms.saturating_sub(ticket.since_ms),
             group: group.cloned().collect(),
-            upgrade: own.standing == Standing::Upgrade,
+            upgrade: own.status == TicketStatus::Upgrade,
         })
     }
 
@@ -247,11 +248,11 @@ impl LockMachine {
     fn nearest_ahead(
         &self,
         lock: &Lock,
-        place: Place,
+        position: QueuePosition,
         mode: Mode,
         looks: &mut usize,
     ) -> Option<&Name> {
-        let mut ahead = lock.queue.range(..place).rev().inspect(|_| *looks += 1);
+        let mut ahead = lock.queue.range(..position).rev().inspect(|_| *looks += 1);
         let (ahead, _) = ahead.find(|(_, m)| m.conflicts(mode))?;
         self.state.tickets.get(&ahead.ticket).map(|ticket| &ticket.owner)
     }
@@ -283,7 +284,7 @@ impl LockMachine {
         &self,
         session: SessionId,
         owner: &Name,
-        wants: &[TicketWant],
+        wants: &[TicketLock],
     ) -> Outcome {
         let holders = self.in_the_way((session, owner), wants);
         let delays = wants.iter().filter_map(|w| self.state.locks.get(&w.want.lock));
@@ -293,10 +294,10 @@ impl LockMachine {
     }
 
     /// The first incompatible holders.
-    fn in_the_way(&self, who: (SessionId, &Name), wants: &[TicketWant]) -> Vec<Holder> {
+    fn in_the_way(&self, who: (SessionId, &Name), wants: &[TicketLock]) -> Vec<Holder> {
         wants
             .iter()
-            .filter(|w| w.standing != Standing::Held)
+            .filter(|w| w.status != TicketStatus::Held)
             .filter_map(|w| Some((&w.want, self.state.locks.get(&w.want.lock)?)))
             .flat_map(|(want, lock)| lock.holders.iter().map(move |holder| (want, holder)))
             .filter(|(want, (_, held))| held.mode.conflicts(want.mode) && held.who() != who)
@@ -309,9 +310,9 @@ impl LockMachine {
     pub(super) fn position(&self, id: TicketId) -> u32 {
         let Some(ticket) = self.state.tickets.get(&id) else { return 1 };
         ticket
-            .places(id)
-            .filter_map(|(name, _, place)| {
-                let ahead = self.state.locks.get(name)?.queue.range(..place).count();
+            .positions(id)
+            .filter_map(|(name, _, position)| {
+                let ahead = self.state.locks.get(name)?.queue.range(..position).count();
                 u32::try_from(ahead + 1).ok()
             })
             .find(|position| *position > 1)

@@ -6,37 +6,37 @@
 use super::{Delay, Holder, LockView, SessionView, Waiter};
 
 /// A view whose times can be adjusted.
-pub trait Aged {
+pub trait AdjustAge {
     /// The same view `by_ms` later, if nothing happens meanwhile.
     #[must_use]
     fn aged(self, by_ms: u64) -> Self;
 }
 
-impl Aged for Holder {
+impl AdjustAge for Holder {
     fn aged(self, by_ms: u64) -> Self {
         Self { expires_in_ms: self.expires_in_ms.saturating_sub(by_ms), ..self }
     }
 }
 
-impl Aged for Waiter {
+impl AdjustAge for Waiter {
     fn aged(self, by_ms: u64) -> Self {
         Self { waiting_ms: self.waiting_ms.saturating_add(by_ms), ..self }
     }
 }
 
-impl Aged for Delay {
+impl AdjustAge for Delay {
     fn aged(self, by_ms: u64) -> Self {
         Self { remaining_ms: self.remaining_ms.saturating_sub(by_ms), ..self }
     }
 }
 
-impl Aged for SessionView {
+impl AdjustAge for SessionView {
     fn aged(self, by_ms: u64) -> Self {
         Self { expires_in_ms: self.expires_in_ms.saturating_sub(by_ms), ..self }
     }
 }
 
-impl Aged for LockView {
+impl AdjustAge for LockView {
     fn aged(self, by_ms: u64) -> Self {
         Self {
             holders: self.holders.aged(by_ms),
@@ -47,13 +47,13 @@ impl Aged for LockView {
     }
 }
 
-impl<T: Aged> Aged for Vec<T> {
+impl<T: AdjustAge> AdjustAge for Vec<T> {
     fn aged(self, by_ms: u64) -> Self {
         self.into_iter().map(|item| item.aged(by_ms)).collect()
     }
 }
 
-impl<T: Aged> Aged for Option<T> {
+impl<T: AdjustAge> AdjustAge for Option<T> {
     fn aged(self, by_ms: u64) -> Self {
         self.map(|item| item.aged(by_ms))
     }

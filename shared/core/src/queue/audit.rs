@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use super::QueueMachine;
-use super::state::{Job, JobNo, Place, Queue, rank};
+use super::state::{Job, JobNo, JobState, Queue, rank};
 use crate::name::Name;
 
 /// Maximum number of jobs that one step checks. It takes a millisecond or two: each is looked up in several indexes,
@@ -20,14 +20,14 @@ pub struct Audit {
     /// Sums over the jobs so far. They are valid only if the queue has not changed since the audit
     /// started.
     bytes: u64,
-    lives: usize,
+    expiries: usize,
     index: u64,
 }
 
 impl Audit {
     /// An audit of this queue.
     pub fn new(queue: Name) -> Self {
-        Self { queue, after: None, found: Vec::new(), bytes: 0, lives: 0, index: 0 }
+        Self { queue, after: None, found: Vec::new(), bytes: 0, expiries: 0, index: 0 }
     }
 
     fn note(&mut self, what: &str) {
@@ -92,17 +92,17 @@ impl Queue {
         if order.find(&job.id) != Some(no) {
             audit.note("ids");
         }
-        let (what, agrees) = match &job.place {
-            Place::Ready { order: place } => {
-                ("ready jobs", order.ready.get(&(rank(job.priority), *place)) == Some(&no))
+        let (what, agrees) = match &job.job_state {
+            JobState::Ready { order: job_state } => {
+                ("ready jobs", order.ready.get(&(rank(job.priority), *job_state)) == Some(&no))
             }
-            Place::Delayed { due_ms, .. } => {
+            JobState::Delayed { due_ms, .. } => {
                 ("delayed jobs", order.delayed.contains_key(&(*due_ms, no)))
             }
-            Place::Leased { token, until_ms } => {
+            JobState::Leased { token, until_ms } => {
                 ("leases", order.leases.contains_key(&(*until_ms, *token, no)))
             }
-            Place::Dead { since_ms, .. } => {
+            JobState::Dead { since_ms, .. } => {
                 ("dead letters", order.dead.contains_key(&(*since_ms, no)))
             }
         };
@@ -110,8 +110,8 @@ impl Queue {
             audit.note(what);
         }
         if job.may_expire() {
-            audit.lives += 1;
-            if !order.lives.contains(&(job.expires_ms, no)) {
+            audit.expiries += 1;
+            if !order.expiries.contains(&(job.expires_ms, no)) {
                 audit.note("lives");
             }
         }
@@ -119,7 +119,7 @@ impl Queue {
     }
 
     fn audit_sums(&self, audit: &mut Audit) {
-        if audit.lives != self.order.lives.len() {
+        if audit.expiries != self.order.expiries.len() {
             audit.note("lives");
         }
         if audit.bytes != self.order.bytes() {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::query::{JobView, Query, Seen};
+pub use self::query::{JobView, Query, QueryResult};
 use super::POP_MEMORY_MS;
 use super::id::{JobId, Receipt};
 use super::limits::{DEDUP_MS, Limits};

@@ -36,7 +36,7 @@ impl Queue {
         let mut seen = BTreeSet::new();
         chosen.retain(|no| seen.insert(*no));
         for no in &chosen {
-            let place = self.ready_at(End::Tail);
+            let job_state = self.ready_at(End::Tail);
             let now = step.now_ms;
             self.change(*no, |job| {
                 job.attempts = 0;
@@ -45,7 +45,7 @@ impl Queue {
                 if job.ttl_ms > 0 {
                     job.expires_ms = now.saturating_add(job.ttl_ms);
                 }
-                job.place = place;
+                job.job_state = job_state;
             });
         }
         step.woken |= !chosen.is_empty();
@@ -67,7 +67,7 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use crate::lock::At;
+    use crate::lock::LogPosition;
     use crate::name::Name;
     use crate::queue::{
         Backoff, Batch, Command, JobId, NewJob, Outcome, QueueMachine, Receipt, Request,
@@ -94,7 +94,7 @@ mod tests {
         let mut run = |machine: &mut QueueMachine, command| {
             index += 1;
             let requests = vec![Request { queue: queue.clone(), command }];
-            machine.apply(At { index, term: 1, t_ms: 0 }, &Batch { requests })
+            machine.apply(LogPosition { index, term: 1, t_ms: 0 }, &Batch { requests })
         };
         run(&mut machine, Command::Push { jobs: (0..500).map(job).collect() });
         let consumer = Name::parse("consumer", "w").unwrap();
@@ -126,8 +126,9 @@ mod tests {
             Request { queue: queue.clone(), command: command.once(&queue, n.into()) }
         };
         let requests = (0..100).map(push).collect();
-        machine.apply(At { index: 1, term: 1, t_ms: 0 }, &Batch { requests });
-        let later = machine.apply(At { index: 2, term: 1, t_ms: 20_000 }, &Batch::default());
+        machine.apply(LogPosition { index: 1, term: 1, t_ms: 0 }, &Batch { requests });
+        let later =
+            machine.apply(LogPosition { index: 2, term: 1, t_ms: 20_000 }, &Batch::default());
         let dropped: Vec<usize> =
             later.dropped.iter().map(crate::queue::machine::Dropped::records).collect();
         assert_eq!(dropped, [100]);

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::state::{Job, JobNo, Place};
+use super::state::{Job, JobNo, JobState};
 use crate::tree::Tree;
 
 /// All jobs. Stored as one map, in order of their numbers.
@@ -18,7 +18,7 @@ pub(super) struct Jobs {
 
 impl Job {
     pub(super) fn is_dead(&self) -> bool {
-        matches!(self.place, Place::Dead { .. })
+        matches!(self.job_state, JobState::Dead { .. })
     }
 }
 

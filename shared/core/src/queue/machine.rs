@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::check::check;
-use super::reply_cache::{Answers, Slice};
+use super::reply_cache::{ReplyCache, Slice};
 use super::state::{JobNo, Queue};
-use super::{Command, Happened, NewJob, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX, WITH_ONCE};
+use super::{Command, JobEventCounts, NewJob, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX, WITH_ONCE};
 use crate::format::Format;
-use crate::lock::At;
+use crate::lock::LogPosition;
 use crate::name::Name;
 use crate::unique_numbers::Origin;
 
@@ -37,7 +37,7 @@ pub struct Applied {
     /// Queues with jobs for waiting pops.
     pub woken: BTreeSet<Name>,
     /// Statistics of the jobs.
-    pub happened: Happened,
+    pub happened: JobEventCounts,
     /// Removed data. Freeing the memory of a million jobs takes a while, so drop this where nobody
     /// waits.
     pub dropped: Vec<Dropped>,
@@ -45,10 +45,10 @@ pub struct Applied {
 
 /// Removed data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Dropped(Gone);
+pub struct Dropped(Garbage);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Gone {
+enum Garbage {
     Jobs(Box<Queue>),
     Answers(Slice),
 }
@@ -57,8 +57,8 @@ impl Dropped {
     /// How many jobs or answers.
     pub fn records(&self) -> usize {
         match &self.0 {
-            Gone::Jobs(queue) => queue.jobs.len(),
-            Gone::Answers(answers) => answers.len(),
+            Garbage::Jobs(queue) => queue.jobs.len(),
+            Garbage::Answers(answers) => answers.len(),
         }
     }
 }
@@ -77,7 +77,7 @@ pub struct QueueMachine {
     /// The time of each queue in `due`.
     pub(super) due_of: BTreeMap<Name, u64>,
     /// Recent answers. Since format 2.
-    pub(super) answers: Answers,
+    pub(super) answers: ReplyCache,
     /// The active format, which determines the rules.
     pub(super) format: Format,
 }
@@ -153,12 +153,12 @@ impl QueueMachine {
     }
 
     /// Applies one log entry. Time never goes backwards, whatever `at` says.
-    pub fn apply(&mut self, at: At, batch: &Batch) -> Applied {
+    pub fn apply(&mut self, at: LogPosition, batch: &Batch) -> Applied {
         self.now_ms = self.now_ms.max(at.t_ms);
         self.index = at.index;
         let mut applied = Applied::default();
         let forgotten = self.answers.forget(self.now_ms);
-        applied.dropped.extend(forgotten.map(|answers| Dropped(Gone::Answers(answers))));
+        applied.dropped.extend(forgotten.map(|answers| Dropped(Garbage::Answers(answers))));
         self.sweep_due(&mut applied);
         for request in &batch.requests {
             let outcome = self.answer(&request.queue, &request.command, &mut applied);
@@ -170,7 +170,7 @@ impl QueueMachine {
     /// The stored answer if the request was made before, or else the outcome.
     fn answer(&mut self, queue: &Name, command: &Command, applied: &mut Applied) -> Outcome {
         let Command::Once { key, command } = command else {
-            return self.carry_out(queue, command, applied);
+            return self.execute_command(queue, command, applied);
         };
         if let Err(fault) = check(command) {
             return Outcome::Invalid(fault.message);
@@ -186,7 +186,7 @@ impl QueueMachine {
                 outcome
             }
             (Some(known), _) => return known,
-            (None, command) => self.carry_out(queue, command, applied),
+            (None, command) => self.execute_command(queue, command, applied),
         };
         self.answers.keep(self.now_ms, *key, &outcome, self.format);
         outcome
@@ -202,7 +202,7 @@ impl QueueMachine {
     ) -> Outcome {
         let is_left = |(_, pushed): &(&NewJob, &Pushed)| **pushed != Pushed::Created;
         let rest = jobs.iter().zip(&before).filter(is_left).map(|(job, _)| job.clone()).collect();
-        let outcome = self.carry_out(queue, &Command::Push { jobs: rest }, applied);
+        let outcome = self.execute_command(queue, &Command::Push { jobs: rest }, applied);
         let Outcome::Pushed(now) = outcome else { return outcome };
         let left = before.iter_mut().filter(|pushed| **pushed != Pushed::Created);
         left.zip(now).for_each(|(pushed, now)| *pushed = now);
@@ -247,7 +247,7 @@ impl QueueMachine {
             };
             let before = queue.totals;
             done = queue.sweep(&mut step, most);
-            applied.happened.add(Happened::between(&before, &queue.totals, step.outlived));
+            applied.happened.add(JobEventCounts::between(&before, &queue.totals, step.outlived));
             if step.woken {
                 applied.woken.insert(name.clone());
             }
@@ -256,7 +256,12 @@ impl QueueMachine {
         done.max(1)
     }
 
-    fn carry_out(&mut self, name: &Name, command: &Command, applied: &mut Applied) -> Outcome {
+    fn execute_command(
+        &mut self,
+        name: &Name,
+        command: &Command,
+        applied: &mut Applied,
+    ) -> Outcome {
         if let Err(fault) = check(command) {
             return Outcome::Invalid(fault.message);
         }
@@ -282,9 +287,9 @@ impl QueueMachine {
         let before = queue.totals;
         queue.sweep(&mut step, SWEEP_MAX.get());
         queue.used_ms = step.now_ms;
-        let outcome = queue.carry_out(&mut step, command);
-        applied.happened.add(Happened::between(&before, &queue.totals, step.outlived));
-        let dropped = step.dropped.drain(..).map(|jobs| Dropped(Gone::Jobs(Box::new(jobs))));
+        let outcome = queue.execute_command(&mut step, command);
+        applied.happened.add(JobEventCounts::between(&before, &queue.totals, step.outlived));
+        let dropped = step.dropped.drain(..).map(|jobs| Dropped(Garbage::Jobs(Box::new(jobs))));
         applied.dropped.extend(dropped);
         if step.woken {
             applied.woken.insert(name.clone());
@@ -350,18 +355,18 @@ fn of_no_queue(command: &Command) -> Option<Outcome> {
 }
 
 impl Queue {
-    fn carry_out(&mut self, step: &mut Step<'_>, command: &Command) -> Outcome {
+    fn execute_command(&mut self, step: &mut Step<'_>, command: &Command) -> Outcome {
         match command {
             Command::Push { jobs } => Outcome::Pushed(self.push(step, jobs)),
             Command::Pop { request, max, lease_ms, ack, consumer } => {
-                let wish = super::pop::Wish {
+                let options = super::pop::PopOptions {
                     request: *request,
                     max: *max,
                     lease_ms: *lease_ms,
                     ack: *ack,
                     consumer,
                 };
-                Outcome::Popped(self.pop(step, &wish))
+                Outcome::Popped(self.pop(step, &options))
             }
             Command::Ack { receipts } => self.settle(step, receipts, Self::ack),
             Command::Nack { receipts, delay_ms, error } => {
@@ -397,7 +402,7 @@ impl Queue {
             Command::Redrive { ids, max } => Outcome::Moved(self.redrive(step, ids, *max)),
             Command::PurgeDead { ids, max } => Outcome::Moved(self.purge_dead(ids, *max)),
             Command::GiveBack { request } => Outcome::Moved(self.give_back(step, *request)),
-            Command::Once { command, .. } => self.carry_out(step, command),
+            Command::Once { command, .. } => self.execute_command(step, command),
         }
     }
 

@@ -101,13 +101,13 @@ pub use machine::{Applied, Batch, Dropped, QueueMachine, Request};
 pub use outcome::*;
 pub use partition::{PARTITIONS, partition_of};
 pub(crate) use query::{JOBS_PAGE, QUEUES_PAGE};
-pub use ring::{Assignment, BEAT_LIFE_MS, Beat};
+pub use ring::{Assignment, BEAT_LIFE_MS, Heartbeat};
 pub(crate) use settle::kept_error;
 pub use snapshot::{SNAPSHOT_VERSION, Snapshot};
-pub use view::{Happened, Stats, Totals};
+pub use view::{JobEventCounts, Stats, Totals};
 
 use crate::lock::DAY_MS;
-use crate::tunable_limit::Bound;
+use crate::tunable_limit::TunableLimit;
 
 /// Maximum size of a payload.
 pub const PAYLOAD_MAX: usize = 512 * 1024;
@@ -145,7 +145,7 @@ pub const DEAD_MAX: usize = 100_000;
 /// Maximum age of a dead letter: 180 days. Since format 2.
 pub const DEAD_MS: u64 = 180 * DAY_MS;
 /// Maximum number of leases, delays and lifetimes of one queue that are processed before a command.
-pub static SWEEP_MAX: Bound = Bound::new("queue: sweep", 1, 1_000);
+pub static SWEEP_MAX: TunableLimit = TunableLimit::new("queue: sweep", 1, 1_000);
 /// Maximum number of queues.
 pub const QUEUES_MAX: usize = 10_000;
 

@@ -2,13 +2,13 @@
 //! request.
 
 use super::machine::Step;
-use super::state::{Bucket, Job, JobNo, Place, Queue, Remembered};
+use super::state::{Bucket, Job, JobNo, JobState, Queue, StoredPop};
 use super::{BATCH_BYTES_MAX, Delivery, Limits, POP_MEMORY_MS, Popped, Receipt, WITH_ONCE};
 use crate::format::Format;
 use crate::name::Name;
 
 /// The options of a pop.
-pub(super) struct Wish<'a> {
+pub(super) struct PopOptions<'a> {
     pub(super) request: u128,
     pub(super) max: u32,
     pub(super) lease_ms: u64,
@@ -23,8 +23,8 @@ const WITH_STRICT_TTL: Format = Format(3);
 const ONE: u64 = 1_000;
 
 impl Queue {
-    pub(super) fn pop(&mut self, step: &mut Step<'_>, wish: &Wish<'_>) -> Popped {
-        if let Some(before) = self.pops.get_mut(&wish.request) {
+    pub(super) fn pop(&mut self, step: &mut Step<'_>, options: &PopOptions<'_>) -> Popped {
+        if let Some(before) = self.pops.get_mut(&options.request) {
             before.claimed = true;
             let before = before.clone();
             return self.again(step, &before);
@@ -32,7 +32,7 @@ impl Queue {
         if self.paused.is_some() {
             return Popped { paused: self.paused.clone(), ..Popped::default() };
         }
-        let allowed = self.allowed(step.now_ms).min(u64::from(wish.max));
+        let allowed = self.allowed(step.now_ms).min(u64::from(options.max));
         let mut popped = Popped::default();
         let (mut taken, mut bytes) = (Vec::new(), 0);
         while u64::try_from(taken.len()).unwrap_or(u64::MAX) < allowed {
@@ -48,7 +48,7 @@ impl Queue {
                 break;
             }
             bytes += size;
-            let Some((delivery, token)) = self.deliver(step, no, wish) else { break };
+            let Some((delivery, token)) = self.deliver(step, no, options) else { break };
             popped.jobs.push(delivery);
             taken.push((no, token));
         }
@@ -57,20 +57,20 @@ impl Queue {
             return popped;
         }
         self.spend(u64::try_from(taken.len()).unwrap_or(0));
-        if wish.ack {
+        if options.ack {
             for (no, token) in taken {
                 self.finish(step.now_ms, no, token);
             }
         } else {
             let most = if step.format >= WITH_ONCE { POP_MEMORY_MS } else { u64::MAX };
-            let until_ms = step.now_ms.saturating_add(wish.lease_ms.min(most));
-            self.remember_pop(wish.request, Remembered { until_ms, jobs: taken, claimed: false });
+            let until_ms = step.now_ms.saturating_add(options.lease_ms.min(most));
+            self.remember_pop(options.request, StoredPop { until_ms, jobs: taken, claimed: false });
         }
         popped
     }
 
     /// The part of an earlier answer that is still valid.
-    fn again(&self, step: &Step<'_>, before: &Remembered) -> Popped {
+    fn again(&self, step: &Step<'_>, before: &StoredPop) -> Popped {
         let jobs = before.jobs.iter().filter_map(|(no, token)| {
             let job = self.jobs.get(*no)?;
             let until_ms = job.leased_until(*token)?;
@@ -99,18 +99,18 @@ impl Queue {
         &mut self,
         step: &mut Step<'_>,
         no: JobNo,
-        wish: &Wish<'_>,
+        options: &PopOptions<'_>,
     ) -> Option<(Delivery, u64)> {
         *step.token += 1;
         let token = *step.token;
-        let until_ms = step.now_ms.saturating_add(wish.lease_ms);
+        let until_ms = step.now_ms.saturating_add(options.lease_ms);
         self.change(no, |job| {
-            job.place = Place::Leased { token, until_ms };
+            job.job_state = JobState::Leased { token, until_ms };
             job.attempts = job.attempts.saturating_add(1);
-            job.consumer = Some(wish.consumer.clone());
+            job.consumer = Some(options.consumer.clone());
         });
         self.totals.delivered += 1;
-        let lease_ms = if wish.ack { 0 } else { wish.lease_ms };
+        let lease_ms = if options.ack { 0 } else { options.lease_ms };
         Some((self.jobs.get(no)?.delivery(token, lease_ms, step.now_ms), token))
     }
 
@@ -158,7 +158,7 @@ impl Bucket {
 impl Job {
     /// When the lease with this token ends, if it is the current one.
     pub(super) fn leased_until(&self, token: u64) -> Option<u64> {
-        let Place::Leased { token: now, until_ms } = self.place else { return None };
+        let JobState::Leased { token: now, until_ms } = self.job_state else { return None };
         (now == token).then_some(until_ms)
     }
 

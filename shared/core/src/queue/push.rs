@@ -1,7 +1,7 @@
 //! Push: adds a job, detects duplicates, or refuses it.
 
 use super::machine::Step;
-use super::state::{JobNo, Place, Queue};
+use super::state::{JobNo, JobState, Queue};
 use super::{DEAD_MAX, DEAD_MS, NewJob, Overflow, Pushed, State, WITH_ONCE};
 
 impl Queue {
@@ -33,7 +33,7 @@ impl Queue {
     /// than required are ignored.
     fn state_of(&self, id: &super::JobId, now: u64) -> Option<State> {
         match self.order.find(id).and_then(|no| self.jobs.get(no)) {
-            Some(job) => Some(job.place.state()),
+            Some(job) => Some(job.job_state.state()),
             None => self.done.get(id).filter(|done| done.until_ms > now).map(|_| State::Done),
         }
     }
@@ -48,7 +48,7 @@ impl Queue {
         let Some(((lowest, _), _)) = ready.last() else { return false };
         let first = ready.ranks_past(|(rank, _)| rank < lowest).next();
         let Some(no) = first.map(|(_, no)| *no) else { return false };
-        self.bury(
+        self.dead_letter(
             step,
             no,
             format!("dropped: the queue was full at {} jobs", self.limits.max_jobs),
@@ -57,10 +57,10 @@ impl Queue {
     }
 
     /// Moves a job to the dead letters.
-    pub(super) fn bury(&mut self, step: &Step<'_>, no: JobNo, cause: String) {
+    pub(super) fn dead_letter(&mut self, step: &Step<'_>, no: JobNo, cause: String) {
         self.totals.died += 1;
         let since_ms = step.now_ms;
-        self.change(no, |job| job.place = Place::Dead { since_ms, cause });
+        self.change(no, |job| job.job_state = JobState::Dead { since_ms, cause });
         if step.format >= WITH_ONCE {
             self.forget_letters(since_ms);
         }
@@ -79,7 +79,7 @@ impl Queue {
     }
 }
 
-impl Place {
+impl JobState {
     pub(super) fn state(&self) -> State {
         match self {
             Self::Ready { .. } => State::Ready,

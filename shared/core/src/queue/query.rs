@@ -2,11 +2,11 @@
 
 use super::audit::Audit;
 use super::machine::QueueMachine;
-use super::state::{Job, JobNo, Place, Queue};
+use super::state::{Job, JobNo, JobState, Queue};
 use super::view::fitting;
-use super::{JobView, PEEK_BYTES, Query, Seen, State, Stats};
+use super::{JobView, PEEK_BYTES, Query, QueryResult, State, Stats};
 use crate::name::Name;
-use crate::rank_map::Ranked;
+use crate::rank_map::RankMap;
 
 /// Maximum number of queues on one page.
 pub(crate) const QUEUES_PAGE: u32 = 1_000;
@@ -23,14 +23,14 @@ fn page(limit: u32, most: u32) -> usize {
 
 impl QueueMachine {
     /// Answers a query as of `now_ms`, which may be later than the last entry.
-    pub fn query(&self, now_ms: u64, query: &Query) -> Seen {
+    pub fn query(&self, now_ms: u64, query: &Query) -> QueryResult {
         let now = now_ms.max(self.now_ms);
         match query {
             Query::Queues { prefix, after, limit } => {
                 self.list(now, prefix, after.as_ref(), *limit)
             }
             Query::Stats { queue } => {
-                Seen::Stats(self.queues.get(queue).map(|found| found.stats(queue, now)))
+                QueryResult::Stats(self.queues.get(queue).map(|found| found.stats(queue, now)))
             }
             Query::Peek { queue, state, skip, limit } => {
                 let (items, more) = self
@@ -38,20 +38,20 @@ impl QueueMachine {
                     .get(queue)
                     .map(|found| found.peek(*state, *skip, page(*limit, JOBS_PAGE), now))
                     .unwrap_or_default();
-                Seen::Jobs { items, more }
+                QueryResult::Jobs { items, more }
             }
             Query::Job { queue, id } => {
                 let job = self
                     .queues
                     .get(queue)
                     .and_then(|found| Some(found.jobs.get(found.order.find(id)?)?.view(now)));
-                Seen::Job(job)
+                QueryResult::Job(job)
             }
             Query::Audit { queue } => {
                 let mut audit = Audit::new(queue.clone());
                 loop {
                     if let Some(found) = self.audit(&mut audit) {
-                        return Seen::Audit(found);
+                        return QueryResult::Audit(found);
                     }
                 }
             }
@@ -63,7 +63,7 @@ impl QueueMachine {
         self.queues.get(queue).map_or(0, |found| found.order.ready.len())
     }
 
-    fn list(&self, now: u64, prefix: &str, after: Option<&Name>, limit: u32) -> Seen {
+    fn list(&self, now: u64, prefix: &str, after: Option<&Name>, limit: u32) -> QueryResult {
         let limit = page(limit, QUEUES_PAGE);
         let mut found = self
             .queues
@@ -72,7 +72,7 @@ impl QueueMachine {
             .filter(|(name, _)| after.is_none_or(|after| *name > after));
         let items =
             found.by_ref().take(limit).map(|(name, queue)| queue.stats(name, now)).collect();
-        Seen::Queues { items, more: found.next().is_some() }
+        QueryResult::Queues { items, more: found.next().is_some() }
     }
 }
 
@@ -108,7 +108,7 @@ impl Queue {
     fn peek(&self, state: State, skip: u32, limit: usize, now: u64) -> (Vec<JobView>, bool) {
         let skip = usize::try_from(skip).unwrap_or(usize::MAX);
         let order = &self.order;
-        let by_time = |all: &Ranked<(u64, JobNo), ()>| -> (Vec<JobNo>, usize) {
+        let by_time = |all: &RankMap<(u64, JobNo), ()>| -> (Vec<JobNo>, usize) {
             (all.ranks_from(skip).take(limit).map(|((_, no), ())| *no).collect(), all.len())
         };
         let (numbers, all) = match state {
@@ -132,16 +132,18 @@ impl Queue {
 
 impl Job {
     fn view(&self, now: u64) -> JobView {
-        let (time_ms, cause) = match &self.place {
-            Place::Ready { .. } => (0, None),
-            Place::Delayed { due_ms: until, .. } | Place::Leased { until_ms: until, .. } => {
+        let (time_ms, cause) = match &self.job_state {
+            JobState::Ready { .. } => (0, None),
+            JobState::Delayed { due_ms: until, .. } | JobState::Leased { until_ms: until, .. } => {
                 (until.saturating_sub(now), None)
             }
-            Place::Dead { since_ms, cause } => (now.saturating_sub(*since_ms), Some(cause.clone())),
+            JobState::Dead { since_ms, cause } => {
+                (now.saturating_sub(*since_ms), Some(cause.clone()))
+            }
         };
         JobView {
             id: self.id.clone(),
-            state: self.place.state(),
+            state: self.job_state.state(),
             priority: self.priority,
             attempts: self.attempts,
             max_attempts: self.max_attempts,

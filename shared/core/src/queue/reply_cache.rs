@@ -18,12 +18,12 @@ pub(super) const SLICE_MS: u64 = 8_192;
 
 /// Answers by time slice and key, with the time when they were given.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Answers(BTreeMap<u64, Slice>);
+pub(super) struct ReplyCache(BTreeMap<u64, Slice>);
 
 /// The answers of one slice of time.
 pub(super) type Slice = Tree<u128, (u64, Outcome)>;
 
-impl Answers {
+impl ReplyCache {
     /// Takes out what is over: of a busy cluster hundreds of thousands at once.
     pub(super) fn forget(&mut self, now: u64) -> impl Iterator<Item = Slice> {
         let first = (now / SLICE_MS).saturating_sub(1);

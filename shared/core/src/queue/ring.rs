@@ -71,7 +71,7 @@ fn weight(node: &Name, partition: u8) -> u64 {
 
 /// A node's heartbeat in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Beat {
+pub struct Heartbeat {
     /// NODE_ID.
     pub node: Name,
     /// Number of the node's start.
@@ -85,7 +85,7 @@ pub struct Beat {
 /// A node with an older heartbeat counts as dead.
 pub const BEAT_LIFE_MS: u64 = 3_000;
 
-impl Beat {
+impl Heartbeat {
     /// Whether the heartbeat is recent enough.
     pub fn is_live(&self) -> bool {
         self.age_ms <= BEAT_LIFE_MS
@@ -148,8 +148,12 @@ mod tests {
     #[test]
     fn a_second_process_of_one_name_is_told_from_a_restart() {
         let node = Name::parse("node", "n").unwrap();
-        let beat =
-            |age_ms| Beat { node: node.clone(), incarnation: 1, address: "a:1".into(), age_ms };
+        let beat = |age_ms| Heartbeat {
+            node: node.clone(),
+            incarnation: 1,
+            address: "a:1".into(),
+            age_ms,
+        };
         assert!(beat(100).forbids(&node, 2, "b:1"));
         assert!(!beat(100).forbids(&node, 2, "a:1"), "restarted at its address");
         assert!(!beat(100).forbids(&node, 1, "b:1"), "itself");

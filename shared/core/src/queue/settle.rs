@@ -1,7 +1,7 @@
 //! Receipts: ends or extends leases, and handles expired ones.
 
 use super::machine::Step;
-use super::state::{End, Ended, Job, JobNo, Place, Queue};
+use super::state::{End, Job, JobNo, JobState, Queue, SettleKind};
 use super::{ERROR_MAX, ERRORS_KEPT, Outcome, Receipt, Settled, backoff_ms};
 
 impl Queue {
@@ -23,24 +23,24 @@ impl Queue {
     }
 
     /// The answer for a receipt without a lease: the earlier one if the same command is repeated.
-    fn not_leased(&self, receipt: &Receipt, wanted: Ended) -> Settled {
+    fn not_leased(&self, receipt: &Receipt, wanted: SettleKind) -> Settled {
         let job = self.order.find(&receipt.id).and_then(|no| self.jobs.get(no));
         let known = match job {
             Some(job) => job.ended,
-            None => self.done.get(&receipt.id).map(|done| (done.token, Ended::Acked)),
+            None => self.done.get(&receipt.id).map(|done| (done.token, SettleKind::Acked)),
         };
         if known != Some((receipt.token, wanted)) {
             return Settled::Stale;
         }
-        match job.map(|job| &job.place) {
-            Some(Place::Dead { .. }) => Settled::Dead,
+        match job.map(|job| &job.job_state) {
+            Some(JobState::Dead { .. }) => Settled::Dead,
             _ => Settled::Done,
         }
     }
 
     pub(super) fn ack(&mut self, step: &mut Step<'_>, receipt: &Receipt) -> Settled {
         let Some(no) = self.leased(receipt) else {
-            return self.not_leased(receipt, Ended::Acked);
+            return self.not_leased(receipt, SettleKind::Acked);
         };
         self.finish(step.now_ms, no, receipt.token);
         // This frees a place in `max_in_flight`.
@@ -67,9 +67,9 @@ impl Queue {
         error: &str,
     ) -> Settled {
         let Some(no) = self.leased(receipt) else {
-            return self.not_leased(receipt, Ended::Nacked);
+            return self.not_leased(receipt, SettleKind::Nacked);
         };
-        self.ended(no, receipt.token, Ended::Nacked);
+        self.ended(no, receipt.token, SettleKind::Nacked);
         let pause = delay_ms.or_else(|| {
             self.jobs.get(no).map(|job| backoff_ms(job.backoff, &job.id, job.attempts))
         });
@@ -83,21 +83,21 @@ impl Queue {
         error: &str,
     ) -> Settled {
         let Some(no) = self.leased(receipt) else {
-            return self.not_leased(receipt, Ended::Rejected);
+            return self.not_leased(receipt, SettleKind::Rejected);
         };
-        self.ended(no, receipt.token, Ended::Rejected);
+        self.ended(no, receipt.token, SettleKind::Rejected);
         self.totals.failed += 1;
         self.change(no, |job| job.note(error));
-        self.bury(step, no, "rejected".to_owned());
+        self.dead_letter(step, no, "rejected".to_owned());
         step.woken |= self.limits.max_in_flight > 0;
         Settled::Dead
     }
 
     pub(super) fn release(&mut self, step: &mut Step<'_>, receipt: &Receipt) -> Settled {
         let Some(no) = self.leased(receipt) else {
-            return self.not_leased(receipt, Ended::Released);
+            return self.not_leased(receipt, SettleKind::Released);
         };
-        self.ended(no, receipt.token, Ended::Released);
+        self.ended(no, receipt.token, SettleKind::Released);
         self.change(no, |job| job.attempts = job.attempts.saturating_sub(1));
         if self.jobs.get(no).is_some_and(|job| job.expires_ms <= step.now_ms) {
             self.outlived(step, no);
@@ -117,11 +117,11 @@ impl Queue {
         let Some(no) = self.leased(receipt) else { return Settled::Stale };
         let until_ms = step.now_ms.saturating_add(lease_ms);
         let token = receipt.token;
-        self.change(no, |job| job.place = Place::Leased { token, until_ms });
+        self.change(no, |job| job.job_state = JobState::Leased { token, until_ms });
         Settled::Done
     }
 
-    fn ended(&mut self, no: JobNo, token: u64, how: Ended) {
+    fn ended(&mut self, no: JobNo, token: u64, how: SettleKind) {
         if let Some(job) = self.jobs.get_mut(no) {
             job.ended = Some((token, how));
         }
@@ -140,21 +140,21 @@ impl Queue {
         if job.max_attempts > 0 && job.attempts >= job.max_attempts {
             let times = if job.attempts == 1 { "time" } else { "times" };
             let cause = format!("failed {} {times}", job.attempts);
-            self.bury(step, no, cause);
+            self.dead_letter(step, no, cause);
             return Settled::Dead;
         }
         if pause == 0 {
             self.back_to_head(step, no);
         } else {
             let due_ms = step.now_ms.saturating_add(pause);
-            self.change(no, |job| job.place = Place::Delayed { due_ms, head: true });
+            self.change(no, |job| job.job_state = JobState::Delayed { due_ms, head: true });
         }
         Settled::Done
     }
 
     pub(super) fn back_to_head(&mut self, step: &mut Step<'_>, no: JobNo) {
-        let place = self.ready_at(End::Head);
-        self.change(no, |job| job.place = place);
+        let job_state = self.ready_at(End::Head);
+        self.change(no, |job| job.job_state = job_state);
         step.heads.push(no);
         step.woken = true;
     }
@@ -166,12 +166,12 @@ impl Queue {
         let leave = |queue: &mut Self, no: JobNo| {
             let job = queue.jobs.get(no)?;
             queue.order.leave(no, job);
-            Some(job.place.clone())
+            Some(job.job_state.clone())
         };
-        let places: Vec<Option<Place>> = heads.iter().rev().map(|no| leave(self, *no)).collect();
-        for (no, place) in heads.into_iter().zip(places) {
-            if let (Some(job), Some(place)) = (self.jobs.get_mut(no), place) {
-                job.place = place;
+        let places: Vec<Option<JobState>> = heads.iter().rev().map(|no| leave(self, *no)).collect();
+        for (no, job_state) in heads.into_iter().zip(places) {
+            if let (Some(job), Some(job_state)) = (self.jobs.get_mut(no), job_state) {
+                job.job_state = job_state;
                 self.order.enter(no, job);
             }
         }
@@ -205,7 +205,7 @@ impl Queue {
     }
 
     fn end_life(&mut self, step: &mut Step<'_>) -> bool {
-        let Some((until, no)) = self.order.lives.first().copied() else { return false };
+        let Some((until, no)) = self.order.expiries.first().copied() else { return false };
         if until > step.now_ms {
             return false;
         }
@@ -216,7 +216,7 @@ impl Queue {
     /// Moves a job to the dead letters because its time to live is over.
     fn outlived(&mut self, step: &mut Step<'_>, no: JobNo) {
         step.outlived += 1;
-        self.bury(step, no, "expired: its time to live was over".to_owned());
+        self.dead_letter(step, no, "expired: its time to live was over".to_owned());
     }
 
     fn end_delay(&mut self, step: &mut Step<'_>) -> bool {
@@ -225,14 +225,14 @@ impl Queue {
             return false;
         }
         let head = matches!(
-            self.jobs.get(no).map(|job| &job.place),
-            Some(Place::Delayed { head: true, .. })
+            self.jobs.get(no).map(|job| &job.job_state),
+            Some(JobState::Delayed { head: true, .. })
         );
         if head {
             self.back_to_head(step, no);
         } else {
-            let place = self.ready_at(End::Tail);
-            self.change(no, |job| job.place = place);
+            let job_state = self.ready_at(End::Tail);
+            self.change(no, |job| job.job_state = job_state);
             step.woken = true;
         }
         true

@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::WITH_ONCE;
 use super::machine::QueueMachine;
-use super::reply_cache::Answers;
-use super::state::{Place, Queue};
+use super::reply_cache::ReplyCache;
+use super::state::{JobState, Queue};
 use super::view::Totals;
 use crate::fault::{Code, Fault};
 use crate::name::Name;
@@ -33,7 +33,7 @@ pub struct Snapshot {
     now_ms: u64,
     token: u64,
     queues: BTreeMap<Name, Queue>,
-    answers: Answers,
+    answers: ReplyCache,
 }
 
 impl Serialize for Snapshot {
@@ -70,7 +70,7 @@ impl<'de> Visitor<'de> for Parts {
         let version: u32 = parts.next_element()?.ok_or_else(|| missing(0))?;
         let (index, now_ms, token) = parts.next_element()?.ok_or_else(|| missing(1))?;
         let queues = parts.next_element()?.ok_or_else(|| missing(2))?;
-        let mut answers = Answers::default();
+        let mut answers = ReplyCache::default();
         // Later versions cannot be read. They are refused by their number.
         if version == 2 {
             answers = parts.next_element()?.ok_or_else(|| missing(3))?;
@@ -190,11 +190,11 @@ impl Queue {
         for job in self.jobs.values_mut() {
             job.pushed_ms = moved(job.pushed_ms);
             job.expires_ms = moved(job.expires_ms);
-            match &mut job.place {
-                Place::Delayed { due_ms: at, .. }
-                | Place::Leased { until_ms: at, .. }
-                | Place::Dead { since_ms: at, .. } => *at = moved(*at),
-                Place::Ready { .. } => {}
+            match &mut job.job_state {
+                JobState::Delayed { due_ms: at, .. }
+                | JobState::Leased { until_ms: at, .. }
+                | JobState::Dead { since_ms: at, .. } => *at = moved(*at),
+                JobState::Ready { .. } => {}
             }
         }
         self.done.values_mut().for_each(|done| done.until_ms = moved(done.until_ms));
@@ -213,15 +213,15 @@ impl Queue {
             .chain([self.head.unsigned_abs(), self.tail.unsigned_abs()]);
         let mut ready = 0;
         for (_, job) in self.jobs.iter() {
-            match job.place {
-                Place::Ready { order } if order < self.head || order > self.tail => {
+            match job.job_state {
+                JobState::Ready { order } if order < self.head || order > self.tail => {
                     return Some("a job outside the range of positions");
                 }
-                Place::Ready { .. } => ready += 1,
-                Place::Leased { token, .. } if token > last_token => {
+                JobState::Ready { .. } => ready += 1,
+                JobState::Leased { token, .. } if token > last_token => {
                     return Some("a job with a token that was never issued");
                 }
-                Place::Leased { .. } | Place::Delayed { .. } | Place::Dead { .. } => {}
+                JobState::Leased { .. } | JobState::Delayed { .. } | JobState::Dead { .. } => {}
             }
         }
         if counters.max() > Some(COUNTED_MAX) {
@@ -252,7 +252,7 @@ impl Snapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lock::At;
+    use crate::lock::LogPosition;
     use crate::queue::{Backoff, Batch, Command, JobId, NewJob, Request};
 
     #[test]
@@ -271,7 +271,7 @@ mod tests {
         let command = Command::Push { jobs: (0..500).map(job).collect() };
         let mut machine = QueueMachine::new();
         let requests = vec![Request { queue: queue.clone(), command }];
-        machine.apply(At { index: 1, term: 1, t_ms: 0 }, &Batch { requests });
+        machine.apply(LogPosition { index: 1, term: 1, t_ms: 0 }, &Batch { requests });
         let frozen = machine.frozen();
         let shared = frozen.queues[&queue].jobs.is_shared_with(&machine.queues[&queue].jobs);
         assert_eq!(shared, (true, true));

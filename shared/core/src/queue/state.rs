@@ -11,7 +11,7 @@ use super::limits::Limits;
 use super::view::Totals;
 use super::{Backoff, NewJob, PRIORITY_MAX};
 use crate::name::Name;
-use crate::rank_map::Ranked;
+use crate::rank_map::RankMap;
 use crate::tree::Tree;
 
 /// The number of a job in its queue, in order of the pushes.
@@ -39,13 +39,13 @@ pub(super) struct Job {
     /// The current or last consumer.
     pub(super) consumer: Option<Name>,
     /// The token of its last lease, and the command that ended it, to recognise a repetition.
-    pub(super) ended: Option<(u64, Ended)>,
-    pub(super) place: Place,
+    pub(super) ended: Option<(u64, SettleKind)>,
+    pub(super) job_state: JobState,
 }
 
 /// The commands that end a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Ended {
+pub(super) enum SettleKind {
     Acked,
     Nacked,
     Rejected,
@@ -54,7 +54,7 @@ pub(super) enum Ended {
 
 /// The state of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Place {
+pub(super) enum JobState {
     /// Ready, at this position of its priority; smaller ones are delivered first.
     Ready { order: i64 },
     /// Delayed until this time; `head`: then it goes to the head, as after a failure.
@@ -67,14 +67,14 @@ pub(super) enum Place {
 
 /// The remembered id of an acknowledged job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Done {
+pub(super) struct AckedId {
     pub(super) token: u64,
     pub(super) until_ms: u64,
 }
 
 /// The stored answer of a pop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Remembered {
+pub(super) struct StoredPop {
     pub(super) until_ms: u64,
     pub(super) jobs: Vec<(JobNo, u64)>,
     /// It was repeated, so the client has the jobs.
@@ -92,8 +92,8 @@ pub(super) struct Bucket {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Queue {
     pub(super) jobs: Jobs,
-    pub(super) done: Tree<JobId, Done>,
-    pub(super) pops: Tree<u128, Remembered>,
+    pub(super) done: Tree<JobId, AckedId>,
+    pub(super) pops: Tree<u128, StoredPop>,
     pub(super) limits: Limits,
     pub(super) paused: Option<String>,
     pub(super) totals: Totals,
@@ -112,25 +112,25 @@ pub(super) struct Queue {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Indexes {
     /// By rank (0 for the highest priority) and position.
-    pub(super) ready: Ranked<(u8, i64), JobNo>,
+    pub(super) ready: RankMap<(u8, i64), JobNo>,
     /// By the time at which they are due.
-    pub(super) delayed: Ranked<(u64, JobNo), ()>,
+    pub(super) delayed: RankMap<(u64, JobNo), ()>,
     /// By end of the lease and token.
-    pub(super) leases: Ranked<(u64, u64, JobNo), ()>,
+    pub(super) leases: RankMap<(u64, u64, JobNo), ()>,
     /// Expiry times of ready and delayed jobs.
-    pub(super) lives: BTreeSet<(u64, JobNo)>,
+    pub(super) expiries: BTreeSet<(u64, JobNo)>,
     /// All that are not dead letters.
-    pub(super) live: Named,
+    pub(super) live: JobsById,
     /// By the time at which they died.
-    pub(super) dead: Ranked<(u64, JobNo), ()>,
-    pub(super) letters: Named,
+    pub(super) dead: RankMap<(u64, JobNo), ()>,
+    pub(super) letters: JobsById,
     pub(super) done: BTreeSet<(u64, JobId)>,
     pub(super) pops: BTreeSet<(u64, u128)>,
 }
 
 /// Jobs by their ids, and the bytes of their payloads.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Named {
+pub(super) struct JobsById {
     pub(super) ids: BTreeMap<JobId, JobNo>,
     pub(super) bytes: u64,
 }
@@ -150,7 +150,7 @@ fn length(bytes: &[u8]) -> u64 {
     u64::try_from(bytes.len()).unwrap_or(u64::MAX)
 }
 
-impl Named {
+impl JobsById {
     fn add(&mut self, no: JobNo, job: &Job) {
         self.ids.insert(job.id.clone(), no);
         self.bytes += length(&job.payload);
@@ -179,47 +179,47 @@ impl Indexes {
         self.live.bytes + self.letters.bytes
     }
 
-    fn of(&mut self, job: &Job) -> &mut Named {
+    fn of(&mut self, job: &Job) -> &mut JobsById {
         if job.is_dead() { &mut self.letters } else { &mut self.live }
     }
 
     pub(super) fn enter(&mut self, no: JobNo, job: &Job) {
-        match &job.place {
-            Place::Ready { order } => {
+        match &job.job_state {
+            JobState::Ready { order } => {
                 self.ready.insert((rank(job.priority), *order), no);
             }
-            Place::Delayed { due_ms, .. } => {
+            JobState::Delayed { due_ms, .. } => {
                 self.delayed.insert((*due_ms, no), ());
             }
-            Place::Leased { token, until_ms } => {
+            JobState::Leased { token, until_ms } => {
                 self.leases.insert((*until_ms, *token, no), ());
             }
-            Place::Dead { since_ms, .. } => {
+            JobState::Dead { since_ms, .. } => {
                 self.dead.insert((*since_ms, no), ());
             }
         }
         if job.may_expire() {
-            self.lives.insert((job.expires_ms, no));
+            self.expiries.insert((job.expires_ms, no));
         }
     }
 
     pub(super) fn leave(&mut self, no: JobNo, job: &Job) {
-        match &job.place {
-            Place::Ready { order } => {
+        match &job.job_state {
+            JobState::Ready { order } => {
                 self.ready.remove(&(rank(job.priority), *order));
             }
-            Place::Delayed { due_ms, .. } => {
+            JobState::Delayed { due_ms, .. } => {
                 self.delayed.remove(&(*due_ms, no));
             }
-            Place::Leased { token, until_ms } => {
+            JobState::Leased { token, until_ms } => {
                 self.leases.remove(&(*until_ms, *token, no));
             }
-            Place::Dead { since_ms, .. } => {
+            JobState::Dead { since_ms, .. } => {
                 self.dead.remove(&(*since_ms, no));
             }
         }
         if job.may_expire() {
-            self.lives.remove(&(job.expires_ms, no));
+            self.expiries.remove(&(job.expires_ms, no));
         }
     }
 }
@@ -227,7 +227,7 @@ impl Indexes {
 impl Job {
     pub(super) fn may_expire(&self) -> bool {
         self.expires_ms != u64::MAX
-            && matches!(self.place, Place::Ready { .. } | Place::Delayed { .. })
+            && matches!(self.job_state, JobState::Ready { .. } | JobState::Delayed { .. })
     }
 }
 
@@ -262,8 +262,8 @@ impl Queue {
         let no = self.next_no;
         self.next_no += 1;
         let due_ms = now.saturating_add(new.delay_ms);
-        let place = if new.delay_ms > 0 {
-            Place::Delayed { due_ms, head: false }
+        let job_state = if new.delay_ms > 0 {
+            JobState::Delayed { due_ms, head: false }
         } else {
             self.ready_at(End::Tail)
         };
@@ -282,7 +282,7 @@ impl Queue {
             errors: Vec::new(),
             consumer: None,
             ended: None,
-            place,
+            job_state,
         };
         self.order.live.add(no, &job);
         self.order.enter(no, &job);
@@ -290,7 +290,7 @@ impl Queue {
     }
 
     /// The next position at this end.
-    pub(super) fn ready_at(&mut self, end: End) -> Place {
+    pub(super) fn ready_at(&mut self, end: End) -> JobState {
         let order = match end {
             End::Head => {
                 self.head -= 1;
@@ -301,7 +301,7 @@ impl Queue {
                 self.tail
             }
         };
-        Place::Ready { order }
+        JobState::Ready { order }
     }
 
     /// Changes a job and updates the indexes.
@@ -331,7 +331,7 @@ impl Queue {
     /// Remembers the id of an acknowledged job.
     pub(super) fn remember_done(&mut self, id: JobId, token: u64, until_ms: u64) {
         self.order.done.insert((until_ms, id.clone()));
-        if let Some(before) = self.done.insert(id.clone(), Done { token, until_ms })
+        if let Some(before) = self.done.insert(id.clone(), AckedId { token, until_ms })
             && before.until_ms != until_ms
         {
             self.order.done.remove(&(before.until_ms, id));
@@ -339,13 +339,13 @@ impl Queue {
     }
 
     /// Stores the answer of a pop.
-    pub(super) fn remember_pop(&mut self, request: u128, pop: Remembered) {
+    pub(super) fn remember_pop(&mut self, request: u128, pop: StoredPop) {
         self.order.pops.insert((pop.until_ms, request));
         self.pops.insert(request, pop);
     }
 
     /// Deletes the stored answer of a pop.
-    pub(super) fn forget_pop(&mut self, request: u128) -> Option<Remembered> {
+    pub(super) fn forget_pop(&mut self, request: u128) -> Option<StoredPop> {
         let pop = self.pops.remove(&request)?;
         self.order.pops.remove(&(pop.until_ms, request));
         Some(pop)
@@ -383,7 +383,7 @@ impl Queue {
         let order = &self.order;
         let lease = order.leases.first().map(|((at, ..), ())| *at);
         let delayed = order.delayed.first().map(|((at, _), ())| *at);
-        let life = order.lives.first().map(|(at, _)| *at);
+        let life = order.expiries.first().map(|(at, _)| *at);
         [lease, delayed, life].into_iter().flatten().min()
     }
 }

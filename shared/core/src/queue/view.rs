@@ -33,7 +33,7 @@ pub struct Stats {
 
 /// Changes of jobs in one call, by commands or by expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Happened {
+pub struct JobEventCounts {
     /// Acknowledged jobs, including those of a pop with `ack`.
     pub acked: u64,
     /// Expired leases.
@@ -44,7 +44,7 @@ pub struct Happened {
     pub outlived: u64,
 }
 
-impl Happened {
+impl JobEventCounts {
     /// The difference between two readings of the counters; nothing if they were reset. The
     /// counters do not include the number of jobs that `outlived` their time to live.
     pub(super) fn between(before: &Totals, after: &Totals, outlived: u64) -> Self {

@@ -13,7 +13,7 @@ use crate::node::Hello;
 ///
 /// Before a cluster exists, every peer must have answered, and all must agree. So two lists with
 /// different names for this node cannot both be accepted by all their members.
-pub fn called(me: &Hello, peers: &[PeerAnswer]) -> Option<String> {
+pub fn observed_address(me: &Hello, peers: &[PeerAnswer]) -> Option<String> {
     let answered = || peers.iter().filter_map(|peer| Some((peer, peer.hello.as_ref().ok()?)));
     // An address in the node's own list that leads back to the node.
     if let Some((peer, _)) = answered().find(|(_, hello)| is_itself(me, hello)) {
@@ -22,7 +22,7 @@ pub fn called(me: &Hello, peers: &[PeerAnswer]) -> Option<String> {
     if !me.initialized && answered().count() < peers.len() {
         return None;
     }
-    let mut names = answered().map(|(_, hello)| called_by(me, hello));
+    let mut names = answered().map(|(_, hello)| address_used_by(me, hello));
     let first = names.next()??;
     names.all(|name| name.as_ref() == Some(&first)).then_some(first)
 }
@@ -34,7 +34,7 @@ pub fn is_itself(me: &Hello, hello: &Hello) -> bool {
 
 /// The only address in the peer's list that is missing in this node's list, unless the peer lists
 /// the node's own address.
-pub fn called_by(me: &Hello, peer: &Hello) -> Option<String> {
+pub fn address_used_by(me: &Hello, peer: &Hello) -> Option<String> {
     let (mine, theirs) = (spelt(&me.address), spelt(&peer.address));
     if peer.role != me.role || peer.members.contains(&mine) {
         return None;
@@ -91,12 +91,12 @@ mod tests {
                 (0..3).filter(|i| *i != at).map(|i| answer(SERVICES[i], &all[i])).collect();
             let Decision::Wait(why) = decide(&all[at], &answers) else { panic!("{at}") };
             assert!(why.contains("NODE_ADVERTISE"), "{why}");
-            assert_eq!(called(&all[at], &answers).as_deref(), Some(SERVICES[at]));
+            assert_eq!(observed_address(&all[at], &answers).as_deref(), Some(SERVICES[at]));
             all[at] = hello(all[at].node.as_str(), SERVICES[at], &peers(at));
         }
         let answers = [answer("n2:2", &all[1]), answer("n3:3", &all[2])];
         assert_eq!(decide(&all[0], &answers), Decision::Initialize);
-        assert_eq!(called(&all[0], &answers), None, "it is known by what it tells");
+        assert_eq!(observed_address(&all[0], &answers), None, "it is known by what it tells");
     }
 
     #[test]
@@ -104,7 +104,7 @@ mod tests {
         let me = hello("a", "4f:1", &["n2:2", "n3:3"]);
         let second = hello("b", "n2:2", &["n1:1", "n3:3"]);
         let third = |peers: &[&str]| answer("n3:3", &hello("c", "n3:3", peers));
-        let with = |other: PeerAnswer| called(&me, &[answer("n2:2", &second), other]);
+        let with = |other: PeerAnswer| observed_address(&me, &[answer("n2:2", &second), other]);
         assert_eq!(with(third(&["n1:1", "n2:2"])).as_deref(), Some("n1:1"));
         assert_eq!(with(third(&["other:1", "n2:2"])), None, "two names");
         assert_eq!(with(third(&["n1:1", "n2:2", "n4:4"])), None, "a longer list");
@@ -112,13 +112,16 @@ mod tests {
         let silent = PeerAnswer { hello: Err("refused".to_owned()), ..third(&[]) };
         assert_eq!(with(silent.clone()), None, "one has not said anything");
         let member = Hello { initialized: true, ..me.clone() };
-        let known = called(&member, &[answer("n2:2", &second), silent]);
+        let known = observed_address(&member, &[answer("n2:2", &second), silent]);
         assert_eq!(known.as_deref(), Some("n1:1"), "the cluster is there: nothing is formed by it");
         let mut queue = second.clone();
         queue.role = Role::Queue;
-        assert_eq!(called(&me, &[answer("n2:2", &queue), third(&["n1:1", "n2:2"])]), None);
+        assert_eq!(
+            observed_address(&me, &[answer("n2:2", &queue), third(&["n1:1", "n2:2"])]),
+            None
+        );
         // One list for all nodes: the node's own name is in it.
         let listed = hello("a", "4f:1", &["n1:1", "n2:2"]);
-        assert_eq!(called(&listed, &[answer("n1:1", &listed)]).as_deref(), Some("n1:1"));
+        assert_eq!(observed_address(&listed, &[answer("n1:1", &listed)]).as_deref(), Some("n1:1"));
     }
 }

@@ -1,6 +1,6 @@
 //! Cluster time: a monotonic clock, driven by the leader, and included in every log entry.
 //!
-//! - It never goes back in the log. A new leader continues from [`TimeSeen`]: the last entry that
+//! - It never goes back in the log. A new leader continues from [`ObservedTime`]: the last entry that
 //!   it has applied, and the times in the previous leader's appends.
 //! - It never runs faster than real time. It advances only up to one election timeout beyond the
 //!   last acknowledgement of a quorum, and stands still without a leader. So elections, partitions
@@ -63,13 +63,13 @@ impl LeaderClock {
 /// leader that was restarted begins at the last entry, long before the time that others remember.
 /// Leases granted since then use its clock, and would end early on theirs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct TimeSeen {
+pub struct ObservedTime {
     applied_ms: u64,
     term: u64,
     told_ms: u64,
 }
 
-impl TimeSeen {
+impl ObservedTime {
     /// Records the time of the last applied entry.
     pub const fn applied(&mut self, t_ms: u64) {
         if t_ms > self.applied_ms {
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn the_newest_leader_is_right_even_if_it_is_behind() {
-        let mut seen = TimeSeen::default();
+        let mut seen = ObservedTime::default();
         seen.applied(1_000);
         seen.told(3, 600_000);
         seen.told(3, 599_000);

@@ -35,7 +35,7 @@ impl Space {
 
 /// The disk space of the voters, as known to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rooms {
+pub struct VoterDiskSpace {
     /// Number of voters.
     pub voters: usize,
     /// Voters with too little space.
@@ -44,7 +44,7 @@ pub struct Rooms {
     pub unsure: usize,
 }
 
-impl Rooms {
+impl VoterDiskSpace {
     fn lacks_majority(self, short: usize) -> bool {
         self.voters - short.min(self.voters) < self.voters / 2 + 1
     }
@@ -79,10 +79,10 @@ mod tests {
 
     #[test]
     fn a_majority_must_have_room() {
-        let full = |voters, short| Rooms { voters, short, unsure: 0 }.is_full();
+        let full = |voters, short| VoterDiskSpace { voters, short, unsure: 0 }.is_full();
         assert_eq!([full(3, 0), full(3, 1), full(3, 2), full(3, 3)], [false, false, true, true]);
         assert_eq!([full(1, 0), full(1, 1), full(5, 2), full(5, 3)], [false, true, false, true]);
-        let alike = Rooms { voters: 3, short: 1, unsure: 2 };
+        let alike = VoterDiskSpace { voters: 3, short: 1, unsure: 2 };
         assert!(alike.may_be_full() && !alike.is_full());
     }
 }

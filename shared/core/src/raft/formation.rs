@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::advertise::{called_by, is_itself};
+use super::advertise::{address_used_by, is_itself};
 use crate::format::Format;
 use crate::node::{Hello, RaftId, Role};
 use crate::vec_map::VecSet;
@@ -126,7 +126,7 @@ pub fn wiped<'a>(
 }
 
 /// Learners with that name other than `kept`: old instances of a node that lost its data again.
-pub fn ghosts(members: &Members, node: &str, kept: RaftId) -> BTreeSet<RaftId> {
+pub fn stale_learners(members: &Members, node: &str, kept: RaftId) -> BTreeSet<RaftId> {
     let of_node = members.learners.iter().filter(|(id, name)| **id != kept && *name == node);
     of_node.map(|(id, _)| *id).collect()
 }
@@ -139,7 +139,7 @@ pub fn left_over<'a>(
 ) -> BTreeSet<RaftId> {
     let votes = |hello: &&Hello| members.voters.contains_key(&hello.raft_id);
     let voters = answered.into_iter().filter(votes);
-    voters.flat_map(|hello| ghosts(members, hello.node.as_str(), hello.raft_id)).collect()
+    voters.flat_map(|hello| stale_learners(members, hello.node.as_str(), hello.raft_id)).collect()
 }
 
 fn initialized(role: Role, peers: &[PeerAnswer]) -> Option<String> {
@@ -172,7 +172,7 @@ fn obstacle(me: &Hello, peer: &PeerAnswer) -> Option<String> {
         ));
     }
     if hello.fingerprint != me.fingerprint {
-        let meant = called_by(me, hello).map_or(String::new(), |name| {
+        let meant = address_used_by(me, hello).map_or(String::new(), |name| {
             format!(" (if {name} is this node, set NODE_ADVERTISE={name} here)")
         });
         return Some(format!(
@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(found(&members, Hello { role: Role::Queue, ..of(20, false) }), [0; 0]);
         members.learners = named(&[(20, "b"), (21, "b"), (30, "c")]);
         assert_eq!(found(&members, of(20, true)), [2], "half way");
-        assert_eq!(ghosts(&members, "b", 20), BTreeSet::from([21]));
+        assert_eq!(stale_learners(&members, "b", 20), BTreeSet::from([21]));
         // Removed only once its present self votes.
         let mut now = hello("b", &ALL);
         now.raft_id = 20;

@@ -8,5 +8,5 @@ pub mod replicas;
 pub mod stall;
 mod ticks;
 
-pub use clock::{LeaderClock, TimeSeen, moved};
+pub use clock::{LeaderClock, ObservedTime, moved};
 pub use ticks::{Ticks, pause_ms};

@@ -5,7 +5,7 @@
 /// An entry for the same deadline is not repeated for this time.
 const AGAIN_MS: u64 = 1_000;
 /// The cluster clock may stand still: check again after this time.
-const LOOK_MS: u64 = 1_000;
+const RECHECK_MS: u64 = 1_000;
 /// The time that the log does not know of is at most this part of the time to the next deadline, so
 /// that a cluster with long leases seldom writes.
 const UNNOTED_PART: u64 = 100;
@@ -58,7 +58,7 @@ impl Ticks {
 
     /// Handles the commit of an entry for that deadline. If it did not process everything that has
     /// expired, the next entry follows immediately.
-    pub fn carried_out(&mut self, deadline: Option<u64>) {
+    pub fn on_commit(&mut self, deadline: Option<u64>) {
         if self.last() == deadline {
             self.last = None;
         }
@@ -68,15 +68,15 @@ impl Ticks {
 /// How long to wait for that deadline at cluster time `t`, in milliseconds.
 pub fn pause_ms(deadline: u64, t: u64) -> u64 {
     match deadline.saturating_sub(t) {
-        0 => LOOK_MS,
-        left => left.min(LOOK_MS),
+        0 => RECHECK_MS,
+        left => left.min(RECHECK_MS),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lock::At;
+    use crate::lock::LogPosition;
     use crate::name::Name;
     use crate::queue::{Backoff, Batch, Command, JobId, NewJob, QueueMachine, Request};
 
@@ -106,7 +106,7 @@ mod tests {
         let mut requests: Vec<Request> =
             (0..30).map(|part| push("many", part * 1_000..(part + 1) * 1_000)).collect();
         requests.push(push("one", 0..1));
-        machine.apply(At { index: 1, term: 1, t_ms: t }, &Batch { requests });
+        machine.apply(LogPosition { index: 1, term: 1, t_ms: t }, &Batch { requests });
         let mut entries = 0;
         while machine.ready(&many) < JOBS {
             let deadline = machine.next_deadline();
@@ -116,9 +116,9 @@ mod tests {
             }
             assert!(!ticks.is_due(deadline, t, t), "one is on its way");
             entries += 1;
-            machine.apply(At { index: 1 + entries, term: 1, t_ms: t }, &Batch::default());
+            machine.apply(LogPosition { index: 1 + entries, term: 1, t_ms: t }, &Batch::default());
             assert_eq!(machine.ready(&one), 1, "the other queue does not wait for this one");
-            ticks.carried_out(deadline);
+            ticks.on_commit(deadline);
         }
         assert_eq!(t, DUE, "nobody waited while something was due");
         assert!(entries <= 40, "{entries}");

@@ -37,9 +37,9 @@ pub fn calls(format: Format) -> Vec<Call> {
             args: std::iter::once(format.to_string().into_bytes()).chain(names).collect(),
         }
     };
-    let (state, signs) = (cache::redis::KEY.as_bytes(), cache::redis::SIGNS.as_bytes());
+    let (state, signs) = (cache::redis::KEY.as_bytes(), cache::redis::HEARTBEAT_KEYS.as_bytes());
     let nodes = [
-        call(&[(queue::redis::SIGNS.as_bytes(), "beats")]),
+        call(&[(queue::redis::HEARTBEAT_KEYS.as_bytes(), "beats")]),
         call(&[(state, "state"), (signs, "beats")]),
     ];
     let partition = |number| call(&[(&queue::redis::names_key(number), "names")]);

@@ -25,9 +25,9 @@ pub const YOUNG: &str = "dsync:young";
 pub const FORMATS: &str = "dsync:formats";
 /// Keys of the heartbeats of queue and cache nodes: before they are [fenced](super::fence), and
 /// after it.
-pub const SIGNS: [[&str; 2]; 2] = [
-    [queue::redis::SIGNS, "dsync:{dsync:members}:beats"],
-    [cache::redis::SIGNS, "dsync:{dsync-cache}:beats"],
+pub const HEARTBEAT_KEYS: [[&str; 2]; 2] = [
+    [queue::redis::HEARTBEAT_KEYS, "dsync:{dsync:members}:beats"],
+    [cache::redis::HEARTBEAT_KEYS, "dsync:{dsync-cache}:beats"],
 ];
 
 /// The layout string of a format.
@@ -102,7 +102,7 @@ impl Announcement {
 
 /// A heartbeat of a node in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Sign {
+struct Heartbeat {
     role: Role,
     node: String,
     incarnation: u64,
@@ -113,11 +113,11 @@ struct Sign {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Users {
     announced: Vec<Announcement>,
-    signs: Vec<Sign>,
+    signs: Vec<Heartbeat>,
 }
 
 impl Users {
-    /// Reads the complete hashes [`FORMATS`] and [`SIGNS`]. Invalid entries are skipped.
+    /// Reads the complete hashes [`FORMATS`] and [`HEARTBEAT_KEYS`]. Invalid entries are skipped.
     pub fn read(formats: Reply, [of_queue, of_cache]: [Reply; 2]) -> Self {
         let text = |bytes| String::from_utf8(bytes).ok();
         let announced = pairs(formats)
@@ -127,12 +127,17 @@ impl Users {
             let (_, rest) = value.split_once(' ')?;
             let (incarnation, address) = rest.split_once(' ')?;
             let (node, address) = (text(node)?, address.to_owned());
-            Some(Sign { role: Role::Queue, node, incarnation: incarnation.parse().ok()?, address })
+            Some(Heartbeat {
+                role: Role::Queue,
+                node,
+                incarnation: incarnation.parse().ok()?,
+                address,
+            })
         });
         let cache = pairs(of_cache).filter_map(|(_, value)| {
             let member = cache::redis::sign(&value)?;
             let (node, address) = (member.node.to_string(), member.address);
-            Some(Sign { role: Role::Cache, node, incarnation: member.incarnation, address })
+            Some(Heartbeat { role: Role::Cache, node, incarnation: member.incarnation, address })
         });
         Self { announced: announced.collect(), signs: queue.chain(cache).collect() }
     }
@@ -147,14 +152,16 @@ impl Users {
     ) -> Vec<Member> {
         let mut members = VecMap::new();
         let mut awaited: Vec<(Role, &String)> = mine.iter().map(|one| (role, one)).collect();
-        for sign in &self.signs {
+        for heartbeat in &self.signs {
             let said = self.announced.iter().find(|one| {
-                one.role == sign.role
-                    && one.node == sign.node
-                    && one.incarnation == sign.incarnation
+                one.role == heartbeat.role
+                    && one.node == heartbeat.node
+                    && one.incarnation == heartbeat.incarnation
             });
-            let heard = heard(sign.role, &sign.node, &sign.address);
-            awaited.extend(said.iter().flat_map(|one| &one.waits_for).map(|one| (sign.role, one)));
+            let heard = heard(heartbeat.role, &heartbeat.node, &heartbeat.address);
+            awaited.extend(
+                said.iter().flat_map(|one| &one.waits_for).map(|one| (heartbeat.role, one)),
+            );
             let member = Member {
                 // The last greeting of a node that does not answer now may come from an earlier
                 // run.
@@ -164,7 +171,7 @@ impl Users {
                 up: heard.up || heard.version.is_none(),
                 ..heard
             };
-            members.insert((sign.role, sign.node.clone()), member);
+            members.insert((heartbeat.role, heartbeat.node.clone()), member);
         }
         for (role, node) in awaited {
             let is_it = |member: &Member| member.node == *node || member.address == *node;
@@ -180,9 +187,12 @@ impl Users {
     /// back to an earlier format. If they stayed, they would speak for it once it is down.
     pub fn outdated(&self) -> Vec<String> {
         let is_outdated = |one: &&Announcement| {
-            let mut signs =
-                self.signs.iter().filter(|sign| sign.role == one.role && sign.node == one.node);
-            signs.clone().next().is_some() && signs.all(|sign| sign.incarnation != one.incarnation)
+            let mut signs = self
+                .signs
+                .iter()
+                .filter(|heartbeat| heartbeat.role == one.role && heartbeat.node == one.node);
+            signs.clone().next().is_some()
+                && signs.all(|heartbeat| heartbeat.incarnation != one.incarnation)
         };
         self.announced.iter().filter(is_outdated).map(Announcement::field).collect()
     }

@@ -5,12 +5,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::{slice, vec};
 
-use super::node::{Beside, Node, child, place};
+use super::node::{Node, Sibling, child, place};
 
 /// Iterates over keys and values, sorted.
 pub(crate) struct Iter<'a, K, V> {
     /// The remaining nodes after the current leaf, for each level.
-    above: Vec<slice::Iter<'a, Beside<K, V>>>,
+    above: Vec<slice::Iter<'a, Sibling<K, V>>>,
     leaf: slice::Iter<'a, (K, Arc<V>)>,
 }
 
@@ -84,7 +84,7 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
 
 /// The same for an owned tree.
 pub(crate) struct IntoIter<K, V> {
-    above: Vec<vec::IntoIter<Beside<K, V>>>,
+    above: Vec<vec::IntoIter<Sibling<K, V>>>,
     leaf: vec::IntoIter<(K, Arc<V>)>,
 }
 

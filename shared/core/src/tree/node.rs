@@ -10,13 +10,13 @@ const WIDTH: usize = 32;
 const NARROW: usize = WIDTH / 4;
 
 /// A node with its first key.
-pub(super) type Beside<K, V> = (K, Arc<Node<K, V>>);
+pub(super) type Sibling<K, V> = (K, Arc<Node<K, V>>);
 
 pub(super) enum Node<K, V> {
     /// Values, sorted by key.
     Leaf(Vec<(K, Arc<V>)>),
     /// `first` has the smallest keys; each node in `rest` has the keys from its own key on.
-    Inner { first: Arc<Self>, rest: Vec<Beside<K, V>> },
+    Inner { first: Arc<Self>, rest: Vec<Sibling<K, V>> },
 }
 
 impl<K: Clone, V> Clone for Node<K, V> {
@@ -33,7 +33,7 @@ impl<K: Clone, V> Clone for Node<K, V> {
 /// The child at this position, from 0.
 pub(super) fn child<'a, K, V>(
     first: &'a Arc<Node<K, V>>,
-    rest: &'a [Beside<K, V>],
+    rest: &'a [Sibling<K, V>],
     place: usize,
 ) -> &'a Arc<Node<K, V>> {
     place.checked_sub(1).and_then(|place| rest.get(place)).map_or(first, |(_, node)| node)
@@ -41,14 +41,14 @@ pub(super) fn child<'a, K, V>(
 
 fn child_mut<'a, K, V>(
     first: &'a mut Arc<Node<K, V>>,
-    rest: &'a mut [Beside<K, V>],
+    rest: &'a mut [Sibling<K, V>],
     place: usize,
 ) -> &'a mut Arc<Node<K, V>> {
     place.checked_sub(1).and_then(|place| rest.get_mut(place)).map_or(first, |(_, node)| node)
 }
 
 /// The position of the child that contains a key.
-pub(super) fn place<K: Borrow<Q>, V, Q: Ord + ?Sized>(rest: &[Beside<K, V>], key: &Q) -> usize {
+pub(super) fn place<K: Borrow<Q>, V, Q: Ord + ?Sized>(rest: &[Sibling<K, V>], key: &Q) -> usize {
     rest.partition_point(|(begin, _)| key >= Borrow::<Q>::borrow(begin))
 }
 
@@ -123,7 +123,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         &mut self,
         key: K,
         value: Arc<V>,
-    ) -> (Option<Arc<V>>, Option<Beside<K, V>>) {
+    ) -> (Option<Arc<V>>, Option<Sibling<K, V>>) {
         match self {
             Self::Leaf(items) => match find(items, &key) {
                 Ok(at) => {
@@ -184,7 +184,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     }
 
     /// Appends the right neighbour to this node.
-    fn append(&mut self, (begin, node): Beside<K, V>) {
+    fn append(&mut self, (begin, node): Sibling<K, V>) {
         match (self, Arc::unwrap_or_clone(node)) {
             (Self::Leaf(items), Self::Leaf(more)) => items.extend(more),
             (Self::Inner { rest, .. }, Self::Inner { first, rest: more }) => {
@@ -200,7 +200,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
 
 /// Splits a leaf with too many keys, after one was inserted at `at`. Keys often arrive in order:
 /// then the left part stays full.
-fn split_leaf<K: Clone, V>(items: &mut Vec<(K, Arc<V>)>, at: usize) -> Option<Beside<K, V>> {
+fn split_leaf<K: Clone, V>(items: &mut Vec<(K, Arc<V>)>, at: usize) -> Option<Sibling<K, V>> {
     if items.len() <= WIDTH {
         return None;
     }
@@ -211,7 +211,7 @@ fn split_leaf<K: Clone, V>(items: &mut Vec<(K, Arc<V>)>, at: usize) -> Option<Be
 }
 
 /// The same for an inner node; both halves have at least two children.
-fn split_inner<K, V>(rest: &mut Vec<Beside<K, V>>, at: usize) -> Option<Beside<K, V>> {
+fn split_inner<K, V>(rest: &mut Vec<Sibling<K, V>>, at: usize) -> Option<Sibling<K, V>> {
     if rest.len() < WIDTH {
         return None;
     }
@@ -225,7 +225,7 @@ fn split_inner<K, V>(rest: &mut Vec<Beside<K, V>>, at: usize) -> Option<Beside<K
 /// merged, so that no node is ever empty.
 fn join<K: Ord + Clone, V: Clone>(
     first: &mut Arc<Node<K, V>>,
-    rest: &mut Vec<Beside<K, V>>,
+    rest: &mut Vec<Sibling<K, V>>,
     place: usize,
 ) {
     let left = place.saturating_sub(1);

@@ -1,10 +1,12 @@
 //! A machine with a clock.
 
-use dsync_core::cache::command::{By, Command, Done, Found, Query, Written};
+use dsync_core::cache::command::{
+    Command, CommandResult, Query, QueryResult, WritePayload, Writer,
+};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, Value, tags_of};
 use dsync_core::cache::view::View;
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
 
 pub(crate) fn name(text: &str) -> Name {
@@ -20,8 +22,8 @@ pub(crate) fn set(value: Value, condition: Condition, ttl_ms: Option<u64>) -> Ac
     Action::Set { value, condition, ttl_ms }
 }
 
-pub(crate) fn by(key: &str, by: By, id: u128, action: Action) -> Command {
-    let write = Written::Apply(Op { request: id, action });
+pub(crate) fn by(key: &str, by: Writer, id: u128, action: Action) -> Command {
+    let write = WritePayload::Apply(Op { request: id, action });
     Command::Write { key: name(key), by, id, write }
 }
 
@@ -38,22 +40,22 @@ impl Bench {
     pub(crate) fn serving(epoch: u64) -> Self {
         let mut bench = Self::default();
         let view = View { epoch, ..View::default() };
-        assert_eq!(bench.run(Command::Replace { epoch: 0, view }), Done::Is(true));
-        assert_eq!(bench.run(Command::TakeOver { epoch, skip: 0 }), Done::Is(true));
+        assert_eq!(bench.run(Command::Replace { epoch: 0, view }), CommandResult::Is(true));
+        assert_eq!(bench.run(Command::TakeOver { epoch, skip: 0 }), CommandResult::Is(true));
         bench
     }
 
-    pub(crate) fn apply(&mut self, commands: Vec<Command>) -> Vec<Done> {
+    pub(crate) fn apply(&mut self, commands: Vec<Command>) -> Vec<CommandResult> {
         self.index += 1;
-        let at = At { index: self.index, term: 1, t_ms: self.now };
+        let at = LogPosition { index: self.index, term: 1, t_ms: self.now };
         self.machine.apply(at, &Batch { commands, limit: self.limit })
     }
 
-    pub(crate) fn run(&mut self, command: Command) -> Done {
+    pub(crate) fn run(&mut self, command: Command) -> CommandResult {
         self.apply(vec![command]).pop().unwrap()
     }
 
-    pub(crate) fn look(&self, query: &Query) -> Found {
+    pub(crate) fn look(&self, query: &Query) -> QueryResult {
         self.machine.look(self.now, query)
     }
 

@@ -1,6 +1,8 @@
 //! Random histories against the reference.
 
-use dsync_core::cache::command::{By, Command, Done, Found, Query, Selector, Written};
+use dsync_core::cache::command::{
+    Command, CommandResult, Query, QueryResult, Selector, WritePayload, Writer,
+};
 use dsync_core::cache::item::Session;
 use dsync_core::cache::op::{Action, Condition, Op};
 use dsync_core::cache::view::{View, partition_of};
@@ -55,13 +57,13 @@ fn session() -> impl Strategy<Value = Session> {
 fn command() -> impl Strategy<Value = Command> {
     let node = || one(&["n1", "n2"]);
     let by = prop_oneof![
-        (node(), session()).prop_map(|(node, session)| By::Holder(name(node), session)),
-        session().prop_map(|session| By::Home(session.epoch)),
+        (node(), session()).prop_map(|(node, session)| Writer::Holder(name(node), session)),
+        session().prop_map(|session| Writer::Home(session.epoch)),
     ];
     let write = prop_oneof![
-        9 => action().prop_map(|action| Written::Apply(Op { request: 0, action })),
+        9 => action().prop_map(|action| WritePayload::Apply(Op { request: 0, action })),
         1 => (one(&["p", "7"]), 0_u64..50).prop_map(|(text, version)| {
-            Written::Put { value: value(text, &["red"]), version }
+            WritePayload::Put { value: value(text, &["red"]), version }
         }),
     ];
     prop_oneof![
@@ -111,8 +113,8 @@ fn history() -> impl Strategy<Value = Vec<Act>> {
 }
 
 /// The reference counts no bytes.
-fn comparable(mut found: Found) -> Found {
-    if let Found::Size(size) = &mut found {
+fn comparable(mut found: QueryResult) -> QueryResult {
+    if let QueryResult::Size(size) = &mut found {
         (size.bytes, size.limit) = (0, 0);
     }
     found
@@ -134,10 +136,10 @@ fn run(acts: &[Act]) -> Result<(), String> {
                 continue;
             }
             Act::Look(query) => {
-                let (seen, expected) =
+                let (result, expected) =
                     (comparable(bench.look(query)), reference.look(bench.now, query));
-                if seen != expected {
-                    return Err(format!("{query:?}: {seen:?}, the reference says {expected:?}"));
+                if result != expected {
+                    return Err(format!("{query:?}: {result:?}, the reference says {expected:?}"));
                 }
                 continue;
             }
@@ -187,7 +189,8 @@ fn batches_change_nothing() {
         }
         let (mut together, mut apart) = (Bench::serving(2), Bench::serving(2));
         let all = together.apply(commands.clone());
-        let each: Vec<Done> = commands.into_iter().map(|command| apart.run(command)).collect();
+        let each: Vec<CommandResult> =
+            commands.into_iter().map(|command| apart.run(command)).collect();
         prop_assert_eq!(all, each);
         Ok(())
     });

@@ -2,7 +2,8 @@
 //! kept in a list, and what there is follows from it.
 
 use dsync_core::cache::command::{
-    By, Command, Done, Found, KeyView, Query, Selector, Size, WriteId, Written,
+    Command, CommandResult, KeyView, Query, QueryResult, Selector, Size, WriteId, WritePayload,
+    Writer,
 };
 use dsync_core::cache::item::{Changed, Expiry, Item, Operation};
 use dsync_core::cache::op::{Key, Outcome, Value};
@@ -47,10 +48,10 @@ impl Reference {
         }
     }
 
-    fn may(&self, key: &Key, by: &By) -> bool {
+    fn may(&self, key: &Key, by: &Writer) -> bool {
         match by {
-            By::Home(epoch) => *epoch == self.serving && self.serving > 0,
-            By::Holder(node, session) => {
+            Writer::Home(epoch) => *epoch == self.serving && self.serving > 0,
+            Writer::Holder(node, session) => {
                 let fenced = self.fences.iter().any(|(partition, of, generation)| {
                     *partition == partition_of(key)
                         && of == node
@@ -71,16 +72,16 @@ impl Reference {
         (known && one.last.0 == id).then_some(one)
     }
 
-    pub(crate) fn run(&mut self, now: u64, command: &Command) -> Done {
+    pub(crate) fn run(&mut self, now: u64, command: &Command) -> CommandResult {
         match command {
             Command::Write { key, by, id, write } => {
                 let outcome = match self.repeated(now, key, *id) {
                     Some(one) => one.last.1,
-                    None if !self.may(key, by) => return Done::Fenced,
+                    None if !self.may(key, by) => return CommandResult::Fenced,
                     None => self.write(now, key, *id, write),
                 };
                 let (item, ttl_ms) = self.item(now, key);
-                Done::Written { item, outcome, ttl_ms }
+                CommandResult::Written { item, outcome, ttl_ms }
             }
             Command::Fence { partition, node, session, skip } => {
                 let is = session.epoch == self.serving && self.serving > 0;
@@ -92,34 +93,34 @@ impl Reference {
                     }
                     self.fences.push((*partition, node.clone(), session.generation));
                 }
-                Done::Is(is)
+                CommandResult::Is(is)
             }
             Command::Replace { epoch, view } => {
                 let is = self.view.epoch == *epoch && view.epoch > *epoch;
                 if is {
                     self.view = view.clone();
                 }
-                Done::Is(is)
+                CommandResult::Is(is)
             }
             Command::TakeOver { epoch, skip } => {
                 if *epoch != self.view.epoch {
-                    return Done::Is(false);
+                    return CommandResult::Is(false);
                 }
                 if *epoch > self.serving {
                     self.versions += skip;
                     self.fences.clear();
                 }
                 self.serving = *epoch;
-                Done::Is(true)
+                CommandResult::Is(true)
             }
         }
     }
 
-    fn write(&mut self, now: u64, key: &Key, id: WriteId, write: &Written) -> Option<Outcome> {
+    fn write(&mut self, now: u64, key: &Key, id: WriteId, write: &WritePayload) -> Option<Outcome> {
         let (item, ttl) = self.item(now, key);
         let (value, version, until, outcome) = match write {
-            Written::Put { value, version } => (Some(value.clone()), *version, None, None),
-            Written::Apply(op) => {
+            WritePayload::Put { value, version } => (Some(value.clone()), *version, None, None),
+            WritePayload::Apply(op) => {
                 let (changed, outcome) = op.apply(&item);
                 let kept = ttl.map(|ms| now + ms);
                 let until = match op.expiry() {
@@ -143,15 +144,15 @@ impl Reference {
         outcome
     }
 
-    pub(crate) fn look(&self, now: u64, query: &Query) -> Found {
+    pub(crate) fn look(&self, now: u64, query: &Query) -> QueryResult {
         match query {
             Query::Get(key) => {
                 let (item, ttl_ms) = self.item(now, key);
-                Found::Item { item, ttl_ms, versions: self.versions }
+                QueryResult::Item { item, ttl_ms, versions: self.versions }
             }
             Query::Size => {
                 let keys = u64::try_from(self.live(now).len()).unwrap();
-                Found::Size(Size { keys, ..Size::default() })
+                QueryResult::Size(Size { keys, ..Size::default() })
             }
             Query::Keys { of, after, limit } => {
                 let of_them = |one: &Entry| match of {
@@ -173,7 +174,7 @@ impl Reference {
                 let limit = usize::try_from(*limit).unwrap().max(1);
                 let more = keys.len() > limit;
                 keys.truncate(limit);
-                Found::Keys { keys, more }
+                QueryResult::Keys { keys, more }
             }
         }
     }

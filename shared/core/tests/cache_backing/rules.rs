@@ -1,23 +1,23 @@
 //! Rules one by one.
 
-use dsync_core::cache::command::{By, Command, Done, Found, Query, Selector};
+use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult, Selector, Writer};
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::cache::op::{Action, Condition, Outcome};
 use dsync_core::cache::view::{Member, View};
 
 use crate::bench::{Bench, by, name, set, value};
 
-fn put(bench: &mut Bench, key: &str, id: u128, text: &str, ttl: Option<u64>) -> Done {
-    bench.run(by(key, By::Home(1), id, set(value(text, &["t"]), Condition::Always, ttl)))
+fn put(bench: &mut Bench, key: &str, id: u128, text: &str, ttl: Option<u64>) -> CommandResult {
+    bench.run(by(key, Writer::Home(1), id, set(value(text, &["t"]), Condition::Always, ttl)))
 }
 
 fn delete(key: &str, id: u128) -> Command {
-    by(key, By::Home(1), id, Action::Delete { condition: Condition::Always })
+    by(key, Writer::Home(1), id, Action::Delete { condition: Condition::Always })
 }
 
 fn size(bench: &Bench) -> (u64, u64) {
     match bench.look(&Query::Size) {
-        Found::Size(size) => (size.keys, size.bytes),
+        QueryResult::Size(size) => (size.keys, size.bytes),
         other => panic!("{other:?}"),
     }
 }
@@ -28,18 +28,31 @@ fn what_would_not_fit_is_refused_and_not_remembered() {
     bench.limit = 1_000;
     put(&mut bench, "a", 1, &"x".repeat(300), None);
     let (_, used) = size(&bench);
-    assert_eq!(put(&mut bench, "b", 2, &"x".repeat(300), None), Done::Full { used, limit: 1_000 });
+    assert_eq!(
+        put(&mut bench, "b", 2, &"x".repeat(300), None),
+        CommandResult::Full { used, limit: 1_000 }
+    );
     assert_eq!(size(&bench), (1, used));
-    assert_eq!(put(&mut bench, "a", 3, &"x".repeat(800), None), Done::Full { used, limit: 1_000 });
-    assert!(matches!(put(&mut bench, "a", 4, "x", None), Done::Written { .. }), "it shrinks");
-    let Done::Written { outcome, item, .. } = put(&mut bench, "b", 2, &"x".repeat(300), None)
+    assert_eq!(
+        put(&mut bench, "a", 3, &"x".repeat(800), None),
+        CommandResult::Full { used, limit: 1_000 }
+    );
+    assert!(
+        matches!(put(&mut bench, "a", 4, "x", None), CommandResult::Written { .. }),
+        "it shrinks"
+    );
+    let CommandResult::Written { outcome, item, .. } =
+        put(&mut bench, "b", 2, &"x".repeat(300), None)
     else {
         panic!("there is room now")
     };
     assert_eq!((outcome, item.version), (Some(Outcome::Set), 3));
     bench.limit = 10;
-    assert!(matches!(put(&mut bench, "a", 5, "y", None), Done::Written { .. }), "no growth");
-    assert!(matches!(bench.run(delete("a", 6)), Done::Written { .. }));
+    assert!(
+        matches!(put(&mut bench, "a", 5, "y", None), CommandResult::Written { .. }),
+        "no growth"
+    );
+    assert!(matches!(bench.run(delete("a", 6)), CommandResult::Written { .. }));
     bench.run(delete("b", 7));
     assert_eq!(size(&bench), (0, 0));
 }
@@ -53,28 +66,28 @@ fn what_is_over_makes_room() {
     }
     (bench.limit, bench.now) = (size(&bench).1, 1_000);
     let (large, limit) = ("x".repeat(400_000), bench.limit);
-    assert!(matches!(put(&mut bench, "large", 9_000, &large, None), Done::Written { .. }));
+    assert!(matches!(put(&mut bench, "large", 9_000, &large, None), CommandResult::Written { .. }));
     assert!(size(&bench).1 <= limit);
     let done = put(&mut bench, "larger", 9_001, &large, None);
-    assert!(matches!(done, Done::Full { .. }), "what lives is not displaced");
+    assert!(matches!(done, CommandResult::Full { .. }), "what lives is not displaced");
 }
 
 #[test]
 fn a_change_is_known_until_the_next_one_that_changes_something() {
     let mut bench = Bench::serving(1);
-    let add = || by("n", By::Home(1), 1, Action::Increment { by: 5 });
+    let add = || by("n", Writer::Home(1), 1, Action::Increment { by: 5 });
     let sum = |done| match done {
-        Done::Written { outcome: Some(Outcome::Number(sum)), .. } => sum,
+        CommandResult::Written { outcome: Some(Outcome::Number(sum)), .. } => sum,
         other => panic!("{other:?}"),
     };
     assert_eq!(sum(bench.run(add())), 5);
-    let unmet = by("n", By::Home(1), 2, set(value("x", &[]), Condition::Absent, None));
+    let unmet = by("n", Writer::Home(1), 2, set(value("x", &[]), Condition::Absent, None));
     assert!(matches!(
         bench.run(unmet),
-        Done::Written { outcome: Some(Outcome::Unmet(Some(_))), .. }
+        CommandResult::Written { outcome: Some(Outcome::Unmet(Some(_))), .. }
     ));
     assert_eq!(sum(bench.run(add())), 5, "its answer was lost, and it is asked again");
-    bench.run(by("n", By::Home(1), 3, Action::Increment { by: 1 }));
+    bench.run(by("n", Writer::Home(1), 3, Action::Increment { by: 1 }));
     assert_eq!(sum(bench.run(add())), 11, "another change came between");
 }
 
@@ -94,7 +107,7 @@ fn what_is_over_goes_bit_by_bit() {
     }
     assert_eq!(steps, 3, "256 at a time");
     let all = Query::Keys { of: Selector::Tag(name("t")), after: None, limit: 10 };
-    let Found::Keys { keys, more } = bench.look(&all) else { panic!() };
+    let QueryResult::Keys { keys, more } = bench.look(&all) else { panic!() };
     assert_eq!((keys.len(), more), (1, false));
 }
 
@@ -117,7 +130,7 @@ fn a_look_passes_over_few_keys_whose_time_is_over() {
         assert!(*after > last, "it goes on");
         (looks, last) = (looks + 1, after.clone());
     };
-    let Found::Keys { keys, more } = found else { panic!("{found:?}") };
+    let QueryResult::Keys { keys, more } = found else { panic!("{found:?}") };
     assert_eq!((looks, keys.len(), more), (3, 1, false), "4 096 at a time");
     bench.now = 1_000;
     assert_eq!(size(&bench).0, 1);
@@ -130,29 +143,29 @@ fn a_page_has_no_more_bytes_than_it_may() {
     let tags: Vec<&str> = long.iter().map(String::as_str).collect();
     for n in 0..1_000_u128 {
         let action = set(value("x", &tags), Condition::Always, None);
-        bench.run(by(&format!("k{n:03}"), By::Home(1), n + 1, action));
+        bench.run(by(&format!("k{n:03}"), Writer::Home(1), n + 1, action));
     }
-    let (mut after, mut seen, mut pages) = (None, 0, 0);
+    let (mut after, mut result, mut pages) = (None, 0, 0);
     loop {
         let of = Selector::Prefix("k".to_owned());
         let query = Query::Keys { of, after: after.clone(), limit: 1_000 };
-        let Found::Keys { keys, more } = bench.look(&query) else { panic!() };
-        seen += keys.len();
+        let QueryResult::Keys { keys, more } = bench.look(&query) else { panic!() };
+        result += keys.len();
         pages += 1;
         after = keys.last().map(|one| one.key.clone());
         if !more {
             break;
         }
     }
-    assert_eq!((seen, pages), (1_000, 8));
+    assert_eq!((result, pages), (1_000, 8));
 }
 
 #[test]
 fn a_deleted_keys_last_write_is_known_for_a_minute() {
     let mut bench = Bench::serving(1);
     put(&mut bench, "a", 1, "x", None);
-    let done = |done: Done| match done {
-        Done::Written { item, outcome, .. } => (item.version, outcome.unwrap()),
+    let done = |done: CommandResult| match done {
+        CommandResult::Written { item, outcome, .. } => (item.version, outcome.unwrap()),
         other => panic!("{other:?}"),
     };
     assert_eq!(done(bench.run(delete("a", 2))), (2, Outcome::Deleted(true)));
@@ -179,7 +192,7 @@ fn a_restored_backup_takes_no_write_of_before() {
     bench.run(Command::Replace { epoch: 1, view });
     bench.run(Command::TakeOver { epoch: 5, skip: 0 });
     let action = || set(value("new", &[]), Condition::Always, None);
-    bench.run(by("a", By::Home(5), 2, action()));
+    bench.run(by("a", Writer::Home(5), 2, action()));
     let backup = postcard::from_bytes(&bytes).unwrap();
     bench.machine = bench.machine.restore_backup(backup, 0).unwrap();
     let view = bench.machine.view().clone();
@@ -187,10 +200,13 @@ fn a_restored_backup_takes_no_write_of_before() {
     assert_eq!(view.silent, [member("n1", 1), member("n2", 1), member("n3", 1)]);
     assert!(view.back, "as before");
     assert_eq!(bench.machine.serving(), 0);
-    assert_eq!(bench.run(by("a", By::Home(5), 3, action())), Done::Fenced);
-    assert_eq!(bench.run(Command::TakeOver { epoch: 5, skip: 0 }), Done::Is(false));
-    assert_eq!(bench.run(Command::TakeOver { epoch: 6, skip: 0 }), Done::Is(true));
-    let Done::Written { item, .. } = bench.run(by("a", By::Home(6), 4, action())) else { panic!() };
+    assert_eq!(bench.run(by("a", Writer::Home(5), 3, action())), CommandResult::Fenced);
+    assert_eq!(bench.run(Command::TakeOver { epoch: 5, skip: 0 }), CommandResult::Is(false));
+    assert_eq!(bench.run(Command::TakeOver { epoch: 6, skip: 0 }), CommandResult::Is(true));
+    let CommandResult::Written { item, .. } = bench.run(by("a", Writer::Home(6), 4, action()))
+    else {
+        panic!()
+    };
     assert_eq!(item.version, 1_000_000_003);
 }
 
@@ -207,8 +223,8 @@ fn a_backup_that_is_restored_in_two_clusters_gives_no_version_twice() {
         let epoch = cluster.machine.view().epoch;
         cluster.run(Command::TakeOver { epoch, skip: 0 });
         let action = set(value("new", &[]), Condition::Always, None);
-        let done = cluster.run(by("a", By::Home(epoch), 2, action));
-        let Done::Written { item, .. } = done else { panic!("{done:?}") };
+        let done = cluster.run(by("a", Writer::Home(epoch), 2, action));
+        let CommandResult::Written { item, .. } = done else { panic!("{done:?}") };
         item.version
     };
     let (first, second) = (1 << 50, (1 << 50) + (1 << 20));

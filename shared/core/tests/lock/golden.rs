@@ -8,17 +8,17 @@ use serde::de::DeserializeOwned;
 
 use crate::api::format::Format;
 use crate::api::lock::{
-    Batch, Command, CycleStep, Delay, Event, EventKind, Grant, Holder, LockView, Lookup, Mode,
-    Outcome, Policy, Request, RequestKey, SessionId, SessionView, Settings, Snapshot, Token,
-    Waiter, Want,
+    Batch, Command, CycleStep, Delay, Event, EventKind, Grant, Holder, LockSpec, LockView, Lookup,
+    Mode, Outcome, Policy, Request, RequestKey, SessionId, SessionView, Settings, Snapshot, Token,
+    Waiter,
 };
 use crate::script::Script;
 use crate::support::history::name;
 
 const SESSION: SessionId = SessionId(300);
 
-fn want(mode: Mode) -> Want {
-    Want { lock: name("lock"), mode }
+fn want(mode: Mode) -> LockSpec {
+    LockSpec { lock: name("lock"), mode }
 }
 
 fn grant() -> Grant {

@@ -4,8 +4,8 @@
 use proptest::prelude::*;
 
 use crate::api::lock::{
-    At, Batch, Command, KEEPERS, LockMachine, Mode, Outcome, Policy, Request, RequestKey,
-    SessionId, Settings, Token, Want,
+    Batch, Command, LockMachine, LockSpec, LogPosition, Mode, Outcome, Policy, Request, RequestKey,
+    SELF_RENEWING_LABELS, SessionId, Settings, Token,
 };
 use crate::support::history::name;
 
@@ -52,14 +52,17 @@ impl World {
         let settings = Settings { new_term_grace_ms: 0, lock_delay_ms: 0, ..Settings::default() };
         let requests = vec![Request { key, first_outstanding: 0, command }];
         let batch = Batch { settings, requests, ..Batch::default() };
-        self.machine.apply(At { index, term: 1, t_ms: self.now_ms }, &batch).outcomes.remove(0)
+        self.machine
+            .apply(LogPosition { index, term: 1, t_ms: self.now_ms }, &batch)
+            .outcomes
+            .remove(0)
     }
 
     fn acquire(&mut self, ttl_ms: u64, stays: bool) {
         let take = Command::Take {
-            wants: vec![Want { lock: name("x"), mode: Mode::Exclusive }],
+            wants: vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
             owner: name("me"),
-            meta: if stays { KEEPERS[0] } else { "" }.to_owned(),
+            meta: if stays { SELF_RENEWING_LABELS[0] } else { "" }.to_owned(),
             ttl_ms,
             waiting_ttl_ms: ttl_ms,
             wait_ms: 0,

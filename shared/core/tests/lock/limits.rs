@@ -3,8 +3,9 @@
 use proptest::prelude::*;
 
 use crate::api::lock::{
-    At, Batch, Command, DAY_MS, GRANTS_MAX, LockMachine, META_MAX, Mode, Outcome, Policy, Request,
-    RequestKey, SESSIONS_MAX, SessionId, Settings, Token, WAITERS_MAX, Want, check,
+    Batch, Command, DAY_MS, GRANTS_MAX, LockMachine, LockSpec, LogPosition, META_MAX, Mode,
+    Outcome, Policy, Request, RequestKey, SESSIONS_MAX, SessionId, Settings, Token, WAITERS_MAX,
+    check,
 };
 use crate::api::{Code, Fault};
 use crate::support::history::name;
@@ -26,7 +27,7 @@ impl Node {
         };
         let request = Request { key, first_outstanding, command };
         let batch = Batch { requests: vec![request], ..Batch::default() };
-        let at = At { index: self.index, term: 1, t_ms: self.t_ms };
+        let at = LogPosition { index: self.index, term: 1, t_ms: self.t_ms };
         self.machine.apply(at, &batch).outcomes.remove(0)
     }
 
@@ -47,7 +48,7 @@ impl Node {
 
 fn acquire(lock: &str, owner: &str, wait_ms: u64) -> Command {
     Command::Acquire {
-        wants: vec![Want { lock: name(lock), mode: Mode::Exclusive }],
+        wants: vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
         owner: name(owner),
         wait_ms,
         policy: Policy::Detect,
@@ -112,7 +113,7 @@ fn the_check_names_the_value_and_the_fix() {
     let own = key(SessionId(1), 1);
     let group = |n: usize| Command::Acquire {
         wants: (0..n)
-            .map(|n| Want { lock: name(&format!("l{n}")), mode: Mode::Exclusive })
+            .map(|n| LockSpec { lock: name(&format!("l{n}")), mode: Mode::Exclusive })
             .collect(),
         owner: name("o"),
         wait_ms: 0,
@@ -121,7 +122,7 @@ fn the_check_names_the_value_and_the_fix() {
         max_hold_ms: 0,
     };
     let pool = |take, of| Command::Acquire {
-        wants: vec![Want { lock: name("pool"), mode: Mode::Permits { take, of } }],
+        wants: vec![LockSpec { lock: name("pool"), mode: Mode::Permits { take, of } }],
         owner: name("o"),
         wait_ms: 0,
         policy: Policy::Detect,
@@ -169,7 +170,7 @@ fn any_command() -> impl Strategy<Value = Command> {
     };
     let number = || prop_oneof![0..5_u64, any::<u64>(), Just(u64::MAX)];
     let wants = prop::collection::vec((lock(), mode()), 0..4)
-        .prop_map(|wants| wants.into_iter().map(|(lock, mode)| Want { lock, mode }).collect());
+        .prop_map(|wants| wants.into_iter().map(|(lock, mode)| LockSpec { lock, mode }).collect());
     let policy = prop::sample::select(vec![Policy::Detect, Policy::WoundWait, Policy::WaitDie]);
     prop_oneof![
         (number(), any::<bool>()).prop_map(|(ttl_ms, ephemeral)| Command::OpenSession {
@@ -230,7 +231,7 @@ proptest! {
             let keep_alives = vec![SessionId(index % 4)];
             let batch = Batch { settings, keep_alives, requests: vec![request] };
             let machine = &mut node.machine;
-            machine.apply(At { index: index % 16, term, t_ms }, &batch);
+            machine.apply(LogPosition { index: index % 16, term, t_ms }, &batch);
             let restored = LockMachine::restore(machine.snapshot()).unwrap();
             prop_assert_eq!(postcard::to_stdvec(&restored.frozen()).unwrap(),
                 postcard::to_stdvec(&machine.snapshot()).unwrap());

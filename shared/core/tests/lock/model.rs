@@ -9,8 +9,8 @@ use std::hash::{Hash, Hasher};
 use stateright::{Checker, Model, Property};
 
 use crate::api::lock::{
-    Applied, At, Batch, Command, LockMachine, Lookup, Mode, Outcome, Policy, Request, RequestKey,
-    SessionId, Settings, Token, Want,
+    Applied, Batch, Command, LockMachine, LockSpec, LogPosition, Lookup, Mode, Outcome, Policy,
+    Request, RequestKey, SessionId, Settings, Token,
 };
 use crate::support::history::name;
 
@@ -84,7 +84,7 @@ fn settings() -> Settings {
 
 fn acquire() -> Command {
     Command::Acquire {
-        wants: vec![Want { lock: name("x"), mode: Mode::Exclusive }],
+        wants: vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
         owner: name("me"),
         wait_ms: 3 * STEP_MS,
         policy: Policy::Detect,
@@ -125,7 +125,7 @@ impl World {
 
     fn apply(&mut self, keep_alives: Vec<SessionId>, requests: Vec<Request>) -> Applied {
         // The index only names the entry; held still, more states are found equal.
-        let at = At { index: self.index, term: self.term, t_ms: self.t_ms };
+        let at = LogPosition { index: self.index, term: self.term, t_ms: self.t_ms };
         let repeated = requests.iter().any(|r| match r.key {
             RequestKey::Session { .. } => self.machine.0.lookup(&r.key) != Lookup::Unknown,
             RequestKey::Detached(_) => false,

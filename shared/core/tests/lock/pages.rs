@@ -3,7 +3,8 @@
 use serde::Serialize;
 
 use crate::api::lock::{
-    Command, LockView, META_MAX, Mode, Outcome, PAGE_BYTES, Policy, SessionId, Token, Want, Weight,
+    Command, LockSpec, LockView, META_MAX, Mode, Outcome, PAGE_BYTES, Policy, SessionId, Token,
+    Weight,
 };
 use crate::api::name::Name;
 use crate::limits::{Node, key};
@@ -24,7 +25,7 @@ fn long(number: usize) -> Name {
 }
 
 fn group(owner: &Name, wait_ms: u64) -> Command {
-    let want = |n| Want { lock: long(n), mode: Mode::Exclusive };
+    let want = |n| LockSpec { lock: long(n), mode: Mode::Exclusive };
     Command::Acquire {
         wants: (0..GROUP).map(want).collect(),
         owner: owner.clone(),
@@ -105,7 +106,7 @@ fn the_wait_graph_of_a_long_queue_is_cut_before_it_takes_long() {
     let session = node.open_with(1, String::new());
     node.ask(key(session, 1), group(&name("a"), 0));
     for seq in 2..=1_001 {
-        let wants = vec![Want { lock: long(0), mode: Mode::Shared }];
+        let wants = vec![LockSpec { lock: long(0), mode: Mode::Shared }];
         let (owner, policy) = (name(&format!("o{seq}")), Policy::Detect);
         let wait_ms = 60_000;
         let command = Command::Acquire { wants, owner, wait_ms, policy, age: 0, max_hold_ms: 0 };
@@ -142,7 +143,7 @@ fn many_holders_with_short_names_are_named_up_to_a_thousand() {
     let session = node.open_with(1, String::new());
     for seq in 1..=1_100 {
         let command = Command::Acquire {
-            wants: vec![Want { lock: name("s"), mode: Mode::Shared }],
+            wants: vec![LockSpec { lock: name("s"), mode: Mode::Shared }],
             owner: name(&format!("o{seq}")),
             wait_ms: 0,
             policy: Policy::Detect,

@@ -2,8 +2,8 @@
 
 use crate::api::format::Format;
 use crate::api::lock::{
-    Applied, At, Batch, Command, LockMachine, Lookup, Mode, Outcome, Policy, Request, RequestKey,
-    SessionId, Settings, Snapshot, Token, Want,
+    Applied, Batch, Command, LockMachine, LockSpec, LogPosition, Lookup, Mode, Outcome, Policy,
+    Request, RequestKey, SessionId, Settings, Snapshot, Token,
 };
 use crate::api::tunable_limit::draw;
 use crate::support::history::name;
@@ -24,7 +24,7 @@ impl Cluster {
 
     fn apply(&mut self, requests: Vec<Request>) -> Applied {
         self.index += 1;
-        let at = At { index: self.index, term: 1, t_ms: self.t_ms };
+        let at = LogPosition { index: self.index, term: 1, t_ms: self.t_ms };
         let settings = Settings { new_term_grace_ms: 0, ..Settings::default() };
         self.machine.apply(at, &Batch { settings, requests, ..Batch::default() })
     }
@@ -36,7 +36,7 @@ impl Cluster {
 
     fn keep_alive(&mut self, session: SessionId) {
         self.index += 1;
-        let at = At { index: self.index, term: 1, t_ms: self.t_ms };
+        let at = LogPosition { index: self.index, term: 1, t_ms: self.t_ms };
         let batch = Batch { keep_alives: vec![session], ..Batch::default() };
         assert!(self.machine.apply(at, &batch).keep_alives[0].is_some(), "{session:?} lives");
     }
@@ -84,7 +84,7 @@ fn key(session: SessionId, seq: u64) -> RequestKey {
 }
 
 fn acquire(lock: &str, owner: &str, wait_ms: u64, policy: Policy) -> Command {
-    let wants = vec![Want { lock: name(lock), mode: Mode::Exclusive }];
+    let wants = vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }];
     Command::Acquire { wants, owner: name(owner), wait_ms, policy, age: 0, max_hold_ms: 0 }
 }
 
@@ -378,7 +378,7 @@ fn a_session_that_acknowledges_is_sound_at_every_limit() {
 #[test]
 fn a_request_that_is_repeated_after_a_restore_is_not_told_of_a_lost_lock() {
     let take = |who: &str| Command::Take {
-        wants: vec![Want { lock: name("x"), mode: Mode::Exclusive }],
+        wants: vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
         owner: name(who),
         meta: String::new(),
         ttl_ms: TTL_MS,

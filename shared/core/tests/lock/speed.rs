@@ -7,7 +7,8 @@
 use std::time::Instant;
 
 use crate::api::lock::{
-    At, Batch, Command, LockMachine, Mode, Outcome, Policy, Request, RequestKey, SessionId, Want,
+    Batch, Command, LockMachine, LockSpec, LogPosition, Mode, Outcome, Policy, Request, RequestKey,
+    SessionId,
 };
 use crate::support::history::name;
 
@@ -50,7 +51,7 @@ impl Node {
 
     fn flush(&mut self) -> Vec<Outcome> {
         self.index += 1;
-        let at = At { index: self.index, term: 1, t_ms: self.index };
+        let at = LogPosition { index: self.index, term: 1, t_ms: self.index };
         let applied = self.machine.apply(at, &self.batch);
         self.batch.requests.clear();
         self.batch.keep_alives.clear();
@@ -64,7 +65,7 @@ impl Node {
 
 fn acquire(lock: &str, wait_ms: u64) -> Command {
     Command::Acquire {
-        wants: vec![Want { lock: name(lock), mode: Mode::Exclusive }],
+        wants: vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
         owner: name("bench"),
         wait_ms,
         policy: Policy::Detect,
@@ -167,7 +168,7 @@ fn speed_of_a_long_chain_of_groups() {
     let (start, beside) = (count, count + 1);
     let mut node = Node::with_sessions(u128::try_from(count).unwrap() + 2);
     let both = |one: String, other: String, mode| {
-        let wants = [one, other].map(|lock| Want { lock: name(&lock), mode }).to_vec();
+        let wants = [one, other].map(|lock| LockSpec { lock: name(&lock), mode }).to_vec();
         let (policy, owner) = (Policy::Detect, name("bench"));
         Command::Acquire { wants, owner, wait_ms: 60_000, policy, age: 0, max_hold_ms: 0 }
     };

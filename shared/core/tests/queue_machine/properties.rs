@@ -53,8 +53,8 @@ fn query() -> crate::api::queue::Query {
     crate::api::queue::Query::Stats { queue: crate::support::bench::name("q") }
 }
 
-fn nothing() -> crate::api::queue::Seen {
-    crate::api::queue::Seen::Stats(None)
+fn nothing() -> crate::api::queue::QueryResult {
+    crate::api::queue::QueryResult::Stats(None)
 }
 
 /// Without the advice when to ask again, which the reference does not give.

@@ -73,7 +73,7 @@ pub enum CacheRequest {
 pub enum CacheReply {
     /// Reply to `Get`, in the order of the keys. If not all values fit into one reply, it has only
     /// the first ones, but at least one.
-    Read(Vec<Got>),
+    Read(Vec<GetResult>),
     /// Reply to `Do`, in the order of the changes. The list ends with the first change that failed.
     Done(Vec<Result<Changed, dsync_core::Fault>>),
     /// Reply to `Invalidate`: the number of deleted keys.
@@ -104,7 +104,7 @@ pub enum CacheReply {
 
 /// The result of a read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Got {
+pub struct GetResult {
     /// The value; `None` if the key does not exist.
     pub value: Option<Value>,
     /// The version of the key. A missing key has one too.

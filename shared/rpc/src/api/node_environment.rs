@@ -1,11 +1,11 @@
 //! The environment of a node: its machine, and the Redis that it uses.
 
-use dsync_core::doctor::RedisSeen;
+use dsync_core::doctor::RedisObservation;
 use serde::{Deserialize, Serialize};
 
 /// The environment of a node at the time of the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Surroundings {
+pub struct NodeEnvironment {
     /// Whether it runs in a container.
     pub container: bool,
     /// Host name of its machine.
@@ -17,5 +17,5 @@ pub struct Surroundings {
     /// Wall clock, ms since 1970.
     pub wall_ms: u64,
     /// Its Redis, checked over a new connection; `None` if it does not use Redis.
-    pub redis: Option<RedisSeen>,
+    pub redis: Option<RedisObservation>,
 }

@@ -104,7 +104,7 @@ pub enum QueueReply {
     /// Reply to `Read`.
     Seen {
         /// The result.
-        seen: queue::Seen,
+        seen: queue::QueryResult,
         /// NODE_ID of the node in charge, if the request was about one queue.
         owner: Option<String>,
         /// `raft` or `redis`.

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use tarpc::client::RpcError;
 use tarpc::context::Context;
 
-use super::{Answer, Head, NodeClient, NodeRequest, NodeResponse};
+use super::{Answer, NodeClient, NodeRequest, NodeResponse, RequestHeader};
 
 /// A request of a client. `rights.rs` has them all.
 pub trait ServiceRequest: Clone + Send + Sync {
@@ -32,7 +32,7 @@ pub trait ServiceRequest: Clone + Send + Sync {
     }
 
     /// The message that carries it.
-    fn into_message(self, head: Head) -> NodeRequest;
+    fn into_message(self, head: RequestHeader) -> NodeRequest;
 
     /// Its answer, unless the response is that of another service.
     fn answer_in(response: NodeResponse) -> Option<Answer<Self::Reply>>;
@@ -63,7 +63,7 @@ pub enum Affinity {
 
 /// What sending a request again does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Repetition {
+pub enum Idempotency {
     /// Nothing, as the first time: it only reads.
     Read,
     /// Nothing more, however late: it renews a lease, or names what never comes again.
@@ -80,7 +80,7 @@ pub struct Rules {
     /// The least right that its caller needs.
     pub needs: Right,
     /// What sending it again does.
-    pub repetition: Repetition,
+    pub repetition: Idempotency,
     /// It asks the node to wait so long for something to happen.
     pub wait: Duration,
     /// It may take as long as its caller has time. Else a node that says nothing for a while is given up for
@@ -89,29 +89,29 @@ pub struct Rules {
 }
 
 impl Rules {
-    const fn new(needs: Right, repetition: Repetition) -> Self {
+    const fn new(needs: Right, repetition: Idempotency) -> Self {
         Self { needs, repetition, wait: Duration::ZERO, is_slow: false }
     }
 
     /// It only reads.
     pub(super) const fn read(needs: Right) -> Self {
-        Self::new(needs, Repetition::Read)
+        Self::new(needs, Idempotency::Read)
     }
 
     /// It changes something, once, however often it is sent.
     pub(super) const fn change(needs: Right) -> Self {
-        Self::new(needs, Repetition::Harmless)
+        Self::new(needs, Idempotency::Harmless)
     }
 
     /// It changes something, once, as long as the cluster knows it again.
     pub(super) const fn known(needs: Right, known_for: Duration) -> Self {
-        Self::new(needs, Repetition::Known(known_for))
+        Self::new(needs, Idempotency::Known(known_for))
     }
 
     /// It changes something each time. Nobody else may be asked for that, so the node gets all the time there
     /// is.
     pub(super) const fn once(needs: Right) -> Self {
-        Self::new(needs, Repetition::Harmful).slow()
+        Self::new(needs, Idempotency::Harmful).slow()
     }
 
     /// It waits for so many milliseconds.
@@ -126,15 +126,15 @@ impl Rules {
 
     /// Whether it only reads, so that its effect is never unknown.
     pub fn is_read(self) -> bool {
-        self.repetition == Repetition::Read
+        self.repetition == Idempotency::Read
     }
 
     /// How long after its execution a repetition has no second effect.
     pub const fn known_for(self) -> Duration {
         match self.repetition {
-            Repetition::Read | Repetition::Harmless => Duration::MAX,
-            Repetition::Known(known_for) => known_for,
-            Repetition::Harmful => Duration::ZERO,
+            Idempotency::Read | Idempotency::Harmless => Duration::MAX,
+            Idempotency::Known(known_for) => known_for,
+            Idempotency::Harmful => Duration::ZERO,
         }
     }
 

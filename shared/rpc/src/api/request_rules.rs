@@ -9,8 +9,8 @@ use dsync_core::{lock, queue};
 
 use super::request::{Affinity, Rules, ServiceRequest};
 use super::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Head, INVALIDATION_KNOWN,
-    LockReply, LockRequest, NodeRequest, NodeResponse, QueueReply, QueueRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, INVALIDATION_KNOWN, LockReply,
+    LockRequest, NodeRequest, NodeResponse, QueueReply, QueueRequest, RequestHeader,
 };
 
 impl ServiceRequest for LockRequest {
@@ -87,7 +87,7 @@ impl ServiceRequest for LockRequest {
         }
     }
 
-    fn into_message(self, head: Head) -> NodeRequest {
+    fn into_message(self, head: RequestHeader) -> NodeRequest {
         NodeRequest::Lock { head, request: self }
     }
 
@@ -163,7 +163,7 @@ impl ServiceRequest for AdminRequest {
         }
     }
 
-    fn into_message(self, head: Head) -> NodeRequest {
+    fn into_message(self, head: RequestHeader) -> NodeRequest {
         NodeRequest::Admin { head, request: self }
     }
 
@@ -241,7 +241,7 @@ impl ServiceRequest for QueueRequest {
         Some(Affinity::Queues(queue::partition_of(queue)))
     }
 
-    fn into_message(self, head: Head) -> NodeRequest {
+    fn into_message(self, head: RequestHeader) -> NodeRequest {
         NodeRequest::Queue { head, request: self }
     }
 
@@ -286,7 +286,7 @@ impl ServiceRequest for CacheRequest {
         Some(Affinity::Cache)
     }
 
-    fn into_message(self, head: Head) -> NodeRequest {
+    fn into_message(self, head: RequestHeader) -> NodeRequest {
         NodeRequest::Cache { head, request: self }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync_core::cache::command::KeyView;
 use dsync_core::cache::op::{Bytes, Tag};
 
-use crate::api::{Got, Source};
+use crate::api::{GetResult, Source};
 
 /// The result of a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct Deleted {
 
 /// The result of an increment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sum {
+pub struct IncrementResult {
     /// The new number.
     pub number: i64,
     /// The new version of the key.
@@ -69,8 +69,8 @@ impl Read {
         self.value.as_ref().map(Bytes::as_slice)
     }
 
-    pub(super) fn of(got: Got, served_by: &str) -> Self {
-        let Got { value, version, from, ttl_ms } = got;
+    pub(super) fn of(got: GetResult, served_by: &str) -> Self {
+        let GetResult { value, version, from, ttl_ms } = got;
         let (value, tags) = match value {
             Some(value) => (Some(value.bytes), value.tags.to_vec()),
             None => (None, Vec::new()),

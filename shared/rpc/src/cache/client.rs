@@ -6,7 +6,7 @@ use dsync_core::cache::command::Selector;
 use dsync_core::cache::op::{Action, Condition, Key, Outcome, Tag, check};
 use dsync_core::{Code, Fault};
 
-use super::answer::{Changed, Deleted, Read, Sum};
+use super::answer::{Changed, Deleted, IncrementResult, Read};
 use super::batch::cut;
 use super::error::CacheError;
 use super::set::Set;
@@ -30,7 +30,7 @@ pub struct CacheClient {
 }
 
 /// The result of one change, and the node that executed it.
-type Ended = Result<(api::Changed, String), CacheError>;
+type ChangeResult = Result<(api::Changed, String), CacheError>;
 
 impl CacheClient {
     /// A client for all keys.
@@ -180,13 +180,13 @@ impl CacheClient {
     ///
     /// # Cancel safety
     /// If the future is dropped, the number may or may not be added.
-    pub async fn increment(&self, key: &str, by: i64) -> Result<Sum, CacheError> {
+    pub async fn increment(&self, key: &str, by: i64) -> Result<IncrementResult, CacheError> {
         let key = Key::parse("key", key)?;
         let (changed, served_by) = self.change(key.clone(), Action::Increment { by }).await?;
         let Outcome::Number(number) = changed.outcome else {
             return Err(CacheError::of(key, changed.outcome));
         };
-        Ok(Sum { number, version: changed.version, served_by })
+        Ok(IncrementResult { number, version: changed.version, served_by })
     }
 
     /// Sets several keys, with as few requests as possible. This is not atomic, and different keys
@@ -239,7 +239,7 @@ impl CacheClient {
     async fn change_many<K: AsRef<str>>(
         &self,
         changes: impl Iterator<Item = (K, Action)>,
-    ) -> Result<Vec<(Key, Ended)>, CacheError> {
+    ) -> Result<Vec<(Key, ChangeResult)>, CacheError> {
         let checked = changes.map(|(key, action)| {
             check(&action).map_err(CacheError::unsent)?;
             Ok((Key::parse("key", key.as_ref())?, action))
@@ -249,19 +249,19 @@ impl CacheClient {
         Ok(keys.into_iter().zip(self.change_all(changes).await).collect())
     }
 
-    async fn change(&self, key: Key, action: Action) -> Ended {
+    async fn change(&self, key: Key, action: Action) -> ChangeResult {
         check(&action).map_err(CacheError::unsent)?;
         let mut ended = self.change_all(vec![(key, action)]).await;
         ended.pop().unwrap_or_else(|| Err(misplaced("a node")))
     }
 
     /// Sends checked changes. Returns one result per change.
-    async fn change_all(&self, changes: Vec<(Key, Action)>) -> Vec<Ended> {
+    async fn change_all(&self, changes: Vec<(Key, Action)>) -> Vec<ChangeResult> {
         let mut id = match self.options.request_id {
             0 => rand::random(),
             some => some,
         };
-        let mut all: Vec<Ended> = Vec::with_capacity(changes.len());
+        let mut all: Vec<ChangeResult> = Vec::with_capacity(changes.len());
         let mut failed = false;
         for changes in cut(changes) {
             let keys: Vec<_> = changes.iter().map(|(key, _)| key.clone()).collect();
@@ -279,7 +279,7 @@ impl CacheClient {
     }
 
     /// Sends changes in one request; returns the results of those that were executed.
-    async fn send(&self, id: u128, changes: Vec<(Key, Action)>) -> Vec<Ended> {
+    async fn send(&self, id: u128, changes: Vec<(Key, Action)>) -> Vec<ChangeResult> {
         let options = CallOptions { request_id: id, ..self.options.clone() };
         let count = changes.len();
         let answer = match self.client.cache(CacheRequest::Do { changes }, options).await {
@@ -344,7 +344,7 @@ impl CacheClient {
 }
 
 /// The error of a whole request, for each of its changes. The outcome of each is unknown.
-fn all_of(count: usize, id: u128, fault: &Fault) -> Vec<Ended> {
+fn all_of(count: usize, id: u128, fault: &Fault) -> Vec<ChangeResult> {
     let ids = std::iter::successors(Some(id), |id| Some(id.wrapping_add(1)));
     ids.take(count).map(|id| Err(CacheError::of_change(fault.clone(), id))).collect()
 }

@@ -28,13 +28,13 @@ const LANES_MAX: usize = 32;
 #[derive(Debug)]
 pub(super) struct Link {
     address: String,
-    calls: Lanes,
-    waits: Lanes,
+    calls: Pool,
+    waits: Pool,
 }
 
 /// Connections of one kind.
 #[derive(Debug, Default)]
-struct Lanes {
+struct Pool {
     open: Mutex<Vec<Arc<Load>>>,
     /// Only one task connects; the others wait for it. The last attempt that ran out of time, and
     /// when.
@@ -50,12 +50,12 @@ struct Load {
 
 /// The connection for one request.
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct PooledConnection {
     pub(super) connection: NodeConnection,
     load: Arc<Load>,
 }
 
-impl Lane {
+impl PooledConnection {
     fn new(load: &Arc<Load>) -> Self {
         load.in_flight.fetch_add(1, Ordering::Relaxed);
         Self { connection: load.connection.clone(), load: Arc::clone(load) }
@@ -68,26 +68,26 @@ impl Lane {
     }
 }
 
-impl Drop for Lane {
+impl Drop for PooledConnection {
     fn drop(&mut self) {
         self.load.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Lanes {
+impl Pool {
     /// A connection with room for one more request, or any if no more may be opened.
-    fn find(&self, load_max: usize) -> Option<Lane> {
+    fn find(&self, load_max: usize) -> Option<PooledConnection> {
         let mut open = self.open.lock();
         open.retain(|load| !load.connection.is_closed());
         let least = open.iter().min_by_key(|load| load.in_flight.load(Ordering::Relaxed))?;
         let free = least.in_flight.load(Ordering::Relaxed) < load_max;
-        (free || open.len() >= LANES_MAX).then(|| Lane::new(least))
+        (free || open.len() >= LANES_MAX).then(|| PooledConnection::new(least))
     }
 }
 
 impl Link {
     pub(super) fn new(address: &str) -> Arc<Self> {
-        let (calls, waits) = (Lanes::default(), Lanes::default());
+        let (calls, waits) = (Pool::default(), Pool::default());
         Arc::new(Self { address: address.to_owned(), calls, waits })
     }
 
@@ -109,7 +109,7 @@ impl Link {
         routes: &Routes,
         wait: bool,
         limit: Duration,
-    ) -> Result<Lane, ConnectError> {
+    ) -> Result<PooledConnection, ConnectError> {
         let load_max = lane_load(routes.hail.plane);
         let lanes = if wait { &self.waits } else { &self.calls };
         if let Some(lane) = lanes.find(load_max) {
@@ -137,7 +137,7 @@ impl Link {
         let connection = opened?;
         routes.check(&connection)?;
         let load = Arc::new(Load { connection, in_flight: AtomicUsize::new(0) });
-        let lane = Lane::new(&load);
+        let lane = PooledConnection::new(&load);
         lanes.open.lock().push(load);
         Ok(lane)
     }
@@ -153,7 +153,7 @@ impl Link {
         routes: &Routes,
         (role, wait): (Role, bool),
         limit: Duration,
-    ) -> Result<Lane, ConnectError> {
+    ) -> Result<PooledConnection, ConnectError> {
         let begun = Instant::now();
         let lane = self.lane(routes, wait, limit).await?;
         let Some(ours) = routes.cluster(role).filter(|_| lane.lacks_cluster(role)) else {
@@ -182,7 +182,7 @@ impl Link {
         routes: &Routes,
         wait: bool,
         limit: Duration,
-    ) -> Result<Lane, ConnectError> {
+    ) -> Result<PooledConnection, ConnectError> {
         for lanes in [&self.calls, &self.waits] {
             lanes.open.lock().retain(|load| load.connection.greeting().cluster.is_some());
         }
@@ -200,7 +200,7 @@ impl Link {
     }
 
     /// Starts no new requests on this connection. It closes after its last request has ended.
-    pub(super) fn retire(&self, lane: &Lane) {
+    pub(super) fn retire(&self, lane: &PooledConnection) {
         for lanes in [&self.calls, &self.waits] {
             lanes.open.lock().retain(|load| !Arc::ptr_eq(load, &lane.load));
         }

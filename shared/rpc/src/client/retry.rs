@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_core::unknown_outcome::Doubt;
+use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
 
-use super::link::{Lane, Link};
+use super::link::{Link, PooledConnection};
 use super::route::Routes;
 use super::{Client, DEFAULT_TIMEOUT};
-use crate::api::{Affinity, Answer, Head, Rules, ServiceRequest};
+use crate::api::{Affinity, Answer, RequestHeader, Rules, ServiceRequest};
 use crate::connection::CallError;
 use crate::dial::{Class, ConnectError, whole_ms};
 
 /// Maximum timeout of a call.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a node may take for a request that does not wait, before another node is asked.
-const PATIENCE: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the first retry; it doubles for each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Maximum pause.
@@ -29,7 +29,7 @@ const LAST_ATTEMPT: Duration = Duration::from_millis(100);
 
 /// Why an attempt gave no answer.
 #[derive(Debug)]
-pub(super) enum Failed {
+pub(super) enum AttemptError {
     /// No connection.
     Connect(ConnectError),
     /// No reply.
@@ -48,13 +48,13 @@ pub(super) struct CallInProgress<'a> {
     rules: Rules,
     /// What the request is about.
     pub(super) affinity: Option<Affinity>,
-    head: Head,
+    head: RequestHeader,
     timeout: Duration,
     begun: Instant,
     /// When the last attempt was sent, counted from `begun`.
     sent: Duration,
     /// Shortens the timeout, once an attempt may have been executed.
-    doubt: Doubt,
+    unknown_outcome: UnknownOutcome,
     /// Selects the next link: the number of failures so far.
     pub(super) turn: usize,
     /// The pause before the next attempt after every link was tried.
@@ -74,7 +74,7 @@ impl<'a> CallInProgress<'a> {
     pub(super) fn new(
         client: &'a Client,
         request: &impl ServiceRequest,
-        head: Head,
+        head: RequestHeader,
         timeout: Duration,
     ) -> Self {
         let rules = request.rules();
@@ -87,7 +87,7 @@ impl<'a> CallInProgress<'a> {
             timeout,
             begun: Instant::now(),
             sent: Duration::ZERO,
-            doubt: Doubt::new(rules.known_for()),
+            unknown_outcome: UnknownOutcome::new(rules.known_for()),
             turn: 0,
             pause: PAUSE_MIN,
             failures: Vec::new(),
@@ -99,43 +99,43 @@ impl<'a> CallInProgress<'a> {
 
     fn left(&self) -> Duration {
         // Longer timeouts have the same effect as a day.
-        self.doubt.deadline(self.timeout.min(DAY)).saturating_sub(self.begun.elapsed())
+        self.unknown_outcome.deadline(self.timeout.min(DAY)).saturating_sub(self.begun.elapsed())
     }
 
     /// The last attempt may have been executed.
     fn suspect(&mut self, why: String) {
-        self.doubt.add(self.sent, &Fault::unknown(why.as_str()));
+        self.unknown_outcome.add(self.sent, &Fault::unknown(why.as_str()));
         self.in_doubt = Some(why);
     }
 
     /// Finds an endpoint that answers, if there is no connection yet. Otherwise returns the error
     /// of each.
-    pub(super) async fn meet(&self) -> Result<(), Vec<ConnectError>> {
+    pub(super) async fn connect_any(&self) -> Result<(), Vec<ConnectError>> {
         let routes = &self.client.routes;
-        routes.meet(self.affinity, routes.config.connect_timeout.min(self.left())).await
+        routes.connect_any(self.affinity, routes.config.connect_timeout.min(self.left())).await
     }
 
     pub(super) async fn attempt<R: ServiceRequest>(
         &mut self,
         link: &Arc<Link>,
         request: &R,
-    ) -> Result<Answer<R::Reply>, Failed> {
+    ) -> Result<Answer<R::Reply>, AttemptError> {
         let routes = &self.client.routes;
         let limit = routes.config.connect_timeout.min(self.left());
         let lane = match self.role() {
             Some(role) => link.lane_to(routes, (role, self.rules.is_wait()), limit).await,
             None => link.lane(routes, self.rules.is_wait(), limit).await,
         };
-        let lane = lane.map_err(Failed::Connect)?;
+        let lane = lane.map_err(AttemptError::Connect)?;
         let left = self.left();
         if left.is_zero() && self.in_doubt.is_some() {
             // This program was paused, or the connection came late.
-            return Err(Failed::Call(CallError::NotSent));
+            return Err(AttemptError::Call(CallError::NotSent));
         }
         self.sent = self.begun.elapsed();
         // If there are other nodes, one that does not answer gets only a part of the time.
         let hurries = !self.rules.is_slow && routes.has_choice(self.affinity);
-        let limit = if hurries { left.min(self.rules.wait + PATIENCE) } else { left };
+        let limit = if hurries { left.min(self.rules.wait + ATTEMPT_TIMEOUT) } else { left };
         let result = lane.connection.send(self.head.clone(), request.clone(), limit).await;
         match result {
             Ok(answer) => {
@@ -161,7 +161,7 @@ impl<'a> CallInProgress<'a> {
                     // connection, but no new ones start.
                     link.retire(&lane);
                 }
-                Err(Failed::Call(error))
+                Err(AttemptError::Call(error))
             }
         }
     }
@@ -180,7 +180,7 @@ impl<'a> CallInProgress<'a> {
     async fn check_cluster(
         &self,
         link: &Link,
-        lane: &Lane,
+        lane: &PooledConnection,
         node: &str,
         address: &str,
     ) -> Result<(), ConnectError> {
@@ -199,7 +199,7 @@ impl<'a> CallInProgress<'a> {
         Ok(())
     }
 
-    pub(super) fn judge<T>(&mut self, answer: Answer<T>) -> Verdict<T> {
+    pub(super) fn classify<T>(&mut self, answer: Answer<T>) -> Verdict<T> {
         let Err(fault) = &answer.result else { return Verdict::Final(answer) };
         if !fault.retryable || fault.effect == Effect::Done {
             return Verdict::Final(answer);
@@ -214,13 +214,16 @@ impl<'a> CallInProgress<'a> {
     /// The last answer. If an earlier attempt may have been executed, it must not claim that
     /// nothing happened.
     pub(super) fn mark_uncertain<T>(&self, mut answer: Answer<T>) -> Answer<T> {
-        if let (Err(fault), Some(doubt)) = (&mut answer.result, &self.in_doubt)
+        if let (Err(fault), Some(unknown_outcome)) = (&mut answer.result, &self.in_doubt)
             && fault.effect == Effect::None
         {
             fault.effect = Effect::Unknown;
             let id = self.head.request_id;
-            write!(fault.message, " (an earlier attempt of request {id:032x} failed: {doubt})")
-                .unwrap_or_default();
+            write!(
+                fault.message,
+                " (an earlier attempt of request {id:032x} failed: {unknown_outcome})"
+            )
+            .unwrap_or_default();
         }
         answer
     }
@@ -279,15 +282,17 @@ impl<'a> CallInProgress<'a> {
     }
 
     pub(super) fn give_up(self) -> Fault {
-        if let Some(doubt) = self.in_doubt {
+        if let Some(unknown_outcome) = self.in_doubt {
             let id = self.head.request_id;
-            let hint = if self.doubt.may_repeat(self.begun.elapsed() + PATIENCE) {
+            let hint = if self.unknown_outcome.may_repeat(self.begun.elapsed() + ATTEMPT_TIMEOUT) {
                 "repeat it with the same request id to learn its outcome"
             } else {
                 "check whether it has, before you repeat it: the cluster may not know its id"
             };
-            return Fault::unknown(format!("request {id:032x} may have taken effect ({doubt})"))
-                .hint(hint);
+            return Fault::unknown(format!(
+                "request {id:032x} may have taken effect ({unknown_outcome})"
+            ))
+            .hint(hint);
         }
         match self.refusal {
             Some(refusal) => refused_fault(refusal, &self.failures),

@@ -17,7 +17,7 @@ use crate::api::Affinity;
 use crate::connection::NodeConnection;
 use crate::dial::{Class, ConnectError};
 use crate::net::Net;
-use crate::preamble::{Hail, Plane};
+use crate::preamble::{ClientHello, Plane};
 
 /// How long an unreachable address that another node reported is not tried again.
 const AVOID: Duration = Duration::from_secs(30);
@@ -33,7 +33,7 @@ const AVOID_MAX: usize = 256;
 pub(super) struct Routes {
     pub(super) config: ClientConfig,
     pub(super) net: Net,
-    pub(super) hail: Hail,
+    pub(super) hail: ClientHello,
     endpoints: Vec<Arc<Link>>,
     /// The endpoint for the next request.
     current: AtomicUsize,
@@ -48,7 +48,7 @@ pub(super) struct Routes {
 
 impl Routes {
     pub(super) fn new(config: ClientConfig, net: Net, plane: Plane) -> Self {
-        let hail = Hail {
+        let hail = ClientHello {
             plane,
             id: config.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -104,7 +104,7 @@ impl Routes {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn meet(
+    pub(super) async fn connect_any(
         &self,
         affinity: Option<Affinity>,
         limit: Duration,
@@ -182,7 +182,7 @@ impl Routes {
 
     /// Reports that a link failed, so that following requests use another one. If many calls fail
     /// together, only the first one changes the endpoint.
-    pub(super) fn disappointed(&self, link: &Arc<Link>) {
+    pub(super) fn mark_failed(&self, link: &Arc<Link>) {
         self.direct.write().retain(|_, direct| !Arc::ptr_eq(direct, link));
         let current = self.current.load(Ordering::Relaxed);
         let Some(at) = current.checked_rem(self.endpoints.len()) else { return };

@@ -8,8 +8,8 @@ use super::ids::long;
 use super::node::NodeReply;
 use super::{Document, joined, tenths, text_or_base64};
 use crate::cache::{
-    CacheStats, Changed, Inspected, Key, KeyView, LineView, LostKey, Read, Selector, Source, Sum,
-    Tag, ViewMember, ViewReport,
+    CacheStats, Changed, IncrementResult, Inspected, Key, KeyView, LineView, LostKey, Read,
+    Selector, Source, Tag, ViewMember, ViewReport,
 };
 use crate::dial::millis;
 
@@ -55,7 +55,7 @@ pub fn set(key: &Key, changed: &Changed) -> Document {
 }
 
 /// Of `cache incr`. The number is a string: it may have more digits than JSON keeps.
-pub fn sum(key: &Key, sum: &Sum) -> Document {
+pub fn sum(key: &Key, sum: &IncrementResult) -> Document {
     let fields = object!({
         "key": key.as_str(),
         "number": sum.number.to_string(),

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::doctor::{Dial, DialClass, Entry, NodeSeen, RaftSeen, Report, catalog};
+use dsync_core::doctor::{
+    Dial, DialClass, Entry, NodeObservation, RaftObservation, Report, catalog,
+};
 use serde_json::json;
 
 use super::Document;
-use crate::api::{DialReport, NodeInfo, RaftStatus, Surroundings};
+use crate::api::{DialReport, NodeEnvironment, NodeInfo, RaftStatus};
 use crate::dial::class_of;
 
 /// Of all `dsctl doctor` that look at something.
@@ -31,8 +33,8 @@ pub fn dial(report: DialReport) -> Option<Dial> {
 }
 
 /// Raft as a node sees it.
-pub fn raft(status: RaftStatus) -> RaftSeen {
-    RaftSeen {
+pub fn raft(status: RaftStatus) -> RaftObservation {
+    RaftObservation {
         state: status.state,
         term: status.term,
         leader: status.leader,
@@ -56,7 +58,7 @@ const GREETED_MS: u64 = 5_000;
 
 /// Adds the last greetings of a node for addresses to which it did not connect again, because the
 /// caller may not ask for that, or there was no time. `all` are the nodes that answered.
-pub fn greetings(node: &mut NodeSeen, info: &NodeInfo, all: &[&NodeInfo]) {
+pub fn greetings(node: &mut NodeObservation, info: &NodeInfo, all: &[&NodeInfo]) {
     for peer in &info.peers {
         let is_new = |one: &&NodeInfo| one.address == peer.address && one.uptime_ms < GREETED_MS;
         let dial = match &peer.last_error {
@@ -87,8 +89,8 @@ pub fn is_stranger(met: &[&NodeInfo], info: &NodeInfo) -> bool {
 }
 
 /// A node, by what it says of itself.
-pub fn node(reached: &str, info: &NodeInfo) -> NodeSeen {
-    NodeSeen {
+pub fn node(reached: &str, info: &NodeInfo) -> NodeObservation {
+    NodeObservation {
         node: info.node.clone(),
         role: info.role,
         reached: reached.to_owned(),
@@ -110,7 +112,7 @@ pub fn node(reached: &str, info: &NodeInfo) -> NodeSeen {
 }
 
 /// Adds what a node sees around itself; it was asked and has answered at these times of the clock here.
-pub fn around(node: &mut NodeSeen, around: Surroundings, (asked, answered): (u64, u64)) {
+pub fn around(node: &mut NodeObservation, around: NodeEnvironment, (asked, answered): (u64, u64)) {
     node.clock_ahead_ms = Some(ahead(around.wall_ms, asked, answered));
     node.container = Some(around.container);
     node.disk_free = around.disk.map(|(free, _)| free);

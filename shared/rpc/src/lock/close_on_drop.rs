@@ -18,13 +18,13 @@ static SILENT: AtomicBool = AtomicBool::new(false);
 
 /// The request that closes a session. If this is dropped before the answer, it is sent in the
 /// background. If the runtime ends meanwhile, it is sent from another thread.
-pub(super) struct Farewell {
+pub(super) struct CloseOnDrop {
     words: Option<(Client, Request)>,
     timeout: Duration,
     in_background: bool,
 }
 
-impl Farewell {
+impl CloseOnDrop {
     /// A request that has not been sent yet.
     pub(super) fn new(client: Client, request: Request, timeout: Duration) -> Self {
         Self { words: Some((client, request)), timeout, in_background: false }
@@ -44,7 +44,7 @@ impl Farewell {
     }
 }
 
-impl Drop for Farewell {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         let Some((client, request)) = self.words.take() else { return };
         match Handle::try_current() {

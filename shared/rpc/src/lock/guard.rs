@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::lock::{Command, Grant, Holding, Mode, Outcome, Request, Token};
+use dsync_core::lock::{Command, Grant, GrantStatus, Mode, Outcome, Request, Token};
 use dsync_core::name::Name;
 
 use super::error::LockError;
@@ -103,14 +103,14 @@ impl LockGuard {
         loop {
             let token = self.session.current(self.grant.token);
             let client = &self.session.client;
-            match await_change(client, &self.grant.lock, token, &Holding::Held).await {
+            match await_change(client, &self.grant.lock, token, &GrantStatus::Held).await {
                 // Another guard of the same grant has converted it.
-                Some(Holding::Gone) if self.session.current(self.grant.token) != token => {}
-                Some(Holding::Gone) => return Loss::Taken,
-                Some(Holding::Revoked { by, grace_ms }) => {
+                Some(GrantStatus::Gone) if self.session.current(self.grant.token) != token => {}
+                Some(GrantStatus::Gone) => return Loss::Taken,
+                Some(GrantStatus::Revoked { by, grace_ms }) => {
                     return Loss::Revoked { by, grace: Duration::from_millis(grace_ms) };
                 }
-                Some(Holding::Held) | None => {}
+                Some(GrantStatus::Held) | None => {}
             }
         }
     }

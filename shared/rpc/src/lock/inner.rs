@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::close_on_drop::Farewell;
+use super::close_on_drop::CloseOnDrop;
 use super::error::LockError;
 use super::seqs::Seqs;
 use crate::api::{LockReply, LockRequest};
@@ -22,7 +22,7 @@ use crate::lease::unexpected;
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time between two checks of the clock: tokio's timers stop while the machine is
 /// suspended, but the lease does not.
-pub(super) const LOOK: Duration = Duration::from_millis(500);
+pub(super) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state that a session's handles, guards and background tasks share.
 pub(super) struct Inner {
@@ -85,7 +85,7 @@ impl Inner {
             }
             tokio::select! {
                 () = self.over.cancelled() => return,
-                () = tokio::time::sleep(left.min(LOOK)) => {}
+                () = tokio::time::sleep(left.min(CLOCK_CHECK_INTERVAL)) => {}
             }
         }
     }
@@ -122,7 +122,7 @@ impl Inner {
         let RequestKey::Session { seq, .. } = key else { return };
         let mut seqs = self.seqs.lock();
         seqs.end(seq);
-        if let Some(awaited) = seqs.pile() {
+        if let Some(awaited) = seqs.backlog() {
             let key = RequestKey::Session { session: self.id, seq: seqs.pass() };
             let first_outstanding = seqs.first_outstanding();
             drop(seqs);
@@ -267,7 +267,7 @@ impl Drop for Inner {
     fn drop(&mut self) {
         if self.is_valid() {
             let request = self.request(Command::CloseSession);
-            drop(Farewell::new(self.client.clone(), request, self.time_left()));
+            drop(CloseOnDrop::new(self.client.clone(), request, self.time_left()));
         }
     }
 }

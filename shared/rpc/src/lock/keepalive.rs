@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync_core::lock::SessionId;
 
-use super::inner::{Inner, LOOK};
+use super::inner::{CLOCK_CHECK_INTERVAL, Inner};
 use crate::lease;
 
 /// Runs as long as the session has a handle and has not ended.
@@ -18,9 +18,9 @@ pub(super) async fn keep_alive(session: Weak<Inner>) {
         drop(inner);
         tokio::select! {
             () = over.cancelled() => return,
-            () = tokio::time::sleep(due.min(LOOK)) => {}
+            () = tokio::time::sleep(due.min(CLOCK_CHECK_INTERVAL)) => {}
         }
-        if due > LOOK {
+        if due > CLOCK_CHECK_INTERVAL {
             continue;
         }
         match renew(&session).await {

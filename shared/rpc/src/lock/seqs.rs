@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use dsync_core::lock::AWAITED_MAX;
-use dsync_core::tunable_limit::Bound;
+use dsync_core::tunable_limit::TunableLimit;
 
 /// Number of answers after an outstanding one, before the cluster is told to delete them.
-static PILE: Bound = Bound::new("lock: answers not acknowledged", 4, 512);
+static PILE: TunableLimit = TunableLimit::new("lock: answers not acknowledged", 4, 512);
 
 /// Assigns sequence numbers, and tracks which requests are outstanding.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl Seqs {
     /// The outstanding numbers, if so many answers have accumulated after the lowest one that the
     /// cluster should delete them. The more requests are outstanding, the less often this is
     /// checked.
-    pub(super) fn pile(&mut self) -> Option<Vec<u64>> {
+    pub(super) fn backlog(&mut self) -> Option<Vec<u64>> {
         let most = PILE.get().max(self.outstanding.len());
         if self.answered < most {
             return None;
@@ -82,7 +82,7 @@ mod tests {
         let mut answer = |seqs: &mut Seqs| {
             let seq = seqs.begin();
             seqs.end(seq);
-            told.extend(seqs.pile());
+            told.extend(seqs.backlog());
         };
         (0..2_000).for_each(|_| answer(&mut seqs));
         let waits = seqs.begin();

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::lock::{
-    Command, DEFAULT_TTL_MS, Grant, Holder, Lease, Mode, Outcome, Policy, Request, RequestKey,
-    SessionId, Token, Want,
+    Command, DEFAULT_TTL_MS, Grant, Holder, Lease, LockSpec, Mode, Outcome, Policy, Request,
+    RequestKey, SessionId, Token,
 };
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
 
-use super::close_on_drop::Farewell;
+use super::close_on_drop::CloseOnDrop;
 use super::error::LockError;
 use super::guard::LockGuard;
 use super::inner::{COMMAND_TIMEOUT, Inner, ask};
@@ -216,8 +216,8 @@ impl Session {
         }
         let request = self.inner.request(Command::CloseSession);
         self.inner.end();
-        let farewell = Farewell::new(self.inner.client.clone(), request, COMMAND_TIMEOUT);
-        let outcome = farewell.say().await?;
+        let close_on_drop = CloseOnDrop::new(self.inner.client.clone(), request, COMMAND_TIMEOUT);
+        let outcome = close_on_drop.say().await?;
         if matches!(outcome, Outcome::SessionClosed | Outcome::SessionExpired) {
             return Ok(());
         }
@@ -303,7 +303,7 @@ impl Session {
     ) -> Result<Vec<Grant>, LockError> {
         let wants: Result<Vec<_>, Fault> = locks
             .iter()
-            .map(|(lock, mode)| Ok(Want { lock: Name::parse("lock", lock)?, mode: *mode }))
+            .map(|(lock, mode)| Ok(LockSpec { lock: Name::parse("lock", lock)?, mode: *mode }))
             .collect();
         let owner = match &how.owner {
             Some(label) => Name::parse("owner", label)?,

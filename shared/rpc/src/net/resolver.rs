@@ -34,7 +34,7 @@ const NAMES_MAX: usize = 1_024;
 
 /// What is known about one name.
 #[derive(Debug, Default)]
-struct Known {
+struct Resolution {
     addresses: Vec<SocketAddr>,
     /// The start of the look-up that has decided them.
     since: Option<Instant>,
@@ -45,16 +45,16 @@ struct Known {
 }
 
 /// When a name was last used, and what is known of it.
-type Used = (Instant, Arc<watch::Sender<Known>>);
+type CacheEntry = (Instant, Arc<watch::Sender<Resolution>>);
 
 /// The names that were looked up.
 #[derive(Debug, Default)]
-pub struct Resolver(Mutex<BTreeMap<String, Used>>);
+pub struct Resolver(Mutex<BTreeMap<String, CacheEntry>>);
 
 /// A running look-up. Dropping it ends it without a result.
 #[derive(Debug)]
 pub struct Query {
-    name: Arc<watch::Sender<Known>>,
+    name: Arc<watch::Sender<Resolution>>,
     begun: Instant,
 }
 
@@ -171,7 +171,7 @@ impl Resolver {
         })
     }
 
-    fn name(&self, host: &str, now: Instant) -> Arc<watch::Sender<Known>> {
+    fn name(&self, host: &str, now: Instant) -> Arc<watch::Sender<Resolution>> {
         let mut names = self.0.lock();
         if names.len() >= NAMES_MAX && !names.contains_key(host) {
             let oldest = names.iter().min_by_key(|(_, (used, _))| *used);

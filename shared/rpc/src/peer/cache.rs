@@ -1,7 +1,7 @@
 //! Requests between cache nodes. Append only.
 
-use dsync_core::cache::command::{Ask, Told};
-use dsync_core::cache::item::{Gid, Item, Right, Session};
+use dsync_core::cache::command::{StoreReply, StoreRequest};
+use dsync_core::cache::item::{GrantId, Item, Right, Session};
 use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::op::{Key, Op, Outcome, Value};
 use dsync_core::cache::view::View;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// The sender.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CacheFrom {
+pub struct CacheSender {
     /// NODE_ID.
     pub node: Name,
     /// The run of the node.
@@ -26,7 +26,7 @@ pub struct CacheFrom {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CacheCall {
     /// A request to the backing store, sent to the leader of its nodes.
-    Memory(Ask),
+    Memory(StoreRequest),
     /// Asks whether the node uses this view.
     Prepare(View),
     /// To a home node: opens a session.
@@ -41,7 +41,7 @@ pub enum CacheCall {
         /// The session.
         session: Session,
         /// Cache lines that were evicted.
-        evicted: Vec<(Key, Gid)>,
+        evicted: Vec<(Key, GrantId)>,
     },
     /// To a home node: requests a cache line.
     Line {
@@ -75,14 +75,14 @@ pub enum CacheCall {
     },
     /// Like `Memory`, but sent to a node that can reach the leader when the sender cannot. Since
     /// format 2.
-    PassOn(Ask),
+    PassOn(StoreRequest),
 }
 
 /// The reply of a cache node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CacheAnswer {
     /// Reply to `Memory`.
-    Memory(Told),
+    Memory(StoreReply),
     /// The node's view, if it differs from the sender's; as reply to `Prepare` it may be the same.
     View(View),
     /// Reply to `Open`.
@@ -102,7 +102,7 @@ pub enum CacheAnswer {
         /// The value and version of the key.
         item: Item<Value>,
         /// Number of the grant.
-        gid: Gid,
+        gid: GrantId,
         /// Time until the key expires.
         ttl_ms: Option<u64>,
         /// The versions that the node writes must be larger than this one.

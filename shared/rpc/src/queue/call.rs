@@ -16,7 +16,7 @@ pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Options of a command.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct How {
+pub(super) struct CommandOptions {
     /// Maximum wait of a pop.
     pub(super) wait: Duration,
     /// Timeout in addition to the wait.
@@ -26,7 +26,7 @@ pub(super) struct How {
     pub(super) durability: Option<Durability>,
 }
 
-impl Default for How {
+impl Default for CommandOptions {
     fn default() -> Self {
         let (wait, timeout) = (Duration::ZERO, COMMAND_TIMEOUT);
         Self { wait, timeout, request_id: 0, durability: None }
@@ -39,14 +39,14 @@ pub(super) async fn ask(
     client: &Client,
     queue: &Name,
     command: Command,
-    how: How,
+    opts: CommandOptions,
 ) -> Result<(Outcome, Durability), QueueError> {
     dsync_core::queue::check(&command)?;
-    let wait_ms = millis(how.wait);
+    let wait_ms = millis(opts.wait);
     let request =
-        QueueRequest::Do { queue: queue.clone(), command, wait_ms, durability: how.durability };
-    let timeout = how.timeout + how.wait;
-    let options = CallOptions { timeout, request_id: how.request_id, target: None };
+        QueueRequest::Do { queue: queue.clone(), command, wait_ms, durability: opts.durability };
+    let timeout = opts.timeout + opts.wait;
+    let options = CallOptions { timeout, request_id: opts.request_id, target: None };
     match client.queue(request, options).await?.result? {
         QueueReply::Outcome { outcome, durability } => Ok((outcome, durability)),
         other @ (QueueReply::Seen { .. } | QueueReply::Ring(_)) => {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::call::{COMMAND_TIMEOUT, How, ask};
+use super::call::{COMMAND_TIMEOUT, CommandOptions, ask};
 use super::error::QueueError;
 use super::guard::JobGuard;
 use crate::api::POP_WAIT_MAX_MS;
@@ -25,7 +25,7 @@ const EMPTY_PAUSE: Duration = Duration::from_millis(250);
 /// Longest wait: clocks cannot count to `Duration::MAX`.
 const WAIT_MAX: Duration = Duration::from_millis(DELAY_MAX_MS);
 /// How long a wait continues if no node answers.
-const PATIENCE: Duration = COMMAND_TIMEOUT;
+const NO_ANSWER_TIMEOUT: Duration = COMMAND_TIMEOUT;
 /// A pop may arrive this much later than the command that returns its jobs.
 const OVERTAKEN: Duration = Duration::from_millis(150);
 
@@ -158,8 +158,11 @@ impl Consumer {
             let receipts = jobs.iter().map(|job| job.receipt.clone()).collect();
             let extend = Command::Extend { receipts, lease_ms: millis(lease) };
             sent = self.client.net().boot_time();
-            let how = How { timeout: PATIENCE.min(lease), ..How::default() };
-            let (outcome, _) = ask(&self.client, &self.queue, extend, how).await?;
+            let opts = CommandOptions {
+                timeout: NO_ANSWER_TIMEOUT.min(lease),
+                ..CommandOptions::default()
+            };
+            let (outcome, _) = ask(&self.client, &self.queue, extend, opts).await?;
             let Outcome::Settled(settled) = outcome else { return Err(QueueError::of(outcome)) };
             held = settled;
         }
@@ -179,10 +182,15 @@ impl Consumer {
             ack: false,
             consumer: self.name.clone(),
         };
-        let how = How { wait, timeout: PATIENCE, request_id: request, durability: None };
+        let opts = CommandOptions {
+            wait,
+            timeout: NO_ANSWER_TIMEOUT,
+            request_id: request,
+            durability: None,
+        };
         let runtime = Handle::current();
         let mut unheard = PendingPop { consumer: self, request, runtime, armed: true };
-        let answer = ask(&self.client, &self.queue, command, how).await;
+        let answer = ask(&self.client, &self.queue, command, opts).await;
         // Without an answer, it may have taken jobs.
         unheard.armed = answer.as_ref().is_err_and(QueueError::is_in_doubt);
         let (outcome, _) = answer?;
@@ -200,12 +208,12 @@ impl Consumer {
         runtime.spawn(async move {
             let give_back = Command::GiveBack { request };
             // If this is not received, the leases end.
-            let given = ask(&client, &queue, give_back.clone(), How::default()).await;
+            let given = ask(&client, &queue, give_back.clone(), CommandOptions::default()).await;
             if matches!(given, Ok((Outcome::Moved(0), _))) {
                 // The pop may still have been in flight; by then, its node knows that nobody waits
                 // for it.
                 tokio::time::sleep(OVERTAKEN).await;
-                drop(ask(&client, &queue, give_back, How::default()).await);
+                drop(ask(&client, &queue, give_back, CommandOptions::default()).await);
             }
             unheard.send_modify(|count| *count -= 1);
         });

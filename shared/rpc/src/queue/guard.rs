@@ -11,7 +11,7 @@ use dsync_core::queue::{Command, Delivery, JobId, Outcome, Receipt, Settled};
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::call::{How, ask};
+use super::call::{CommandOptions, ask};
 use super::error::QueueError;
 use super::heartbeat;
 use crate::client::Client;
@@ -19,10 +19,10 @@ use crate::dial::millis;
 
 /// Maximum sleep before the clock is checked again: tokio's timers stop while the machine is
 /// suspended, but the lease continues.
-pub(super) const LOOK: Duration = Duration::from_millis(500);
+pub(super) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The shared state of a job.
-pub(super) struct Held {
+pub(super) struct JobLease {
     pub(super) client: Client,
     pub(super) queue: Name,
     pub(super) delivery: Delivery,
@@ -35,7 +35,7 @@ pub(super) struct Held {
 /// A delivered job, for reading; clones share it. It does not renew the lease: this is done by its
 /// [`JobGuard`], which dereferences to it.
 #[derive(Clone)]
-pub struct Delivered(pub(super) Arc<Held>);
+pub struct Delivered(pub(super) Arc<JobLease>);
 
 /// A leased job. The guard renews the lease after every third of it.
 ///
@@ -75,7 +75,7 @@ impl Deref for JobGuard {
     }
 }
 
-impl Held {
+impl JobLease {
     pub(super) fn now(&self) -> Duration {
         self.client.net().boot_time()
     }
@@ -99,8 +99,12 @@ impl Held {
     }
 
     /// Sends a command for this delivery.
-    pub(super) async fn settle(&self, command: Command, how: How) -> Result<Settled, QueueError> {
-        let (outcome, _) = ask(&self.client, &self.queue, command, how).await?;
+    pub(super) async fn settle(
+        &self,
+        command: Command,
+        options: CommandOptions,
+    ) -> Result<Settled, QueueError> {
+        let (outcome, _) = ask(&self.client, &self.queue, command, options).await?;
         let Outcome::Settled(settled) = outcome else { return Err(QueueError::of(outcome)) };
         match settled.as_slice() {
             [Settled::Stale] => Err(QueueError::Stale { receipt: self.delivery.receipt.clone() }),
@@ -200,7 +204,7 @@ impl Delivered {
             }
             tokio::select! {
                 () = self.0.lost.cancelled() => return,
-                () = tokio::time::sleep(left.min(LOOK)) => {}
+                () = tokio::time::sleep(left.min(CLOCK_CHECK_INTERVAL)) => {}
             }
         }
     }
@@ -218,7 +222,7 @@ impl JobGuard {
         let left = Duration::from_millis(delivery.lease_ms).min(lease);
         // A repeated answer only has the rest of its lease.
         let confirmed = (sent + left).saturating_sub(lease);
-        let held = Arc::new(Held {
+        let held = Arc::new(JobLease {
             client: client.clone(),
             queue: queue.clone(),
             delivery,
@@ -237,7 +241,7 @@ impl JobGuard {
     /// meanwhile, so that an outage does not cause finished work to be repeated.
     async fn say(&self, command: Command) -> Result<Settled, QueueError> {
         loop {
-            match self.job.0.settle(command.clone(), How::default()).await {
+            match self.job.0.settle(command.clone(), CommandOptions::default()).await {
                 Err(error) if error.is_retryable() && self.is_valid() => {
                     tracing::debug!(%error, "the result of a job was not confirmed; retrying");
                     tokio::time::sleep(self.job.0.lease().retry_after()).await;
@@ -306,7 +310,7 @@ impl JobGuard {
     /// See [`Self::ack`].
     pub async fn release(self) -> Result<(), QueueError> {
         let receipts = vec![self.receipt().clone()];
-        self.job.0.settle(Command::Release { receipts }, How::default()).await.map(drop)
+        self.job.0.settle(Command::Release { receipts }, CommandOptions::default()).await.map(drop)
     }
 
     /// Changes the length of the lease, which starts again now and is renewed as before.
@@ -318,7 +322,7 @@ impl JobGuard {
     /// # Cancel safety
     /// The lease may have been extended.
     pub async fn extend(&self, lease: Duration) -> Result<(), QueueError> {
-        heartbeat::extend(&self.job.0, Some(lease), How::default()).await
+        heartbeat::extend(&self.job.0, Some(lease), CommandOptions::default()).await
     }
 }
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 use dsync_core::queue::{Command, Receipt};
 use tokio_util::sync::CancellationToken;
 
-use super::call::How;
+use super::call::CommandOptions;
 use super::error::QueueError;
-use super::guard::{Held, LOOK};
+use super::guard::{CLOCK_CHECK_INTERVAL, JobLease};
 use crate::dial::millis;
 
 /// Runs until the guard is dropped or the lease is lost.
-pub(super) async fn run(held: Arc<Held>, ended: CancellationToken) {
+pub(super) async fn run(held: Arc<JobLease>, ended: CancellationToken) {
     tokio::select! {
         () = ended.cancelled() => {}
         () = keep(&held) => held.lose(),
@@ -20,12 +20,12 @@ pub(super) async fn run(held: Arc<Held>, ended: CancellationToken) {
 }
 
 /// Returns when the lease is lost.
-async fn keep(held: &Held) {
+async fn keep(held: &JobLease) {
     let mut not_before = Duration::ZERO;
     loop {
         let due = held.lease().renew_in(held.now(), not_before);
-        tokio::time::sleep(due.min(LOOK)).await;
-        if due > LOOK {
+        tokio::time::sleep(due.min(CLOCK_CHECK_INTERVAL)).await;
+        if due > CLOCK_CHECK_INTERVAL {
             continue;
         }
         match beat(held).await {
@@ -37,7 +37,7 @@ async fn keep(held: &Held) {
 
 /// Extends the lease once. Returns the time before which it must not be tried again (0 after a
 /// success), or `None` if the lease is lost.
-async fn beat(held: &Held) -> Option<Duration> {
+async fn beat(held: &JobLease) -> Option<Duration> {
     let receipt = &held.delivery.receipt;
     let (lease, left) = (held.lease(), held.time_left());
     if left.is_zero() {
@@ -45,8 +45,9 @@ async fn beat(held: &Held) -> Option<Duration> {
         return None;
     }
     // There must be time for another attempt before the lease ends.
-    let how = How { timeout: lease.attempt().min(left), ..How::default() };
-    match extend(held, None, how).await {
+    let options =
+        CommandOptions { timeout: lease.attempt().min(left), ..CommandOptions::default() };
+    match extend(held, None, options).await {
         Ok(()) => Some(Duration::ZERO),
         Err(QueueError::Stale { .. }) => {
             note(receipt, "the node says so", true);
@@ -69,9 +70,9 @@ fn note(receipt: &Receipt, why: &str, lost: bool) {
 
 /// Extends the lease once, with a new length or the current one.
 pub(super) async fn extend(
-    held: &Held,
+    held: &JobLease,
     lease: Option<Duration>,
-    how: How,
+    options: CommandOptions,
 ) -> Result<(), QueueError> {
     // One at a time: if two extensions overtook each other, the node and this side would have
     // different lengths.
@@ -80,7 +81,7 @@ pub(super) async fn extend(
     let receipts = vec![held.delivery.receipt.clone()];
     let sent = held.now();
     let extended =
-        held.settle(Command::Extend { receipts, lease_ms: millis(lease) }, how).await.map(drop);
+        held.settle(Command::Extend { receipts, lease_ms: millis(lease) }, options).await.map(drop);
     match &extended {
         Ok(()) => held.acknowledge(sent, lease),
         Err(QueueError::Stale { .. }) => held.lose(),

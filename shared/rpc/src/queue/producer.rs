@@ -6,7 +6,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{self, Command, JobId, NewJob, Outcome, State};
 
 use super::batch::Batcher;
-use super::call::{How, ask};
+use super::call::{CommandOptions, ask};
 use super::error::{PushAllError, QueueError};
 use super::job::Job;
 use crate::api::Durability;
@@ -126,8 +126,8 @@ impl Producer {
     /// See [`Self::push`].
     pub async fn push_batch(&self, jobs: Vec<NewJob>) -> Result<Vec<Pushed>, QueueError> {
         let ids: Vec<_> = jobs.iter().map(|job| job.id.clone()).collect();
-        let how = How { durability: self.durability, ..How::default() };
-        let asked = ask(&self.client, &self.queue, Command::Push { jobs }, how).await?;
+        let options = CommandOptions { durability: self.durability, ..CommandOptions::default() };
+        let asked = ask(&self.client, &self.queue, Command::Push { jobs }, options).await?;
         let (outcome, durability) = asked;
         let Outcome::Pushed(states) = outcome else { return Err(QueueError::of(outcome)) };
         if states.len() != ids.len() {

@@ -65,7 +65,7 @@ impl<E: std::error::Error> From<E> for Failure {
 }
 
 /// A pop in flight.
-type Taking = Pin<Box<dyn Future<Output = Result<Vec<JobGuard>, QueueError>> + Send>>;
+type PopInFlight = Pin<Box<dyn Future<Output = Result<Vec<JobGuard>, QueueError>> + Send>>;
 
 impl Consumer {
     /// Runs until [`shutdown`](Consumer::shutdown): pops jobs and calls `handler` for each, with up
@@ -92,7 +92,7 @@ impl Consumer {
         // Cancels the handlers that are still running after the grace period.
         let hurry = CancellationToken::new();
         let mut working = JoinSet::new();
-        let mut taking: Option<Taking> = None;
+        let mut taking: Option<PopInFlight> = None;
         let mut pause = RETRY_MIN;
         let result = loop {
             let busy = u32::try_from(working.len()).unwrap_or(u32::MAX);
@@ -138,7 +138,7 @@ impl Consumer {
         result
     }
 
-    fn take(&self, max: u32) -> Taking {
+    fn take(&self, max: u32) -> PopInFlight {
         let consumer = self.clone();
         let wait = Duration::from_millis(POP_WAIT_MAX_MS);
         Box::pin(async move { consumer.next_batch(max.min(1_000), wait).await })
@@ -161,7 +161,7 @@ impl Consumer {
 }
 
 /// Returns no jobs, after a pause.
-fn later(pause: Duration) -> Taking {
+fn later(pause: Duration) -> PopInFlight {
     tokio::time::sleep(pause).map(|()| Ok(Vec::new())).boxed()
 }
 

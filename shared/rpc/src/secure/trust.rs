@@ -260,7 +260,7 @@ impl ClientCertVerifier for Verifier {
 
 /// Why a TLS connection failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trouble {
+pub enum TlsError {
     /// The other side does not use TLS.
     Plain,
     /// The other side does not belong to this cluster.
@@ -271,13 +271,13 @@ pub enum Trouble {
     Clock,
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for TlsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }
 }
 
-impl Trouble {
+impl TlsError {
     /// Classifies the error of an encrypted connection; `None`: it has another cause.
     #[expect(clippy::wildcard_enum_match_arm, reason = "rustls has more errors than advice is for")]
     pub fn of(error: &io::Error) -> Option<Self> {
@@ -302,7 +302,7 @@ impl Trouble {
         if let Some(Error::InvalidCertificate(CertificateError::Other(other))) = tls {
             return other.to_string();
         }
-        Self::of(error).map_or_else(|| error.to_string(), |trouble| trouble.to_string())
+        Self::of(error).map_or_else(|| error.to_string(), |tls_error| tls_error.to_string())
     }
 
     /// The description.

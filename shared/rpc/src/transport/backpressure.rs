@@ -10,7 +10,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// Counts requests in flight, and stops reading at a limit.
 #[derive(Debug)]
-pub struct Gate {
+pub struct InFlightLimit {
     in_flight: AtomicUsize,
     limit: usize,
     closed: AtomicBool,
@@ -23,7 +23,7 @@ pub struct Gate {
     arrived: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
-impl Gate {
+impl InFlightLimit {
     /// Creates a gate for `limit` requests.
     pub fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
@@ -40,9 +40,9 @@ impl Gate {
     /// Counts a new request until the pass is dropped, which also frees the space of a long
     /// request.
     #[must_use]
-    pub fn enter(self: &Arc<Self>) -> Pass {
+    pub fn enter(self: &Arc<Self>) -> Permit {
         self.in_flight.fetch_add(1, Ordering::AcqRel);
-        Pass { gate: Arc::clone(self), _room: self.arrived.lock().take() }
+        Permit { gate: Arc::clone(self), _room: self.arrived.lock().take() }
     }
 
     /// Waits while too much data waits to be sent: a request that has not started needs little
@@ -102,12 +102,12 @@ impl Gate {
 
 /// A request in flight.
 #[derive(Debug)]
-pub struct Pass {
-    gate: Arc<Gate>,
+pub struct Permit {
+    gate: Arc<InFlightLimit>,
     _room: Option<OwnedSemaphorePermit>,
 }
 
-impl Drop for Pass {
+impl Drop for Permit {
     fn drop(&mut self) {
         let before = self.gate.in_flight.fetch_sub(1, Ordering::AcqRel);
         if before >= self.gate.limit {
@@ -125,7 +125,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_has_not_begun_waits_while_answers_pile_up() {
-        let gate = Gate::new(9);
+        let gate = InFlightLimit::new(9);
         gate.writable().await;
         gate.set_full(true);
         let mut waiting = Box::pin(gate.writable());
@@ -136,15 +136,15 @@ mod tests {
 
     #[test]
     fn a_long_message_has_its_room_until_it_is_answered() {
-        let (gate, room) = (Gate::new(9), Arc::new(Semaphore::new(5)));
+        let (gate, room) = (InFlightLimit::new(9), Arc::new(Semaphore::new(5)));
         gate.arrived(Arc::clone(&room).try_acquire_many_owned(5).ok());
-        let pass = gate.enter();
+        let permit = gate.enter();
         gate.arrived(None);
         let other = gate.enter();
         assert_eq!(room.available_permits(), 0);
         drop(other);
         assert_eq!(room.available_permits(), 0);
-        drop(pass);
+        drop(permit);
         assert_eq!((room.available_permits(), gate.in_flight()), (5, 0));
     }
 }

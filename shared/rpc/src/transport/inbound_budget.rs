@@ -12,15 +12,15 @@ use tokio_util::sync::PollSemaphore;
 /// A message uses its space from its first bytes until it is complete. If there is no space, it is
 /// not read any further; messages continue in the order in which they started. Short messages never
 /// wait.
-pub struct Arrivals {
-    room: Arc<Semaphore>,
+pub struct InboundBudget {
+    memory: Arc<Semaphore>,
     bytes: u32,
     full: Box<dyn Fn() + Send + Sync>,
 }
 
-impl fmt::Debug for Arrivals {
+impl fmt::Debug for InboundBudget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let free = self.room.available_permits();
+        let free = self.memory.available_permits();
         f.debug_struct("Arrivals")
             .field("bytes", &self.bytes)
             .field("free", &free)
@@ -28,12 +28,12 @@ impl fmt::Debug for Arrivals {
     }
 }
 
-impl Arrivals {
+impl InboundBudget {
     /// Creates a limit in bytes; `full` is called for each message that has to wait.
     pub fn new(bytes: usize, full: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let room = Arc::new(Semaphore::new(usize::try_from(bytes).unwrap_or(usize::MAX)));
-        Arc::new(Self { room, bytes, full: Box::new(full) })
+        let memory = Arc::new(Semaphore::new(usize::try_from(bytes).unwrap_or(usize::MAX)));
+        Arc::new(Self { memory, bytes, full: Box::new(full) })
     }
 
     /// Waits for the space of a message that does not come through a [`Transport`](super::Transport). It is
@@ -43,51 +43,51 @@ impl Arrivals {
     /// Cancel safe.
     pub async fn space(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.bytes);
-        if let Ok(space) = Arc::clone(&self.room).try_acquire_many_owned(bytes) {
+        if let Ok(space) = Arc::clone(&self.memory).try_acquire_many_owned(bytes) {
             return Some(space);
         }
         (self.full)();
-        Arc::clone(&self.room).acquire_many_owned(bytes).await.ok()
+        Arc::clone(&self.memory).acquire_many_owned(bytes).await.ok()
     }
 }
 
 /// The share of one connection.
 #[derive(Debug)]
 pub(super) struct Share {
-    arrivals: Arc<Arrivals>,
-    wanted: Option<Wanted>,
+    inbound_budget: Arc<InboundBudget>,
+    wanted: Option<Reservation>,
     held: Option<OwnedSemaphorePermit>,
 }
 
 #[derive(Debug)]
-struct Wanted {
-    room: PollSemaphore,
+struct Reservation {
+    memory: PollSemaphore,
     bytes: u32,
-    told: bool,
+    reported: bool,
 }
 
 impl Share {
-    pub(super) const fn of(arrivals: Arc<Arrivals>) -> Self {
-        Self { arrivals, wanted: None, held: None }
+    pub(super) const fn of(inbound_budget: Arc<InboundBudget>) -> Self {
+        Self { inbound_budget, wanted: None, held: None }
     }
 
     /// Called when a message starts of which this much is missing.
     pub(super) fn begin(&mut self, bytes: usize) {
         // A message that is longer than the limit uses all of the space.
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.arrivals.bytes);
-        let room = PollSemaphore::new(Arc::clone(&self.arrivals.room));
-        self.wanted = Some(Wanted { room, bytes, told: false });
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.inbound_budget.bytes);
+        let memory = PollSemaphore::new(Arc::clone(&self.inbound_budget.memory));
+        self.wanted = Some(Reservation { memory, bytes, reported: false });
     }
 
     /// Ready if the rest of the message may be read; the first time, with its length.
     pub(super) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
         let Some(wanted) = &mut self.wanted else { return Poll::Ready(None) };
-        let room = wanted.room.poll_acquire_many(cx, wanted.bytes);
-        if room.is_pending() && !wanted.told {
-            wanted.told = true;
-            (self.arrivals.full)();
+        let memory = wanted.memory.poll_acquire_many(cx, wanted.bytes);
+        if memory.is_pending() && !wanted.reported {
+            wanted.reported = true;
+            (self.inbound_budget.full)();
         }
-        self.held = ready!(room);
+        self.held = ready!(memory);
         let bytes = self.wanted.take().map(|wanted| wanted.bytes);
         Poll::Ready(bytes.and_then(|bytes| usize::try_from(bytes).ok()))
     }

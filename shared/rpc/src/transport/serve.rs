@@ -19,7 +19,7 @@ use tarpc::{ChannelError, RequestName, Response, ServerError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{Arrivals, Gate, Pace, Transport, Turns};
+use super::{InFlightLimit, InboundBudget, PollCount, StallTimeouts, Transport};
 use crate::api::{NodeRequest, NodeResponse};
 use crate::codec::{Reply, ServerCodec};
 use crate::connection::{DEADLINE_SLACK, whole_steps};
@@ -41,20 +41,20 @@ pub struct Link {
     /// What was read after the greeting.
     pub leftover: BytesMut,
     /// How long it may make no progress.
-    pub pace: Pace,
+    pub stall_timeouts: StallTimeouts,
     /// Long messages wait here for memory.
-    pub arrivals: Option<Arc<Arrivals>>,
+    pub inbound_budget: Option<Arc<InboundBudget>>,
 }
 
 impl std::fmt::Debug for Link {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Link").field("pace", &self.pace).finish_non_exhaustive()
+        f.debug_struct("Link").field("pace", &self.stall_timeouts).finish_non_exhaustive()
     }
 }
 
 /// Limits of a connection.
 #[derive(Debug, Clone, Copy)]
-pub struct Room {
+pub struct ConnectionLimits {
     /// Maximum size of a frame.
     pub frame_max: usize,
     /// Maximum number of requests in flight.
@@ -73,7 +73,7 @@ impl Link {
     pub fn serve_client<'a>(
         self,
         service: &'a dyn Service<NodeRequest, NodeResponse>,
-        room: Room,
+        room: ConnectionLimits,
         busy: &'a (dyn Fn() + Sync),
         stop: &'a CancellationToken,
     ) -> BoxFuture<'a, io::Result<()>> {
@@ -87,7 +87,7 @@ impl Link {
     pub fn serve_peer<'a>(
         self,
         service: &'a dyn Service<PeerRequest, PeerResponse>,
-        room: Room,
+        room: ConnectionLimits,
         stop: &'a CancellationToken,
     ) -> BoxFuture<'a, io::Result<()>> {
         serve(self, service, room, &|| (), stop).boxed()
@@ -95,9 +95,9 @@ impl Link {
 }
 
 /// A service as tarpc wants it.
-struct Served<'a, Req, Resp>(&'a dyn Service<Req, Resp>);
+struct TarpcAdapter<'a, Req, Resp>(&'a dyn Service<Req, Resp>);
 
-impl<Req: RequestName, Resp> Serve for Served<'_, Req, Resp> {
+impl<Req: RequestName, Resp> Serve for TarpcAdapter<'_, Req, Resp> {
     type Req = Box<Req>;
     type Resp = Box<Resp>;
 
@@ -113,22 +113,23 @@ impl<Req: RequestName, Resp> Serve for Served<'_, Req, Resp> {
 async fn serve<Req: DeserializeOwned + RequestName, Resp: Reply>(
     link: Link,
     service: &dyn Service<Req, Resp>,
-    room: Room,
+    room: ConnectionLimits,
     busy: &(dyn Fn() + Sync),
     stop: &CancellationToken,
 ) -> io::Result<()> {
-    let turns = Turns::default();
-    let gate = Gate::new(room.in_flight);
+    let turns = PollCount::default();
+    let limit = InFlightLimit::new(room.in_flight);
     let codec = ServerCodec::new(room.frame_max);
-    let mut wire = Transport::new(link.stream, link.leftover, codec, link.pace, turns.clone())
-        .gated(Arc::clone(&gate));
-    if let Some(arrivals) = link.arrivals {
-        wire = wire.sharing(arrivals);
+    let mut wire =
+        Transport::new(link.stream, link.leftover, codec, link.stall_timeouts, turns.clone())
+            .gated(Arc::clone(&limit));
+    if let Some(inbound_budget) = link.inbound_budget {
+        wire = wire.sharing(inbound_budget);
     }
     // Never full, because it has room for the replies to all requests in flight.
     let config = Config { pending_response_buffer: room.in_flight };
     let channel = BaseChannel::new(config, wire);
-    turns.drive(run(channel, service, (&gate, busy), room, stop)).await
+    turns.drive(run(channel, service, (&limit, busy), room, stop)).await
 }
 
 type Wire<Req, Resp> = BaseChannel<Req, Resp, Transport<ServerCodec<Req, Resp>, Response<Resp>>>;
@@ -136,8 +137,8 @@ type Wire<Req, Resp> = BaseChannel<Req, Resp, Transport<ServerCodec<Req, Resp>, 
 async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
     channel: Wire<Box<Req>, Box<Resp>>,
     service: &dyn Service<Req, Resp>,
-    (gate, busy): (&Arc<Gate>, &(dyn Fn() + Sync)),
-    room: Room,
+    (limit, busy): (&Arc<InFlightLimit>, &(dyn Fn() + Sync)),
+    room: ConnectionLimits,
     stop: &CancellationToken,
 ) -> io::Result<()> {
     let mut requests = pin!(channel.requests());
@@ -150,13 +151,13 @@ async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
             () = &mut stopped => break,
             next = requests.next() => match next {
                 Some(Ok(request)) => {
-                    let pass = gate.enter();
-                    if gate.in_flight() >= room.in_flight {
+                    let pass = limit.enter();
+                    if limit.in_flight() >= room.in_flight {
                         busy();
                     }
                     running.push(async move {
-                        gate.writable().await;
-                        request.execute(Served(service)).await;
+                        limit.writable().await;
+                        request.execute(TarpcAdapter(service)).await;
                         drop(pass);
                     });
                 }
@@ -166,7 +167,7 @@ async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
             Some(()) = running.next(), if !running.is_empty() => {}
         }
     }
-    gate.close();
+    limit.close();
     let last = async {
         poll_fn(|cx| finish(&mut requests, &mut running, cx)).await?;
         requests.as_mut().channel_pin_mut().close().await.map_err(into_io)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use tokio::time::Duration;
 
-use super::{Entry, Seen};
+use super::{Entry, Observed};
 
 /// By how much longer a value may be there: while no node of the backing store leads, its time stands still.
 const LATE: Duration = Duration::from_secs(20);
@@ -17,7 +17,7 @@ fn soonest(ttl: Duration) -> Duration {
 /// How long values live, of those that go by themselves.
 fn ends(entries: &[Entry]) -> HashMap<&str, (Duration, Duration)> {
     let ends = entries.iter().filter_map(|entry| match &entry.seen {
-        Seen::Ends(value, ttl) => Some((value.as_str(), (entry.begun, *ttl))),
+        Observed::Ends(value, ttl) => Some((value.as_str(), (entry.begun, *ttl))),
         _ => None,
     });
     ends.collect()
@@ -28,23 +28,23 @@ pub(super) fn gone(key: &str, entries: &[Entry]) -> Vec<String> {
     let ends = ends(entries);
     let end = |value: &str| ends.get(value).map(|(begun, ttl)| *begun + soonest(*ttl));
     let has = |entry: &Entry| match &entry.seen {
-        Seen::Wrote(value, version) | Seen::Read(version, value) => {
+        Observed::Wrote(value, version) | Observed::Read(version, value) => {
             Some((*version, Some(value.clone())))
         }
-        Seen::Deleted(version) => Some((*version, None)),
+        Observed::Deleted(version) => Some((*version, None)),
         _ => None,
     };
     let known: BTreeMap<u64, Option<String>> = entries.iter().filter_map(has).collect();
     // What nobody ever saw may have come between.
     let perhaps = entries.iter().filter_map(|entry| match &entry.seen {
-        Seen::PerhapsDeleted => Some(entry.begun),
-        Seen::Perhaps(value) => end(value),
+        Observed::PerhapsDeleted => Some(entry.begun),
+        Observed::Perhaps(value) => end(value),
         _ => None,
     });
     let perhaps = perhaps.min();
     let mut found = Vec::new();
     for entry in entries {
-        let Seen::Absent(version) = entry.seen else { continue };
+        let Observed::Absent(version) = entry.seen else { continue };
         let Some((last, Some(value))) = known.range(..=version).next_back() else { continue };
         let since = [end(value), perhaps].into_iter().flatten().min();
         if since.is_none_or(|since| since > entry.ended) {
@@ -60,14 +60,14 @@ pub(super) fn stays(key: &str, entries: &[Entry]) -> Vec<String> {
     // It was there when somebody first was told so, at the latest.
     let mut there: HashMap<&str, Duration> = HashMap::new();
     for entry in entries {
-        if let Seen::Wrote(value, _) | Seen::Read(_, value) = &entry.seen {
+        if let Observed::Wrote(value, _) | Observed::Read(_, value) = &entry.seen {
             let first = there.entry(value).or_insert(entry.ended);
             *first = entry.ended.min(*first);
         }
     }
     let mut found = Vec::new();
     for entry in entries {
-        let Seen::Read(_, value) = &entry.seen else { continue };
+        let Observed::Read(_, value) = &entry.seen else { continue };
         let (Some((_, ttl)), Some(there)) = (ends.get(value.as_str()), there.get(value.as_str()))
         else {
             continue;
@@ -86,19 +86,19 @@ mod tests {
     use super::*;
 
     fn ends(begun: u64, value: &str, ttl: u64) -> Entry {
-        entry(begun, begun, Seen::Ends(value.to_owned(), Duration::from_millis(ttl)))
+        entry(begun, begun, Observed::Ends(value.to_owned(), Duration::from_millis(ttl)))
     }
 
     #[test]
     fn a_value_may_go_when_its_time_is_over() {
-        let perhaps = |value: &str| Seen::Perhaps(value.to_owned());
+        let perhaps = |value: &str| Observed::Perhaps(value.to_owned());
         for entries in [
             vec![
                 ends(0, "a", 100),
                 entry(0, 5, wrote("a", 1)),
                 entry(80, 90, read(1, "a")),
-                entry(80, 95, Seen::Absent(1)),
-                entry(96, 97, Seen::Absent(1)),
+                entry(80, 95, Observed::Absent(1)),
+                entry(96, 97, Observed::Absent(1)),
                 entry(98, 99, wrote("b", 2)),
             ],
             // Late, by a clock that stood still.
@@ -106,14 +106,14 @@ mod tests {
                 ends(0, "a", 100),
                 entry(0, 5, wrote("a", 1)),
                 entry(15_000, 15_001, read(1, "a")),
-                entry(15_002, 15_003, Seen::Absent(4)),
+                entry(15_002, 15_003, Observed::Absent(4)),
             ],
             // The one that nobody saw.
             vec![
                 entry(0, 5, wrote("a", 1)),
                 ends(6, "b", 100),
                 entry(6, 10, perhaps("b")),
-                entry(120, 121, Seen::Absent(2)),
+                entry(120, 121, Observed::Absent(2)),
             ],
             // Perhaps made only much later: when it is seen its time has just begun.
             vec![
@@ -131,27 +131,27 @@ mod tests {
     fn what_went_does_not_come_back() {
         let a = || [ends(0, "a", 100), entry(0, 5, wrote("a", 1))];
         for (what, more) in [
-            ("gone too early", vec![entry(30, 40, Seen::Absent(1))]),
+            ("gone too early", vec![entry(30, 40, Observed::Absent(1))]),
             (
                 "back after it was gone",
-                vec![entry(110, 111, Seen::Absent(1)), entry(112, 113, read(1, "a"))],
+                vec![entry(110, 111, Observed::Absent(1)), entry(112, 113, read(1, "a"))],
             ),
             (
                 "back after it was gone, by a condition",
-                vec![entry(110, 111, Seen::Absent(3)), entry(112, 113, Seen::Had(1))],
+                vec![entry(110, 111, Observed::Absent(3)), entry(112, 113, Observed::Had(1))],
             ),
             ("long over", vec![entry(20_200, 20_201, read(1, "a"))]),
             (
                 "the one after it went, too",
-                vec![entry(120, 121, wrote("b", 2)), entry(122, 123, Seen::Absent(2))],
+                vec![entry(120, 121, wrote("b", 2)), entry(122, 123, Observed::Absent(2))],
             ),
             (
                 "written over, and absent as before",
-                vec![entry(120, 121, wrote("b", 2)), entry(122, 123, Seen::Absent(1))],
+                vec![entry(120, 121, wrote("b", 2)), entry(122, 123, Observed::Absent(1))],
             ),
             (
                 "deleted, and back",
-                vec![entry(10, 11, Seen::Deleted(2)), entry(12, 13, read(1, "a"))],
+                vec![entry(10, 11, Observed::Deleted(2)), entry(12, 13, read(1, "a"))],
             ),
         ] {
             let entries: Vec<Entry> = a().into_iter().chain(more).collect();

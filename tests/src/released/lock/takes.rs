@@ -1,6 +1,6 @@
 //! Commands of a shell: each takes its locks with one request, and many run inside others.
 
-use dsync_core::lock::{Command, LINE_MAX, Outcome, Request, RequestKey, SessionId, Want};
+use dsync_core::lock::{Command, LINE_MAX, LockSpec, Outcome, Request, RequestKey, SessionId};
 use rand::RngExt;
 
 use super::Locks;
@@ -17,7 +17,7 @@ pub(super) struct Taker {
     pub(super) session: SessionId,
     key: RequestKey,
     line: Vec<u128>,
-    wants: Vec<Want>,
+    wants: Vec<LockSpec>,
 }
 
 impl Locks {

@@ -2,8 +2,8 @@
 
 use dsync::message::admin::{
     AdminReply, AdminRequest, DialReport, DirectoryEntry, Format, LOGS_MAX, LOGS_WAIT_MAX_MS,
-    LogLevel, LogLine, LogPage, NodeInfo, PeerView, Probe, RaftId, RaftStatus, RedisClass,
-    RedisSeen, Replication, Setting, Surroundings, Upgrade, Upgrading,
+    LogLevel, LogLine, LogPage, NodeEnvironment, NodeInfo, PeerView, Probe, RaftId, RaftStatus,
+    RedisClass, RedisObservation, Replication, Setting, Upgrade, Upgrading,
 };
 use dsync::{ClusterId, Name, Role};
 
@@ -38,7 +38,7 @@ fn admin_reply() -> [AdminReply; 11] {
         AdminReply::Done(any::<String>()),
         AdminReply::Snapshot { id: any::<u64>(), total: any::<u64>(), data: any::<Vec<u8>>() },
         AdminReply::Dial(any::<DialReport>()),
-        AdminReply::Surroundings(any::<Box<Surroundings>>()),
+        AdminReply::Surroundings(any::<Box<NodeEnvironment>>()),
         AdminReply::Logs(any::<LogPage>()),
         AdminReply::Formats(any::<Box<Upgrade>>()),
     ]
@@ -194,14 +194,14 @@ fn setting() -> Setting {
     Setting { key: any::<String>(), value: any::<String>(), source: any::<String>() }
 }
 
-fn surroundings() -> Surroundings {
-    Surroundings {
+fn surroundings() -> NodeEnvironment {
+    NodeEnvironment {
         container: any::<bool>(),
         host_name: any::<String>(),
         disk: any::<Option<(u64, u64)>>(),
         open_files: any::<Option<u64>>(),
         wall_ms: any::<u64>(),
-        redis: any::<Option<RedisSeen>>(),
+        redis: any::<Option<RedisObservation>>(),
     }
 }
 
@@ -231,8 +231,8 @@ fn redis_class() -> [RedisClass; 10] {
     ]
 }
 
-fn redis_seen() -> RedisSeen {
-    RedisSeen {
+fn redis_seen() -> RedisObservation {
+    RedisObservation {
         address: any::<String>(),
         class: any::<RedisClass>(),
         detail: any::<String>(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dsync::Fault;
 use dsync::message::cache::{
-    Action, Bytes, CacheReply, CacheRequest, CacheStats, Changed, Condition, Got, Inspected,
+    Action, Bytes, CacheReply, CacheRequest, CacheStats, Changed, Condition, GetResult, Inspected,
     KEYS_MAX, Key, KeyView, LineView, LostKey, Outcome, Selector, Size, Source, TAGS_MAX,
     TTL_MAX_MS, Tag, VALUE_MAX, Value, ViewReport,
 };
@@ -18,7 +18,7 @@ fn fits(value: &Value) -> bool {
 
 fn cache_reply() -> [CacheReply; 9] {
     [
-        CacheReply::Read(any::<Vec<Got>>()),
+        CacheReply::Read(any::<Vec<GetResult>>()),
         CacheReply::Done(any::<Vec<Result<Changed, Fault>>>()),
         CacheReply::Invalidated(any::<u64>()),
         CacheReply::Inspected(any::<Inspected>()),
@@ -52,8 +52,8 @@ fn changed() -> Changed {
     Changed { outcome: any::<Outcome>(), version: any::<u64>() }
 }
 
-fn got() -> Got {
-    Got {
+fn got() -> GetResult {
+    GetResult {
         value: any::<Option<Value>>(),
         version: any::<u64>(),
         from: any::<Source>(),

@@ -2,9 +2,9 @@
 
 use dsync::Name;
 use dsync::message::lock::{
-    Command, CycleStep, Delay, Event, EventKind, Grant, Holder, Holding, LockReply, LockRequest,
-    LockView, Lookup, Mode, Outcome, Policy, Request, RequestKey, SessionId, SessionView, Token,
-    Waiter, Want,
+    Command, CycleStep, Delay, Event, EventKind, Grant, GrantStatus, Holder, LockReply,
+    LockRequest, LockSpec, LockView, Lookup, Mode, Outcome, Policy, Request, RequestKey, SessionId,
+    SessionView, Token, Waiter,
 };
 
 use crate::public_api::any;
@@ -28,7 +28,7 @@ fn lock_reply() -> [LockReply; 10] {
             next_index: any::<u64>(),
             gap: any::<bool>(),
         },
-        LockReply::Holding(any::<Holding>()),
+        LockReply::Holding(any::<GrantStatus>()),
     ]
 }
 
@@ -51,7 +51,7 @@ fn lock_request() -> [LockRequest; 10] {
         LockRequest::Holding {
             lock: any::<Name>(),
             token: any::<Token>(),
-            known: any::<Holding>(),
+            known: any::<GrantStatus>(),
             wait_ms: any::<u64>(),
         },
     ]
@@ -67,7 +67,7 @@ fn command() -> [Command; 11] {
         },
         Command::CloseSession,
         Command::Acquire {
-            wants: any::<Vec<Want>>(),
+            wants: any::<Vec<LockSpec>>(),
             owner: any::<Name>(),
             wait_ms: any::<u64>(),
             policy: any::<Policy>(),
@@ -97,7 +97,7 @@ fn command() -> [Command; 11] {
         Command::Acknowledge { awaited: any::<Vec<u64>>() },
         Command::RaiseToken { to: any::<Token>() },
         Command::Take {
-            wants: any::<Vec<Want>>(),
+            wants: any::<Vec<LockSpec>>(),
             owner: any::<Name>(),
             meta: any::<String>(),
             ttl_ms: any::<u64>(),
@@ -112,7 +112,7 @@ fn command() -> [Command; 11] {
 fn command_of_levels() -> [Command; 4] {
     [
         Command::TakeAndKeep {
-            wants: any::<Vec<Want>>(),
+            wants: any::<Vec<LockSpec>>(),
             owner: any::<Name>(),
             meta: any::<String>(),
             ttl_ms: any::<u64>(),
@@ -193,8 +193,12 @@ fn holder() -> Holder {
     }
 }
 
-fn holding() -> [Holding; 3] {
-    [Holding::Held, Holding::Revoked { by: any::<Name>(), grace_ms: any::<u64>() }, Holding::Gone]
+fn holding() -> [GrantStatus; 3] {
+    [
+        GrantStatus::Held,
+        GrantStatus::Revoked { by: any::<Name>(), grace_ms: any::<u64>() },
+        GrantStatus::Gone,
+    ]
 }
 
 fn lock_view() -> LockView {
@@ -291,6 +295,6 @@ fn waiter() -> Waiter {
     }
 }
 
-fn want() -> Want {
-    Want { lock: any::<Name>(), mode: any::<Mode>() }
+fn want() -> LockSpec {
+    LockSpec { lock: any::<Name>(), mode: any::<Mode>() }
 }

@@ -2,8 +2,8 @@
 
 use dsync::message::queue::{
     Backoff, Command, Delivery, Durability, JobId, JobView, Limits, NewJob, Outcome, Overflow,
-    POP_WAIT_MAX_MS, Popped, Pushed, Query, QueueReply, QueueRequest, Receipt, Ring, RingMember,
-    Seen, Settled, State, Stats, Totals,
+    POP_WAIT_MAX_MS, Popped, Pushed, Query, QueryResult, QueueReply, QueueRequest, Receipt, Ring,
+    RingMember, Settled, State, Stats, Totals,
 };
 use dsync::{Code, Fault, Name};
 
@@ -33,7 +33,7 @@ fn queue_reply() -> [QueueReply; 3] {
     [
         QueueReply::Outcome { outcome: any::<Outcome>(), durability: any::<Durability>() },
         QueueReply::Seen {
-            seen: any::<Seen>(),
+            seen: any::<QueryResult>(),
             owner: any::<Option<String>>(),
             store: any::<String>(),
         },
@@ -214,13 +214,13 @@ fn receipt() -> Receipt {
     Receipt { id: any::<JobId>(), token: any::<u64>() }
 }
 
-fn seen() -> [Seen; 5] {
+fn seen() -> [QueryResult; 5] {
     [
-        Seen::Queues { items: any::<Vec<Stats>>(), more: any::<bool>() },
-        Seen::Stats(any::<Option<Stats>>()),
-        Seen::Jobs { items: any::<Vec<JobView>>(), more: any::<bool>() },
-        Seen::Job(any::<Option<JobView>>()),
-        Seen::Audit(any::<Vec<String>>()),
+        QueryResult::Queues { items: any::<Vec<Stats>>(), more: any::<bool>() },
+        QueryResult::Stats(any::<Option<Stats>>()),
+        QueryResult::Jobs { items: any::<Vec<JobView>>(), more: any::<bool>() },
+        QueryResult::Job(any::<Option<JobView>>()),
+        QueryResult::Audit(any::<Vec<String>>()),
     ]
 }
 

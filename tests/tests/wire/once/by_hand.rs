@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::api::{Head, QueueReply, QueueRequest};
+use dsync::api::{QueueReply, QueueRequest, RequestHeader};
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::queue::{Command, Outcome};
@@ -59,7 +59,7 @@ async fn twice(cluster: &Cluster) {
     let command = Command::PurgeDead { ids: Vec::new(), max: 1 };
     let request = QueueRequest::Do { queue: name, command, wait_ms: 0, durability: None };
     for _ in 0..2 {
-        let head = Head { request_id: 79, ..Head::default() };
+        let head = RequestHeader { request_id: 79, ..RequestHeader::default() };
         let answer = client.hand_on_queue(head, request.clone(), Duration::ZERO).await.unwrap();
         assert!(matches!(answer.result, Ok(QueueReply::Outcome { .. })), "{answer:?}");
     }

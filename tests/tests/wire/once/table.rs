@@ -5,29 +5,29 @@
 use std::time::Duration;
 
 use dsync::api::{
-    CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest, Repetition,
+    CacheReply, CacheRequest, Idempotency, LockReply, LockRequest, QueueReply, QueueRequest,
     ServiceRequest,
 };
 use dsync::{CallOptions, Client};
 use dsync_core::cache::command::Selector;
 use dsync_core::cache::op::{Action, Condition, Value};
 use dsync_core::format::Format;
-use dsync_core::lock::{self, At, Mode, Policy, RequestKey, SessionId, Token, Want};
+use dsync_core::lock::{self, LockSpec, LogPosition, Mode, Policy, RequestKey, SessionId, Token};
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::queue::{
-    Backoff, Batch, Command, JobId, Limits, NewJob, Outcome, Query, QueueMachine, Receipt, Request,
-    Seen,
+    Backoff, Batch, Command, JobId, Limits, NewJob, Outcome, Query, QueryResult, QueueMachine,
+    Receipt, Request,
 };
 
 use super::{node, redis};
 use crate::{golden, golden_cache, golden_queue};
 
 const HOUR_MS: u64 = 3_600_000;
-const BRIEFLY: Repetition = Repetition::Known(Duration::from_millis(8_192));
+const BRIEFLY: Idempotency = Idempotency::Known(Duration::from_millis(8_192));
 
-const fn known(seconds: u64) -> Repetition {
-    Repetition::Known(Duration::from_secs(seconds))
+const fn known(seconds: u64) -> Idempotency {
+    Idempotency::Known(Duration::from_secs(seconds))
 }
 
 fn name(text: &str) -> Name {
@@ -94,7 +94,7 @@ impl Queues {
             Self::Node(client) => ask(client, queue, command, id).await,
             Self::Machine(machine, now) => {
                 let request = Request { queue: queue.clone(), command: command.once(queue, id) };
-                let at = At { index: machine.index() + 1, term: 1, t_ms: *now };
+                let at = LogPosition { index: machine.index() + 1, term: 1, t_ms: *now };
                 machine.apply(at, &Batch { requests: vec![request] }).outcomes.remove(0)
             }
         };
@@ -128,7 +128,7 @@ impl Queues {
                 seen
             }
         };
-        let Seen::Stats(Some(s)) = seen else { panic!("{seen:?}") };
+        let QueryResult::Stats(Some(s)) = seen else { panic!("{seen:?}") };
         format!("{:?}", (s.ready, s.delayed, s.leased, s.dead, s.paused, s.limits))
     }
 }
@@ -137,13 +137,13 @@ impl Queues {
 fn queue_rows(
     kind: &Command,
     (request, receipts): (u128, Vec<Receipt>),
-) -> Vec<(Command, Repetition, Command)> {
+) -> Vec<(Command, Idempotency, Command)> {
     let (error, pause) = (String::new(), Command::Pause { reason: "why".to_owned() });
     let limit = |max_jobs| Command::Limit { limits: Limits { max_jobs, ..Limits::default() } };
     let row = |command, repetition| vec![(command, repetition, Command::Resume)];
-    let by_receipt = |command| row(command, Repetition::Harmless);
+    let by_receipt = |command| row(command, Idempotency::Harmless);
     // The nodes know them for 8 s, but those of earlier versions do not.
-    let by_hand = |command| row(command, Repetition::Harmful);
+    let by_hand = |command| row(command, Idempotency::Harmful);
     match kind {
         Command::Push { .. } => {
             vec![(Command::Push { jobs: vec![job(9)] }, known(120), pop(1, true))]
@@ -208,7 +208,7 @@ async fn queues(mut place: Queues) {
 async fn lock_change(client: &Client, key: RequestKey, command: lock::Command) -> lock::Outcome {
     let request = LockRequest::Do(lock::Request { key, first_outstanding: 0, command });
     let expected = match key {
-        RequestKey::Session { .. } => Repetition::Harmless,
+        RequestKey::Session { .. } => Idempotency::Harmless,
         RequestKey::Detached(_) => known(600),
     };
     assert_eq!(request.rules().repetition, expected);
@@ -223,7 +223,7 @@ fn open() -> lock::Command {
 }
 
 fn acquire(lock: &Name) -> lock::Command {
-    let wants = vec![Want { lock: lock.clone(), mode: Mode::Exclusive }];
+    let wants = vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }];
     let (owner, policy) = (name("o"), Policy::Detect);
     lock::Command::Acquire { wants, owner, wait_ms: 0, policy, age: 0, max_hold_ms: 0 }
 }
@@ -236,7 +236,7 @@ fn lock_row(
     use lock::Command as C;
     let (own, detached) =
         (RequestKey::Session { session, seq: 9 }, RequestKey::Detached(rand::random()));
-    let wants = vec![Want { lock: name(&format!("{lock}/other")), mode: Mode::Exclusive }];
+    let wants = vec![LockSpec { lock: name(&format!("{lock}/other")), mode: Mode::Exclusive }];
     let (owner, meta, policy, line) = (name("o"), String::new(), Policy::Detect, Vec::new());
     let (ttl_ms, waiting_ttl_ms, wait_ms) = (HOUR_MS, HOUR_MS, 0);
     match kind {
@@ -279,7 +279,7 @@ async fn locks(client: &Client) {
         let expected = match request {
             LockRequest::Do(_) => continue,
             // It renews each time.
-            LockRequest::KeepAlive { .. } => Repetition::Harmless,
+            LockRequest::KeepAlive { .. } => Idempotency::Harmless,
             LockRequest::Await { .. }
             | LockRequest::Get { .. }
             | LockRequest::List { .. }
@@ -287,7 +287,7 @@ async fn locks(client: &Client) {
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }
-            | LockRequest::Holding { .. } => Repetition::Read,
+            | LockRequest::Holding { .. } => Idempotency::Read,
         };
         assert_eq!(request.rules().repetition, expected, "{request:?}");
     }
@@ -315,11 +315,11 @@ fn set() -> Action {
 }
 
 /// The requests of that kind about a key, and whether others may set it before the repetition.
-fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Repetition, bool)> {
+fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency, bool)> {
     let change = |action: Action| match action {
         // They are known until the next change of the key, which no client can rule out.
         Action::Set { .. } | Action::Delete { .. } | Action::Increment { .. } => {
-            (CacheRequest::Do { changes: vec![(key.clone(), action)] }, Repetition::Harmful, false)
+            (CacheRequest::Do { changes: vec![(key.clone(), action)] }, Idempotency::Harmful, false)
         }
     };
     match kind {
@@ -338,7 +338,7 @@ fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Repetition,
         | CacheRequest::Stats
         | CacheRequest::Lost { .. }
         | CacheRequest::View => {
-            assert_eq!(kind.rules().repetition, Repetition::Read, "{kind:?}");
+            assert_eq!(kind.rules().repetition, Idempotency::Read, "{kind:?}");
             Vec::new()
         }
     }

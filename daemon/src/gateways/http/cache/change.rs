@@ -99,7 +99,8 @@ pub(super) async fn increment(asked: Asked) -> Result<Reply> {
     let Outcome::Number(number) = changed.outcome else {
         return Err(refused(&key, changed.outcome));
     };
-    let sum = cache::Sum { number, version: changed.version, served_by: served_by.clone() };
+    let sum =
+        cache::IncrementResult { number, version: changed.version, served_by: served_by.clone() };
     Ok(Reply::of(document::sum(&key, &sum), served_by))
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::api::{CacheReply, CacheRequest, Got, Source};
+use dsync::api::{CacheReply, CacheRequest, GetResult, Source};
 use dsync::cache::{Key, Read};
 use dsync::documents::cache as document;
 use dsync_core::Code;
@@ -25,8 +25,8 @@ const STALE: HeaderName = HeaderName::from_static("dsync-stale-ms");
 /// Maximum size of the values in one answer: as JSON, some bytes become six.
 const TOGETHER_MAX: usize = 8 << 20;
 
-fn read_of(got: Got, served_by: &str) -> Read {
-    let Got { value, version, from, ttl_ms } = got;
+fn read_of(got: GetResult, served_by: &str) -> Read {
+    let GetResult { value, version, from, ttl_ms } = got;
     let (value, tags) = value.map(|value| (value.bytes, value.tags.to_vec())).unzip();
     Read {
         value,

@@ -7,11 +7,12 @@ use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest};
 use dsync::documents::doctor as document;
 use dsync::documents::node::{NodeRef, NodeReply};
 use dsync_core::doctor::{
-    Dial, DialClass, Listed, NodeSeen, Observations, QueuesSeen, Reach, Scope, Silence, diagnose,
+    AddressSource, Dial, DialClass, DialResult, NodeObservation, Observations, QueuesObservation,
+    Scope, Unanswered, diagnose,
 };
 use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
-use dsync_core::queue::{Query, Seen};
+use dsync_core::queue::{Query, QueryResult};
 use dsync_core::vec_map::VecSet;
 use tokio::time::Instant;
 
@@ -48,7 +49,7 @@ pub(super) async fn health(asked: Asked) -> Result<Reply> {
     for (node, info) in nodes.iter_mut().zip(&infos) {
         document::greetings(node, info, &infos);
     }
-    if nodes.iter().any(NodeSeen::is_uneasy) {
+    if nodes.iter().any(NodeObservation::needs_second_sample) {
         tokio::time::sleep_until(begun + BETWEEN).await;
         let again = join_few(met.iter().map(|(known, _)| raft(&asked, known))).await;
         for (node, status) in nodes.iter_mut().zip(again) {
@@ -98,7 +99,7 @@ async fn ask(asked: &Asked, known: &NodeRef, request: AdminRequest) -> Option<Ad
 }
 
 /// How a node is reached from this one.
-async fn reach(asked: &Asked, one: &NodeReply<NodeInfo>, by: &str) -> Reach {
+async fn reach(asked: &Asked, one: &NodeReply<NodeInfo>, by: &str) -> DialResult {
     let NodeRef { node, role, address } = one.known.clone();
     let dial = match &one.answer {
         Ok(info) => {
@@ -119,18 +120,18 @@ async fn reach(asked: &Asked, one: &NodeReply<NodeInfo>, by: &str) -> Reach {
         }
     };
     let silence = one.answer.as_ref().err();
-    let silence =
-        silence.map(|fault| Silence { through: Some(by.to_owned()), why: fault.message.clone() });
-    Reach { address, listed: Listed::Told, node, role, dial, silence }
+    let silence = silence
+        .map(|fault| Unanswered { through: Some(by.to_owned()), why: fault.message.clone() });
+    DialResult { address, listed: AddressSource::Told, node, role, dial, silence }
 }
 
-async fn raft(asked: &Asked, known: &NodeRef) -> Option<dsync_core::doctor::RaftSeen> {
+async fn raft(asked: &Asked, known: &NodeRef) -> Option<dsync_core::doctor::RaftObservation> {
     let reply = ask(asked, known, AdminRequest::RaftStatus).await?;
     if let AdminReply::Raft(status) = reply { Some(document::raft(*status)) } else { None }
 }
 
 /// All that one node sees.
-async fn view(asked: &Asked, known: &NodeRef, info: &NodeInfo) -> NodeSeen {
+async fn view(asked: &Asked, known: &NodeRef, info: &NodeInfo) -> NodeObservation {
     let mut node = document::node(&known.address, info);
     let dial = |address: &String| {
         let address = address.clone();
@@ -162,9 +163,9 @@ fn wall_ms() -> u64 {
 }
 
 /// Counts the jobs of the first queues.
-async fn queues(asked: &Asked) -> Option<QueuesSeen> {
+async fn queues(asked: &Asked) -> Option<QueuesObservation> {
     let until = Instant::now() + EACH;
-    let head = dsync::api::Head { request_id: asked.id, hops: 0, target: None };
+    let head = dsync::api::RequestHeader { request_id: asked.id, hops: 0, target: None };
     let look = async |query: Query| {
         let said = asked.node.ask(QueueRequest::Read(query), &head, until).await;
         match said.ok()?.reply {
@@ -173,10 +174,11 @@ async fn queues(asked: &Asked) -> Option<QueuesSeen> {
         }
     };
     let page = Query::Queues { prefix: String::new(), after: None, limit: QUEUES };
-    let Seen::Queues { items, more } = look(page).await? else { return None };
-    let mut seen = QueuesSeen { more, ..QueuesSeen::default() };
+    let QueryResult::Queues { items, more } = look(page).await? else { return None };
+    let mut seen = QueuesObservation { more, ..QueuesObservation::default() };
     for queue in items.into_iter().map(|stats| stats.queue) {
-        let Some(Seen::Audit(found)) = look(Query::Audit { queue: queue.clone() }).await else {
+        let Some(QueryResult::Audit(found)) = look(Query::Audit { queue: queue.clone() }).await
+        else {
             seen.late = Some(queue);
             break;
         };

@@ -6,9 +6,9 @@ use std::time::Duration;
 use dsync::documents::Document;
 use dsync::documents::ids::long;
 use dsync::documents::lock::{Taken, taken};
-use dsync::oneshot_acquire::{self, Ask, Waiting};
+use dsync::oneshot_acquire::{self, AcquireRequest, Waiting};
 use dsync_core::Effect;
-use dsync_core::lock::{DAY_MS, Grant, Mode, Outcome, Policy, SessionId, Want};
+use dsync_core::lock::{DAY_MS, Grant, LockSpec, Mode, Outcome, Policy, SessionId};
 use dsync_core::name::Name;
 use http::{StatusCode, header};
 use serde_json::json;
@@ -44,7 +44,7 @@ pub(super) const ONE: Takes = SEVERAL.split_at(1).1;
 
 /// What is wanted.
 struct Wish {
-    ask: Ask,
+    ask: AcquireRequest,
     /// The caller named one lock in the path, and gets one document.
     single: bool,
     /// After this time the answer is a ticket.
@@ -112,8 +112,8 @@ fn read(asked: &Asked, names: Vec<Name>, single: bool) -> Result<Wish> {
             .hint("a longer wait may be answered with a ticket, which has other fields"));
     }
     let ttl = given.duration("ttl")?.unwrap_or(TTL);
-    let ask = Ask {
-        wants: names.into_iter().map(|lock| Want { lock, mode }).collect(),
+    let ask = AcquireRequest {
+        wants: names.into_iter().map(|lock| LockSpec { lock, mode }).collect(),
         owner,
         meta: meta(&asked.node),
         ttl,
@@ -122,7 +122,7 @@ fn read(asked: &Asked, names: Vec<Name>, single: bool) -> Result<Wish> {
         wait,
         policy: given.word("policy", &policies)?.unwrap_or_default(),
         line: Vec::new(),
-        stays: false,
+        self_renewing: false,
     };
     Ok(Wish { ask, single, poll })
 }

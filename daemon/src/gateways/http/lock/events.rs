@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dsync::api::{Head, LockReply, LockRequest};
+use dsync::api::{LockReply, LockRequest, RequestHeader};
 use dsync::documents::lock as document;
 use dsync_core::lock::{Event, EventKind};
 use futures::stream;
@@ -51,7 +51,7 @@ impl Place {
 
 struct Watch {
     node: Node,
-    head: Head,
+    head: RequestHeader,
     prefix: String,
     /// Where to go on; index 0: from now on.
     next: Place,
@@ -76,7 +76,7 @@ pub(super) async fn watch(mut asked: Asked) -> Result<Reply> {
     // The node tells of all locks, and this door only of those.
     asked.node.permit(&About::All(&prefix))?;
     let place = asked.wait(WAIT_MAX)?;
-    let head = Head { request_id: asked.id, hops: 0, target: None };
+    let head = RequestHeader { request_id: asked.id, hops: 0, target: None };
     let mut watch = Watch {
         node: asked.node.clone(),
         head,
@@ -106,7 +106,7 @@ impl Watch {
                 self.told = Instant::now();
                 return Some(text);
             }
-            if self.node.stop.is_cancelled() || !self.node.is_welcome() {
+            if self.node.stop.is_cancelled() || !self.node.is_authorized() {
                 return None;
             }
             if let Err(problem) = self.look(SLICE).await {

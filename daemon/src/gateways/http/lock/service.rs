@@ -1,6 +1,6 @@
 //! The lock service, as requests for locks reach it.
 
-use dsync::api::{Head, LockReply, LockRequest};
+use dsync::api::{LockReply, LockRequest, RequestHeader};
 use dsync::oneshot_acquire::Service;
 use dsync_core::lock::Outcome;
 use tokio::time::Instant;
@@ -13,14 +13,14 @@ use crate::gateways::http::problem::{Problem, Result};
 #[derive(Clone)]
 pub(super) struct Locks {
     node: Node,
-    head: Head,
+    head: RequestHeader,
     until: Instant,
 }
 
 impl Locks {
     /// For a request of a caller.
     pub(super) fn of(asked: &Asked) -> Self {
-        let head = Head { request_id: asked.id, hops: 0, target: None };
+        let head = RequestHeader { request_id: asked.id, hops: 0, target: None };
         Self { node: asked.node.clone(), head, until: asked.until }
     }
 

@@ -4,7 +4,9 @@ use dsync::api::{QueueReply, QueueRequest};
 use dsync::documents::queue as document;
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{BATCH_MAX, Command, JobId, Limits, Outcome, Overflow, Query, Seen, State};
+use dsync_core::queue::{
+    BATCH_MAX, Command, JobId, Limits, Outcome, Overflow, Query, QueryResult, State,
+};
 use serde_json::json;
 
 use super::{change, look, refused};
@@ -38,7 +40,7 @@ pub(super) async fn list(asked: Asked) -> Result<Reply> {
         limit: given.number("limit")?.unwrap_or(100),
     };
     let looked = look(&asked, query).await?;
-    let Seen::Queues { items, more } = looked.seen else {
+    let QueryResult::Queues { items, more } = looked.seen else {
         return Err(Problem::unexpected(&looked.by));
     };
     Ok(Reply::of(document::list(&items, None).and(json!({ "more": more })), looked.by))
@@ -47,7 +49,9 @@ pub(super) async fn list(asked: Asked) -> Result<Reply> {
 /// A queue, if there is one of that name.
 async fn find(asked: &Asked, queue: &Name) -> Result<(Option<document::Seen>, String)> {
     let looked = look(asked, Query::Stats { queue: queue.clone() }).await?;
-    let Seen::Stats(stats) = looked.seen else { return Err(Problem::unexpected(&looked.by)) };
+    let QueryResult::Stats(stats) = looked.seen else {
+        return Err(Problem::unexpected(&looked.by));
+    };
     let (owner, store) = (looked.owner, looked.store);
     Ok((stats.map(|stats| document::Seen { stats, owner, store }), looked.by))
 }
@@ -73,7 +77,9 @@ pub(super) async fn peek(asked: Asked) -> Result<Reply> {
         let id = JobId::parse(&id)?;
         let query = Query::Job { queue: queue.clone(), id: id.clone() };
         let looked = look(&asked, query).await?;
-        let Seen::Job(job) = looked.seen else { return Err(Problem::unexpected(&looked.by)) };
+        let QueryResult::Job(job) = looked.seen else {
+            return Err(Problem::unexpected(&looked.by));
+        };
         let job = job.ok_or_else(|| {
             Problem::new(Code::NotFound, format!("{queue} has no job {id}"))
                 .hint("it was acknowledged or removed, or never pushed")
@@ -100,7 +106,7 @@ async fn jobs(
     let given = &asked.parameters;
     let (skip, limit) = (given.number("skip")?.unwrap_or(0), given.number("max")?.unwrap_or(10));
     let looked = look(asked, Query::Peek { queue: queue.clone(), state, skip, limit }).await?;
-    let Seen::Jobs { items, more } = looked.seen else {
+    let QueryResult::Jobs { items, more } = looked.seen else {
         return Err(Problem::unexpected(&looked.by));
     };
     if items.is_empty() {
@@ -116,7 +122,9 @@ pub(super) async fn audit(asked: Asked) -> Result<Reply> {
     let queue = asked.name_of("queue")?;
     get(&asked, &queue).await?;
     let looked = look(&asked, Query::Audit { queue: queue.clone() }).await?;
-    let Seen::Audit(findings) = looked.seen else { return Err(Problem::unexpected(&looked.by)) };
+    let QueryResult::Audit(findings) = looked.seen else {
+        return Err(Problem::unexpected(&looked.by));
+    };
     Ok(Reply::of(document::audit(&queue, &findings), looked.by))
 }
 

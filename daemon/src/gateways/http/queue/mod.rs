@@ -9,7 +9,7 @@ use std::time::Duration;
 use dsync::api::{Durability, QueueReply, QueueRequest};
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Outcome, Query, Seen, check};
+use dsync_core::queue::{Command, Outcome, Query, QueryResult, check};
 use http::StatusCode;
 
 use super::context::{Asked, Said};
@@ -100,7 +100,7 @@ fn refused(done: &Done) -> Problem {
 
 /// What a query has found.
 struct Looked {
-    seen: Seen,
+    seen: QueryResult,
     owner: Option<String>,
     store: String,
     by: String,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::api::{Head, QueueReply, QueueRequest};
+use dsync::api::{QueueReply, QueueRequest, RequestHeader};
 use dsync::documents::queue as document;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, DEFAULT_LEASE_MS, Outcome, Receipt, Settled};
@@ -83,7 +83,7 @@ pub(super) async fn pop(mut asked: Asked) -> Result<Reply> {
 /// Returns the jobs of a pop whose answer did not arrive.
 async fn give_back(node: Node, queue: Name, request: u128) {
     let (head, until) =
-        (Head { request_id: request, hops: 0, target: None }, Instant::now() + PATIENCE);
+        (RequestHeader { request_id: request, hops: 0, target: None }, Instant::now() + PATIENCE);
     let command = Command::GiveBack { request };
     let request = QueueRequest::Do { queue, command, wait_ms: 0, durability: None };
     for pause in [Duration::ZERO, OVERTAKEN] {

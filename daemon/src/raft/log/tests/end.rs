@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use parking_lot::Mutex;
 
-use super::super::end::{EndKeeper, LogEnd};
+use super::super::end::{LogEnd, LogEndFile};
 use super::super::error::LogError;
 use super::super::segment;
 use super::rig::{DIR, Op, Rig, Run, State};
@@ -18,7 +18,7 @@ use crate::raft::types::{Entry, EntryPayload, LogId};
 #[derive(Debug, Default)]
 struct Kept(Mutex<Option<LogEnd>>);
 
-impl EndKeeper for Kept {
+impl LogEndFile for Kept {
     fn known(&self) -> Option<LogEnd> {
         *self.0.lock()
     }

@@ -13,7 +13,7 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use tokio::runtime::Runtime;
 
-use super::super::end::EndKeeper;
+use super::super::end::LogEndFile;
 use super::super::error::LogError;
 use super::super::store::{LogOptions, LogStore, WriterKind};
 use super::super::watch::LogWatch;
@@ -122,7 +122,7 @@ pub(super) struct Run {
 pub(super) struct Rig {
     pub(super) fs: SimFs,
     /// Keeps where the log ends, if the log has one.
-    pub(super) keeper: Option<Arc<dyn EndKeeper>>,
+    pub(super) keeper: Option<Arc<dyn LogEndFile>>,
     runtime: Runtime,
 }
 

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use dsync_core::cache::command::Sign;
-use dsync_core::cache::view::{Beat, View};
+use dsync_core::cache::command::HeartbeatRequest;
+use dsync_core::cache::view::{MemberHeartbeat, View};
 use dsync_core::name::Name;
 use dsync_core::vec_map::VecMap;
 use tokio::time::Instant;
@@ -15,27 +15,31 @@ const FORGET: Duration = Duration::from_secs(60);
 
 /// The last heartbeats.
 #[derive(Debug, Default)]
-pub(super) struct Beats {
-    of: VecMap<Name, (Beat, Instant)>,
+pub(super) struct Heartbeats {
+    of: VecMap<Name, (MemberHeartbeat, Instant)>,
 }
 
-impl Beats {
+impl Heartbeats {
     /// Records a heartbeat. Returns the previous one with the same name, which shows whether
     /// another process uses this name.
-    pub(super) fn note(&mut self, sign: &Sign, now: Instant) -> Option<Beat> {
-        let node = &sign.member.node;
+    pub(super) fn note(
+        &mut self,
+        heartbeat: &HeartbeatRequest,
+        now: Instant,
+    ) -> Option<MemberHeartbeat> {
+        let node = &heartbeat.member.node;
         let before = self.of.get(node).map(|(beat, _)| beat.clone());
-        if !sign.leaves {
-            let beat = Beat { member: sign.member.clone(), count: sign.count };
+        if !heartbeat.leaves {
+            let beat = MemberHeartbeat { member: heartbeat.member.clone(), count: heartbeat.count };
             self.of.insert(node.clone(), (beat, now));
-        } else if self.of.get(node).is_some_and(|(beat, _)| beat.member == sign.member) {
+        } else if self.of.get(node).is_some_and(|(beat, _)| beat.member == heartbeat.member) {
             self.of.remove(node);
         }
         before
     }
 
     /// All known heartbeats by name. Those of silent nodes outside the view are forgotten.
-    pub(super) fn all(&mut self, view: &View, now: Instant) -> Vec<Beat> {
+    pub(super) fn all(&mut self, view: &View, now: Instant) -> Vec<MemberHeartbeat> {
         self.of.retain(|node, (_, at)| {
             now.saturating_duration_since(*at) <= FORGET || view.member(node).is_some()
         });
@@ -49,18 +53,18 @@ mod tests {
 
     use super::*;
 
-    fn sign(node: &str, incarnation: u64, leaves: bool) -> Sign {
+    fn sign(node: &str, incarnation: u64, leaves: bool) -> HeartbeatRequest {
         let node = Name::parse("node", node).unwrap();
         let address = "a:1".to_owned();
         let member = Member { node, incarnation, address, lease_ms: 1, writes_back: false };
-        Sign { member, count: 1, leaves }
+        HeartbeatRequest { member, count: 1, leaves }
     }
 
     #[test]
     fn who_is_silent_is_forgotten_unless_it_takes_part() {
-        let (mut beats, begin) = (Beats::default(), Instant::now());
+        let (mut beats, begin) = (Heartbeats::default(), Instant::now());
         let view = View { epoch: 1, members: vec![sign("a", 1, false).member], ..View::default() };
-        let names = |beats: Vec<Beat>| -> Vec<String> {
+        let names = |beats: Vec<MemberHeartbeat>| -> Vec<String> {
             beats.into_iter().map(|beat| beat.member.node.to_string()).collect()
         };
         for node in ["c", "a", "b"] {

@@ -12,7 +12,7 @@ mod redis;
 mod state;
 
 use dsync_core::Fault;
-use dsync_core::cache::command::{Ask, Told};
+use dsync_core::cache::command::{StoreReply, StoreRequest};
 use dsync_core::config::Store as StoreKind;
 use dsync_core::format::Format;
 use tokio::time::Instant;
@@ -42,25 +42,25 @@ impl BackingStore {
     ///
     /// # Cancel safety
     /// If the future is dropped, a `Do` may or may not take effect.
-    pub async fn ask(&self, ask: &Ask, until: Instant) -> Result<Told, Fault> {
+    pub async fn ask(&self, request: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
         // Boxed, because these futures are large and the callers' futures contain them.
         match self {
-            Self::Raft(backing) => Box::pin(backing.ask(ask, until)).await,
-            Self::Redis(backing) => Box::pin(backing.ask(ask, until)).await,
+            Self::Raft(backing) => Box::pin(backing.ask(request, until)).await,
+            Self::Redis(backing) => Box::pin(backing.ask(request, until)).await,
         }
     }
 
     /// Answers a request of another node, if this one is the leader.
     ///
     /// # Errors
-    /// Those of [`ask`](Self::ask); `Unavailable` with effect `None` if this node is not the
+    /// Those of [`request`](Self::ask); `Unavailable` with effect `None` if this node is not the
     /// leader.
     ///
     /// # Cancel safety
-    /// Like [`ask`](Self::ask).
-    pub async fn serve(&self, ask: Ask, until: Instant) -> Result<Told, Fault> {
+    /// Like [`request`](Self::ask).
+    pub async fn serve(&self, request: StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
         match self {
-            Self::Raft(backing) => Box::pin(backing.serve(ask, until)).await,
+            Self::Raft(backing) => Box::pin(backing.serve(request, until)).await,
             Self::Redis(_) => {
                 Err(Fault::unavailable("the backing store is Redis: no node serves it"))
             }

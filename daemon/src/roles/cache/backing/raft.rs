@@ -7,16 +7,19 @@ use std::time::Duration;
 use dsync::api::Answer;
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Fault;
-use dsync_core::cache::command::{Ask, Command, Done, Found, Query, Sign, Told, Written};
+use dsync_core::cache::command::{
+    Command, CommandResult, HeartbeatRequest, Query, QueryResult, StoreReply, StoreRequest,
+    WritePayload,
+};
 use dsync_core::cache::op::Action;
 use dsync_core::cache::snapshot::RAFT_RUN;
-use dsync_core::cache::view::Seen;
+use dsync_core::cache::view::HeartbeatReply;
 use dsync_core::format::Format;
 use dsync_core::node::Role;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::heartbeats::Beats;
+use super::heartbeats::Heartbeats;
 use super::state::{BackingState, noop};
 use crate::raft::Engine;
 use crate::roles::cache::Peers;
@@ -30,7 +33,7 @@ pub struct RaftBacking {
     to_leader: LeaderClient<BackingState>,
     proposer: Proposer<BackingState>,
     peers: Peers,
-    beats: Arc<Mutex<Beats>>,
+    beats: Arc<Mutex<Heartbeats>>,
     limit: u64,
 }
 
@@ -60,8 +63,8 @@ impl RaftBacking {
     ///
     /// # Cancel safety
     /// Like that function.
-    pub async fn ask(&self, ask: &Ask, until: Instant) -> Result<Told, Fault> {
-        let call = MemoryCall { backing: self, ask, handed_on: false };
+    pub async fn ask(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+        let call = StoreCall { backing: self, ask, handed_on: false };
         self.to_leader.call(&call, until).await.result
     }
 
@@ -72,15 +75,15 @@ impl RaftBacking {
     ///
     /// # Cancel safety
     /// Like [`ask`](Self::ask).
-    pub async fn pass_on(&self, ask: &Ask, until: Instant) -> Result<Told, Fault> {
-        let call = MemoryCall { backing: self, ask, handed_on: true };
+    pub async fn pass_on(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+        let call = StoreCall { backing: self, ask, handed_on: true };
         self.to_leader.call(&call, until).await.result
     }
 
     /// Whether this address belongs to a node that forwards requests, and not to the leader.
     fn passes_on(&self, address: &str) -> bool {
         let leader = self.engine().leader();
-        let around = leader.and_then(|(id, _)| self.engine().transport().way_around(id));
+        let around = leader.and_then(|(id, _)| self.engine().transport().relay_route_address(id));
         around.as_deref() == Some(address) && self.engine().format() > Format::FIRST
     }
 
@@ -92,30 +95,36 @@ impl RaftBacking {
     ///
     /// # Cancel safety
     /// Like that function.
-    pub async fn serve(&self, ask: Ask, until: Instant) -> Result<Told, Fault> {
+    pub async fn serve(&self, ask: StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
         if self.engine().leader_time().is_none() {
             return Err(no_leader(Role::Cache));
         }
         self.here(&ask, until).await
     }
 
-    async fn here(&self, ask: &Ask, until: Instant) -> Result<Told, Fault> {
+    async fn here(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
         match ask {
-            Ask::Do(command) => self.carry_out(command, until).await,
-            Ask::Look(query) => self.look(query, until).await.map(Told::Found),
-            Ask::Live(sign) => self.live(sign, until).await.map(Told::Seen),
+            StoreRequest::Do(command) => self.execute_command(command, until).await,
+            StoreRequest::Look(query) => self.look(query, until).await.map(StoreReply::Found),
+            StoreRequest::Live(heartbeat) => {
+                self.live(heartbeat, until).await.map(StoreReply::Seen)
+            }
         }
     }
 
-    async fn carry_out(&self, command: &Command, until: Instant) -> Result<Told, Fault> {
+    async fn execute_command(
+        &self,
+        command: &Command,
+        until: Instant,
+    ) -> Result<StoreReply, Fault> {
         if adds(command) && self.engine().check_room().is_err() {
             // For the caller the result is the same: there is no room for another value.
             let used = self.engine().peek(|state| state.machine.used());
-            return Ok(Told::Done(Done::Full { used, limit: used }));
+            return Ok(StoreReply::Done(CommandResult::Full { used, limit: used }));
         }
         let proposed = self.proposer.submit(command.clone());
         match tokio::time::timeout_at(until, proposed).await {
-            Ok(done) => Ok(Told::Done(done?)),
+            Ok(done) => Ok(StoreReply::Done(done?)),
             Err(_) => Err(Fault::unknown("the quorum did not answer in time")),
         }
     }
@@ -123,11 +132,11 @@ impl RaftBacking {
     /// Reads a key. If a value has expired by this leader's clock but not yet by the log, an entry
     /// removes it before the read is answered. Otherwise it would reappear with the next leader,
     /// whose clock starts at the end of the log.
-    async fn look(&self, query: &Query, until: Instant) -> Result<Found, Fault> {
+    async fn look(&self, query: &Query, until: Instant) -> Result<QueryResult, Fault> {
         let mut query = query.clone();
         loop {
             let (found, over) = match self.look_now(&query, until).await? {
-                Ok(seen) => seen,
+                Ok(heartbeat_reply) => heartbeat_reply,
                 Err(rest) => {
                     query = rest;
                     continue;
@@ -149,7 +158,7 @@ impl RaftBacking {
         &self,
         query: &Query,
         until: Instant,
-    ) -> Result<Result<(Found, bool), Query>, Fault> {
+    ) -> Result<Result<(QueryResult, bool), Query>, Fault> {
         let within = until.saturating_duration_since(Instant::now());
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
         let look = |state: &BackingState| {
@@ -160,8 +169,12 @@ impl RaftBacking {
         self.engine().read(within, look).await.map_err(read_fault)
     }
 
-    async fn live(&self, sign: &Sign, until: Instant) -> Result<Seen, Fault> {
-        let before = self.beats.lock().note(sign, Instant::now());
+    async fn live(
+        &self,
+        heartbeat: &HeartbeatRequest,
+        until: Instant,
+    ) -> Result<HeartbeatReply, Fault> {
+        let before = self.beats.lock().note(heartbeat, Instant::now());
         let within = until.saturating_duration_since(Instant::now());
         let look = |state: &BackingState| (state.machine.view().clone(), state.machine.serving());
         let (view, serving) = self.engine().read(within, look).await.map_err(read_fault)?;
@@ -171,30 +184,30 @@ impl RaftBacking {
             beats.push(before);
             beats.sort();
         }
-        Ok(Seen { view, serving, run: RAFT_RUN.to_owned(), beats })
+        Ok(HeartbeatReply { view, serving, run: RAFT_RUN.to_owned(), beats })
     }
 }
 
 /// Whether the command sets a value. Other commands are not refused when the store is full.
 fn adds(command: &Command) -> bool {
-    let Command::Write { write: Written::Apply(op), .. } = command else { return false };
+    let Command::Write { write: WritePayload::Apply(op), .. } = command else { return false };
     !matches!(op.action, Action::Delete { .. })
 }
 
-fn is_absent(found: &Found) -> bool {
-    matches!(found, Found::Item { item, .. } if item.value.is_none())
+fn is_absent(found: &QueryResult) -> bool {
+    matches!(found, QueryResult::Item { item, .. } if item.value.is_none())
 }
 
 /// A request in progress.
-struct MemoryCall<'a> {
+struct StoreCall<'a> {
     backing: &'a RaftBacking,
-    ask: &'a Ask,
+    ask: &'a StoreRequest,
     /// Another node sent it through this one.
     handed_on: bool,
 }
 
-impl LeaderCall for MemoryCall<'_> {
-    type Reply = Told;
+impl LeaderCall for StoreCall<'_> {
+    type Reply = StoreReply;
 
     fn is_long_poll(&self) -> bool {
         false
@@ -206,19 +219,19 @@ impl LeaderCall for MemoryCall<'_> {
 
     /// Callers of a write must know that an earlier copy of it may still arrive.
     fn known_for(&self) -> Duration {
-        if matches!(self.ask, Ask::Do(_)) { Duration::ZERO } else { Duration::MAX }
+        if matches!(self.ask, StoreRequest::Do(_)) { Duration::ZERO } else { Duration::MAX }
     }
 
-    async fn here(&self, until: Instant) -> Result<Told, Fault> {
+    async fn here(&self, until: Instant) -> Result<StoreReply, Fault> {
         self.backing.here(self.ask, until).await
     }
 
-    async fn there(&self, address: &str, until: Instant) -> Result<Answer<Told>, Fault> {
+    async fn there(&self, address: &str, until: Instant) -> Result<Answer<StoreReply>, Fault> {
         let ask = self.ask.clone();
         let passes_on = !self.handed_on && self.backing.passes_on(address);
         let call = if passes_on { CacheCall::PassOn(ask) } else { CacheCall::Memory(ask) };
         match self.backing.peers.call(address, 0, call, until).await? {
-            CacheAnswer::Memory(told) => Ok(self.backing.to_leader.forwarder().answer(Ok(told))),
+            CacheAnswer::Memory(reply) => Ok(self.backing.to_leader.forwarder().answer(Ok(reply))),
             CacheAnswer::View(_)
             | CacheAnswer::Opened(..)
             | CacheAnswer::Wait(_)

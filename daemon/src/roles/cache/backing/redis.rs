@@ -10,7 +10,9 @@
 
 use std::sync::Arc;
 
-use dsync_core::cache::command::{Ask, By, Command, Done, Found, Told, Written};
+use dsync_core::cache::command::{
+    Command, CommandResult, QueryResult, StoreReply, StoreRequest, WritePayload, Writer,
+};
 use dsync_core::cache::redis::{COMMANDS, READS, ROLLBACK, WENT_BACK, decode, encode, go_on};
 use dsync_core::cache::view::View;
 use dsync_core::format::Format;
@@ -27,13 +29,13 @@ pub struct RedisBacking {
     link: RedisLink,
     commands: Script,
     reads: Script,
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<LastLive>>,
     count_from: CountFrom,
 }
 
 /// The result of the last `Live`.
 #[derive(Debug, Clone, Default)]
-struct Known {
+struct LastLive {
     /// The run of the server that answered it; empty: none yet.
     run: String,
     /// The run that the view belongs to.
@@ -46,7 +48,7 @@ struct Known {
     refused: Option<String>,
 }
 
-impl Known {
+impl LastLive {
     fn sees(&mut self, view: &View) {
         if view.run != self.view_of {
             self.view_of.clone_from(&view.run);
@@ -85,7 +87,7 @@ impl RedisBacking {
     /// `Unavailable`: Redis does not answer.
     pub async fn counts_from_one(&self) -> Result<bool, Fault> {
         let is_wanted = self.count_from == CountFrom::One;
-        Ok(is_wanted && self.link.remembers() && !self.link.was_emptied().await?)
+        Ok(is_wanted && self.link.has_aof() && !self.link.was_emptied().await?)
     }
 
     /// The active format of the data.
@@ -101,36 +103,46 @@ impl RedisBacking {
     ///
     /// # Cancel safety
     /// Like that function.
-    pub async fn ask(&self, ask: &Ask, until: Instant) -> Result<Told, Fault> {
-        let wanted = match ask {
-            Ask::Live(_) => None,
-            Ask::Do(command) => Some(self.wanted(matches!(command, Command::Write { .. }))?),
-            Ask::Look(_) => Some(self.wanted(true)?),
+    pub async fn ask(&self, request: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+        let wanted = match request {
+            StoreRequest::Live(_) => None,
+            StoreRequest::Do(command) => {
+                Some(self.wanted(matches!(command, Command::Write { .. }))?)
+            }
+            StoreRequest::Look(_) => Some(self.wanted(true)?),
         };
-        let fenced = self.fenced(ask);
-        let told = self.told(wanted.as_deref(), fenced.as_ref().unwrap_or(ask), until).await;
-        let told = told.map_err(|fault| match ask {
-            Ask::Do(_) => fault,
+        let fenced = self.fenced(request);
+        let result = self.told(wanted.as_deref(), fenced.as_ref().unwrap_or(request), until).await;
+        let result = result.map_err(|fault| match request {
+            StoreRequest::Do(_) => fault,
             // These change nothing important, whatever their outcome is.
-            Ask::Look(_) | Ask::Live(_) => Fault { effect: Effect::None, ..fault },
+            StoreRequest::Look(_) | StoreRequest::Live(_) => {
+                Fault { effect: Effect::None, ..fault }
+            }
         });
-        self.note(ask, &told);
-        told.map(|(told, _)| told)
+        self.note(request, &result);
+        result.map(|(result, _)| result)
     }
 
     /// The same write in an epoch that never serves, if its own belongs to an earlier run. It is still sent,
     /// because the store may know it by its id. A dirty line has its version already, and is written.
-    fn fenced(&self, ask: &Ask) -> Option<Ask> {
-        let Ask::Do(Command::Write { key, by, id, write: write @ Written::Apply(_) }) = ask else {
+    fn fenced(&self, request: &StoreRequest) -> Option<StoreRequest> {
+        let StoreRequest::Do(Command::Write { key, by, id, write: write @ WritePayload::Apply(_) }) =
+            request
+        else {
             return None;
         };
         let epoch = match by {
-            By::Holder(_, session) => session.epoch,
-            By::Home(epoch) => *epoch,
+            Writer::Holder(_, session) => session.epoch,
+            Writer::Home(epoch) => *epoch,
         };
-        let same =
-            || Command::Write { key: key.clone(), by: By::Home(0), id: *id, write: write.clone() };
-        (epoch < self.known.lock().since).then(|| Ask::Do(same()))
+        let same = || Command::Write {
+            key: key.clone(),
+            by: Writer::Home(0),
+            id: *id,
+            write: write.clone(),
+        };
+        (epoch < self.known.lock().since).then(|| StoreRequest::Do(same()))
     }
 
     /// The run of the server that may get requests.
@@ -154,16 +166,17 @@ impl RedisBacking {
     async fn told(
         &self,
         wanted: Option<&str>,
-        ask: &Ask,
+        request: &StoreRequest,
         until: Instant,
-    ) -> Result<(Told, String), Fault> {
-        let script = if matches!(ask, Ask::Look(_)) { &self.reads } else { &self.commands };
+    ) -> Result<(StoreReply, String), Fault> {
+        let script =
+            if matches!(request, StoreRequest::Look(_)) { &self.reads } else { &self.commands };
         let late = || {
             let text = format!("{} did not answer in time", self.link.name());
             Fault { code: Code::Unavailable, ..Fault::unknown(text) }
         };
-        let mut call = encode(ask);
-        if !matches!(ask, Ask::Look(_)) {
+        let mut call = encode(request);
+        if !matches!(request, StoreRequest::Look(_)) {
             let run = self.link.current_run();
             let known = self.known.lock();
             let version = if run.as_ref() == Some(&known.run) { known.version } else { 0 };
@@ -173,32 +186,33 @@ impl RedisBacking {
             let asked = self.link.run_at(wanted, script, &call);
             let (reply, run) =
                 tokio::time::timeout_at(until, asked).await.map_err(|_| late())??;
-            match go_on(ask, &reply) {
+            match go_on(request, &reply) {
                 Some(next) => call = encode(&next),
                 None => break (reply, run),
             }
         };
-        let told = decode(ask, &run, reply).map_err(|why| {
+        let result = decode(request, &run, reply).map_err(|why| {
             let text = format!("{}: {why}", self.link.name());
             Fault { effect: Effect::Unknown, ..Fault::new(Code::Internal, text) }
         })?;
-        Ok((told, run))
+        Ok((result, run))
     }
 
-    fn note(&self, ask: &Ask, told: &Result<(Told, String), Fault>) {
+    fn note(&self, request: &StoreRequest, result: &Result<(StoreReply, String), Fault>) {
         let mut known = self.known.lock();
-        match (ask, told) {
-            (_, Ok((Told::Seen(seen), run))) => {
+        match (request, result) {
+            (_, Ok((StoreReply::Seen(query_result), run))) => {
                 if known.run != *run {
                     (known.run, known.version) = (run.clone(), 0);
                 }
                 known.refused = None;
-                known.sees(&seen.view);
+                known.sees(&query_result.view);
             }
             (
                 _,
                 Ok((
-                    Told::Done(Done::Written { item, .. }) | Told::Found(Found::Item { item, .. }),
+                    StoreReply::Done(CommandResult::Written { item, .. })
+                    | StoreReply::Found(QueryResult::Item { item, .. }),
                     run,
                 )),
             ) if *run == known.run => {
@@ -206,11 +220,12 @@ impl RedisBacking {
             }
             // The script has removed the view, so the next one skips what was lost.
             (_, Err(fault)) if fault.message.contains(WENT_BACK) => known.version = 0,
-            (Ask::Live(_), Err(fault)) => known.refused = Some(fault.message.clone()),
+            (StoreRequest::Live(_), Err(fault)) => known.refused = Some(fault.message.clone()),
             // This node has activated the view itself.
-            (Ask::Do(Command::Replace { view, .. }), Ok((Told::Done(Done::Is(true)), run)))
-                if *run == known.run =>
-            {
+            (
+                StoreRequest::Do(Command::Replace { view, .. }),
+                Ok((StoreReply::Done(CommandResult::Is(true)), run)),
+            ) if *run == known.run => {
                 known.sees(view);
             }
             _ => {}

@@ -2,11 +2,11 @@
 
 use std::io;
 
-use dsync_core::cache::command::{Command, Done};
+use dsync_core::cache::command::{Command, CommandResult};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::snapshot::Snapshot;
 use dsync_core::format::Format;
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
 
@@ -53,10 +53,10 @@ fn read_snapshot(bytes: &[u8]) -> io::Result<Snapshot> {
 
 impl Machine for BackingState {
     type Command = Batch;
-    type Response = Vec<Done>;
+    type Response = Vec<CommandResult>;
     type State = BackingMachine;
 
-    fn apply(&mut self, at: At, batch: Batch) -> Vec<Done> {
+    fn apply(&mut self, at: LogPosition, batch: Batch) -> Vec<CommandResult> {
         let done = self.machine.apply(at, &batch);
         self.tell_deadline();
         done
@@ -82,7 +82,7 @@ impl Machine for BackingState {
         BackingMachine::restore(read_snapshot(bytes)?).map_err(io::Error::other)
     }
 
-    fn read_backup(&self, at: At, floor: u64) -> Read<BackingMachine> {
+    fn read_backup(&self, at: LogPosition, floor: u64) -> Read<BackingMachine> {
         let mut running = self.machine.outline();
         if running.format() > Format::FIRST {
             // The previous entry may be old: the remaining times in the backup start now.
@@ -118,7 +118,7 @@ impl Machine for BackingState {
 
 impl Batched for BackingState {
     type Item = Command;
-    type Outcome = Done;
+    type Outcome = CommandResult;
     /// Maximum size in bytes; 0: no limit.
     type Settings = u64;
 
@@ -130,7 +130,7 @@ impl Batched for BackingState {
         Batch { commands, limit: *limit }
     }
 
-    fn outcomes(done: Vec<Done>, _: &Metrics) -> Vec<Done> {
+    fn outcomes(done: Vec<CommandResult>, _: &Metrics) -> Vec<CommandResult> {
         done
     }
 

@@ -22,8 +22,8 @@ fn a_change_is_answered_as_the_memory_says_though_its_view_is_over() {
     let execute = || {
         let (answer, work) = home.execute(1, &key, op());
         let request = work.iter().find_map(|work| match work.what {
-            What::Execute { request, .. } => Some(request),
-            What::Revoke { .. } | What::Fence { .. } | What::Read => None,
+            WorkKind::Execute { request, .. } => Some(request),
+            WorkKind::Revoke { .. } | WorkKind::Fence { .. } | WorkKind::Read => None,
         });
         (answer, request)
     };
@@ -121,7 +121,7 @@ fn the_newest_keys_stay_when_there_are_too_many() {
         let key = name(&format!("k{number}"));
         let (mut answer, work) = home.line(&node, session, (&key, Right::Shared));
         for one in work {
-            if let What::Revoke { revocation, .. } = one.what {
+            if let WorkKind::Revoke { revocation, .. } = one.what {
                 assert_ne!(one.key, key, "the new key made room for itself");
                 drop(home.acknowledged(1, &one.key, (&node, revocation.id, false)));
             }

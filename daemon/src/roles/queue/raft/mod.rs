@@ -5,12 +5,12 @@ mod state;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::api::{Answer, Durability, Head, QueueReply, QueueRequest, Ring, RingMember};
+use dsync::api::{Answer, Durability, QueueReply, QueueRequest, RequestHeader, Ring, RingMember};
 use dsync_core::Fault;
 use dsync_core::config::Store as StoreKind;
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    Audit, Command, Outcome, PARTITIONS, Query, Request, Seen, WITH_ONCE, partition_of,
+    Audit, Command, Outcome, PARTITIONS, Query, QueryResult, Request, WITH_ONCE, partition_of,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -28,7 +28,7 @@ use crate::telemetry::Metrics;
 #[derive(Debug, Clone)]
 pub struct RaftQueues {
     to_leader: LeaderClient<QueueState>,
-    desk: QueueService<Proposer<QueueState>>,
+    service: QueueService<Proposer<QueueState>>,
 }
 
 impl RaftQueues {
@@ -38,7 +38,7 @@ impl RaftQueues {
         let waiting = engine.peek(|state| state.waiting.clone());
         let proposer =
             Proposer::start(engine.clone(), to_leader.leadership(), (), Arc::clone(&metrics));
-        Self { to_leader, desk: QueueService::new(proposer, waiting, metrics) }
+        Self { to_leader, service: QueueService::new(proposer, waiting, metrics) }
     }
 
     /// The Raft engine.
@@ -47,7 +47,7 @@ impl RaftQueues {
     }
 
     pub(super) fn waiters(&self) -> usize {
-        self.desk.waiting.count()
+        self.service.waiting.count()
     }
 
     pub(super) fn stopping(&self) -> &CancellationToken {
@@ -56,7 +56,7 @@ impl RaftQueues {
 
     pub(super) async fn call(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: QueueRequest,
         within: Duration,
     ) -> Answer<QueueReply> {
@@ -79,7 +79,7 @@ impl RaftQueues {
                 }
                 let wait = Duration::from_millis(*wait_ms);
                 let id = self.knows_once().then_some(id);
-                let done = self.desk.carry_out(queue, (command, id), wait, until);
+                let done = self.service.execute_command(queue, (command, id), wait, until);
                 let outcome = self.while_leading(done).await?;
                 Ok(QueueReply::Outcome { outcome, durability: Durability::Quorum })
             }
@@ -105,7 +105,7 @@ impl RaftQueues {
         tokio::select! {
             biased;
             done = done => done,
-            () = deposed => Err(fault_of(crate::raft::NotDone::NotLeader(None))),
+            () = deposed => Err(fault_of(crate::raft::ProposeError::NotLeader(None))),
         }
     }
 
@@ -113,7 +113,7 @@ impl RaftQueues {
         let within = until.saturating_duration_since(Instant::now());
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
         let seen = if let Query::Audit { queue } = query {
-            Seen::Audit(self.audit(queue, until).await?)
+            QueryResult::Audit(self.audit(queue, until).await?)
         } else {
             let look = |state: &QueueState| state.machine.query(now, query);
             self.engine().read(within, look).await.map_err(read_fault)?
@@ -158,7 +158,7 @@ impl RaftQueues {
 /// A request in progress.
 struct QueueCall<'a> {
     queues: &'a RaftQueues,
-    head: &'a Head,
+    head: &'a RequestHeader,
     request: QueueRequest,
 }
 
@@ -187,7 +187,7 @@ impl LeaderCall for QueueCall<'_> {
 
     async fn there(&self, address: &str, until: Instant) -> Result<Answer<QueueReply>, Fault> {
         let forwarder = self.queues.to_leader.forwarder();
-        forwarder.hand_on(address, self.head, self.request.clone(), until).await
+        forwarder.forward_request(address, self.head, self.request.clone(), until).await
     }
 }
 

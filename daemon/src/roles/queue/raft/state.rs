@@ -3,7 +3,7 @@
 use std::io;
 
 use dsync_core::format::Format;
-use dsync_core::lock::At;
+use dsync_core::lock::LogPosition;
 use dsync_core::queue::{
     Applied, Batch, Dropped, Outcome, QueueMachine, Request, Snapshot, WITH_ONCE,
 };
@@ -67,7 +67,7 @@ impl Machine for QueueState {
     type Response = Applied;
     type State = QueueMachine;
 
-    fn apply(&mut self, at: At, batch: Batch) -> Applied {
+    fn apply(&mut self, at: LogPosition, batch: Batch) -> Applied {
         let mut applied = self.machine.apply(at, &batch);
         let dropped = std::mem::take(&mut applied.dropped);
         if dropped.iter().map(Dropped::records).sum::<usize>() > DROPPED_HERE {
@@ -100,7 +100,7 @@ impl Machine for QueueState {
         QueueMachine::restore(read_snapshot(bytes)?).map_err(io::Error::other)
     }
 
-    fn read_backup(&self, at: At, floor: u64) -> Read<QueueMachine> {
+    fn read_backup(&self, at: LogPosition, floor: u64) -> Read<QueueMachine> {
         let mut running = self.machine.outline();
         if running.format() >= WITH_ONCE {
             // The previous entry may be old: the remaining times in the backup start now.

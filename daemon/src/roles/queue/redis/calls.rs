@@ -2,7 +2,7 @@
 
 use dsync::api::Durability;
 use dsync_core::name::Name;
-use dsync_core::queue::redis::{Call, Calls, Done, Reply};
+use dsync_core::queue::redis::{Call, Calls, Reply, ScriptResult};
 use dsync_core::queue::{Command, Outcome};
 use dsync_core::{Code, Effect, Fault};
 
@@ -28,12 +28,12 @@ impl Confirmation {
 }
 
 /// Calls the script with these commands, again as long as it leaves some for the next call.
-pub(super) async fn carry_out(
+pub(super) async fn execute_command(
     inner: &Inner,
     queue: &Name,
     commands: &[Command],
     wanted: Option<Durability>,
-) -> Result<(Done, Confirmation), Fault> {
+) -> Result<(ScriptResult, Confirmation), Fault> {
     let mut calls = Calls::new(inner.link.format(), queue, commands);
     let mut confirmation = Confirmation::default();
     loop {
@@ -63,9 +63,9 @@ async fn send(
     wanted: Option<Durability>,
 ) -> Result<(Reply, Option<Written>), Fault> {
     if let Some(wanted) = wanted
-        && inner.link.can(wanted)?
+        && inner.link.check_durability(wanted)?
     {
-        let (reply, written) = inner.link.run_safely(&inner.script, call, wanted).await?;
+        let (reply, written) = inner.link.run_durably(&inner.script, call, wanted).await?;
         return Ok((reply, Some(written)));
     }
     Ok((inner.link.run(&inner.script, call).await?, None))
@@ -73,7 +73,7 @@ async fn send(
 
 /// Whether the answers that a call has stored may take much memory: they have jobs in them, or the
 /// queue is busy. Others are not worth a call to free them.
-pub(super) fn keeps_much(commands: &[Command], gave_jobs: bool) -> bool {
+pub(super) fn stores_large_replies(commands: &[Command], gave_jobs: bool) -> bool {
     let once = |command: &Command| matches!(command, Command::Once { .. });
     (gave_jobs || commands.len() > 1) && commands.iter().any(once)
 }

@@ -17,7 +17,7 @@ impl Store for Dispatch {
         if matches!(command, Command::GiveBack { .. }) {
             return give_back(self, &queue, &command).await;
         }
-        self.submit_safely(&queue, command, None).await.map(|(outcome, _)| outcome)
+        self.submit_durably(&queue, command, None).await.map(|(outcome, _)| outcome)
     }
 
     fn name(&self) -> String {
@@ -29,7 +29,7 @@ impl Store for Dispatch {
 async fn give_back(dispatch: &Dispatch, queue: &Name, command: &Command) -> Result<Outcome, Fault> {
     let mut moved = 0;
     loop {
-        let (outcome, _) = dispatch.submit_safely(queue, command.clone(), None).await?;
+        let (outcome, _) = dispatch.submit_durably(queue, command.clone(), None).await?;
         let Outcome::Moved(some) = outcome else { return Ok(outcome) };
         moved += some;
         if usize::try_from(some).is_ok_and(|some| some < SETTLED_TOGETHER) {
@@ -52,7 +52,7 @@ async fn settle(
     for first in (0..count).step_by(SETTLED_TOGETHER).rev() {
         let (last, mut piece) = (count.min(first + SETTLED_TOGETHER), Vec::new());
         while let Some(rest) = command.part(first + piece.len()..last) {
-            match dispatch.submit_safely(queue, rest, None).await {
+            match dispatch.submit_durably(queue, rest, None).await {
                 Ok((Outcome::Settled(some), _)) => piece.extend(some),
                 Ok((other, _)) => return Ok(Some(other)),
                 Err(fault) if pieces.is_empty() && piece.is_empty() => return Err(fault),

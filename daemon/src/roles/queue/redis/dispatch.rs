@@ -8,7 +8,7 @@ use std::time::Duration;
 use dsync::api::Durability;
 use dsync_core::Fault;
 use dsync_core::name::Name;
-use dsync_core::queue::redis::{COMMANDS, Done, Kind, StoredAnswers};
+use dsync_core::queue::redis::{COMMANDS, Kind, ScriptResult, StoredAnswers};
 use dsync_core::queue::{BATCH_MAX, Command, Outcome};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::calls::{Confirmation, average, carry_out, keeps_much};
+use super::calls::{Confirmation, average, execute_command, stores_large_replies};
 use crate::roles::queue::waiting::Waiting;
 use crate::store::redis::{RedisLink, Script};
 use crate::task::spawn;
@@ -41,13 +41,13 @@ const AGAIN: Duration = Duration::from_millis(200);
 /// down.
 const AGAIN_MAX: Duration = Duration::from_secs(5);
 
-type Given = Result<(Outcome, Durability), Fault>;
+type CommandResult = Result<(Outcome, Durability), Fault>;
 
 struct Job {
     command: Command,
     size: usize,
     durability: Option<Durability>,
-    reply: oneshot::Sender<Given>,
+    reply: oneshot::Sender<CommandResult>,
 }
 
 impl Job {
@@ -58,7 +58,7 @@ impl Job {
 }
 
 /// Requests to a dispatcher.
-enum Ask {
+enum DispatchRequest {
     Do(Job),
     /// Another node changed the queue.
     Look,
@@ -75,7 +75,7 @@ pub(super) struct Inner {
     pub(super) metrics: Arc<Metrics>,
     waiting: Waiting,
     pub(super) script: Script,
-    queues: Mutex<HashMap<Name, mpsc::Sender<Ask>>>,
+    queues: Mutex<HashMap<Name, mpsc::Sender<DispatchRequest>>>,
     /// Whether consumers may wait for a queue at another node.
     shared: Box<dyn Fn(&Name) -> bool + Send + Sync>,
 }
@@ -101,22 +101,22 @@ impl Dispatch {
     ///
     /// # Cancel safety
     /// If the future is dropped, the command may or may not be executed.
-    pub(super) async fn submit_safely(
+    pub(super) async fn submit_durably(
         &self,
         queue: &Name,
         command: Command,
         durability: Option<Durability>,
-    ) -> Given {
+    ) -> CommandResult {
         let (reply, answer) = oneshot::channel();
         let size = command.size();
-        self.ask(queue, Ask::Do(Job { command, size, durability, reply }))?;
+        self.ask(queue, DispatchRequest::Do(Job { command, size, durability, reply }))?;
         answer.await.unwrap_or_else(|_| Err(Fault::unknown("the command was abandoned")))
     }
 
     /// Checks a queue, and continues as long as it has pending leases, delays or expiring jobs.
-    pub(super) fn tend(&self, queue: &Name) {
+    pub(super) fn check_deadlines(&self, queue: &Name) {
         // If the channel is full, the dispatcher checks all the time anyway.
-        drop(self.ask(queue, Ask::Look));
+        drop(self.ask(queue, DispatchRequest::Look));
     }
 
     /// Another node changed the queue: checks it if consumers wait here.
@@ -124,7 +124,7 @@ impl Dispatch {
         let used = self.inner.queues.lock().get(queue).cloned();
         if let Some(used) = used {
             // If the channel is full, the dispatcher checks all the time anyway.
-            drop(used.try_send(Ask::Look));
+            drop(used.try_send(DispatchRequest::Look));
         }
     }
 
@@ -133,14 +133,14 @@ impl Dispatch {
         self.inner.link.name()
     }
 
-    fn ask(&self, queue: &Name, ask: Ask) -> Result<(), Fault> {
+    fn ask(&self, queue: &Name, request: DispatchRequest) -> Result<(), Fault> {
         let mut queues = self.inner.queues.lock();
-        let ask = match queues.get(queue) {
-            None => ask,
-            Some(used) => match used.try_send(ask) {
+        let request = match queues.get(queue) {
+            None => request,
+            Some(used) => match used.try_send(request) {
                 Ok(()) => return Ok(()),
                 // It ended because it was idle.
-                Err(mpsc::error::TrySendError::Closed(ask)) => ask,
+                Err(mpsc::error::TrySendError::Closed(request)) => request,
                 Err(mpsc::error::TrySendError::Full(_)) => {
                     return Err(too_many(queue));
                 }
@@ -148,7 +148,7 @@ impl Dispatch {
         };
         let (sender, receiver) = mpsc::channel(BACKLOG);
         // A new channel has room.
-        drop(sender.try_send(ask));
+        drop(sender.try_send(request));
         queues.insert(queue.clone(), sender);
         let task = Task::new(Arc::clone(&self.inner), queue.clone(), receiver);
         spawn(task.run());
@@ -157,10 +157,10 @@ impl Dispatch {
 }
 
 /// The result of a call.
-enum Told {
+enum CallResult {
     /// It succeeded; `looked`: it was a check without commands.
     Done {
-        done: Done,
+        done: ScriptResult,
         looked: bool,
         /// Average size of a delivered job.
         each: Option<usize>,
@@ -174,7 +174,7 @@ enum Told {
 struct Task {
     inner: Arc<Inner>,
     queue: Name,
-    asks: mpsc::Receiver<Ask>,
+    asks: mpsc::Receiver<DispatchRequest>,
     /// No more requests can arrive.
     closed: bool,
     /// Commands that wait for a durability. Only one call at a time has such commands, and the
@@ -193,7 +193,7 @@ struct Task {
 }
 
 impl Task {
-    fn new(inner: Arc<Inner>, queue: Name, asks: mpsc::Receiver<Ask>) -> Self {
+    fn new(inner: Arc<Inner>, queue: Name, asks: mpsc::Receiver<DispatchRequest>) -> Self {
         let now = Instant::now();
         Self {
             inner,
@@ -233,16 +233,16 @@ impl Task {
             let wake = self.wake_at();
             tokio::select! {
                 biased;
-                Some(told) = in_flight.next(), if !in_flight.is_empty() => self.hear(told),
-                Some((told, unconfirmed)) = writing.next(), if !writing.is_empty() => {
-                    self.hear(told);
+                Some(result) = in_flight.next(), if !in_flight.is_empty() => self.hear(result),
+                Some((result, unconfirmed)) = writing.next(), if !writing.is_empty() => {
+                    self.hear(result);
                     confirming.extend(unconfirmed.map(Unconfirmed::confirm));
                 }
                 Some(()) = confirming.next(), if !confirming.is_empty() => {}
-                ask = self.asks.recv(), if in_flight.len() < IN_FLIGHT && !self.closed => match ask {
-                    Some(ask) => {
+                request = self.asks.recv(), if in_flight.len() < IN_FLIGHT && !self.closed => match request {
+                    Some(request) => {
                         let (long, short): (Vec<Job>, Vec<Job>) =
-                            self.collect(ask).into_iter().partition(Job::is_long);
+                            self.collect(request).into_iter().partition(Job::is_long);
                         for jobs in [short, long].into_iter().filter(|jobs| !jobs.is_empty()) {
                             self.used = Instant::now();
                             let inner = Arc::clone(&self.inner);
@@ -291,15 +291,15 @@ impl Task {
 
     /// The waiting commands, as many as fit into one call: pushes before pops. Those with a
     /// durability go to [`Self::safe`].
-    fn collect(&mut self, first: Ask) -> Vec<Job> {
+    fn collect(&mut self, first: DispatchRequest) -> Vec<Job> {
         let mut jobs = Vec::new();
         let (mut bytes, mut items) = (0, 0);
         let mut next = Some(first);
-        while let Some(ask) = next.take() {
-            match ask {
-                Ask::Look => self.look = true,
-                Ask::Do(job) if job.durability.is_some() => self.keep_safe(job),
-                Ask::Do(job) => {
+        while let Some(request) = next.take() {
+            match request {
+                DispatchRequest::Look => self.look = true,
+                DispatchRequest::Do(job) if job.durability.is_some() => self.keep_safe(job),
+                DispatchRequest::Do(job) => {
                     let touches = job.command.touches();
                     let gives = Kind::of(&job.command) == Kind::Pop;
                     bytes += job.size + if gives { touches.saturating_mul(self.each) } else { 0 };
@@ -342,8 +342,8 @@ impl Task {
         (self.safe.extract_if(.., fits).collect(), first.unwrap_or(Durability::Memory))
     }
 
-    fn hear(&mut self, told: Told) {
-        let Told::Done { done, looked, each, kept } = told else {
+    fn hear(&mut self, result: CallResult) {
+        let CallResult::Done { done, looked, each, kept } = result else {
             let longer = AGAIN.saturating_mul(1 << self.failed.min(8)).min(AGAIN_MAX);
             self.failed = self.failed.saturating_add(1);
             self.due = Some(Instant::now() + if self.is_awaited() { AGAIN } else { longer });
@@ -366,15 +366,20 @@ impl Task {
 }
 
 /// Calls the script with these commands and answers each of them. Returns the result of the call.
-async fn call(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> Told {
+async fn call(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> CallResult {
     let looked = jobs.is_empty();
     let (commands, replies) = split(jobs);
-    match carry_out(&inner, &queue, &commands, None).await {
+    match execute_command(&inner, &queue, &commands, None).await {
         Ok((mut done, _)) => {
             let outcomes: Vec<Outcome> = done.outcomes.drain(..).collect();
             let each = average(&outcomes);
             tell(replies, answers(&inner, &commands, outcomes, done.full), inner.link.plain());
-            Told::Done { done, looked, each, kept: keeps_much(&commands, each.is_some()) }
+            CallResult::Done {
+                done,
+                looked,
+                each,
+                kept: stores_large_replies(&commands, each.is_some()),
+            }
         }
         Err(fault) => refuse(replies, &fault),
     }
@@ -402,15 +407,20 @@ async fn write(
     queue: Name,
     jobs: Vec<Job>,
     wanted: Durability,
-) -> (Told, Option<Unconfirmed>) {
+) -> (CallResult, Option<Unconfirmed>) {
     let (commands, replies) = split(jobs);
-    match carry_out(&inner, &queue, &commands, Some(wanted)).await {
+    match execute_command(&inner, &queue, &commands, Some(wanted)).await {
         Ok((mut done, written)) => {
             let outcomes = std::mem::take(&mut done.outcomes);
             let outcomes = answers(&inner, &commands, outcomes, done.full);
             let unconfirmed = Unconfirmed { inner, written, outcomes, replies };
             (
-                Told::Done { done, looked: false, each: None, kept: keeps_much(&commands, false) },
+                CallResult::Done {
+                    done,
+                    looked: false,
+                    each: None,
+                    kept: stores_large_replies(&commands, false),
+                },
                 Some(unconfirmed),
             )
         }
@@ -418,7 +428,7 @@ async fn write(
     }
 }
 
-type Replies = Vec<oneshot::Sender<Given>>;
+type Replies = Vec<oneshot::Sender<CommandResult>>;
 
 fn split(jobs: Vec<Job>) -> (Vec<Command>, Replies) {
     jobs.into_iter().map(|job| (job.command, job.reply)).unzip()
@@ -449,11 +459,11 @@ fn tell(replies: Replies, outcomes: Vec<Result<Outcome, Fault>>, reached: Durabi
     }
 }
 
-fn refuse(replies: Replies, fault: &Fault) -> Told {
+fn refuse(replies: Replies, fault: &Fault) -> CallResult {
     for reply in replies {
         drop(reply.send(Err(fault.clone())));
     }
-    Told::Failed
+    CallResult::Failed
 }
 
 fn too_many(queue: &Name) -> Fault {

@@ -10,7 +10,7 @@ use dsync_core::Fault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{MEMBERS, decode_beats, encode_beat};
-use dsync_core::queue::{Assignment, Beat};
+use dsync_core::queue::{Assignment, Heartbeat};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -23,12 +23,12 @@ const BEAT: Duration = Duration::from_secs(1);
 /// How long after a change consumers may still wait at the wrong node.
 const UNSETTLED: Duration = Duration::from_secs(5);
 /// How long a name that is in use is tried again: its last user may have just died.
-const NAME_PATIENCE: Duration = Duration::from_millis(3_500);
+const NAME_RETRY_TIMEOUT: Duration = Duration::from_millis(3_500);
 
 /// The live nodes, as this one sees them.
 #[derive(Debug, Clone)]
 pub(super) struct View {
-    pub(super) beats: Vec<Beat>,
+    pub(super) beats: Vec<Heartbeat>,
     pub(super) assignment: Arc<Assignment>,
     live: BTreeSet<Name>,
     since: Instant,
@@ -49,7 +49,7 @@ pub(super) struct Members {
     link: RedisLink,
     script: Script,
     view: watch::Sender<View>,
-    namesake: Arc<Mutex<Option<String>>>,
+    name_conflict: Arc<Mutex<Option<String>>>,
     /// Why the last heartbeat could not be written although Redis is reachable.
     refused: Arc<Mutex<Option<String>>>,
     left: Arc<AtomicBool>,
@@ -72,13 +72,13 @@ impl Members {
             link,
             script: Script::new(MEMBERS),
             view: watch::Sender::new(view),
-            namesake: Arc::default(),
+            name_conflict: Arc::default(),
             refused: Arc::default(),
             left: Arc::default(),
         };
-        let until = Instant::now() + NAME_PATIENCE;
+        let until = Instant::now() + NAME_RETRY_TIMEOUT;
         while members.beat().await.is_ok() {
-            let Some(other) = members.namesake.lock().clone() else { break };
+            let Some(other) = members.name_conflict.lock().clone() else { break };
             if Instant::now() >= until {
                 return Err(other);
             }
@@ -136,10 +136,10 @@ impl Members {
         Ok(())
     }
 
-    fn hear(&self, beats: Vec<Beat>) {
+    fn hear(&self, beats: Vec<Heartbeat>) {
         let me = &*self.me;
         let other = beats.iter().find(|b| b.forbids(&me.node, me.incarnation, &me.address));
-        *self.namesake.lock() = other.map(|other| {
+        *self.name_conflict.lock() = other.map(|other| {
             format!(
                 "NODE_ID {} is in use by a running node at {}: give each node a unique NODE_ID",
                 me.node, other.address
@@ -172,8 +172,8 @@ impl Members {
     }
 
     /// The text of the problem if another process uses this node's name.
-    pub(super) fn namesake(&self) -> Option<String> {
-        self.namesake.lock().clone()
+    pub(super) fn name_conflict(&self) -> Option<String> {
+        self.name_conflict.lock().clone()
     }
 
     /// The current view, with notifications when a node joins or leaves.

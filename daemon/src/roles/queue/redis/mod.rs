@@ -9,15 +9,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::api::{Answer, Head, QueueReply, QueueRequest, Ring, RingMember};
+use dsync::api::{Answer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember};
 use dsync_core::config::Store as StoreKind;
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 use dsync_core::queue::redis::{
     COMMANDS, Call, Calls, READS, Reply, decode, decode_query, encode_query, go_on,
 };
-use dsync_core::queue::{Command, Query, Seen, Stats, WITH_ONCE, partition_of};
-use dsync_core::unknown_outcome::Doubt;
+use dsync_core::queue::{Command, Query, QueryResult, Stats, WITH_ONCE, partition_of};
+use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect, Fault};
 use futures::future::join_all;
 use tokio::sync::watch;
@@ -41,20 +41,20 @@ const RETRY: Duration = Duration::from_millis(50);
 const ATTEMPT: Duration = Duration::from_millis(300);
 /// How long the node in charge has to answer, in addition to the request's own wait, before this
 /// node serves it.
-const PATIENCE: Duration = Duration::from_secs(1);
+const OWNER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the queues are listed again if Redis could not be reached.
 const AGAIN: Duration = Duration::from_secs(1);
 /// Maximum number of calls in parallel for one query, so that other requests are not delayed.
 const READS_TOGETHER: usize = 8;
 /// Number of queues that are checked together, with a pause after them, so that others can use
 /// Redis too.
-const TEND: usize = 100;
-const TEND_PAUSE: Duration = Duration::from_millis(10);
+const MAINTAIN_BATCH: usize = 100;
+const MAINTAIN_PAUSE: Duration = Duration::from_millis(10);
 
 /// The queue service of a node with `STORE=redis`. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct RedisQueues {
-    desk: QueueService<Dispatch>,
+    service: QueueService<Dispatch>,
     members: Members,
     link: RedisLink,
     reads: Arc<(Script, Script)>,
@@ -94,7 +94,7 @@ impl RedisQueues {
             Dispatch::new(link.clone(), (waiting.clone(), Arc::clone(&metrics)), Box::new(shared));
         spawn(hear_wakes(link.clone(), dispatch.clone()));
         let queues = Self {
-            desk: QueueService::new(dispatch, waiting, metrics),
+            service: QueueService::new(dispatch, waiting, metrics),
             members,
             link,
             reads: Arc::new((Script::new(COMMANDS), Script::new(READS))),
@@ -112,23 +112,23 @@ impl RedisQueues {
         let stop = self.link.stopped().clone();
         stop.run_until_cancelled(async {
             loop {
-                let tended = self.tend().await;
+                let checked = self.check_deadlines().await;
                 tokio::select! {
                     changed = view.changed() => if changed.is_err() {
                         return;
                     },
-                    () = tokio::time::sleep(AGAIN), if tended.is_err() => {}
+                    () = tokio::time::sleep(AGAIN), if checked.is_err() => {}
                 }
             }
         })
         .await;
     }
 
-    async fn tend(&self) -> Result<(), Fault> {
+    async fn check_deadlines(&self) -> Result<(), Fault> {
         let (prefix, mut after) = (String::new(), None);
         loop {
             let page = Query::Queues { prefix: prefix.clone(), after, limit: u32::MAX };
-            let QueueReply::Seen { seen: Seen::Queues { items, more }, .. } =
+            let QueueReply::Seen { seen: QueryResult::Queues { items, more }, .. } =
                 self.read(&page).await?
             else {
                 return Ok(());
@@ -136,11 +136,11 @@ impl RedisQueues {
             let mine =
                 |queue: &&Stats| self.members.owner_elsewhere(partition_of(&queue.queue)).is_none();
             let mine: Vec<&Stats> = items.iter().filter(mine).collect();
-            for some in mine.chunks(TEND) {
+            for some in mine.chunks(MAINTAIN_BATCH) {
                 for queue in some {
-                    self.desk.store.tend(&queue.queue);
+                    self.service.store.check_deadlines(&queue.queue);
                 }
-                tokio::time::sleep(TEND_PAUSE).await;
+                tokio::time::sleep(MAINTAIN_PAUSE).await;
             }
             after = items.last().filter(|_| more).map(|queue| queue.queue.clone());
             if after.is_none() {
@@ -155,12 +155,12 @@ impl RedisQueues {
     }
 
     pub(super) fn waiters(&self) -> usize {
-        self.desk.waiting.count()
+        self.service.waiting.count()
     }
 
     /// Current problems, as text.
     pub fn problems(&self) -> Vec<String> {
-        self.link.problem().into_iter().chain(self.members.namesake()).collect()
+        self.link.problem().into_iter().chain(self.members.name_conflict()).collect()
     }
 
     /// The id of the store, once it is known.
@@ -181,7 +181,7 @@ impl RedisQueues {
 
     pub(super) async fn call(
         &self,
-        head: &Head,
+        head: &RequestHeader,
         request: QueueRequest,
         within: Duration,
     ) -> Answer<QueueReply> {
@@ -193,8 +193,8 @@ impl RedisQueues {
             QueueRequest::Do { queue, command, wait_ms, durability } => {
                 let wait_until = Instant::now() + Duration::from_millis(wait_ms);
                 let request = head.request_id;
-                let todo = Todo { queue, command, request, durability, wait_until };
-                self.carry_out(head, &todo, until).await
+                let pending = PendingCommand { queue, command, request, durability, wait_until };
+                self.execute_command(head, &pending, until).await
             }
             QueueRequest::Read(query) => {
                 let seen = tokio::time::timeout_at(until, Box::pin(self.read(&query))).await;
@@ -212,26 +212,32 @@ impl RedisQueues {
 
     /// Executes a command at the node in charge, or here if that node does not answer. Retries as
     /// long as this is useful and harmless.
-    async fn carry_out(&self, head: &Head, todo: &Todo, mut until: Instant) -> Answer<QueueReply> {
-        let partition = partition_of(&todo.queue);
+    async fn execute_command(
+        &self,
+        head: &RequestHeader,
+        pending: &PendingCommand,
+        mut until: Instant,
+    ) -> Answer<QueueReply> {
+        let partition = partition_of(&pending.queue);
         // A request from another node is served here. Otherwise two nodes that disagree would
         // forward it to each other.
         let mut elsewhere = head.hops == 0;
         let begun = Instant::now();
-        let mut doubt = Doubt::new(super::known_for(&todo.command, self.knows_once()));
+        let mut unknown =
+            UnknownOutcome::new(super::known_for(&pending.command, self.knows_once()));
         loop {
             let sent = begun.elapsed();
             let owner = self.members.owner_elsewhere(partition).filter(|_| elsewhere);
             let answer = match owner {
                 Some((owner, address)) => {
-                    let handing_on = self.hand_on((&owner, &address), head, todo, until);
+                    let handing_on = self.forward_request((&owner, &address), head, pending, until);
                     let sent = Box::pin(handing_on).await;
                     let silent = || Fault::unknown(format!("{owner} is no longer in charge"));
                     // If the node in charge cannot serve it, this one may; unless the ring has changed.
                     elsewhere = sent.is_none();
                     sent.unwrap_or_else(|| self.forwarder.answer(Err(silent())))
                 }
-                None => match self.here(todo, until).await {
+                None => match self.here(pending, until).await {
                     Some(result) => {
                         elsewhere = false;
                         self.forwarder.answer(result)
@@ -243,34 +249,34 @@ impl RedisQueues {
                 Err(fault) if fault.retryable => fault,
                 _ => return answer,
             };
-            doubt.add(sent, &fault);
-            until = begun + doubt.deadline(until.saturating_duration_since(begun));
+            unknown.add(sent, &fault);
+            until = begun + unknown.deadline(until.saturating_duration_since(begun));
             if Instant::now() + RETRY + ATTEMPT >= until {
-                return self.forwarder.answer(Err(doubt.worst(fault)));
+                return self.forwarder.answer(Err(unknown.worst(fault)));
             }
             tokio::time::sleep(RETRY).await;
         }
     }
 
     /// `None`: the node is no longer in charge, and may not answer.
-    async fn hand_on(
+    async fn forward_request(
         &self,
         (owner, address): (&Name, &str),
-        head: &Head,
-        todo: &Todo,
+        head: &RequestHeader,
+        pending: &PendingCommand,
         until: Instant,
     ) -> Option<Answer<QueueReply>> {
-        let wait = todo.wait_until.saturating_duration_since(Instant::now());
+        let wait = pending.wait_until.saturating_duration_since(Instant::now());
         let request = QueueRequest::Do {
-            queue: todo.queue.clone(),
-            command: todo.command.clone(),
+            queue: pending.queue.clone(),
+            command: pending.command.clone(),
             wait_ms: u64::try_from(wait.as_millis()).unwrap_or(0),
-            durability: todo.durability,
+            durability: pending.durability,
         };
-        let confirm = todo.durability.map_or(Duration::ZERO, |_| CONFIRM);
-        let patient = until.min(Instant::now() + wait + confirm + PATIENCE);
-        let sent = self.forwarder.hand_on(address, head, request, patient);
-        let moved = self.moved(&todo.queue, |now| now != Some(owner));
+        let confirm = pending.durability.map_or(Duration::ZERO, |_| CONFIRM);
+        let patient = until.min(Instant::now() + wait + confirm + OWNER_TIMEOUT);
+        let sent = self.forwarder.forward_request(address, head, request, patient);
+        let moved = self.moved(&pending.queue, |now| now != Some(owner));
         tokio::select! {
             biased;
             sent = sent => Some(sent.unwrap_or_else(|fault| self.forwarder.answer(Err(fault)))),
@@ -279,24 +285,28 @@ impl RedisQueues {
     }
 
     /// `None`: consumers of this queue wait at another node by now.
-    async fn here(&self, todo: &Todo, until: Instant) -> Option<Result<QueueReply, Fault>> {
-        let wait = todo.wait_until.saturating_duration_since(Instant::now());
-        if let (Some(durability), Command::Push { .. }) = (todo.durability, &todo.command) {
-            let named = super::serve::named(&todo.queue, &todo.command, self.once(todo));
-            let push = self.desk.store.submit_safely(&todo.queue, named, Some(durability));
+    async fn here(
+        &self,
+        pending: &PendingCommand,
+        until: Instant,
+    ) -> Option<Result<QueueReply, Fault>> {
+        let wait = pending.wait_until.saturating_duration_since(Instant::now());
+        if let (Some(durability), Command::Push { .. }) = (pending.durability, &pending.command) {
+            let named = super::serve::named(&pending.queue, &pending.command, self.once(pending));
+            let push = self.service.store.submit_durably(&pending.queue, named, Some(durability));
             let done = tokio::time::timeout_at(until, push).await;
-            let done = done.unwrap_or_else(|_| Err(self.desk.late()));
+            let done = done.unwrap_or_else(|_| Err(self.service.late()));
             let checked = done.and_then(|(outcome, durability)| {
                 let outcome = super::serve::checked(outcome)?;
-                self.desk.tally(&todo.command, &outcome);
+                self.service.count_command(&pending.command, &outcome);
                 Ok(QueueReply::Outcome { outcome, durability })
             });
             return Some(checked);
         }
-        let me = self.members.owner(partition_of(&todo.queue));
-        let moved = self.moved(&todo.queue, |now| now != me.as_ref());
-        let command = (&todo.command, self.once(todo));
-        let done = self.desk.carry_out(&todo.queue, command, wait, until);
+        let me = self.members.owner(partition_of(&pending.queue));
+        let moved = self.moved(&pending.queue, |now| now != me.as_ref());
+        let command = (&pending.command, self.once(pending));
+        let done = self.service.execute_command(&pending.queue, command, wait, until);
         tokio::select! {
             biased;
             done = done => Some(done.map(|outcome| {
@@ -312,8 +322,8 @@ impl RedisQueues {
     }
 
     /// The key under which the command is executed once.
-    fn once(&self, todo: &Todo) -> Option<u128> {
-        self.knows_once().then_some(todo.request)
+    fn once(&self, pending: &PendingCommand) -> Option<u128> {
+        self.knows_once().then_some(pending.request)
     }
 
     /// Returns when `gone` is true for the owner of a queue.
@@ -335,7 +345,7 @@ impl RedisQueues {
             let sweep = Calls::new(self.link.format(), queue, &[]).call(None);
             let swept = self.link.run(commands, &sweep).await;
             if let Ok(done) = decode(&[], swept.map_err(seen_nothing)?) {
-                self.desk.metrics.happened(&done.happened);
+                self.service.metrics.happened(&done.happened);
             }
         }
         let calls = encode_query(query, None);
@@ -365,7 +375,7 @@ impl RedisQueues {
     fn ring(&self, queue: Option<&Name>) -> Ring {
         let view = self.members.follow();
         let view = view.borrow();
-        let member = |beat: &dsync_core::queue::Beat| RingMember {
+        let member = |beat: &dsync_core::queue::Heartbeat| RingMember {
             node: beat.node.to_string(),
             address: beat.address.clone(),
             partitions: view.assignment.load(&beat.node),
@@ -384,7 +394,7 @@ impl RedisQueues {
 
 /// A command in progress.
 #[derive(Debug)]
-struct Todo {
+struct PendingCommand {
     queue: Name,
     command: Command,
     /// Its request id, which stays the same when it is forwarded or repeated.
@@ -399,7 +409,7 @@ fn seen_nothing(fault: Fault) -> Fault {
 }
 
 async fn hear_wakes(link: RedisLink, dispatch: Dispatch) {
-    let mut wakes = link.wakes();
+    let mut wakes = link.notifications();
     while let Some(queue) = wakes.recv().await {
         if let Ok(queue) = Name::parse("queue", &queue) {
             dispatch.look(&queue);

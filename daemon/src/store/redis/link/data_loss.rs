@@ -11,14 +11,14 @@ use dsync_core::logs::NodeEvent;
 use super::{RedisLink, Up};
 use crate::raft::fs::{Fs, read_all, replace};
 use crate::store::redis::connect::CheckedConnection;
-use crate::store::redis::fault::judge;
+use crate::store::redis::fault::classify;
 use crate::store::redis::losses;
 use crate::store::redis::server::Server;
 
 /// Maximum number of remembered stores.
 const REMEMBERED: usize = 16;
 /// How long a node stays with an empty server that its peers do not use.
-const STAY: Duration = Duration::from_secs(5);
+const EMPTY_SERVER_GRACE: Duration = Duration::from_secs(5);
 
 /// The store that a node used last, saved on its own disk, so that a restarted node knows an emptied
 /// store again. If it cannot be saved, such a store counts as a new one.
@@ -119,7 +119,7 @@ impl RedisLink {
     /// which the address may lead again by now.
     pub fn leave_if_emptied(&self) {
         if let Ok(up) = self.up()
-            && up.since.elapsed() >= STAY
+            && up.since.elapsed() >= EMPTY_SERVER_GRACE
             && !self.shared.losses.lock().is_empty()
         {
             up.broken.cancel();
@@ -190,7 +190,8 @@ impl RedisLink {
             let number = losses::number(&mut wire, Some(up.met.store), up.met.store).await?;
             redis::RedisResult::Ok((number, !losses::lost(&mut wire).await?.is_empty()))
         };
-        let (number, lost) = asked.await.map_err(|error| judge(&up.met.address, &error).fault)?;
+        let (number, lost) =
+            asked.await.map_err(|error| classify(&up.met.address, &error).fault)?;
         if number != up.met.store.to_string() {
             let text = format!("Redis at {} is a different store now", up.met.address);
             return Err(Fault::unavailable(text));

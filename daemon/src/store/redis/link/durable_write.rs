@@ -28,7 +28,7 @@ pub(super) struct Durable {
 
 impl RedisLink {
     /// True if written data survives a restart, except perhaps the last second.
-    pub fn remembers(&self) -> bool {
+    pub fn has_aof(&self) -> bool {
         self.server().is_some_and(|server| server.aof)
     }
 
@@ -39,12 +39,12 @@ impl RedisLink {
     }
 
     /// Checks whether a write can reach this durability, and returns whether it must be confirmed:
-    /// see [`run_safely`](Self::run_safely), which may refuse it too.
+    /// see [`run_durably`](Self::run_durably), which may refuse it too.
     ///
     /// # Errors
     /// `InvalidArgument`: not with this store or server; the text has the reason. `Unavailable`:
     /// not now.
-    pub fn can(&self, wanted: Durability) -> Result<bool, Fault> {
+    pub fn check_durability(&self, wanted: Durability) -> Result<bool, Fault> {
         let server = self.up()?.server.lock().clone();
         let alone = self.shared.redis.cluster.is_empty();
         let why = match wanted {
@@ -76,7 +76,7 @@ impl RedisLink {
     ///
     /// # Cancel safety
     /// See [`run`](Self::run).
-    pub async fn run_safely(
+    pub async fn run_durably(
         &self,
         script: &Script,
         call: &Call,

@@ -3,14 +3,14 @@
 use dsync_core::Fault;
 use dsync_core::format::Format;
 use dsync_core::redis::fence::{self, FENCE, WITH_FENCE};
-use dsync_core::redis::formats::{Announcement, FORMATS, SIGNS, Users};
+use dsync_core::redis::formats::{Announcement, FORMATS, HEARTBEAT_KEYS, Users};
 use futures::future::join_all;
 use redis::RedisResult;
 
 use super::{RedisLink, Up};
-use crate::store::redis::connect::Wire;
-use crate::store::redis::fault::judge;
-use crate::store::redis::format::{self, Standing};
+use crate::store::redis::connect::RedisConnection;
+use crate::store::redis::fault::classify;
+use crate::store::redis::format::{self, StoreState};
 use crate::store::redis::reply::reply;
 use crate::store::redis::script::Script;
 
@@ -18,19 +18,19 @@ use crate::store::redis::script::Script;
 const FENCED_TOGETHER: usize = 8;
 
 impl RedisLink {
-    fn standing(&self) -> Option<Standing> {
+    fn standing(&self) -> Option<StoreState> {
         self.shared.known.lock().standing
     }
 
     /// The active format: newer records must not be written yet. The first one until the store is
     /// connected.
     pub fn format(&self) -> Format {
-        self.standing().map_or(Format::FIRST, |standing| standing.format)
+        self.standing().map_or(Format::FIRST, |state| state.format)
     }
 
     /// True if the format is raised automatically once all nodes have announced a later one.
-    pub fn is_young(&self) -> bool {
-        self.standing().is_some_and(|standing| standing.young)
+    pub fn auto_upgrades(&self) -> bool {
+        self.standing().is_some_and(|state| state.young)
     }
 
     /// Writes the announcement of this node, now and whenever the store has lost it.
@@ -53,10 +53,10 @@ impl RedisLink {
     }
 
     /// Announces this node after connecting, before anything else is written.
-    pub(super) async fn introduce(&self, wire: &Wire) {
+    pub(super) async fn introduce(&self, connection: &RedisConnection) {
         let me = self.shared.me.lock().clone();
         if let Some(me) = me {
-            tell(&mut wire.clone(), &me).await;
+            tell(&mut connection.clone(), &me).await;
         }
     }
 
@@ -75,7 +75,7 @@ impl RedisLink {
             }
             // The next connection is refused with the reason.
             Ok(Err(_)) => false,
-            Err(error) => !up.judge(&error).broken,
+            Err(error) => !up.classify(&error).broken,
         }
     }
 
@@ -85,15 +85,15 @@ impl RedisLink {
     /// `Unavailable`: Redis does not answer.
     pub async fn users(&self) -> Result<Users, Fault> {
         let up = self.up()?;
-        let mut wire = up.met.wire.clone();
+        let mut connection = up.met.wire.clone();
         let read = async {
-            let announced = format::hash(&mut wire, FORMATS).await?;
-            let [queue, cache] = SIGNS;
-            let queue = format::signs(&mut wire, queue).await?;
-            let cache = format::signs(&mut wire, cache).await?;
+            let announced = format::hash(&mut connection, FORMATS).await?;
+            let [queue, cache] = HEARTBEAT_KEYS;
+            let queue = format::signs(&mut connection, queue).await?;
+            let cache = format::signs(&mut connection, cache).await?;
             RedisResult::Ok(Users::read(reply(announced), [reply(queue), reply(cache)]))
         };
-        read.await.map_err(|error| judge(&up.met.address, &error).fault)
+        read.await.map_err(|error| classify(&up.met.address, &error).fault)
     }
 
     /// Deletes the outdated announcements of these nodes. One that has only just started makes its
@@ -115,8 +115,8 @@ impl RedisLink {
     pub async fn set_format(&self, format: Format) -> Result<(), Fault> {
         let up = self.up()?;
         let raised = format::raise(&mut up.met.wire.clone(), format).await;
-        raised.map_err(|error| judge(&up.met.address, &error).fault)?;
-        self.shared.known.lock().standing = Some(Standing { format, young: false });
+        raised.map_err(|error| classify(&up.met.address, &error).fault)?;
+        self.shared.known.lock().standing = Some(StoreState { format, young: false });
         self.fence(format).await
     }
 
@@ -126,9 +126,9 @@ impl RedisLink {
             return Ok(());
         }
         let up = self.up()?;
-        let mut wire = up.met.wire.clone();
-        let judged = |error| judge(&up.met.address, &error).fault;
-        if format::is_fenced(&mut wire, format).await.map_err(judged)? {
+        let mut connection = up.met.wire.clone();
+        let error_class = |error| classify(&up.met.address, &error).fault;
+        if format::is_fenced(&mut connection, format).await.map_err(error_class)? {
             return Ok(());
         }
         let script = Script::new(FENCE);
@@ -137,26 +137,26 @@ impl RedisLink {
                 done?;
             }
         }
-        format::note_fenced(&mut wire, format).await.map_err(judged)
+        format::note_fenced(&mut connection, format).await.map_err(error_class)
     }
 
     /// Called when a node of the first format is detected: from now on, the format is only raised
     /// on request.
-    pub async fn grow_up(&self) {
+    pub async fn stop_auto_upgrade(&self) {
         let Ok(up) = self.up() else { return };
         // If this fails, the next check repeats it.
-        if format::grow_up(&mut up.met.wire.clone()).await.is_ok()
-            && let Some(standing) = self.shared.known.lock().standing.as_mut()
+        if format::stop_auto_upgrade(&mut up.met.wire.clone()).await.is_ok()
+            && let Some(state) = self.shared.known.lock().standing.as_mut()
         {
-            standing.young = false;
+            state.young = false;
         }
     }
 }
 
-async fn tell(wire: &mut Wire, me: &Announcement) {
+async fn tell(connection: &mut RedisConnection, me: &Announcement) {
     // If Redis is full, this succeeds later; until then, the node counts as one without an
     // announcement.
-    if let Err(error) = format::announce(wire, me).await {
+    if let Err(error) = format::announce(connection, me).await {
         tracing::debug!(%error, "cannot announce the format");
     }
 }

@@ -11,13 +11,15 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{RedisLink, State, Up, report};
-use crate::store::redis::connect::{self, CannotConnect, CheckedConnection, Known, Wire};
+use crate::store::redis::connect::{
+    self, CannotConnect, CheckedConnection, LastKnownStore, RedisConnection,
+};
 use crate::store::redis::{Server, format, history, losses, sentinel};
 
 /// Pause between two connection attempts.
 const AGAIN: Duration = Duration::from_millis(200);
 /// Interval at which the server's settings and replicas are checked, because they can change.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl RedisLink {
     /// Uses the result of an attempt that was made after so many `failovers` had begun.
@@ -26,7 +28,7 @@ impl RedisLink {
             Ok(met) => {
                 report(&met);
                 *self.shared.known.lock() =
-                    Known { number: Some(met.store), standing: Some(met.standing) };
+                    LastKnownStore { number: Some(met.store), standing: Some(met.standing) };
                 let full = AtomicBool::new(met.server.is_full(false));
                 let (server, durable) =
                     (Mutex::new(met.server.clone()), tokio::sync::Mutex::default());
@@ -84,7 +86,7 @@ impl RedisLink {
             loop {
                 self.follow_cluster(up, &mut outages);
                 // With or without a notification, it is time.
-                drop(tokio::time::timeout(LOOK, self.shared.failovers.switched()).await);
+                drop(tokio::time::timeout(POLL_INTERVAL, self.shared.failovers.switched()).await);
                 count = count.wrapping_add(1);
                 if !self.is_usable(up, count).await {
                     return;
@@ -100,21 +102,21 @@ impl RedisLink {
         if self.is_deposed(up).await {
             return false;
         }
-        let mut wire = up.met.wire.clone();
-        let number = losses::number(&mut wire, Some(up.met.store), up.met.store).await;
+        let mut connection = up.met.wire.clone();
+        let number = losses::number(&mut connection, Some(up.met.store), up.met.store).await;
         if number.is_ok_and(|number| number != up.met.store.to_string())
-            || history::promotion(&mut wire).await.is_ok_and(|now| now != up.met.promotion)
+            || history::promotion(&mut connection).await.is_ok_and(|now| now != up.met.promotion)
             || !self.follow(up).await
         {
             return false;
         }
-        match connect::look(&mut wire).await {
+        match connect::look(&mut connection).await {
             Ok(server) if server.master => {
                 self.find_losses(up, &server, count).await;
                 // One master of a Redis Cluster may have been started with a backup of an earlier format.
                 let known = up.server.lock().runs.clone();
                 if server.runs.keys().any(|run| !known.contains_key(run))
-                    && let Err(error) = format::forget_fenced(&mut wire).await
+                    && let Err(error) = format::forget_fenced(&mut connection).await
                 {
                     tracing::debug!(%error, "cannot have a restarted master fenced again");
                 }
@@ -123,7 +125,7 @@ impl RedisLink {
             }
             Ok(_) => false,
             // Of a Redis Cluster, no master has answered.
-            Err(error) => !self.is_cluster() && !up.judge(&error).broken,
+            Err(error) => !self.is_cluster() && !up.classify(&error).broken,
         }
     }
 
@@ -140,7 +142,7 @@ impl RedisLink {
 
     /// Remembers the servers of a Redis Cluster, and logs what has changed since these `outages`.
     fn follow_cluster(&self, up: &Up, outages: &mut Vec<String>) {
-        let Wire::Cluster(cluster) = &up.met.wire else { return };
+        let RedisConnection::Cluster(cluster) = &up.met.wire else { return };
         self.learn(cluster.servers());
         let now = cluster.outages();
         for new in now.iter().filter(|one| !outages.contains(one)) {
@@ -157,8 +159,8 @@ impl RedisLink {
     /// that refuses this node.
     pub fn outages(&self) -> Vec<String> {
         match self.up().as_ref().map(|up| &up.met.wire) {
-            Ok(Wire::Cluster(cluster)) => cluster.outages(),
-            Ok(Wire::One(_)) | Err(_) => self.shared.failovers.unheard(),
+            Ok(RedisConnection::Cluster(cluster)) => cluster.outages(),
+            Ok(RedisConnection::One(_)) | Err(_) => self.shared.failovers.unheard(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Regression tests for single bugs.
 
-use super::super::membership::{Membership, Todo};
-use super::super::view::{Beat, Member, Seen, View};
+use super::super::membership::{Membership, MembershipAction};
+use super::super::view::{HeartbeatReply, Member, MemberHeartbeat, View};
 use super::sim::{Fault, Kept, Net, Sim};
 use crate::name::Name;
 
@@ -13,7 +13,7 @@ fn three() -> Sim {
     for node in 0..3 {
         sim.start(node, false, LEASE, false);
     }
-    sim.go_on(sim.now + 5 * LEASE);
+    sim.advance(sim.now + 5 * LEASE);
     assert!(sim.agreed().is_some(), "{}", sim.story());
     sim
 }
@@ -28,9 +28,10 @@ fn member(name: &str, incarnation: u64) -> Member {
     Member { node, incarnation, address, lease_ms: LEASE, writes_back: false }
 }
 
-fn seen(view: &View, beats: &[(&Member, u64)]) -> Seen {
-    let beats = beats.iter().map(|(one, count)| Beat { member: (*one).clone(), count: *count });
-    Seen { view: view.clone(), serving: 0, run: "r".to_owned(), beats: beats.collect() }
+fn seen(view: &View, beats: &[(&Member, u64)]) -> HeartbeatReply {
+    let beats =
+        beats.iter().map(|(one, count)| MemberHeartbeat { member: (*one).clone(), count: *count });
+    HeartbeatReply { view: view.clone(), serving: 0, run: "r".to_owned(), beats: beats.collect() }
 }
 
 fn view(epoch: u64, members: &[&Member]) -> View {
@@ -48,7 +49,7 @@ fn a_memory_with_nothing_in_it_may_have_had_something() {
     sim.fault(&Fault::CutOff(2, true));
     sim.fault(&Fault::Restart(Kept::Nothing));
     sim.fault(&start(3, false));
-    sim.go_on(sim.now + 3 * LEASE);
+    sim.advance(sim.now + 3 * LEASE);
     assert_eq!(sim.broken, None, "{}", sim.story());
 }
 
@@ -58,11 +59,11 @@ fn who_starts_does_not_take_the_dead_for_living() {
     let mut sim = three();
     let dead = sim.runs[2].standing.me().clone();
     sim.fault(&Fault::Crash(2));
-    sim.go_on(sim.now + 3 * LEASE);
+    sim.advance(sim.now + 3 * LEASE);
     let before = sim.views().len();
     sim.fault(&Fault::Crash(0));
     sim.fault(&start(0, false));
-    sim.go_on(sim.now + 4 * LEASE);
+    sim.advance(sim.now + 4 * LEASE);
     assert!(sim.agreed().is_some(), "{}", sim.story());
     let again = sim.views()[before..].iter().any(|view| view.members.contains(&dead));
     assert!(!again, "{}", sim.story());
@@ -73,19 +74,19 @@ fn who_starts_does_not_take_the_dead_for_living() {
 fn a_second_process_of_a_name_changes_nothing() {
     let mut sim = three();
     sim.fault(&start(0, true));
-    sim.go_on(sim.now + 2 * LEASE);
+    sim.advance(sim.now + 2 * LEASE);
     let before = sim.views().len();
-    sim.go_on(sim.now + 20 * LEASE);
+    sim.advance(sim.now + 20 * LEASE);
     assert_eq!((sim.views().len(), &sim.broken), (before, &None), "{}", sim.story());
     let says = |place: usize| {
         let run = &sim.runs[place];
-        run.standing.namesake(run.clock(sim.now)).map(str::to_owned)
+        run.standing.duplicate_node(run.clock(sim.now)).map(str::to_owned)
     };
     assert_eq!(says(3).as_deref(), Some("n0"), "the second one says why it takes no part");
     assert!(says(0).is_some() && says(1).is_none());
     // And when the first one is gone it takes part.
     sim.runs.remove(0);
-    sim.go_on(sim.now + 5 * LEASE);
+    sim.advance(sim.now + 5 * LEASE);
     assert!(sim.agreed().is_some(), "{}", sim.story());
 }
 
@@ -95,12 +96,12 @@ fn a_late_answer_counts_nobody_out() {
     let (a, b) = (member("a", 1), member("b", 1));
     let both = view(3, &[&a, &b]);
     let mut node = Membership::new(member("a", 1));
-    node.saw(0, 10, &seen(&both, &[(&b, 1)]));
-    let late = node.saw(200, 5_000, &seen(&both, &[(&b, 1)]));
-    assert!(!late.iter().any(|one| matches!(one, Todo::Replace(..))), "{late:?}");
+    node.on_store_read(0, 10, &seen(&both, &[(&b, 1)]));
+    let late = node.on_store_read(200, 5_000, &seen(&both, &[(&b, 1)]));
+    assert!(!late.iter().any(|one| matches!(one, MembershipAction::Replace(..))), "{late:?}");
     assert_eq!(node.epoch(5_000), None, "no lease comes of it");
-    let dead = node.saw(5_000, 5_010, &seen(&both, &[(&b, 1)]));
-    assert!(dead.iter().any(|one| matches!(one, Todo::Replace(..))), "{dead:?}");
+    let dead = node.on_store_read(5_000, 5_010, &seen(&both, &[(&b, 1)]));
+    assert!(dead.iter().any(|one| matches!(one, MembershipAction::Replace(..))), "{dead:?}");
 }
 
 /// A node starts anew just when the backing store has another leader, which has heard nobody yet.
@@ -109,16 +110,21 @@ fn who_starts_counts_nobody_out_of_whom_it_has_heard_nothing_yet() {
     let (a, b, c) = (member("a", 2), member("b", 1), member("c", 1));
     let others = view(4, &[&b, &c]);
     let mut node = Membership::new(a.clone());
-    let next = |todo: Vec<Todo>| {
-        todo.into_iter().find_map(|one| match one {
-            Todo::Replace(_, next) => Some(next.members),
-            Todo::Adopt(_) | Todo::Prepare(_) | Todo::TakeOver(_) => None,
+    let next = |actions: Vec<MembershipAction>| {
+        actions.into_iter().find_map(|one| match one {
+            MembershipAction::Replace(_, next) => Some(next.members),
+            MembershipAction::Adopt(_)
+            | MembershipAction::Prepare(_)
+            | MembershipAction::TakeOver(_) => None,
         })
     };
-    assert_eq!(next(node.saw(0, 10, &seen(&others, &[]))), Some(vec![a.clone(), b.clone(), c]));
+    assert_eq!(
+        next(node.on_store_read(0, 10, &seen(&others, &[]))),
+        Some(vec![a.clone(), b.clone(), c])
+    );
     // One of them stays silent.
-    node.saw(LEASE, LEASE + 1, &seen(&others, &[(&b, 1)]));
-    let later = node.saw(2 * LEASE - 200, 2 * LEASE - 190, &seen(&others, &[(&b, 2)]));
+    node.on_store_read(LEASE, LEASE + 1, &seen(&others, &[(&b, 1)]));
+    let later = node.on_store_read(2 * LEASE - 200, 2 * LEASE - 190, &seen(&others, &[(&b, 2)]));
     assert_eq!(next(later), Some(vec![a, b]));
 }
 
@@ -127,10 +133,10 @@ fn who_starts_counts_nobody_out_of_whom_it_has_heard_nothing_yet() {
 fn nobody_takes_over_by_hearsay() {
     let a = member("a", 1);
     let mut node = Membership::new(a.clone());
-    node.told(10, &view(7, &[&a]));
+    node.on_peer_view(10, &view(7, &[&a]));
     assert_eq!((node.tick(9_000), node.next_tick()), (Vec::new(), None));
-    let todo = node.saw(9_000, 9_010, &seen(&view(7, &[&a]), &[]));
-    assert_eq!(todo, [Todo::TakeOver(7)]);
+    let actions = node.on_store_read(9_000, 9_010, &seen(&view(7, &[&a]), &[]));
+    assert_eq!(actions, [MembershipAction::TakeOver(7)]);
 }
 
 /// Nor is it known by hearsay since when no lease of an earlier epoch is renewed.
@@ -139,10 +145,10 @@ fn leases_are_waited_for_since_the_memory_showed_the_view() {
     let (a, b) = (member("a", 1), member("b", 1));
     let mut node = Membership::new(a.clone());
     let view = View { silent: vec![b], ..view(7, &[&a]) };
-    node.told(10, &view);
-    let todo = node.saw(9_000, 9_010, &seen(&view, &[]));
-    assert_eq!((todo, node.next_tick()), (Vec::new(), Some(9_010 + LEASE + LEASE / 20)));
-    assert_eq!(node.tick(9_010 + LEASE + LEASE / 20), [Todo::TakeOver(7)]);
+    node.on_peer_view(10, &view);
+    let actions = node.on_store_read(9_000, 9_010, &seen(&view, &[]));
+    assert_eq!((actions, node.next_tick()), (Vec::new(), Some(9_010 + LEASE + LEASE / 20)));
+    assert_eq!(node.tick(9_010 + LEASE + LEASE / 20), [MembershipAction::TakeOver(7)]);
 }
 
 /// Two views of one number, of two runs of the backing store: by the one no right to the other comes.
@@ -150,12 +156,12 @@ fn leases_are_waited_for_since_the_memory_showed_the_view() {
 fn a_view_of_another_run_gives_no_lease() {
     let a = member("a", 1);
     let mut node = Membership::new(a.clone());
-    node.saw(0, 10, &seen(&view(7, &[&a]), &[]));
+    node.on_store_read(0, 10, &seen(&view(7, &[&a]), &[]));
     assert_eq!(node.until(), LEASE);
-    let other = Seen { run: "s".to_owned(), ..seen(&view(7, &[&a]), &[]) };
-    let todo = node.saw(100, 110, &other);
+    let other = HeartbeatReply { run: "s".to_owned(), ..seen(&view(7, &[&a]), &[]) };
+    let actions = node.on_store_read(100, 110, &other);
     assert_eq!(node.until(), LEASE, "it is not renewed");
-    let [Todo::Replace(7, next)] = todo.as_slice() else { panic!("{todo:?}") };
+    let [MembershipAction::Replace(7, next)] = actions.as_slice() else { panic!("{actions:?}") };
     assert_eq!((next.epoch, next.run.as_str(), &next.silent), (8, "s", &vec![a]));
 }
 
@@ -166,11 +172,13 @@ fn what_may_have_been_is_unknown_until_somebody_serves() {
     let (old, new) = (member("a", 1), member("b", 1));
     let mut standing = Membership::new(old);
     let mut replaced = |now: u64, view: &View, serving: u64, beats: &[(&Member, u64)]| {
-        let seen = Seen { serving, ..seen(view, beats) };
-        let todo = standing.saw(now, now, &seen);
-        todo.into_iter().find_map(|one| match one {
-            Todo::Replace(_, next) => Some(next),
-            Todo::Adopt(_) | Todo::Prepare(_) | Todo::TakeOver(_) => None,
+        let reply = HeartbeatReply { serving, ..seen(view, beats) };
+        let actions = standing.on_store_read(now, now, &reply);
+        actions.into_iter().find_map(|one| match one {
+            MembershipAction::Replace(_, next) => Some(next),
+            MembershipAction::Adopt(_)
+            | MembershipAction::Prepare(_)
+            | MembershipAction::TakeOver(_) => None,
         })
     };
     let first = replaced(0, &View::default(), 0, &[]).unwrap();

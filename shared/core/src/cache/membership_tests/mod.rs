@@ -66,14 +66,14 @@ fn run(plan: &Plan) -> Result<u64, String> {
         sim.start(node, false, lease, false);
     }
     for (pause, fault) in &plan.faults {
-        sim.go_on(sim.now + pause);
+        sim.advance(sim.now + pause);
         if sim.broken.is_none() {
             sim.fault(fault);
         }
     }
-    sim.go_on(sim.now + LONGEST);
+    sim.advance(sim.now + LONGEST);
     sim.heal();
-    sim.go_on(sim.now + 6 * LONGEST);
+    sim.advance(sim.now + 6 * LONGEST);
     if let Some(why) = &sim.broken {
         return Err(format!("{why}\n{}", sim.story()));
     }
@@ -83,7 +83,7 @@ fn run(plan: &Plan) -> Result<u64, String> {
     let Some(agreed) = sim.agreed() else {
         return Err(format!("they do not all serve in one view\n{}", sim.story()));
     };
-    sim.go_on(sim.now + 3 * LONGEST);
+    sim.advance(sim.now + 3 * LONGEST);
     match sim.agreed() {
         Some(still) if still == agreed => Ok(sim.served),
         _ => Err(format!("the view changes without need\n{}", sim.story())),

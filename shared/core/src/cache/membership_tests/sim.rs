@@ -7,11 +7,11 @@ mod invariants;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::command::{Command, Done};
+use super::super::command::{Command, CommandResult};
 use super::super::machine::{BackingMachine, Batch};
-use super::super::membership::{Membership, Todo};
-use super::super::view::{Beat, Member, Seen, View};
-use crate::lock::At;
+use super::super::membership::{Membership, MembershipAction};
+use super::super::view::{HeartbeatReply, Member, MemberHeartbeat, View};
+use crate::lock::LogPosition;
 use crate::name::Name;
 
 /// How long a node waits for an answer of the backing store, in parts of its lease.
@@ -43,7 +43,7 @@ pub(super) struct Run {
 #[derive(Debug, Clone)]
 enum What {
     Live { count: u64, sent: u64, leaves: bool },
-    Seen { count: u64, sent: u64, seen: Seen },
+    Seen { count: u64, sent: u64, seen: HeartbeatReply },
     Do(Command),
     TookOver(u64),
     Replaced,
@@ -103,7 +103,7 @@ pub(super) struct Sim {
     memory_run: u64,
     older: BackingMachine,
     down_until: u64,
-    beats: BTreeMap<Name, Beat>,
+    beats: BTreeMap<Name, MemberHeartbeat>,
     net: BTreeMap<(u64, u64), Message>,
     sent: u64,
     /// Things done at this very time.
@@ -282,7 +282,7 @@ impl Sim {
     }
 
     /// Goes on until that time, or until a promise is broken.
-    pub(super) fn go_on(&mut self, until: u64) {
+    pub(super) fn advance(&mut self, until: u64) {
         while self.broken.is_none() {
             let message = self.net.keys().next().map_or(u64::MAX, |(at, _)| *at);
             let timer = self.runs.iter().map(|run| run.next(self.now)).min().unwrap_or(u64::MAX);
@@ -337,8 +337,8 @@ impl Sim {
         }
         let run = &mut self.runs[place];
         if run.standing.next_tick().is_some_and(|at| clock >= at) {
-            let todo = run.standing.tick(clock);
-            self.perform(place, todo);
+            let actions = run.standing.tick(clock);
+            self.perform(place, actions);
         }
     }
 
@@ -359,14 +359,14 @@ impl Sim {
             return;
         }
         let clock = run.clock(now);
-        let todo = match what {
+        let actions = match what {
             What::Seen { count, sent, seen } => {
                 if run.out.is_none_or(|(number, _)| number != count) {
                     return;
                 }
                 run.out = None;
                 run.backing.clone_from(&seen.run);
-                run.standing.saw(sent, clock, &seen)
+                run.standing.on_store_read(sent, clock, &seen)
             }
             What::TookOver(epoch) => {
                 run.standing.took_over(epoch);
@@ -377,33 +377,33 @@ impl Sim {
                 Vec::new()
             }
             What::Prepare(view) => {
-                let todo = run.standing.told(clock, &view);
+                let actions = run.standing.on_peer_view(clock, &view);
                 let acts = What::Acts(run.standing.view().clone());
-                self.perform(place, todo);
+                self.perform(place, actions);
                 return self.send(place, Some(from), acts);
             }
             What::Acts(view) if view.epoch == run.standing.view().epoch => {
                 run.unready.retain(|one| *one != from);
                 run.standing.ready(clock, &from.node, view.epoch)
             }
-            What::Acts(view) => run.standing.told(clock, &view),
+            What::Acts(view) => run.standing.on_peer_view(clock, &view),
             What::Live { .. } | What::Do(_) => Vec::new(),
         };
-        self.perform(place, todo);
+        self.perform(place, actions);
     }
 
-    fn perform(&mut self, place: usize, todo: Vec<Todo>) {
-        for one in todo {
+    fn perform(&mut self, place: usize, actions: Vec<MembershipAction>) {
+        for one in actions {
             match one {
-                Todo::Adopt(_) => self.runs[place].unready.clear(),
-                Todo::Prepare(others) => {
+                MembershipAction::Adopt(_) => self.runs[place].unready.clear(),
+                MembershipAction::Prepare(others) => {
                     let run = &mut self.runs[place];
                     (run.unready, run.ask_at) = (others, 0);
                 }
-                Todo::TakeOver(epoch) => {
+                MembershipAction::TakeOver(epoch) => {
                     self.send(place, None, What::Do(Command::TakeOver { epoch, skip: 0 }));
                 }
-                Todo::Replace(epoch, view) => {
+                MembershipAction::Replace(epoch, view) => {
                     self.send(place, None, What::Do(Command::Replace { epoch, view }));
                 }
             }
@@ -419,7 +419,7 @@ impl Sim {
             What::Live { count, leaves, sent } => {
                 let before = self.beats.get(&from.node).cloned();
                 if !leaves {
-                    let beat = Beat { member: from.clone(), count };
+                    let beat = MemberHeartbeat { member: from.clone(), count };
                     self.beats.insert(from.node.clone(), beat);
                 } else if before.as_ref().is_some_and(|beat| beat.member == from) {
                     self.beats.remove(&from.node);
@@ -428,10 +428,10 @@ impl Sim {
                 // What the sign of life took the place of is shown, not itself.
                 let others = self.beats.values().filter(|beat| beat.member.node != from.node);
                 let beats = others.cloned().chain(before).collect();
-                let seen = Seen { view, serving: self.backing.serving(), run, beats };
+                let seen = HeartbeatReply { view, serving: self.backing.serving(), run, beats };
                 What::Seen { count, sent, seen }
             }
-            What::Do(command) => match self.carry_out(&command) {
+            What::Do(command) => match self.execute_command(&command) {
                 Some(answer) => answer,
                 None => return,
             },
@@ -444,23 +444,23 @@ impl Sim {
         self.post(Message { from: from.clone(), to: Some(from), run: None, what: answer });
     }
 
-    fn carry_out(&mut self, command: &Command) -> Option<What> {
+    fn execute_command(&mut self, command: &Command) -> Option<What> {
         let before = self.backing.serving();
         if self.random(4) == 0 {
             self.older = self.backing.clone();
         }
-        let at = At { index: self.backing.index() + 1, term: 1, t_ms: self.now };
+        let at = LogPosition { index: self.backing.index() + 1, term: 1, t_ms: self.now };
         let batch = Batch { commands: vec![command.clone()], limit: 0 };
         let done = self.backing.apply(at, &batch).into_iter().next();
         match *command {
-            Command::Replace { .. } if done == Some(Done::Is(true)) => {
+            Command::Replace { .. } if done == Some(CommandResult::Is(true)) => {
                 let view = self.backing.view().clone();
                 self.say(&format!("in force: {}", invariants::brief(&view)));
                 self.views.push(view);
                 Some(What::Replaced)
             }
             Command::Replace { .. } => Some(What::Replaced),
-            Command::TakeOver { epoch, .. } if done == Some(Done::Is(true)) => {
+            Command::TakeOver { epoch, .. } if done == Some(CommandResult::Is(true)) => {
                 if epoch > before {
                     self.say(&format!("take over {epoch}"));
                     let view = self.backing.view().clone();

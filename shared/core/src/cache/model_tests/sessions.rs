@@ -4,10 +4,10 @@
 //! while the node could still use it, or could use it because of a reply that is still on its way:
 //! the lease counts from the time of the request, so such a reply arrives too late.
 
-use super::super::directory::{Entry, Numbers};
+use super::super::directory::{Entry, Sequences};
 use super::super::item::Session;
 use super::super::line::Line;
-use super::super::session::{HomeSessions, Opening};
+use super::super::session::{HomeSessions, OpenResult};
 use super::world::{At, LEASE, Message, Node, Setup, World, Wrong};
 
 /// What a node and its home say of a session.
@@ -64,7 +64,7 @@ impl Setup {
     /// The home opens one.
     fn opened(&self, world: &mut World, node: Node, number: u64) -> Option<Session> {
         let opening = world.sessions.open(&node, (0, number), 0);
-        let Opening::Opened { session, ended } = opening else { return None };
+        let OpenResult::Opened { session, ended } = opening else { return None };
         if let Some(ended) = ended {
             self.home(world, |home, _, _| home.session_over(&node, ended));
         }
@@ -147,7 +147,7 @@ impl World {
         self.used.home_moves += 1;
         self.epoch += 1;
         self.ready = false;
-        (self.home, self.numbers) = (Entry::default(), Numbers::new(self.epoch));
+        (self.home, self.numbers) = (Entry::default(), Sequences::new(self.epoch));
         self.sessions = HomeSessions::new(self.epoch, LEASE);
         self.asked.clear();
         for at in &mut self.nodes {
@@ -160,7 +160,7 @@ impl World {
         match lease {
             Lease::Open { number, epoch } => {
                 let opening = self.sessions.clone().open(&node, (0, number), 0);
-                epoch == self.epoch && opening != Opening::Late
+                epoch == self.epoch && opening != OpenResult::Late
             }
             Lease::Opened { number, .. } => self.nodes[node].opening == Some(number),
             Lease::Renew(session) => {

@@ -4,15 +4,17 @@
 //! nothing was done.
 
 mod leases;
+mod message;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+pub(super) use self::message::Message;
 use super::super::backing::OneKey;
-use super::super::command::By;
-use super::super::directory::{HomeEffect, Numbers, Request, Want};
-use super::super::item::{Gid, Item, Right, Session};
+use super::super::command::Writer;
+use super::super::directory::{HomeEffect, HomeRequest, Request, Sequences};
+use super::super::item::{GrantId, Item, Right, Session};
 use super::super::line::{Env, Line};
-use super::super::line_events::{Change, Effect, Grant, Revocation, WritePolicy, Written};
+use super::super::line_events::{Change, Effect, Grant, Revocation, WritePolicy, WriteResult};
 use super::super::mutants::Mutant;
 use super::world::{Home as Entry, KeyLine, Node, Noted, Touch};
 
@@ -42,7 +44,7 @@ pub(super) struct Home {
     pub(super) serving: bool,
     pub(super) gone: bool,
     entry: Entry,
-    numbers: Numbers,
+    numbers: Sequences,
     pub(super) sessions: BTreeMap<Node, Session>,
     generations: BTreeMap<Node, u64>,
     asked: BTreeMap<u64, (Node, u64, Option<Session>)>,
@@ -56,20 +58,6 @@ pub(super) enum Said {
     Not,
     Fenced,
     Unknown,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Message {
-    Get { node: Node, request: u64, right: Right, session: Session },
-    Execute { epoch: u64 },
-    Revoke { node: Node, revocation: Revocation },
-    Acknowledge { node: Node, id: u64, kept: bool, epoch: u64 },
-    Granted { node: Node, request: u64, right: Right, item: Item<()>, gid: Gid, session: Session },
-    Write { node: Node, id: u64, session: Session, again: bool },
-    Written { node: Node, id: u64, said: Said },
-    HomeReads { epoch: u64 },
-    HomeWrites { epoch: u64, request: u64 },
-    HomeFences { epoch: u64, node: Node, session: Session },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -176,7 +164,7 @@ impl Home {
             serving: epoch == 1,
             gone: false,
             entry: Entry::default(),
-            numbers: Numbers::new(epoch),
+            numbers: Sequences::new(epoch),
             sessions: BTreeMap::new(),
             generations: BTreeMap::new(),
             asked: BTreeMap::new(),
@@ -293,7 +281,7 @@ impl Setup {
         epoch: u64,
         step: impl FnOnce(
             &mut Entry,
-            &mut Numbers,
+            &mut Sequences,
             &dyn Fn(&Node) -> Option<Session>,
         ) -> Vec<HomeEffect<Node, (), Touch>>,
     ) {
@@ -331,7 +319,7 @@ impl Setup {
         world: &mut World,
         epoch: u64,
         asks: (Node, u64, Option<Session>),
-        want: Want<Touch>,
+        want: HomeRequest<Touch>,
     ) {
         let home = &mut world.homes[place(epoch)];
         home.requests += 1;
@@ -350,12 +338,12 @@ impl Setup {
                 let epoch = session.epoch;
                 if world.serves(epoch) && world.home(epoch).sessions.get(&node) == Some(&session) {
                     let asks = (node, request, Some(session));
-                    Self::ask_home(world, epoch, asks, Want::Line(right));
+                    Self::ask_home(world, epoch, asks, HomeRequest::Line(right));
                 }
             }
             Message::Execute { epoch } => {
                 if world.serves(epoch) {
-                    Self::ask_home(world, epoch, (0, 0, None), Want::Execute(Touch));
+                    Self::ask_home(world, epoch, (0, 0, None), HomeRequest::Execute(Touch));
                 }
             }
             Message::Revoke { node, revocation } => {
@@ -373,7 +361,7 @@ impl Setup {
                 self.at(world, node, false, |line, env| line.granted(env, grant))?;
             }
             Message::Write { node, id, session, again } => {
-                let said = Self::write(world, &By::Holder(node, session), (node, id));
+                let said = Self::write(world, &Writer::Holder(node, session), (node, id));
                 let said = if said == Said::Fenced && again { Said::Unknown } else { said };
                 world.net.insert(Message::Written { node, id, said });
             }
@@ -382,11 +370,11 @@ impl Setup {
                 let item = |version| Item { version, value: Some(()) };
                 let written = match said {
                     Said::Done(version) => {
-                        Written::Done { item: item(version), outcome: Some(()), until }
+                        WriteResult::Done { item: item(version), outcome: Some(()), until }
                     }
-                    Said::Not => Written::Not(()),
-                    Said::Fenced => Written::Fenced,
-                    Said::Unknown => Written::Unknown,
+                    Said::Not => WriteResult::Not(()),
+                    Said::Fenced => WriteResult::Fenced,
+                    Said::Unknown => WriteResult::Unknown,
                 };
                 self.at(world, node, false, |line, env| line.written(env, id, written))?;
             }
@@ -396,7 +384,7 @@ impl Setup {
             }
             Message::HomeWrites { epoch, request } => {
                 let by = (self.nodes + place(epoch), request);
-                if let Said::Done(version) = Self::write(world, &By::Home(epoch), by) {
+                if let Said::Done(version) = Self::write(world, &Writer::Home(epoch), by) {
                     world.seen = world.seen.max(2 * version);
                 }
                 Self::home(world, epoch, |entry, numbers, live| entry.executed(numbers, &live));
@@ -410,10 +398,10 @@ impl Setup {
         Some(())
     }
 
-    fn write(world: &mut World, by: &By<Node>, id: (Node, u64)) -> Said {
+    fn write(world: &mut World, by: &Writer<Node>, id: (Node, u64)) -> Said {
         match world.backing.write(by, id, &Change::Apply(Touch)) {
-            Written::Done { item, .. } => Said::Done(item.version),
-            Written::Fenced | Written::Unknown | Written::Not(()) => Said::Fenced,
+            WriteResult::Done { item, .. } => Said::Done(item.version),
+            WriteResult::Fenced | WriteResult::Unknown | WriteResult::Not(()) => Said::Fenced,
         }
     }
 
@@ -459,12 +447,12 @@ impl Setup {
             Act::AnswerLost(Message::Write { node, id, session, .. }) => {
                 world.used.lost += 1;
                 world.net.remove(&Message::Write { node, id, session, again: false });
-                Self::write(world, &By::Holder(node, session), (node, id));
+                Self::write(world, &Writer::Holder(node, session), (node, id));
                 world.net.insert(Message::Write { node, id, session, again: true });
             }
             Act::AnswerLost(Message::HomeWrites { epoch, request }) => {
                 world.used.lost += 1;
-                Self::write(world, &By::Home(epoch), (self.nodes + place(epoch), request));
+                Self::write(world, &Writer::Home(epoch), (self.nodes + place(epoch), request));
             }
             Act::Full(message) => {
                 world.used.full += 1;

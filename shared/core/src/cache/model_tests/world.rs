@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::super::backing::{OneKey, SKIP};
-use super::super::command::By;
-use super::super::directory::{Entry, HomeEffect, Numbers, Request, Want};
-use super::super::item::{Changed, Gid, Item, Operation, Right, Session};
+use super::super::command::Writer;
+use super::super::directory::{Entry, HomeEffect, HomeRequest, Request, Sequences};
+use super::super::item::{Changed, GrantId, Item, Operation, Right, Session};
 use super::super::line::{Env, Line};
-use super::super::line_events::{Change, Effect, Grant, Noting, Revocation, WritePolicy, Written};
+use super::super::line_events::{
+    Change, DirtyJournal, Effect, Grant, Revocation, WritePolicy, WriteResult,
+};
 use super::super::mutants::Mutant;
 use super::super::session::HomeSessions;
 use super::sessions::Lease;
@@ -53,7 +55,7 @@ pub(super) enum Message {
     Execute { node: Node, epoch: u64 },
     Revoke { node: Node, revocation: Revocation },
     Acknowledge { node: Node, id: u64, kept: bool, epoch: u64 },
-    Granted { node: Node, request: u64, right: Right, items: Items, gid: Gid, session: Session },
+    Granted { node: Node, request: u64, right: Right, items: Items, gid: GrantId, session: Session },
     Write { node: Node, id: u64, session: Session, put: Option<u64>, base: u64 },
     Written { node: Node, id: u64, version: Option<u64>, put: bool },
     Lease(Node, Lease),
@@ -66,7 +68,7 @@ pub(super) type Items = (u64, u64);
 #[derive(Debug)]
 pub(super) struct Noted;
 
-impl Noting for Noted {
+impl DirtyJournal for Noted {
     fn dirty(&mut self, _: u64) -> bool {
         true
     }
@@ -78,7 +80,7 @@ pub(super) struct World {
     pub(super) epoch: u64,
     pub(super) ready: bool,
     pub(super) home: Home,
-    pub(super) numbers: Numbers,
+    pub(super) numbers: Sequences,
     pub(super) sessions: HomeSessions<Node>,
     /// Requests that the home serves: whose they are.
     pub(super) asked: BTreeMap<u64, (Node, u64, Option<Session>)>,
@@ -170,7 +172,7 @@ impl Setup {
             epoch: 1,
             ready: true,
             home: Entry::default(),
-            numbers: Numbers::new(1),
+            numbers: Sequences::new(1),
             sessions: HomeSessions::new(1, LEASE),
             asked: BTreeMap::new(),
             requests: 0,
@@ -267,7 +269,7 @@ impl Setup {
         world: &mut World,
         step: impl FnOnce(
             &mut Home,
-            &mut Numbers,
+            &mut Sequences,
             &dyn Fn(&Node) -> Option<Session>,
         ) -> Vec<HomeEffect<Node, (), Touch>>,
     ) {
@@ -289,10 +291,10 @@ impl Setup {
                     todo.extend(world.home.read(&mut world.numbers, &live, &item));
                 }
                 HomeEffect::Execute { request, change } => {
-                    let by = By::Home(world.epoch);
+                    let by = Writer::Home(world.epoch);
                     let change = Change::Apply(change);
                     let written = world.backing.write(&by, (usize::MAX, request), &change);
-                    if let Written::Done { item, .. } = written {
+                    if let WriteResult::Done { item, .. } = written {
                         self.acknowledge(world, item.version);
                     }
                     todo.extend(world.home.executed(&mut world.numbers, &live));
@@ -317,7 +319,7 @@ impl Setup {
         world: &mut World,
         node: Node,
         request: u64,
-        want: Want<Touch>,
+        want: HomeRequest<Touch>,
         session: Option<Session>,
     ) {
         world.requests += 1;
@@ -334,12 +336,12 @@ impl Setup {
         match *message {
             Message::Get { node, request, right, session } => {
                 if world.ready && world.sessions.live(&node) == Some(session) {
-                    self.ask_home(world, node, request, Want::Line(right), Some(session));
+                    self.ask_home(world, node, request, HomeRequest::Line(right), Some(session));
                 }
             }
             Message::Execute { node, epoch } => {
                 if world.ready && epoch == world.epoch {
-                    self.ask_home(world, node, 0, Want::Execute(Touch), None);
+                    self.ask_home(world, node, 0, HomeRequest::Execute(Touch), None);
                 }
             }
             Message::Revoke { node, revocation } => {
@@ -363,7 +365,7 @@ impl Setup {
                 world.net.insert(Message::Written { node, id, version, put });
             }
             Message::Written { node, id, version, put } => {
-                let written = version.map_or(Written::Fenced, |version| Written::Done {
+                let written = version.map_or(WriteResult::Fenced, |version| WriteResult::Done {
                     item: Item { version, value: Some(()) },
                     outcome: (!put).then_some(()),
                     until: None,
@@ -389,13 +391,13 @@ impl Setup {
             if base != world.backing.item().version {
                 return None;
             }
-            By::Home(world.epoch)
+            Writer::Home(world.epoch)
         } else {
-            By::Holder(id.0, session)
+            Writer::Holder(id.0, session)
         };
         match world.backing.write(&by, id, &change) {
-            Written::Done { item, .. } => Some(item.version),
-            Written::Fenced | Written::Unknown | Written::Not(()) => None,
+            WriteResult::Done { item, .. } => Some(item.version),
+            WriteResult::Fenced | WriteResult::Unknown | WriteResult::Not(()) => None,
         }
     }
 

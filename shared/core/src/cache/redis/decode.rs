@@ -1,72 +1,75 @@
 //! Decodes the replies of the scripts.
 
 use super::record::{member, outcome, tags, view};
-use crate::cache::command::{Ask, Command, Done, Found, KeyView, Query, Size, Told, Written};
+use crate::cache::command::{
+    Command, CommandResult, KeyView, Query, QueryResult, Size, StoreReply, StoreRequest,
+    WritePayload,
+};
 use crate::cache::item::Item;
 use crate::cache::op::{Action, Op, Value};
-use crate::cache::view::{Beat, Seen};
+use crate::cache::view::{HeartbeatReply, MemberHeartbeat};
 use crate::name::Name;
 use crate::redis::reply::{Read, Reply};
 
-/// Decodes the reply to the call that [`encode`](super::encode) created from `ask`. `run` is the
+/// Decodes the reply to the call that [`encode`](super::encode) created from `request`. `run` is the
 /// run of the server that sent it.
 ///
 /// # Errors
 /// A reply that the script never sends; the text is for the log. It is unknown what the call did.
-pub fn decode(ask: &Ask, run: &str, reply: Reply) -> Result<Told, String> {
-    Ok(match ask {
-        Ask::Do(Command::Write { write, .. }) => Told::Done(written(write, reply)?),
-        Ask::Do(Command::Fence { .. } | Command::Replace { .. } | Command::TakeOver { .. }) => {
-            Told::Done(Done::Is(reply.count()? > 0))
-        }
-        Ask::Live(_) => Told::Seen(seen(run, reply)?),
-        Ask::Look(Query::Get(_)) => {
+pub fn decode(request: &StoreRequest, run: &str, reply: Reply) -> Result<StoreReply, String> {
+    Ok(match request {
+        StoreRequest::Do(Command::Write { write, .. }) => StoreReply::Done(written(write, reply)?),
+        StoreRequest::Do(
+            Command::Fence { .. } | Command::Replace { .. } | Command::TakeOver { .. },
+        ) => StoreReply::Done(CommandResult::Is(reply.count()? > 0)),
+        StoreRequest::Live(_) => StoreReply::Seen(seen(run, reply)?),
+        StoreRequest::Look(Query::Get(_)) => {
             let (item, ttl_ms, versions) = item(reply)?;
-            Told::Found(Found::Item { item, ttl_ms, versions })
+            StoreReply::Found(QueryResult::Item { item, ttl_ms, versions })
         }
-        Ask::Look(Query::Keys { .. }) => {
+        StoreRequest::Look(Query::Keys { .. }) => {
             let [more, keys, _] = reply.array()?;
             let keys = keys.list()?.into_iter().map(key).collect::<Read<_>>()?;
-            Told::Found(Found::Keys { keys, more: more.count()? > 0 })
+            StoreReply::Found(QueryResult::Keys { keys, more: more.count()? > 0 })
         }
-        Ask::Look(Query::Size) => {
+        StoreRequest::Look(Query::Size) => {
             let [keys, bytes, limit] = reply.array()?;
             let (bytes, limit) = (bytes.count()?, limit.count()?);
-            Told::Found(Found::Size(Size { keys: keys.count()?, bytes, limit }))
+            StoreReply::Found(QueryResult::Size(Size { keys: keys.count()?, bytes, limit }))
         }
     })
 }
 
 /// The next call, if this one found no matching key in its part of the keys, and more keys follow.
-pub fn go_on(ask: &Ask, reply: &Reply) -> Option<Ask> {
-    let Ask::Look(Query::Keys { of, limit, .. }) = ask else { return None };
+pub fn go_on(request: &StoreRequest, reply: &Reply) -> Option<StoreRequest> {
+    let StoreRequest::Look(Query::Keys { of, limit, .. }) = request else { return None };
     let Reply::List(parts) = reply else { return None };
     let at = parts.get(2)?.clone().text().ok().filter(|at| !at.is_empty())?;
     let after = Some(Name::parse("key", &at).ok()?);
-    Some(Ask::Look(Query::Keys { of: of.clone(), after, limit: *limit }))
+    Some(StoreRequest::Look(Query::Keys { of: of.clone(), after, limit: *limit }))
 }
 
 /// The value in a write.
-fn sent(write: &Written) -> Value {
+fn sent(write: &WritePayload) -> Value {
     match write {
-        Written::Put { value, .. }
-        | Written::Apply(Op { action: Action::Set { value, .. }, .. }) => value.clone(),
-        Written::Apply(Op { action: Action::Increment { by }, .. }) => {
+        WritePayload::Put { value, .. }
+        | WritePayload::Apply(Op { action: Action::Set { value, .. }, .. }) => value.clone(),
+        WritePayload::Apply(Op { action: Action::Increment { by }, .. }) => {
             Value { bytes: by.to_string().into_bytes().into(), ..Value::default() }
         }
-        Written::Apply(Op { action: Action::Delete { .. }, .. }) => Value::default(),
+        WritePayload::Apply(Op { action: Action::Delete { .. }, .. }) => Value::default(),
     }
 }
 
-fn written(write: &Written, reply: Reply) -> Read<Done> {
+fn written(write: &WritePayload, reply: Reply) -> Read<CommandResult> {
     let mut parts = reply.list()?.into_iter();
     let mut next = || parts.next().unwrap_or(Reply::Nil);
     let kind = next().text()?;
     if kind == "x" {
-        return Ok(Done::Fenced);
+        return Ok(CommandResult::Fenced);
     }
     if kind == "f" {
-        return Ok(Done::Full { used: next().count()?, limit: next().count()? });
+        return Ok(CommandResult::Full { used: next().count()?, limit: next().count()? });
     }
     let (version, outcome) = (next().count()?, outcome(&next().text()?)?);
     let (value, ttl_ms) = match kind.as_str() {
@@ -78,7 +81,7 @@ fn written(write: &Written, reply: Reply) -> Read<Done> {
         }
         other => return Err(format!("the script answered {other:?} to a write")),
     };
-    Ok(Done::Written { item: Item { version, value }, outcome, ttl_ms })
+    Ok(CommandResult::Written { item: Item { version, value }, outcome, ttl_ms })
 }
 
 fn value(bytes: Reply, of: Reply) -> Read<Value> {
@@ -107,15 +110,15 @@ fn key(reply: Reply) -> Read<KeyView> {
     })
 }
 
-fn seen(run: &str, reply: Reply) -> Read<Seen> {
+fn seen(run: &str, reply: Reply) -> Read<HeartbeatReply> {
     let [view_is, serving, all] = reply.array()?;
     let mut beats = Vec::new();
     let mut all = all.list()?.into_iter();
     while let (Some(count), Some(of)) = (all.next(), all.next()) {
-        beats.push(Beat { member: member(&of.bytes()?)?, count: count.count()? });
+        beats.push(MemberHeartbeat { member: member(&of.bytes()?)?, count: count.count()? });
     }
     // Redis does not sort them.
     beats.sort();
     let view = view(&view_is.bytes()?)?;
-    Ok(Seen { view, serving: serving.count()?, run: run.to_owned(), beats })
+    Ok(HeartbeatReply { view, serving: serving.count()?, run: run.to_owned(), beats })
 }

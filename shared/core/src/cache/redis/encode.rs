@@ -3,7 +3,8 @@
 use super::KEY;
 use super::record::{member_bytes, tags_text, view_bytes};
 use crate::cache::command::{
-    Ask, By, Command, PAGE_BYTES, PAGE_MAX, Query, Selector, Sign, WriteId, Written,
+    Command, HeartbeatRequest, PAGE_BYTES, PAGE_MAX, Query, Selector, StoreRequest, WriteId,
+    WritePayload, Writer,
 };
 use crate::cache::op::{Action, Condition, Key, Op};
 use crate::cache::view::{View, partition_of};
@@ -13,25 +14,27 @@ use crate::redis::Call;
 type Args = Vec<Vec<u8>>;
 
 /// The call of the [script](super::script) that executes a request in one atomic step.
-pub fn encode(ask: &Ask) -> Call {
-    let args = match ask {
-        Ask::Do(Command::Write { key, by, id, write }) => encode_write(key, by, *id, write),
-        Ask::Do(Command::Fence { partition, node, session, skip }) => vec![
+pub fn encode(request: &StoreRequest) -> Call {
+    let args = match request {
+        StoreRequest::Do(Command::Write { key, by, id, write }) => {
+            encode_write(key, by, *id, write)
+        }
+        StoreRequest::Do(Command::Fence { partition, node, session, skip }) => vec![
             b"F".to_vec(),
             fence(*partition, node),
             number(session.epoch),
             number(session.generation),
             number(*skip),
         ],
-        Ask::Do(Command::Replace { epoch, view }) => {
+        StoreRequest::Do(Command::Replace { epoch, view }) => {
             let view_is = view_bytes(view);
             vec![b"R".to_vec(), number(*epoch), number(view.epoch), view_is, names(view)]
         }
-        Ask::Do(Command::TakeOver { epoch, skip }) => {
+        StoreRequest::Do(Command::TakeOver { epoch, skip }) => {
             vec![b"T".to_vec(), number(*epoch), number(*skip)]
         }
-        Ask::Live(sign) => encode_sign(sign),
-        Ask::Look(query) => encode_query(query),
+        StoreRequest::Live(heartbeat) => encode_sign(heartbeat),
+        StoreRequest::Look(query) => encode_query(query),
     };
     Call { keys: vec![KEY.as_bytes().to_vec()], args }
 }
@@ -51,12 +54,12 @@ fn names(view: &View) -> Vec<u8> {
     names.chain(["\n"]).collect::<String>().into_bytes()
 }
 
-fn encode_write(key: &Key, by: &By, id: WriteId, write: &Written) -> Args {
+fn encode_write(key: &Key, by: &Writer, id: WriteId, write: &WritePayload) -> Args {
     let (epoch, of, generation) = match by {
-        By::Holder(node, session) => {
+        Writer::Holder(node, session) => {
             (session.epoch, fence(partition_of(key), node), session.generation)
         }
-        By::Home(epoch) => (*epoch, Vec::new(), 0),
+        Writer::Home(epoch) => (*epoch, Vec::new(), 0),
     };
     let mut args = vec![
         b"W".to_vec(),
@@ -67,18 +70,18 @@ fn encode_write(key: &Key, by: &By, id: WriteId, write: &Written) -> Args {
         id.to_be_bytes().to_vec(),
     ];
     match write {
-        Written::Apply(Op { action: Action::Set { value, condition, ttl_ms }, .. }) => {
+        WritePayload::Apply(Op { action: Action::Set { value, condition, ttl_ms }, .. }) => {
             args.extend([b"S".to_vec(), encode_condition(*condition)]);
             args.extend([value.bytes.as_slice().to_vec(), tags_text(&value.tags)]);
             args.push(ttl_ms.map(|ms| number(ms.max(1))).unwrap_or_default());
         }
-        Written::Apply(Op { action: Action::Delete { condition }, .. }) => {
+        WritePayload::Apply(Op { action: Action::Delete { condition }, .. }) => {
             args.extend([b"D".to_vec(), encode_condition(*condition)]);
         }
-        Written::Apply(Op { action: Action::Increment { by }, .. }) => {
+        WritePayload::Apply(Op { action: Action::Increment { by }, .. }) => {
             args.extend([b"I".to_vec(), by.to_string().into_bytes()]);
         }
-        Written::Put { value, version } => {
+        WritePayload::Put { value, version } => {
             args.extend([b"P".to_vec(), value.bytes.as_slice().to_vec()]);
             args.extend([tags_text(&value.tags), number(*version)]);
         }
@@ -95,7 +98,7 @@ fn encode_condition(condition: Condition) -> Vec<u8> {
     }
 }
 
-fn encode_sign(Sign { member, count, leaves }: &Sign) -> Args {
+fn encode_sign(HeartbeatRequest { member, count, leaves }: &HeartbeatRequest) -> Args {
     let leaves = if *leaves { b"l".to_vec() } else { Vec::new() };
     vec![b"L".to_vec(), member.node.as_str().into(), number(*count), member_bytes(member), leaves]
 }

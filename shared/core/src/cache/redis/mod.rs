@@ -22,7 +22,7 @@ mod record;
 pub use decode::{decode, go_on};
 pub use encode::encode;
 
-use super::command::Ask;
+use super::command::StoreRequest;
 use super::view::Member;
 
 /// The script for commands and heartbeats.
@@ -51,7 +51,7 @@ pub const READS: &str = concat!(
 pub const KEY: &str = "dsync:{dsync-cache}:s";
 
 /// The key with the heartbeats, before format 3.
-pub const SIGNS: &str = "dsync:{dsync-cache}:b";
+pub const HEARTBEAT_KEYS: &str = "dsync:{dsync-cache}:b";
 
 /// The member that sent a heartbeat; `None`: it cannot be read.
 pub(crate) fn sign(value: &[u8]) -> Option<Member> {
@@ -61,10 +61,10 @@ pub(crate) fn sign(value: &[u8]) -> Option<Member> {
 }
 
 /// The script for the call that [`encode`] creates.
-pub const fn script(ask: &Ask) -> &'static str {
-    match ask {
-        Ask::Do(_) | Ask::Live(_) => COMMANDS,
-        Ask::Look(_) => READS,
+pub const fn script(request: &StoreRequest) -> &'static str {
+    match request {
+        StoreRequest::Do(_) | StoreRequest::Live(_) => COMMANDS,
+        StoreRequest::Look(_) => READS,
     }
 }
 

@@ -27,7 +27,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
             }
         }
         let protected = self.slab.list(Segment::Protected);
-        if self.rooms.protected.exceeded(protected.bytes, protected.len) {
+        if self.capacities.protected.exceeded(protected.bytes, protected.len) {
             return Err(format!("protected has too much: {protected:?}"));
         }
         if !self.is_over() && self.window_is_over() {

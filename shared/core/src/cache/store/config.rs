@@ -69,12 +69,12 @@ pub struct Counters {
 
 /// Size limits of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Room {
+pub(super) struct SegmentCapacity {
     pub(super) bytes: u64,
     pub(super) entries: u64,
 }
 
-impl Room {
+impl SegmentCapacity {
     const ENDLESS: Self = Self { bytes: u64::MAX, entries: u64::MAX };
 
     pub(super) const fn exceeded(self, bytes: u64, entries: u64) -> bool {
@@ -97,25 +97,29 @@ const PROTECTED_PERCENT: u64 = 80;
 
 /// Size limits of all segments.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rooms {
-    pub(super) all: Room,
-    pub(super) window: Room,
-    pub(super) protected: Room,
+pub(super) struct Capacities {
+    pub(super) all: SegmentCapacity,
+    pub(super) window: SegmentCapacity,
+    pub(super) protected: SegmentCapacity,
 }
 
-impl Rooms {
+impl Capacities {
     pub(super) fn new(policy: Policy, limits: Limits) -> Self {
-        let all = Room {
+        let all = SegmentCapacity {
             bytes: limits.bytes.unwrap_or(u64::MAX),
             entries: limits.entries.unwrap_or(u64::MAX),
         };
         // For LRU, the window is the whole shard.
         if policy == Policy::Lru {
-            return Self { all, window: Room::ENDLESS, protected: Room::ENDLESS };
+            return Self {
+                all,
+                window: SegmentCapacity::ENDLESS,
+                protected: SegmentCapacity::ENDLESS,
+            };
         }
         let share = all.percent(WINDOW_PERCENT);
-        let window = Room { entries: share.entries.max(1), ..share };
-        let main = Room {
+        let window = SegmentCapacity { entries: share.entries.max(1), ..share };
+        let main = SegmentCapacity {
             bytes: rest(all.bytes, window.bytes),
             entries: rest(all.entries, window.entries),
         };
@@ -134,13 +138,13 @@ mod tests {
     #[test]
     fn shares() {
         let limits = Limits { bytes: Some(1_000_050), entries: None };
-        let rooms = Rooms::new(Policy::TinyLfu, limits);
-        assert_eq!(rooms.window, Room { bytes: 10_000, entries: u64::MAX });
-        assert_eq!(rooms.protected, Room { bytes: 792_040, entries: u64::MAX });
+        let capacities = Capacities::new(Policy::TinyLfu, limits);
+        assert_eq!(capacities.window, SegmentCapacity { bytes: 10_000, entries: u64::MAX });
+        assert_eq!(capacities.protected, SegmentCapacity { bytes: 792_040, entries: u64::MAX });
         let few = Limits { bytes: None, entries: Some(2) };
-        let rooms = Rooms::new(Policy::TinyLfu, few);
-        assert_eq!(rooms.window, Room { bytes: u64::MAX, entries: 1 });
-        assert_eq!(rooms.protected, Room { bytes: u64::MAX, entries: 0 });
-        assert_eq!(Rooms::new(Policy::Lru, few).window, Room::ENDLESS);
+        let capacities = Capacities::new(Policy::TinyLfu, few);
+        assert_eq!(capacities.window, SegmentCapacity { bytes: u64::MAX, entries: 1 });
+        assert_eq!(capacities.protected, SegmentCapacity { bytes: u64::MAX, entries: 0 });
+        assert_eq!(Capacities::new(Policy::Lru, few).window, SegmentCapacity::ENDLESS);
     }
 }

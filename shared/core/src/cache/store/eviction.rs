@@ -40,7 +40,7 @@ pub enum Proposed<K, V> {
 }
 
 impl<K, V> Shard<K, V> {
-    /// Proposes the next entry to evict to `judge`, which may change the value. Returns `None` if
+    /// Proposes the next entry to evict to `decide`, which may change the value. Returns `None` if
     /// the shard is within its limits, or if all entries were declined.
     ///
     /// The owner calls this until it returns `None`, which ends the round. Each entry is proposed
@@ -48,14 +48,17 @@ impl<K, V> Shard<K, V> {
     /// stop earlier. A declined entry becomes the most recently used one of its segment, so that
     /// the next round starts with others. An insertion, a use, a new weight or new limits also
     /// start a new round.
-    pub fn propose(&mut self, judge: impl FnOnce(&K, &mut V) -> Verdict) -> Option<Proposed<K, V>> {
+    pub fn propose(
+        &mut self,
+        decide: impl FnOnce(&K, &mut V) -> Verdict,
+    ) -> Option<Proposed<K, V>> {
         let Some((slot, cause)) = self.next() else {
             self.begin_round();
             return None;
         };
         let entry = self.slab.entry_mut(slot)?;
-        match judge(&entry.key, &mut entry.value) {
-            Verdict::Evict => self.let_go(slot, cause),
+        match decide(&entry.key, &mut entry.value) {
+            Verdict::Evict => self.evict_slot(slot, cause),
             Verdict::Decline => {
                 self.defer(slot);
                 Some(Proposed::Declined)
@@ -63,26 +66,26 @@ impl<K, V> Shard<K, V> {
         }
     }
 
-    /// Shows some entries to `judge`, in turn and independent of their use, and removes those that
+    /// Shows some entries to `decide`, in turn and independent of their use, and removes those that
     /// it rejects. This removes useless entries before space is needed.
     pub fn inspect(
         &mut self,
         most: usize,
-        mut judge: impl FnMut(&K, &mut V) -> Verdict,
+        mut decide: impl FnMut(&K, &mut V) -> Verdict,
     ) -> Vec<(K, V)> {
         let mut gone = Vec::new();
         for _ in 0..most.min(self.slab.slots().len()) {
             self.hand = (self.hand + 1).checked_rem(self.slab.slots().len()).unwrap_or(0);
             let Ok(slot) = u32::try_from(self.hand) else { return gone };
             let Some(entry) = self.slab.entry_mut(slot) else { continue };
-            if judge(&entry.key, &mut entry.value) == Verdict::Evict {
+            if decide(&entry.key, &mut entry.value) == Verdict::Evict {
                 gone.extend(self.take(slot));
             }
         }
         gone
     }
 
-    fn let_go(&mut self, slot: u32, cause: Cause) -> Option<Proposed<K, V>> {
+    fn evict_slot(&mut self, slot: u32, cause: Cause) -> Option<Proposed<K, V>> {
         let weight = self.slab.get(slot)?.weight;
         let (key, value) = self.take(slot)?;
         match cause {

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::hash::Hash;
 
-use super::config::{Config, Counters, Policy, Refused, Rooms};
+use super::config::{Capacities, Config, Counters, Policy, Refused};
 use super::hash::hash_of;
 use super::index::Index;
 use super::sketch::Sketch;
@@ -16,7 +16,7 @@ use super::slab::{Entry, NONE, Segment, Slab, Slot};
 #[derive(Debug)]
 pub struct Shard<K, V> {
     pub(super) config: Config,
-    pub(super) rooms: Rooms,
+    pub(super) capacities: Capacities,
     pub(super) index: Index,
     pub(super) slab: Slab<K, V>,
     pub(super) sketch: Option<Sketch>,
@@ -40,7 +40,7 @@ impl<K, V> Shard<K, V> {
     pub fn new(config: Config) -> Self {
         Self {
             config,
-            rooms: Rooms::new(config.policy, config.limits),
+            capacities: Capacities::new(config.policy, config.limits),
             index: Index::default(),
             slab: Slab::new(),
             sketch: (config.policy == Policy::TinyLfu).then(Sketch::new),
@@ -72,7 +72,7 @@ impl<K, V> Shard<K, V> {
 
     /// True if the shard exceeds a limit, so that there are proposals.
     pub const fn is_over(&self) -> bool {
-        self.rooms.all.exceeded(self.bytes(), self.len())
+        self.capacities.all.exceeded(self.bytes(), self.len())
     }
 
     /// Counters since the shard was created.
@@ -108,7 +108,7 @@ impl<K, V> Shard<K, V> {
     fn demote(&mut self) {
         loop {
             let list = *self.slab.list(Segment::Protected);
-            if list.tail == NONE || !self.rooms.protected.exceeded(list.bytes, list.len) {
+            if list.tail == NONE || !self.capacities.protected.exceeded(list.bytes, list.len) {
                 return;
             }
             self.slab.move_to_head(list.tail, Segment::Probation);
@@ -124,7 +124,7 @@ impl<K, V> Shard<K, V> {
 
     pub(super) const fn window_is_over(&self) -> bool {
         let list = self.slab.list(Segment::Window);
-        self.rooms.window.exceeded(list.bytes, list.len)
+        self.capacities.window.exceeded(list.bytes, list.len)
     }
 
     fn sample(&mut self, hash: u64) {
@@ -218,7 +218,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         self.counters.insertions += 1;
         self.begin_round();
         // A shard that exceeds its limit for a moment does not need a sketch of twice the size.
-        let most = self.len().min(self.rooms.all.entries);
+        let most = self.len().min(self.capacities.all.entries);
         if let Some(sketch) = &mut self.sketch {
             sketch.ensure(most);
         }

@@ -2,7 +2,7 @@
 
 use super::super::network::is_loopback;
 use super::super::{Check, list};
-use super::DockerSeen;
+use super::DockerObservation;
 use super::compose::NETWORK;
 
 /// Number of restarts above which a container is reported.
@@ -14,7 +14,7 @@ const INIT: &str = "init";
 
 /// A container created by Compose.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ContainerSeen {
+pub struct ContainerObservation {
     /// Its Compose project.
     pub project: String,
     /// Its service.
@@ -35,7 +35,7 @@ pub struct ContainerSeen {
     pub published: Vec<String>,
 }
 
-impl ContainerSeen {
+impl ContainerObservation {
     /// True if `host:port` leads to it: by the name of its service in other containers, or by a
     /// published port on this machine.
     pub(in super::super) fn is_at(&self, address: &str) -> bool {
@@ -118,21 +118,22 @@ fn is_project(before: &str) -> bool {
 }
 
 /// Checks the containers of a Compose file.
-pub(super) fn checks(seen: &DockerSeen) -> Vec<Check> {
-    let staying = seen.containers.iter().filter(|one| !is_done(seen, one));
-    let waits = |one: &&ContainerSeen| seen.containers.iter().any(|init| one.waits_for(init));
+pub(super) fn checks(observed: &DockerObservation) -> Vec<Check> {
+    let staying = observed.containers.iter().filter(|one| !is_done(observed, one));
+    let waits =
+        |one: &&ContainerObservation| observed.containers.iter().any(|init| one.waits_for(init));
     let (inits, others): (Vec<_>, Vec<_>) =
         staying.clone().filter(|one| !waits(one)).partition(|one| one.is_failed_init());
     // The first is the root cause.
     let mut found: Vec<Check> =
         inits.into_iter().map(failed_init).chain(others.into_iter().filter_map(ended)).collect();
-    if found.is_empty() && !seen.containers.is_empty() {
+    if found.is_empty() && !observed.containers.is_empty() {
         found.push(Check::pass(
             "DS-DOCK-050",
             format!("{} containers are running", staying.count()),
         ));
     }
-    found.extend(seen.containers.iter().filter(|one| is_missing(seen, one)).map(|one| {
+    found.extend(observed.containers.iter().filter(|one| is_missing(observed, one)).map(|one| {
         Check::fail("DS-DOCK-012", format!("the container of {} is not on {NETWORK}", one.service))
             .at(&one.service)
             .because(format!("{} is on {}", one.name, one.places()))
@@ -142,16 +143,16 @@ pub(super) fn checks(seen: &DockerSeen) -> Vec<Check> {
 }
 
 /// True if it should be on the network according to the file, but is not.
-fn is_missing(seen: &DockerSeen, one: &ContainerSeen) -> bool {
-    let Ok(compose) = &seen.compose else { return false };
+fn is_missing(observed: &DockerObservation, one: &ContainerObservation) -> bool {
+    let Ok(compose) = &observed.compose else { return false };
     let of_it = compose.services.iter().find(|service| service.name == one.service);
     of_it.is_some_and(|service| service.networks.iter().any(|name| name == NETWORK))
         && one.is_apart()
 }
 
 /// True if it has finished a task that other services depend on.
-fn is_done(seen: &DockerSeen, one: &ContainerSeen) -> bool {
-    let Ok(compose) = &seen.compose else { return false };
+fn is_done(observed: &DockerObservation, one: &ContainerObservation) -> bool {
+    let Ok(compose) = &observed.compose else { return false };
     let mut waits = compose.services.iter().flat_map(|service| &service.depends_on);
     one.state == "exited"
         && one.exit_code == 0
@@ -160,7 +161,7 @@ fn is_done(seen: &DockerSeen, one: &ContainerSeen) -> bool {
         })
 }
 
-fn failed_init(init: &ContainerSeen) -> Check {
+fn failed_init(init: &ContainerObservation) -> Check {
     let (said, fix) = init.init_trouble();
     Check::fail("DS-DOCK-050", format!("{INIT} has failed, so Compose starts no other service"))
         .at(INIT)
@@ -168,8 +169,8 @@ fn failed_init(init: &ContainerSeen) -> Check {
         .fix(fix)
 }
 
-fn ended(one: &ContainerSeen) -> Option<Check> {
-    let ContainerSeen { service, name, state, exit_code, restarts, .. } = one;
+fn ended(one: &ContainerObservation) -> Option<Check> {
+    let ContainerObservation { service, name, state, exit_code, restarts, .. } = one;
     let down = state != "running";
     let said = format!("state {state}, exit code {exit_code}, restarts {restarts}");
     let (check, fix) = if one.out_of_memory || *exit_code == KILLED && down {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Check, DockerfileSeen};
+use super::{Check, DockerfileObservation};
 
 /// All instructions.
 const KNOWN: [&str; 18] = [
@@ -123,7 +123,7 @@ pub(super) fn asks_for_buildkit(text: &str) -> Option<(usize, String)> {
     all.iter().find(asks).map(|one| (one.line, format!("{} {}", one.name, one.rest)))
 }
 
-pub(super) fn checks(service: &str, file: &DockerfileSeen) -> Vec<Check> {
+pub(super) fn checks(service: &str, file: &DockerfileObservation) -> Vec<Check> {
     let path = &file.path;
     if !file.context {
         return vec![
@@ -175,7 +175,7 @@ pub(super) fn checks(service: &str, file: &DockerfileSeen) -> Vec<Check> {
 }
 
 /// Packages that need a missing system library.
-fn libraries(service: &str, file: &DockerfileSeen, all: &[Instruction]) -> Vec<Check> {
+fn libraries(service: &str, file: &DockerfileObservation, all: &[Instruction]) -> Vec<Check> {
     let runs = |what: &str| all.iter().any(|one| one.name == "RUN" && one.rest.contains(what));
     let none = BTreeSet::new();
     let locked = file.locked.as_ref().unwrap_or(&none);
@@ -290,7 +290,7 @@ fn near(name: &str) -> Option<&'static str> {
     KNOWN.into_iter().min_by_key(|known| distance(known)).filter(|known| distance(known) <= 2)
 }
 
-fn sources(service: &str, file: &DockerfileSeen, text: &str) -> Vec<Check> {
+fn sources(service: &str, file: &DockerfileObservation, text: &str) -> Vec<Check> {
     let mut found = Vec::new();
     for Copy { line, source } in copies(text) {
         let Some((there, ignored)) = file.sources.get(&source) else { continue };

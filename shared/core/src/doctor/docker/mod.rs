@@ -11,7 +11,7 @@ mod ports;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use compose::{Build, Compose, Port, Service, expanded};
-pub use containers::ContainerSeen;
+pub use containers::ContainerObservation;
 pub use dockerfile::{Copy, copies, locked};
 pub use ignore::is_ignored;
 
@@ -39,7 +39,7 @@ pub enum Tool {
 
 /// A Dockerfile of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DockerfileSeen {
+pub struct DockerfileObservation {
     /// Its path, for messages.
     pub path: String,
     /// Its text; `None`: the file does not exist.
@@ -55,7 +55,7 @@ pub struct DockerfileSeen {
 
 /// All observations about Docker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DockerSeen {
+pub struct DockerObservation {
     /// The program `docker`.
     pub client: Tool,
     /// The engine.
@@ -71,7 +71,7 @@ pub struct DockerSeen {
     /// The Compose file, or why it cannot be read.
     pub compose: Result<Compose, String>,
     /// Dockerfiles, by the services that use them.
-    pub dockerfiles: BTreeMap<String, DockerfileSeen>,
+    pub dockerfiles: BTreeMap<String, DockerfileObservation>,
     /// Number of cores and bytes of memory of the engine.
     pub machine: Option<(u64, u64)>,
     /// Free bytes on the disk of the engine.
@@ -79,35 +79,35 @@ pub struct DockerSeen {
     /// Free inodes there; `None` also if there is no limit.
     pub inodes_free: Option<u64>,
     /// Containers of this Compose file.
-    pub containers: Vec<ContainerSeen>,
+    pub containers: Vec<ContainerObservation>,
     /// Volumes of this project, which a clean-up with --volumes would delete.
     pub volumes: Vec<String>,
 }
 
 /// Checks the observations.
-pub fn check_docker(seen: &DockerSeen) -> Report {
-    let mut checks = tools(seen);
-    match &seen.compose {
+pub fn check_docker(observed: &DockerObservation) -> Report {
+    let mut checks = tools(observed);
+    match &observed.compose {
         Err(why) => checks.push(
-            Check::fail("DS-DOCK-010", format!("{} cannot be read", seen.path))
+            Check::fail("DS-DOCK-010", format!("{} cannot be read", observed.path))
                 .because(why.clone())
                 .fix(format!(
                     "correct {}; check it with {} -f {} config -q",
-                    seen.path, seen.compose_command, seen.path
+                    observed.path, observed.compose_command, observed.path
                 )),
         ),
         Ok(compose) => {
-            checks.extend(compose::checks(compose, &seen.path));
+            checks.extend(compose::checks(compose, &observed.path));
             checks.extend(nodes::checks(compose));
         }
     }
-    for (service, file) in &seen.dockerfiles {
+    for (service, file) in &observed.dockerfiles {
         checks.extend(dockerfile::checks(service, file));
     }
-    checks.extend(resources(seen));
-    checks.extend(containers::checks(seen));
+    checks.extend(resources(observed));
+    checks.extend(containers::checks(observed));
     for (id, text) in [
-        ("DS-DOCK-010", format!("{} can be read", seen.path)),
+        ("DS-DOCK-010", format!("{} can be read", observed.path)),
         ("DS-DOCK-011", "networks and volumes are defined".to_owned()),
         ("DS-DOCK-012", "nodes are on one network".to_owned()),
         ("DS-DOCK-014", "published ports are unique".to_owned()),
@@ -119,7 +119,7 @@ pub fn check_docker(seen: &DockerSeen) -> Report {
         ("DS-DOCK-030", "Dockerfiles are valid".to_owned()),
         ("DS-DOCK-031", "files that Dockerfiles copy exist".to_owned()),
     ] {
-        if seen.compose.is_ok() && checks.iter().all(|check| check.id != id) {
+        if observed.compose.is_ok() && checks.iter().all(|check| check.id != id) {
             checks.push(Check::pass(id, text));
         }
     }
@@ -127,9 +127,9 @@ pub fn check_docker(seen: &DockerSeen) -> Report {
 }
 
 /// Checks the tools in order: if one is missing, the checks that need it are skipped.
-fn tools(seen: &DockerSeen) -> Vec<Check> {
+fn tools(observed: &DockerObservation) -> Vec<Check> {
     let mut found = Vec::new();
-    match &seen.client {
+    match &observed.client {
         Tool::There(version) => found.push(Check::pass("DS-DOCK-001", format!("docker {version}"))),
         Tool::Missing => {
             found.push(Check::skip(
@@ -143,7 +143,7 @@ fn tools(seen: &DockerSeen) -> Vec<Check> {
             return found;
         }
     }
-    found.push(match &seen.engine {
+    found.push(match &observed.engine {
         Tool::There(version) => {
             Check::pass("DS-DOCK-002", format!("the engine answers: {version}"))
         }
@@ -157,8 +157,8 @@ fn tools(seen: &DockerSeen) -> Vec<Check> {
             .because(why.clone())
             .fix("start it: sudo systemctl start docker, or Docker Desktop"),
     });
-    found.push(match &seen.compose_tool {
-        Tool::There(version) if is_outgrown(version, &seen.engine) => {
+    found.push(match &observed.compose_tool {
+        Tool::There(version) if is_outgrown(version, &observed.engine) => {
             let text =
                 format!("docker-compose {version} cannot recreate containers with this engine");
             Check::warn("DS-DOCK-004", text)
@@ -176,7 +176,7 @@ fn tools(seen: &DockerSeen) -> Vec<Check> {
             Check::skip("DS-DOCK-004", "neither `docker compose` nor docker-compose is installed")
         }
     });
-    found.push(buildx(seen));
+    found.push(buildx(observed));
     found
 }
 
@@ -188,12 +188,12 @@ fn is_outgrown(compose: &str, engine: &Tool) -> bool {
 }
 
 /// The old builder is enough for files that do not need `BuildKit`.
-fn buildx(seen: &DockerSeen) -> Check {
-    let asks = |file: &DockerfileSeen| {
+fn buildx(observed: &DockerObservation) -> Check {
+    let asks = |file: &DockerfileObservation| {
         let (line, what) = dockerfile::asks_for_buildkit(file.text.as_deref()?)?;
         Some(format!("{}:{line}: {what}", file.path))
     };
-    match (&seen.buildx, seen.dockerfiles.values().find_map(asks)) {
+    match (&observed.buildx, observed.dockerfiles.values().find_map(asks)) {
         (Tool::There(version), _) => Check::pass("DS-DOCK-005", format!("buildx {version}")),
         (_, None) => {
             Check::skip("DS-DOCK-005", "buildx is not installed; these Dockerfiles do not need it")
@@ -206,9 +206,9 @@ fn buildx(seen: &DockerSeen) -> Check {
     }
 }
 
-fn resources(seen: &DockerSeen) -> Vec<Check> {
+fn resources(observed: &DockerObservation) -> Vec<Check> {
     let mut found = Vec::new();
-    if let Some((cores, memory)) = seen.machine {
+    if let Some((cores, memory)) = observed.machine {
         let text =
             format!("the engine has {cores} cores and {} MiB of memory", memory / 1024 / 1024);
         found.push(if memory < LEAST_MEMORY {
@@ -219,13 +219,13 @@ fn resources(seen: &DockerSeen) -> Vec<Check> {
                 )
                 .fix(format!(
                     "build with one job: {} -f {} build --build-arg CARGO_BUILD_JOBS=1",
-                    seen.compose_command, seen.path
+                    observed.compose_command, observed.path
                 ))
         } else {
             Check::pass("DS-DOCK-040", text)
         });
     }
-    if let Some(free) = seen.disk_free {
+    if let Some(free) = observed.disk_free {
         let text = format!(
             "{} MiB are free on the disk where the engine stores images",
             free / 1024 / 1024
@@ -234,10 +234,10 @@ fn resources(seen: &DockerSeen) -> Vec<Check> {
             let mut check = Check::warn("DS-DOCK-041", text)
                 .because("a clean build temporarily needs about 8 GiB")
                 .fix("docker builder prune --filter until=168h");
-            if !seen.volumes.is_empty() {
+            if !observed.volumes.is_empty() {
                 check = check.because(format!(
                     "never `docker system prune -a --volumes`: it would destroy {}",
-                    super::list(&seen.volumes)
+                    super::list(&observed.volumes)
                 ));
             }
             check
@@ -245,7 +245,7 @@ fn resources(seen: &DockerSeen) -> Vec<Check> {
             Check::pass("DS-DOCK-041", text)
         });
     }
-    if let Some(left) = seen.inodes_free.filter(|left| *left < LEAST_INODES) {
+    if let Some(left) = observed.inodes_free.filter(|left| *left < LEAST_INODES) {
         let text = format!(
             "only {left} more files can be created on the disk where the engine stores images"
         );

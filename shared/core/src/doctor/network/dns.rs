@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::super::Check;
-use super::super::observations::{Dial, DialClass, NodeSeen, Observations};
+use super::super::observations::{Dial, DialClass, NodeObservation, Observations};
 
 /// A look-up that takes this long is slow: a healthy name server needs a few milliseconds.
 const SLOW_MS: u64 = 300;
@@ -40,7 +40,7 @@ fn ms_after(words: &str, dial: &Dial) -> Option<u64> {
     dial.detail.split_once(words)?.1.split_once(" ms")?.0.parse().ok()
 }
 
-fn fix(node: &NodeSeen, address: &str) -> String {
+fn fix(node: &NodeObservation, address: &str) -> String {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     format!(
         "check DNS on the machine of {}: the name servers in /etc/resolv.conf, and `time getent \
@@ -50,16 +50,16 @@ fn fix(node: &NodeSeen, address: &str) -> String {
 }
 
 /// A running node whose name `node` cannot resolve.
-pub(super) fn unresolved(node: &NodeSeen, (peer, name): (&str, &str)) -> Check {
+pub(super) fn unresolved(node: &NodeObservation, (peer, name): (&str, &str)) -> Check {
     let text = format!("{} cannot resolve the host name of {name}, which is running", node.node);
     Check::fail("DS-NET-013", text).at(&node.node).fix(fix(node, peer))
 }
 
 /// Look-ups of the nodes that answer. The name of one that is down may be gone with it.
-pub(super) fn checks(seen: &Observations, found: &[Check]) -> Vec<Check> {
+pub(super) fn checks(observed: &Observations, found: &[Check]) -> Vec<Check> {
     let mut checks = Vec::new();
     let mut slowest = None;
-    for node in &seen.nodes {
+    for node in &observed.nodes {
         for (address, dial) in node.dials.iter().filter(|(_, dial)| dial.class == DialClass::Ok) {
             let ms = ms_after(TOOK, dial).or_else(|| ms_after(RUNNING, dial));
             slowest = slowest.max(ms);

@@ -1,19 +1,20 @@
 //! Broken connections between nodes: firewalls, routes, cables.
 
 use super::super::Check;
-use super::super::observations::{DialClass, NodeSeen, Observations};
+use super::super::observations::{DialClass, NodeObservation, Observations};
 use crate::raft::stall::LARGE_PACKETS_LOST;
 
 /// A running node that `node` cannot reach at that address.
 pub(super) fn closed(
-    seen: &Observations,
-    node: &NodeSeen,
+    observed: &Observations,
+    node: &NodeObservation,
     (peer, name): (&str, &str),
 ) -> Option<Check> {
-    let others = || seen.nodes.iter().filter(|other| other.node != node.node && other.node != name);
-    let dialed = |other: &NodeSeen| Some(other.dials.get(peer)?.class);
+    let others =
+        || observed.nodes.iter().filter(|other| other.node != node.node && other.node != name);
+    let dialed = |other: &NodeObservation| Some(other.dials.get(peer)?.class);
     let by = others().find(|other| dialed(other) == Some(DialClass::Ok));
-    let itself = seen.nodes.iter().find(|other| other.address == peer);
+    let itself = observed.nodes.iter().find(|other| other.address == peer);
     if by.is_none() && itself.is_none() {
         return None;
     }
@@ -41,7 +42,7 @@ pub(super) fn closed(
 }
 
 /// A node that could not commit as the leader, because its large packets are lost.
-pub(super) fn narrow(node: &NodeSeen) -> Option<Check> {
+pub(super) fn narrow(node: &NodeObservation) -> Option<Check> {
     let said = node.raft_now()?.problems.iter().find(|why| why.contains(LARGE_PACKETS_LOST))?;
     let name = &node.node;
     let text = format!("large packets from {name} are lost: as the leader, it cannot commit");

@@ -1,25 +1,25 @@
 //! Nodes of other types, which are in CLUSTER_ADDRESSES.
 
-use super::super::observations::{DialClass, Listed, NodeSeen, Observations};
+use super::super::observations::{AddressSource, DialClass, NodeObservation, Observations};
 use super::super::{Check, list};
 use super::{absent, explained, who};
 use crate::vec_map::VecMap;
 
 /// Nodes that were reachable before have failed. If nobody has heard of a node, it may not exist
 /// yet.
-pub(super) fn checks(seen: &Observations) -> Vec<Check> {
+pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
     let mut unheard: VecMap<String, Vec<String>> = VecMap::new();
-    for node in &seen.nodes {
+    for node in &observed.nodes {
         for address in node.addresses("CLUSTER_ADDRESSES") {
             let Some(dial) = node.dials.get(&address) else { continue };
-            let name = who(seen, &address);
-            let reaches = |other: &NodeSeen| {
+            let name = who(observed, &address);
+            let reaches = |other: &NodeObservation| {
                 let dial = other.dials.get(&address);
                 name.as_ref() == Some(&other.node)
                     || dial.is_some_and(|dial| dial.class == DialClass::Ok)
             };
-            if seen.nodes.iter().any(reaches) {
+            if observed.nodes.iter().any(reaches) {
                 continue;
             }
             let said = format!("{} connected to {address}: {}", node.node, dial.detail);
@@ -36,21 +36,21 @@ pub(super) fn checks(seen: &Observations) -> Vec<Check> {
                 .at(name)
                 .because(said)
                 .because("if it was removed for good, delete it from CLUSTER_ADDRESSES");
-            found.push(explained(seen, &address, check));
+            found.push(explained(observed, &address, check));
         }
     }
     // Those that the user asked for are reported one by one.
     let is_asked_for = |address: &str| {
-        let mut reach = seen.reach.iter().filter(|one| one.address == address);
-        reach.any(|one| matches!(one.listed, Listed::Endpoint | Listed::File))
+        let mut reach = observed.reach.iter().filter(|one| one.address == address);
+        reach.any(|one| matches!(one.listed, AddressSource::Endpoint | AddressSource::File))
     };
     unheard.retain(|address, _| !is_asked_for(address));
-    found.extend(never_heard(seen, unheard));
+    found.extend(never_heard(observed, unheard));
     found
 }
 
 /// After a restart of all other nodes, nodes that are down look like nodes that never existed.
-fn never_heard(seen: &Observations, unheard: VecMap<String, Vec<String>>) -> Option<Check> {
+fn never_heard(observed: &Observations, unheard: VecMap<String, Vec<String>>) -> Option<Check> {
     let addresses: Vec<String> = unheard.keys().cloned().collect();
     let first = addresses.first()?;
     let text =
@@ -59,5 +59,5 @@ fn never_heard(seen: &Observations, unheard: VecMap<String, Vec<String>>) -> Opt
         Check::warn("DS-NET-002", text).at(first).evidence(unheard.into_values().flatten()).fix(
             "start the nodes there; if there are none, delete the addresses from CLUSTER_ADDRESSES",
         );
-    Some(addresses.iter().fold(check, |check, address| explained(seen, address, check)))
+    Some(addresses.iter().fold(check, |check, address| explained(observed, address, check)))
 }

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::super::observations::{DialClass, NodeSeen, Observations};
+use super::super::observations::{DialClass, NodeObservation, Observations};
 use super::super::{Check, Status, list};
 
 /// Passes what was checked. What could not be checked is unknown.
-pub(super) fn checks(seen: &Observations, found: &[Check]) -> Vec<Check> {
-    if seen.nodes.is_empty() {
+pub(super) fn checks(observed: &Observations, found: &[Check]) -> Vec<Check> {
+    if observed.nodes.is_empty() {
         return Vec::new();
     }
     let clean = |id: &str| found.iter().all(|check| check.id != id);
-    let unseen = unseen(seen);
+    let unseen = unseen(observed);
     let passes = [
         ("DS-NET-002", "every expected node is running"),
         ("DS-NET-003", "nodes listen at the addresses that the others use"),
@@ -27,31 +27,34 @@ pub(super) fn checks(seen: &Observations, found: &[Check]) -> Vec<Check> {
         }
         _ => Check::pass(id, text),
     });
-    passes.chain([connections(seen)]).filter(|check| clean(check.id)).collect()
+    passes.chain([connections(observed)]).filter(|check| clean(check.id)).collect()
 }
 
 /// The addresses in the lists of a node.
-fn listed(node: &NodeSeen) -> BTreeSet<String> {
+fn listed(node: &NodeObservation) -> BTreeSet<String> {
     node.peers().into_iter().chain(node.addresses("CLUSTER_ADDRESSES")).collect()
 }
 
 /// Addresses in lists to which no node has connected, and where none was met.
-fn unseen(seen: &Observations) -> Vec<String> {
-    let all: BTreeSet<String> = seen.nodes.iter().flat_map(listed).collect();
+fn unseen(observed: &Observations) -> Vec<String> {
+    let all: BTreeSet<String> = observed.nodes.iter().flat_map(listed).collect();
     let is_seen = |address: &String| {
-        seen.nodes.iter().any(|node| node.address == *address || node.dials.contains_key(address))
+        observed
+            .nodes
+            .iter()
+            .any(|node| node.address == *address || node.dials.contains_key(address))
     };
     all.into_iter().filter(|address| !is_seen(address)).collect()
 }
 
-fn connections(seen: &Observations) -> Check {
-    let checked = seen.nodes.iter().flat_map(|node| node.dials.values());
+fn connections(observed: &Observations) -> Check {
+    let checked = observed.nodes.iter().flat_map(|node| node.dials.values());
     let good = checked.clone().filter(|dial| dial.class == DialClass::Ok).count();
     let checked = checked.count();
-    let left = |node: &NodeSeen| {
+    let left = |node: &NodeObservation| {
         listed(node).into_iter().filter(|address| !node.dials.contains_key(address)).count()
     };
-    let left: usize = seen.nodes.iter().map(left).sum();
+    let left: usize = observed.nodes.iter().map(left).sum();
     let (status, text) = match (checked, left) {
         (0, 0) => (Status::Skip, "no node has others to connect to".to_owned()),
         (_, 0) => (Status::Pass, format!("nodes reach their peers: {good} connections checked")),

@@ -1,7 +1,7 @@
 //! Compares PEER_ADDRESSES with the running nodes.
 
 use super::super::config::agreement::{Difference, Members, differences};
-use super::super::observations::{Dial, DialClass, NodeSeen, Observations};
+use super::super::observations::{Dial, DialClass, NodeObservation, Observations};
 use super::super::{Check, list};
 use super::{absent, explained, label, who};
 use crate::config::spelt;
@@ -12,12 +12,12 @@ fn port(address: &str) -> &str {
 }
 
 /// True if the node finds others of its type through Redis, regardless of the lists.
-fn is_found_by_redis(node: &NodeSeen) -> bool {
+fn is_found_by_redis(node: &NodeObservation) -> bool {
     node.settings.get("STORE").is_some_and(|store| store == "redis")
 }
 
 /// True if an address in the list of one node leads to the other.
-fn lists(from: &NodeSeen, to: &NodeSeen) -> bool {
+fn lists(from: &NodeObservation, to: &NodeObservation) -> bool {
     let leads = |peer: &String| {
         *peer == to.address
             || from.dials.get(peer).and_then(|dial| dial.node.as_ref()) == Some(&to.node)
@@ -28,15 +28,15 @@ fn lists(from: &NodeSeen, to: &NodeSeen) -> bool {
 /// Reports a node that runs at another address than in the list of `node`: either its port or the
 /// list is wrong.
 pub(super) fn elsewhere(
-    seen: &Observations,
-    node: &NodeSeen,
+    observed: &Observations,
+    node: &NodeObservation,
     peer: &str,
     dial: &Dial,
 ) -> Option<Check> {
     if !dial.class.is_nobody() {
         return None;
     }
-    if let Some(moved) = moved(seen, node, peer) {
+    if let Some(moved) = moved(observed, node, peer) {
         let text = format!("{} answers on {}, not on {peer}", moved.node, port(&moved.listen));
         let fix = format!(
             "NODE_PORT={} for {}, or {} in PEER_ADDRESSES of the others",
@@ -46,7 +46,7 @@ pub(super) fn elsewhere(
         );
         return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(fix));
     }
-    let (_, meant) = mistaken(seen, node).into_iter().find(|(address, _)| address == peer)?;
+    let (_, meant) = mistaken(observed, node).into_iter().find(|(address, _)| address == peer)?;
     let text =
         format!("{} looks for {} at {peer} instead of {}", node.node, meant.node, meant.address);
     let fix = replace(peer, &meant.address, &node.node);
@@ -54,40 +54,52 @@ pub(super) fn elsewhere(
 }
 
 /// True if some node lists that address, but the intended node runs elsewhere.
-pub(super) fn is_elsewhere(seen: &Observations, address: &str) -> bool {
-    seen.nodes.iter().filter(|node| node.peers().iter().any(|peer| peer == address)).any(|node| {
-        node.dials.get(address).is_some_and(|dial| elsewhere(seen, node, address, dial).is_some())
-    })
+pub(super) fn is_elsewhere(observed: &Observations, address: &str) -> bool {
+    observed.nodes.iter().filter(|node| node.peers().iter().any(|peer| peer == address)).any(
+        |node| {
+            node.dials
+                .get(address)
+                .is_some_and(|dial| elsewhere(observed, node, address, dial).is_some())
+        },
+    )
 }
 
 /// The node that is meant by an address at which none answers: the known one, or otherwise a node
 /// of that type that is in no PEER_ADDRESSES.
-fn moved<'a>(seen: &'a Observations, node: &NodeSeen, peer: &str) -> Option<&'a NodeSeen> {
-    let known = who(seen, peer);
-    let is_unlisted = |other: &NodeSeen| {
-        let has = |one: &NodeSeen| one.node != other.node && one.peers().contains(&other.address);
-        !is_found_by_redis(other) && !seen.nodes.iter().any(has)
+fn moved<'a>(
+    observed: &'a Observations,
+    node: &NodeObservation,
+    peer: &str,
+) -> Option<&'a NodeObservation> {
+    let known = who(observed, peer);
+    let is_unlisted = |other: &NodeObservation| {
+        let has =
+            |one: &NodeObservation| one.node != other.node && one.peers().contains(&other.address);
+        !is_found_by_redis(other) && !observed.nodes.iter().any(has)
     };
-    let is_it = |other: &NodeSeen| match &known {
+    let is_it = |other: &NodeObservation| match &known {
         Some(name) => other.node == *name,
         None => other.node != node.node && is_unlisted(other),
     };
-    let mut all = seen.nodes.iter();
+    let mut all = observed.nodes.iter();
     all.find(|other| other.role == node.role && other.address != peer && is_it(other))
 }
 
 /// Wrong addresses in a node's list, each with the node that is probably meant: one that others
 /// list and this node does not.
-fn mistaken<'a>(seen: &'a Observations, node: &NodeSeen) -> Vec<(String, &'a NodeSeen)> {
-    let is_other = |other: &&NodeSeen| other.role == node.role && other.node != node.node;
-    let others: Vec<&NodeSeen> = seen.nodes.iter().filter(is_other).collect();
+fn mistaken<'a>(
+    observed: &'a Observations,
+    node: &NodeObservation,
+) -> Vec<(String, &'a NodeObservation)> {
+    let is_other = |other: &&NodeObservation| other.role == node.role && other.node != node.node;
+    let others: Vec<&NodeObservation> = observed.nodes.iter().filter(is_other).collect();
     let is_stray = |peer: &String| {
         node.dials.get(peer).is_some_and(|dial| dial.class.is_nobody())
-            && who(seen, peer).is_none()
+            && who(observed, peer).is_none()
             && !others.iter().any(|other| other.peers().contains(peer))
     };
-    let is_lacking = |other: &&NodeSeen| {
-        let has = |third: &&NodeSeen| third.node != other.node && lists(third, other);
+    let is_lacking = |other: &&NodeObservation| {
+        let has = |third: &&NodeObservation| third.node != other.node && lists(third, other);
         !lists(node, other) && others.iter().any(has)
     };
     let lacking = others.iter().copied().filter(is_lacking);
@@ -100,27 +112,27 @@ fn replace(wrong: &str, right: &str, node: &str) -> String {
 
 /// The member that an address in the list of a node stands for: the NODE_ID if it is known. `None`:
 /// something else answers there, which another check reports.
-fn member(seen: &Observations, node: &NodeSeen, peer: &str) -> Option<String> {
+fn member(observed: &Observations, node: &NodeObservation, peer: &str) -> Option<String> {
     let dial = node.dials.get(peer);
     let name = dial.and_then(|dial| dial.node.as_ref());
-    let leads = |other: &&NodeSeen| other.address == *peer || name == Some(&other.node);
-    if let Some(other) = seen.nodes.iter().find(leads) {
+    let leads = |other: &&NodeObservation| other.address == *peer || name == Some(&other.node);
+    if let Some(other) = observed.nodes.iter().find(leads) {
         return (other.role == node.role).then(|| other.node.clone());
     }
     let may_be =
         |dial: &Dial| dial.class == DialClass::Ok || dial.class.is_nobody() || dial.class.is_mute();
-    dial.is_none_or(may_be).then(|| name.cloned().unwrap_or_else(|| label(seen, &spelt(peer))))
+    dial.is_none_or(may_be).then(|| name.cloned().unwrap_or_else(|| label(observed, &spelt(peer))))
 }
 
 /// Checks that the nodes of one type list each other: all of them, and no others.
-pub(super) fn agreement(seen: &Observations) -> Vec<Check> {
+pub(super) fn agreement(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
     for role in [Role::Lock, Role::Queue, Role::Cache] {
-        let nodes = seen.nodes.iter().filter(|node| node.role == role);
-        let nodes: Vec<&NodeSeen> = nodes.filter(|node| !is_found_by_redis(node)).collect();
-        let members = |node: &&NodeSeen| Members {
+        let nodes = observed.nodes.iter().filter(|node| node.role == role);
+        let nodes: Vec<&NodeObservation> = nodes.filter(|node| !is_found_by_redis(node)).collect();
+        let members = |node: &&NodeObservation| Members {
             own: vec![node.node.clone()],
-            peers: node.peers().iter().filter_map(|peer| member(seen, node, peer)).collect(),
+            peers: node.peers().iter().filter_map(|peer| member(observed, node, peer)).collect(),
         };
         let lists: Vec<Members> = nodes.iter().map(members).collect();
         let different = differences(&lists).into_iter();
@@ -129,9 +141,14 @@ pub(super) fn agreement(seen: &Observations) -> Vec<Check> {
     found
 }
 
-fn differs(nodes: &[&NodeSeen], node: &NodeSeen, mut difference: Difference) -> Option<Check> {
+fn differs(
+    nodes: &[&NodeObservation],
+    node: &NodeObservation,
+    mut difference: Difference,
+) -> Option<Check> {
     let known = |member: &str| nodes.iter().find(|other| other.node == member);
-    let is_forming = |one: &NodeSeen| one.raft_now().is_some_and(|raft| raft.voters.is_empty());
+    let is_forming =
+        |one: &NodeObservation| one.raft_now().is_some_and(|raft| raft.voters.is_empty());
     // A cluster keeps its own list of members. Only a new one needs those that do not answer.
     if !is_forming(node) {
         difference.lacks.retain(|member| known(member).is_some());
@@ -171,21 +188,21 @@ fn differs(nodes: &[&NodeSeen], node: &NodeSeen, mut difference: Difference) -> 
 
 /// Running nodes that are in no list, such as those with generated names, and that now hang.
 /// Stopped ones were scaled down.
-pub(super) fn beside(seen: &Observations) -> Vec<Check> {
+pub(super) fn beside(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
-    for node in &seen.nodes {
+    for node in &observed.nodes {
         let lists = [node.peers(), node.addresses("CLUSTER_ADDRESSES")].concat();
         let others = node.dials.iter().filter(|(address, _)| !lists.contains(address));
         for (address, dial) in others.filter(|(_, dial)| dial.class.is_mute()) {
-            let reaches = |one: &NodeSeen| {
+            let reaches = |one: &NodeObservation| {
                 one.address == *address
                     || one.dials.get(address).is_some_and(|dial| dial.class == DialClass::Ok)
             };
-            if !seen.nodes.iter().any(reaches) {
-                let name = label(seen, address);
+            if !observed.nodes.iter().any(reaches) {
+                let name = label(observed, address);
                 let said = format!("{} connected to {address}: {}", node.node, dial.detail);
                 found.push(explained(
-                    seen,
+                    observed,
                     address,
                     absent(&name, address, dial).at(name).because(said),
                 ));
@@ -203,10 +220,10 @@ mod tests {
 
     /// Three lock nodes with these lists; `led`: they have formed a cluster.
     fn found(lists: [&str; 3], led: bool) -> Vec<(Status, String, String)> {
-        let mut seen = healthy();
+        let mut observed = healthy();
         let known: Vec<(String, String)> =
-            seen.nodes.iter().map(|node| (node.address.clone(), node.node.clone())).collect();
-        for (node, list) in seen.nodes.iter_mut().zip(lists) {
+            observed.nodes.iter().map(|node| (node.address.clone(), node.node.clone())).collect();
+        for (node, list) in observed.nodes.iter_mut().zip(lists) {
             node.settings.insert("PEER_ADDRESSES".to_owned(), list.to_owned());
             let dial = |peer: String| {
                 let there = known.iter().find(|(address, _)| *address == peer);
@@ -217,7 +234,7 @@ mod tests {
             node.dials = node.peers().into_iter().map(dial).collect();
             node.raft.iter_mut().filter(|_| !led).for_each(|raft| raft.voters.clear());
         }
-        let found = agreement(&seen).into_iter();
+        let found = agreement(&observed).into_iter();
         found.map(|check| (check.status, check.summary, check.fix.unwrap())).collect()
     }
 

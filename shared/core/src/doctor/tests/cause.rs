@@ -4,15 +4,15 @@ use super::*;
 
 /// The fix of the root cause.
 #[track_caller]
-fn fixed(seen: &Observations, verdict: Verdict, id: &str, node: Option<&str>, fix: &str) {
-    let root = root_is(seen, verdict, id, node).root_cause.unwrap();
+fn fixed(observed: &Observations, verdict: Verdict, id: &str, node: Option<&str>, fix: &str) {
+    let root = root_is(observed, verdict, id, node).root_cause.unwrap();
     assert!(root.fix.contains(fix), "{root:?}");
 }
 
 /// No cluster has formed: each node has a list of its own.
-fn forming(seen: &mut Observations) {
-    leaderless(seen);
-    for node in &mut seen.nodes {
+fn forming(observed: &mut Observations) {
+    leaderless(observed);
+    for node in &mut observed.nodes {
         let mut members = node.peers();
         members.push(node.address.clone());
         let members: Vec<String> = members.iter().map(|one| crate::config::spelt(one)).collect();
@@ -26,21 +26,21 @@ fn forming(seen: &mut Observations) {
 
 #[test]
 fn a_peer_missing_in_one_file() {
-    let mut seen = healthy();
-    seen.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001".to_owned());
-    seen.nodes[2].dials.remove("h:8002");
-    forming(&mut seen);
+    let mut observed = healthy();
+    observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001".to_owned());
+    observed.nodes[2].dials.remove("h:8002");
+    forming(&mut observed);
     let fix = "add h:8002 to PEER_ADDRESSES of lock-3";
-    fixed(&seen, Verdict::Failed, "DS-NET-004", Some("lock-3"), fix);
+    fixed(&observed, Verdict::Failed, "DS-NET-004", Some("lock-3"), fix);
 }
 
 /// One whose list was empty is a cluster of one node, and the others wait for it.
 #[test]
 fn a_node_that_formed_a_cluster_alone() {
-    let mut seen = healthy();
-    seen.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), String::new());
-    seen.nodes[2].dials.clear();
-    for (at, node) in seen.nodes.iter_mut().enumerate() {
+    let mut observed = healthy();
+    observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), String::new());
+    observed.nodes[2].dials.clear();
+    for (at, node) in observed.nodes.iter_mut().enumerate() {
         for raft in &mut node.raft {
             let alone = at == 2;
             raft.id = u64::try_from(at).unwrap() + 1;
@@ -51,33 +51,33 @@ fn a_node_that_formed_a_cluster_alone() {
             raft.quorum_ack_age_ms = alone.then_some(5);
         }
     }
-    for (at, node) in seen.nodes.iter_mut().enumerate() {
+    for (at, node) in observed.nodes.iter_mut().enumerate() {
         node.cluster = (at == 2).then_some(ClusterId(3));
     }
     let fix = "add h:8001,h:8002 to PEER_ADDRESSES of lock-3";
-    fixed(&seen, Verdict::Failed, "DS-RAFT-014", Some("lock-3"), fix);
+    fixed(&observed, Verdict::Failed, "DS-RAFT-014", Some("lock-3"), fix);
     // Its list was completed since, and the cluster still has one member.
-    seen.nodes[2] = NodeSeen { raft: seen.nodes[2].raft.clone(), ..node(3) };
+    observed.nodes[2] = NodeObservation { raft: observed.nodes[2].raft.clone(), ..node(3) };
     let fix = "stop lock-3, move its DATA_DIR away";
-    fixed(&seen, Verdict::Failed, "DS-RAFT-014", Some("lock-3"), fix);
+    fixed(&observed, Verdict::Failed, "DS-RAFT-014", Some("lock-3"), fix);
 }
 
 /// Three nodes with empty PEER_ADDRESSES: each leads a cluster of its own, in the same term.
 #[test]
 fn separate_clusters_are_not_one_with_three_leaders() {
-    let mut seen = healthy();
-    for (node, id) in seen.nodes.iter_mut().zip(1..) {
+    let mut observed = healthy();
+    for (node, id) in observed.nodes.iter_mut().zip(1..) {
         node.cluster = Some(ClusterId(id));
         node.settings.insert("PEER_ADDRESSES".to_owned(), String::new());
         node.dials.clear();
         for raft in &mut node.raft {
-            *raft = RaftSeen { id, voter_ids: vec![id], ..super::raft(true) };
+            *raft = RaftObservation { id, voter_ids: vec![id], ..super::raft(true) };
             raft.voters = vec![(node.node.clone(), node.address.clone())];
         }
     }
     let fix = "name the other nodes in PEER_ADDRESSES";
-    fixed(&seen, Verdict::Failed, "DS-NET-008", Some("lock-2"), fix);
-    let report = report(&seen);
+    fixed(&observed, Verdict::Failed, "DS-NET-008", Some("lock-2"), fix);
+    let report = report(&observed);
     let ids: Vec<&str> = findings(&report).iter().map(|(id, _)| *id).collect();
     assert_eq!(ids, ["DS-NET-008", "DS-RAFT-003"], "{report:#?}");
 }
@@ -85,21 +85,21 @@ fn separate_clusters_are_not_one_with_three_leaders() {
 /// A member comes back with the data of another cluster, whose log is longer.
 #[test]
 fn a_member_with_the_data_of_another_cluster() {
-    let mut seen = healthy();
-    for (node, id) in seen.nodes.iter_mut().zip(1..) {
+    let mut observed = healthy();
+    for (node, id) in observed.nodes.iter_mut().zip(1..) {
         for raft in &mut node.raft {
             (raft.id, raft.voter_ids) = (id, vec![1, 2, 3]);
         }
     }
-    seen.nodes[2].cluster = Some(ClusterId(2));
-    for raft in &mut seen.nodes[2].raft {
+    observed.nodes[2].cluster = Some(ClusterId(2));
+    for raft in &mut observed.nodes[2].raft {
         (raft.id, raft.voter_ids) = (9, vec![7, 8, 9]);
         (raft.committed, raft.applied) = (5_000, 5_000);
         (raft.state, raft.term) = ("candidate".to_owned(), 80);
     }
     let fix = "start lock-3 with the right DATA_DIR";
-    fixed(&seen, Verdict::Failed, "DS-NET-008", Some("lock-3"), fix);
-    let report = report(&seen);
+    fixed(&observed, Verdict::Failed, "DS-NET-008", Some("lock-3"), fix);
+    let report = report(&observed);
     let found = findings(&report);
     assert_eq!(found, [("DS-NET-008", Some("lock-3")), ("DS-RAFT-002", Some("lock-3"))]);
 }
@@ -107,13 +107,13 @@ fn a_member_with_the_data_of_another_cluster() {
 /// The name of a machine was changed, or NODE_ID: the cluster waits for the old one.
 #[test]
 fn a_member_under_another_name() {
-    let mut seen = healthy();
-    for (at, node) in seen.nodes.iter_mut().enumerate() {
+    let mut observed = healthy();
+    for (at, node) in observed.nodes.iter_mut().enumerate() {
         for raft in &mut node.raft {
             (raft.id, raft.voter_ids) = (u64::try_from(at).unwrap() + 1, vec![1, 2, 3]);
         }
     }
-    let renamed = &mut seen.nodes[1];
+    let renamed = &mut observed.nodes[1];
     renamed.node = "lock-two".to_owned();
     for raft in &mut renamed.raft {
         (raft.id, raft.state, raft.committed) = (77, "forming".to_owned(), 0);
@@ -121,19 +121,25 @@ fn a_member_under_another_name() {
         raft.voter_ids.clear();
     }
     for at in [0, 2] {
-        seen.nodes[at].dials.insert(address(2), ok("lock-two"));
+        observed.nodes[at].dials.insert(address(2), ok("lock-two"));
     }
     let fix = "NODE_ID=lock-2 for lock-two";
-    fixed(&seen, Verdict::Failed, "DS-RAFT-014", Some("lock-two"), fix);
+    fixed(&observed, Verdict::Failed, "DS-RAFT-014", Some("lock-two"), fix);
 }
 
 /// PEER_ADDRESSES are right, and a node tells another address than they have for it.
 #[test]
 fn a_node_that_calls_itself_otherwise() {
-    let mut seen = healthy();
-    seen.nodes[0].address = "4f2a:8001".to_owned();
-    forming(&mut seen);
-    fixed(&seen, Verdict::Failed, "DS-NET-018", Some("lock-1"), "NODE_ADVERTISE=h:8001 for lock-1");
+    let mut observed = healthy();
+    observed.nodes[0].address = "4f2a:8001".to_owned();
+    forming(&mut observed);
+    fixed(
+        &observed,
+        Verdict::Failed,
+        "DS-NET-018",
+        Some("lock-1"),
+        "NODE_ADVERTISE=h:8001 for lock-1",
+    );
 }
 
 #[test]
@@ -142,133 +148,137 @@ fn packets_that_vanish_and_networks_without_a_way() {
         (DialClass::Timeout, "DS-NET-012", "firewall"),
         (DialClass::Unreachable, "DS-NET-009", "ip route get"),
     ] {
-        let mut seen = healthy();
-        without(&mut seen, 3, class);
-        fixed(&seen, Verdict::Failed, id, Some("lock-3"), fix);
-        assert_eq!(fix_of(&seen, "DS-RAFT-002"), "see the findings about lock-3");
-        let root = report(&seen).root_cause.unwrap();
+        let mut observed = healthy();
+        without(&mut observed, 3, class);
+        fixed(&observed, Verdict::Failed, id, Some("lock-3"), fix);
+        assert_eq!(fix_of(&observed, "DS-RAFT-002"), "see the findings about lock-3");
+        let root = report(&observed).root_cause.unwrap();
         assert!(!root.fix.contains("kill -CONT") && !root.fix.starts_with("start"), "{root:?}");
     }
     // All that were dialed: it is this machine.
-    let mut seen = healthy();
-    (seen.nodes, seen.write) = (Vec::new(), None);
-    seen.reach.iter_mut().for_each(|one| one.dial = not(DialClass::Unreachable));
-    fixed(&seen, Verdict::Failed, "DS-NET-001", None, "network of this machine");
+    let mut observed = healthy();
+    (observed.nodes, observed.write) = (Vec::new(), None);
+    observed.reach.iter_mut().for_each(|one| one.dial = not(DialClass::Unreachable));
+    fixed(&observed, Verdict::Failed, "DS-NET-001", None, "network of this machine");
 }
 
-fn fix_of(seen: &Observations, id: &str) -> String {
-    fix(&report(seen), id)
+fn fix_of(observed: &Observations, id: &str) -> String {
+    fix(&report(observed), id)
 }
 
 /// After a reboot the firewall of one machine lets nobody in: it is not the others.
 #[test]
 fn a_firewall_that_lets_nobody_in() {
-    let mut seen = healthy();
+    let mut observed = healthy();
     for at in [0, 1] {
-        seen.nodes[at].dials.insert(address(3), not(DialClass::Timeout));
+        observed.nodes[at].dials.insert(address(3), not(DialClass::Timeout));
     }
-    fixed(&seen, Verdict::Failed, "DS-NET-009", Some("lock-3"), "firewall of lock-3");
+    fixed(&observed, Verdict::Failed, "DS-NET-009", Some("lock-3"), "firewall of lock-3");
 }
 
 /// It greets, so every connection works, and then it answers nothing.
 #[test]
 fn a_node_that_only_greets() {
-    let mut seen = healthy();
-    seen.nodes.pop();
+    let mut observed = healthy();
+    observed.nodes.pop();
     let why = "no answer within 1000 ms".to_owned();
-    for (listed, through) in [(Listed::Endpoint, None), (Listed::Told, Some(name(1)))] {
-        let silence = Some(Silence { through, why: why.clone() });
-        seen.reach[2] = Reach { silence, ..reach(3, listed) };
-        fixed(&seen, Verdict::Failed, "DS-NET-012", Some("lock-3"), "kill -CONT");
-        assert_eq!(fix_of(&seen, "DS-RAFT-002"), "see the findings about lock-3");
+    for (listed, through) in [(AddressSource::Endpoint, None), (AddressSource::Told, Some(name(1)))]
+    {
+        let silence = Some(Unanswered { through, why: why.clone() });
+        observed.reach[2] = DialResult { silence, ..reach(3, listed) };
+        fixed(&observed, Verdict::Failed, "DS-NET-012", Some("lock-3"), "kill -CONT");
+        assert_eq!(fix_of(&observed, "DS-RAFT-002"), "see the findings about lock-3");
     }
     // Who could not be reached through another node does not hang.
-    seen.nodes[0].dials.insert(address(3), not(DialClass::Timeout));
-    assert!(findings(&report(&seen)).iter().all(|(id, _)| *id != "DS-NET-012"));
+    observed.nodes[0].dials.insert(address(3), not(DialClass::Timeout));
+    assert!(findings(&report(&observed)).iter().all(|(id, _)| *id != "DS-NET-012"));
     // It is the only one that was asked.
-    let mut seen = healthy();
-    (seen.nodes, seen.write) = (Vec::new(), None);
-    let silence = Some(Silence { through: None, why });
-    seen.reach = vec![Reach { silence, ..reach(1, Listed::Endpoint) }];
-    fixed(&seen, Verdict::Failed, "DS-NET-012", Some("lock-1"), "kill -CONT");
-    assert_eq!(findings(&report(&seen)).len(), 1);
+    let mut observed = healthy();
+    (observed.nodes, observed.write) = (Vec::new(), None);
+    let silence = Some(Unanswered { through: None, why });
+    observed.reach = vec![DialResult { silence, ..reach(1, AddressSource::Endpoint) }];
+    fixed(&observed, Verdict::Failed, "DS-NET-012", Some("lock-1"), "kill -CONT");
+    assert_eq!(findings(&report(&observed)).len(), 1);
 }
 
 #[test]
 fn one_clock_that_is_days_behind_in_a_closed_cluster() {
-    let mut seen = healthy();
-    seen.nodes[2].clock_ahead_ms = Some(-864_000_000);
+    let mut observed = healthy();
+    observed.nodes[2].clock_ahead_ms = Some(-864_000_000);
     for at in [0, 1] {
-        seen.nodes[at].dials.insert(address(3), not(DialClass::Clock));
-        seen.nodes[2].dials.insert(address(at + 1), not(DialClass::Clock));
+        observed.nodes[at].dials.insert(address(3), not(DialClass::Clock));
+        observed.nodes[2].dials.insert(address(at + 1), not(DialClass::Clock));
     }
-    fixed(&seen, Verdict::Failed, "DS-SEC-004", Some("lock-3"), "clock");
+    fixed(&observed, Verdict::Failed, "DS-SEC-004", Some("lock-3"), "clock");
 }
 
 /// Two nodes do not let each other in: the one with another secret is told, whoever is asked first.
 #[test]
 fn one_node_with_another_secret() {
     for odd in 0..3 {
-        let mut seen = healthy();
+        let mut observed = healthy();
         for other in (0..3).filter(|other| *other != odd) {
-            seen.nodes[other].dials.insert(address(odd + 1), not(DialClass::Secret));
-            seen.nodes[odd].dials.insert(address(other + 1), not(DialClass::Secret));
+            observed.nodes[other].dials.insert(address(odd + 1), not(DialClass::Secret));
+            observed.nodes[odd].dials.insert(address(other + 1), not(DialClass::Secret));
         }
         let secret = "CLUSTER_SECRET_FILE";
-        fixed(&seen, Verdict::Failed, "DS-SEC-001", Some(&name(odd + 1)), secret);
+        fixed(&observed, Verdict::Failed, "DS-SEC-001", Some(&name(odd + 1)), secret);
         // It does not let dsctl in either, and nobody has ever heard its name.
-        seen.nodes.remove(odd);
-        seen.nodes.iter_mut().flat_map(|node| &mut node.raft).for_each(|raft| {
+        observed.nodes.remove(odd);
+        observed.nodes.iter_mut().flat_map(|node| &mut node.raft).for_each(|raft| {
             raft.voters.retain(|(node, _)| *node != name(odd + 1));
         });
-        fixed(&seen, Verdict::Failed, "DS-SEC-001", Some(&address(odd + 1)), secret);
+        fixed(&observed, Verdict::Failed, "DS-SEC-001", Some(&address(odd + 1)), secret);
     }
 }
 
 /// dsctl has the context of a closed cluster, as after `dsctl init`.
 #[test]
 fn an_open_cluster_is_not_wrong_for_being_open() {
-    let mut seen = healthy();
-    (seen.nodes, seen.write) = (Vec::new(), None);
-    seen.reach.iter_mut().for_each(|one| one.dial = not(DialClass::Plain));
-    fixed(&seen, Verdict::Failed, "DS-SEC-003", None, "--context -");
+    let mut observed = healthy();
+    (observed.nodes, observed.write) = (Vec::new(), None);
+    observed.reach.iter_mut().for_each(|one| one.dial = not(DialClass::Plain));
+    fixed(&observed, Verdict::Failed, "DS-SEC-003", None, "--context -");
 }
 
 /// Nobody wins an election, and no node has a finding of its own but its disk.
 #[test]
 fn slow_disks_everywhere() {
-    let mut seen = healthy();
-    leaderless(&mut seen);
-    for raft in seen.nodes.iter_mut().flat_map(|node| &mut node.raft) {
+    let mut observed = healthy();
+    leaderless(&mut observed);
+    for raft in observed.nodes.iter_mut().flat_map(|node| &mut node.raft) {
         raft.fsync_p99_us = 900_000;
     }
     let fix = "to its own disk";
-    let report = root_is(&seen, Verdict::Failed, "DS-RAFT-008", Some("lock-1"));
+    let report = root_is(&observed, Verdict::Failed, "DS-RAFT-008", Some("lock-1"));
     let root = report.root_cause.unwrap();
     assert!(
         root.fix.contains(fix) && root.summary.ends_with("likewise lock-2, lock-3"),
         "{root:?}"
     );
     // One is so slow that it says nothing of its Raft.
-    seen.nodes[1].raft.clear();
-    root_is(&seen, Verdict::Failed, "DS-RAFT-008", Some("lock-1"));
-    for raft in seen.nodes.iter_mut().flat_map(|node| &mut node.raft) {
+    observed.nodes[1].raft.clear();
+    root_is(&observed, Verdict::Failed, "DS-RAFT-008", Some("lock-1"));
+    for raft in observed.nodes.iter_mut().flat_map(|node| &mut node.raft) {
         raft.fsync_p99_us = 1_000;
     }
-    fixed(&seen, Verdict::Failed, "DS-RAFT-011", Some("lock-2"), "disk and CPU");
+    fixed(&observed, Verdict::Failed, "DS-RAFT-011", Some("lock-2"), "disk and CPU");
 }
 
 /// Nodes that name themselves are in no list, and take part all the same.
 #[test]
 fn a_node_that_no_list_names_stands_still() {
-    let mut seen = healthy();
+    let mut observed = healthy();
     let at = "h:9004".to_owned();
-    seen.nodes[0].dials.insert(at.clone(), not(DialClass::Silent));
-    let told =
-        Reach { address: at.clone(), node: Some("box-1f".to_owned()), ..reach(1, Listed::Told) };
-    seen.reach.push(Reach { dial: not(DialClass::Silent), ..told });
-    fixed(&seen, Verdict::Failed, "DS-NET-012", Some("box-1f"), "kill -CONT");
+    observed.nodes[0].dials.insert(at.clone(), not(DialClass::Silent));
+    let told = DialResult {
+        address: at.clone(),
+        node: Some("box-1f".to_owned()),
+        ..reach(1, AddressSource::Told)
+    };
+    observed.reach.push(DialResult { dial: not(DialClass::Silent), ..told });
+    fixed(&observed, Verdict::Failed, "DS-NET-012", Some("box-1f"), "kill -CONT");
     // Scaled down.
-    seen.nodes[0].dials.insert(at, not(DialClass::Refused));
-    assert_eq!(findings(&report(&seen)), []);
+    observed.nodes[0].dials.insert(at, not(DialClass::Refused));
+    assert_eq!(findings(&report(&observed)), []);
 }

@@ -27,7 +27,7 @@ fn node(name: &str, port: u16, peers: &str) -> Service {
 const TEXT: &str = "FROM rust:1 AS build\nCOPY Cargo.toml src ./\nRUN cargo build \\\n  --locked\n\
                     FROM debian:bookworm-slim\nCOPY --from=build /x /y\nCMD [\"/y\"]\n";
 
-fn good() -> DockerSeen {
+fn good() -> DockerObservation {
     let there = |version: &str| Tool::There(version.to_owned());
     let redis = Service {
         name: "redis".to_owned(),
@@ -38,7 +38,7 @@ fn good() -> DockerSeen {
     let mut second = node("node_2", 8002, "node_1:8001");
     second.environment.insert("REDIS_HOST".to_owned(), "redis".to_owned());
     second.depends_on = vec![("redis".to_owned(), "service_healthy".to_owned())];
-    let dockerfile = DockerfileSeen {
+    let dockerfile = DockerfileObservation {
         path: "docker/Dockerfile.node".to_owned(),
         text: Some(TEXT.to_owned()),
         context: true,
@@ -46,7 +46,7 @@ fn good() -> DockerSeen {
             .into(),
         locked: Some(locked("[[package]]\nname = \"tokio\"\n")),
     };
-    DockerSeen {
+    DockerObservation {
         client: there("28.0"),
         engine: there("28.0"),
         compose_tool: there("2.30"),
@@ -68,10 +68,10 @@ fn good() -> DockerSeen {
 }
 
 #[track_caller]
-fn found(change: impl FnOnce(&mut DockerSeen), verdict: Verdict, id: &str, says: &str) {
-    let mut seen = good();
-    change(&mut seen);
-    let report = check_docker(&seen);
+fn found(change: impl FnOnce(&mut DockerObservation), verdict: Verdict, id: &str, says: &str) {
+    let mut docker = good();
+    change(&mut docker);
+    let report = check_docker(&docker);
     let root = report.root_cause.clone().unwrap_or_else(|| panic!("{report:#?}"));
     assert_eq!((report.verdict, root.id), (verdict, id), "{report:#?}");
     let check = report.checks.iter().find(|check| check.id == id && check.is_finding()).unwrap();
@@ -88,79 +88,90 @@ fn a_good_project() {
 
 #[test]
 fn tools_that_are_missing_are_skipped() {
-    let changes: [fn(&mut DockerSeen); 3] = [
-        |seen| seen.client = Tool::Missing,
-        |seen| seen.compose_tool = Tool::Missing,
-        |seen| seen.buildx = Tool::Missing,
+    let changes: [fn(&mut DockerObservation); 3] = [
+        |docker| docker.client = Tool::Missing,
+        |docker| docker.compose_tool = Tool::Missing,
+        |docker| docker.buildx = Tool::Missing,
     ];
     for change in changes {
-        let mut seen = good();
-        change(&mut seen);
-        let report = check_docker(&seen);
+        let mut docker = good();
+        change(&mut docker);
+        let report = check_docker(&docker);
         assert!(report.is_healthy(), "{report:#?}");
         assert!(report.checks.iter().any(|check| check.status == Status::Skip), "{report:#?}");
     }
     let down = Tool::Down("Cannot connect to the Docker daemon".to_owned());
-    found(|seen| seen.engine = down, Verdict::Failed, "DS-DOCK-002", "systemctl start docker");
+    found(|docker| docker.engine = down, Verdict::Failed, "DS-DOCK-002", "systemctl start docker");
     let denied = Tool::Denied("permission denied on the socket".to_owned());
-    found(|seen| seen.engine = denied, Verdict::Failed, "DS-DOCK-003", "usermod -aG docker");
+    found(|docker| docker.engine = denied, Verdict::Failed, "DS-DOCK-003", "usermod -aG docker");
 }
 
-fn service<'a>(seen: &'a mut DockerSeen, name: &str) -> &'a mut Service {
-    let compose = seen.compose.as_mut().unwrap();
+fn service<'a>(docker: &'a mut DockerObservation, name: &str) -> &'a mut Service {
+    let compose = docker.compose.as_mut().unwrap();
     compose.services.iter_mut().find(|service| service.name == name).unwrap()
 }
 
-fn set(seen: &mut DockerSeen, key: &str, value: &str) {
-    service(seen, "node_2").environment.insert(key.to_owned(), value.to_owned());
+fn set(docker: &mut DockerObservation, key: &str, value: &str) {
+    service(docker, "node_2").environment.insert(key.to_owned(), value.to_owned());
 }
 
 #[test]
 fn what_does_not_fit_together_in_a_compose_file() {
     use Verdict::Failed;
-    let broken =
-        |seen: &mut DockerSeen| seen.compose = Err("line 3: expected a mapping".to_owned());
+    let broken = |docker: &mut DockerObservation| {
+        docker.compose = Err("line 3: expected a mapping".to_owned())
+    };
     found(broken, Failed, "DS-DOCK-010", "line 3");
-    let network =
-        |seen: &mut DockerSeen| service(seen, "node_2").networks.push("dist_sys".to_owned());
+    let network = |docker: &mut DockerObservation| {
+        service(docker, "node_2").networks.push("dist_sys".to_owned())
+    };
     found(network, Failed, "DS-DOCK-011", "dist_sys is not listed under networks:");
-    let volume = |seen: &mut DockerSeen| service(seen, "node_2").volumes = vec!["lost".to_owned()];
+    let volume = |docker: &mut DockerObservation| {
+        service(docker, "node_2").volumes = vec!["lost".to_owned()]
+    };
     found(volume, Failed, "DS-DOCK-011", "lost is not listed under volumes:");
-    let off = |seen: &mut DockerSeen| service(seen, "node_2").networks.clear();
+    let off = |docker: &mut DockerObservation| service(docker, "node_2").networks.clear();
     found(off, Failed, "DS-DOCK-012", "node_2 is not on dist_sys_net");
-    let twice = |seen: &mut DockerSeen| {
-        set(seen, "NODE_PORT", "8001");
-        let ports = service(seen, "node_1").ports.clone();
-        service(seen, "node_2").ports = ports;
-        service(seen, "node_1")
+    let twice = |docker: &mut DockerObservation| {
+        set(docker, "NODE_PORT", "8001");
+        let ports = service(docker, "node_1").ports.clone();
+        service(docker, "node_2").ports = ports;
+        service(docker, "node_1")
             .environment
             .insert("PEER_ADDRESSES".to_owned(), "node_2:8001".to_owned());
     };
     found(twice, Failed, "DS-DOCK-014", "two services publish port 8001");
-    let fixed = |seen: &mut DockerSeen| {
-        let service = service(seen, "node_2");
+    let fixed = |docker: &mut DockerObservation| {
+        let service = service(docker, "node_2");
         (service.container_name, service.replicas) = (Some("n".to_owned()), 3);
     };
     found(fixed, Failed, "DS-DOCK-015", "container_name: n");
-    found(|seen| set(seen, "NODE_ID", "node-1"), Failed, "DS-DOCK-016", "node_1 and node_2");
-    let port = |seen: &mut DockerSeen| service(seen, "node_2").ports[0].target = "8003".to_owned();
+    found(|docker| set(docker, "NODE_ID", "node-1"), Failed, "DS-DOCK-016", "node_1 and node_2");
+    let port = |docker: &mut DockerObservation| {
+        service(docker, "node_2").ports[0].target = "8003".to_owned()
+    };
     found(port, Failed, "DS-DOCK-017", "NODE_PORT=8002, ports: …:8003");
     for (peers, why) in [
         ("node_9:8001", "there is no service node_9"),
         ("node_1:8009", "node_1 has NODE_PORT=8001"),
         ("localhost:8001", "localhost is the container itself"),
     ] {
-        found(|seen| set(seen, "PEER_ADDRESSES", peers), Failed, "DS-DOCK-018", why);
+        found(|docker| set(docker, "PEER_ADDRESSES", peers), Failed, "DS-DOCK-018", why);
     }
-    found(|seen| set(seen, "REDIS_HOST", "localhost"), Failed, "DS-DOCK-019", "REDIS_HOST: redis");
     found(
-        |seen| service(seen, "redis").health = None,
+        |docker| set(docker, "REDIS_HOST", "localhost"),
+        Failed,
+        "DS-DOCK-019",
+        "REDIS_HOST: redis",
+    );
+    found(
+        |docker| service(docker, "redis").health = None,
         Failed,
         "DS-DOCK-020",
         "which has no health check",
     );
-    let curl = |seen: &mut DockerSeen| {
-        service(seen, "node_2").health = Some("CMD curl -f localhost".to_owned());
+    let curl = |docker: &mut DockerObservation| {
+        service(docker, "node_2").health = Some("CMD curl -f localhost".to_owned());
     };
     found(curl, Failed, "DS-DOCK-020", "healthcheck");
 }
@@ -182,27 +193,27 @@ fn what_only_the_machine_that_runs_compose_knows_is_no_finding() {
         let known = |name: &str| (name == "HOST").then(|| "db".to_owned());
         assert_eq!(expanded(text, &known), value);
     }
-    let mut seen = good();
+    let mut docker = good();
     for key in ["REDIS_HOST", "PEER_ADDRESSES", "NODE_ID", "NODE_PORT"] {
-        set(&mut seen, key, "$X");
+        set(&mut docker, key, "$X");
     }
-    let second = service(&mut seen, "node_2");
+    let second = service(&mut docker, "node_2");
     second.networks = vec!["$X".to_owned()];
     second.ports[0].target = "$X".to_owned();
-    let report = check_docker(&seen);
+    let report = check_docker(&docker);
     assert!(report.is_healthy(), "{report:#?}");
 }
 
 #[test]
 fn each_protocol_has_its_own_ports() {
-    let mut seen = good();
+    let mut docker = good();
     let dns = |protocol: &str| Port {
         published: Some("53".to_owned()),
         target: "53".to_owned(),
         protocol: protocol.to_owned(),
     };
-    service(&mut seen, "redis").ports = vec![dns("tcp"), dns("udp")];
-    assert!(check_docker(&seen).is_healthy());
+    service(&mut docker, "redis").ports = vec![dns("tcp"), dns("udp")];
+    assert!(check_docker(&docker).is_healthy());
 }
 
 /// Compose files as people write them: what one service says, and whether `dsd` would take it.
@@ -210,7 +221,9 @@ fn each_protocol_has_its_own_ports() {
 fn the_settings_of_each_service_are_read_as_dsd_reads_them() {
     use Verdict::Failed;
     let without = |key: &'static str| {
-        move |seen: &mut DockerSeen| drop(service(seen, "node_2").environment.remove(key))
+        move |docker: &mut DockerObservation| {
+            drop(service(docker, "node_2").environment.remove(key))
+        }
     };
     found(without("NODE_ID"), Failed, "DS-DOCK-021", "NODE_ID names the node");
     found(without("NODE_TYPE"), Failed, "DS-DOCK-021", "NODE_TYPE says what the node does");
@@ -222,39 +235,45 @@ fn the_settings_of_each_service_are_read_as_dsd_reads_them() {
         ("LOG_LEVEL", "loud", "DS-DOCK-021", "is not a log level"),
         ("MAX_NODES", "1", "DS-DOCK-021", "no leader could be elected"),
     ] {
-        found(|seen| set(seen, key, value), Failed, id, says);
+        found(|docker| set(docker, key, value), Failed, id, says);
     }
-    let misspelt = |seen: &mut DockerSeen| {
-        without("PEER_ADDRESSES")(seen);
-        set(seen, "PEER_ADDRESES", "node_1:8001");
+    let misspelt = |docker: &mut DockerObservation| {
+        without("PEER_ADDRESSES")(docker);
+        set(docker, "PEER_ADDRESES", "node_1:8001");
     };
     found(misspelt, Failed, "DS-DOCK-021", "write PEER_ADDRESSES instead of PEER_ADDRESES");
-    let file = |seen: &mut DockerSeen| {
-        service(seen, "node_2").file_problems = vec!["two.env: there is no such file".to_owned()];
+    let file = |docker: &mut DockerObservation| {
+        service(docker, "node_2").file_problems = vec!["two.env: there is no such file".to_owned()];
     };
     found(file, Failed, "DS-DOCK-021", "there is no such file");
 }
 
 #[test]
 fn good_files_of_all_kinds_are_taken() {
-    type Change = fn(&mut DockerSeen);
+    type Change = fn(&mut DockerObservation);
     let changes: [Change; 7] = [
         // No `networks:` at all: compose makes one.
-        |seen| {
-            seen.compose.as_mut().unwrap().services.iter_mut().for_each(|one| one.networks.clear());
+        |docker| {
+            docker
+                .compose
+                .as_mut()
+                .unwrap()
+                .services
+                .iter_mut()
+                .for_each(|one| one.networks.clear());
         },
-        |seen| {
-            service(seen, "node_1").aliases = vec!["locks-a".to_owned()];
-            set(seen, "PEER_ADDRESSES", "locks-a:8001");
+        |docker| {
+            service(docker, "node_1").aliases = vec!["locks-a".to_owned()];
+            set(docker, "PEER_ADDRESSES", "locks-a:8001");
         },
-        |seen| {
-            service(seen, "node_1").container_name = Some("first".to_owned());
-            set(seen, "PEER_ADDRESSES", "first:8001");
+        |docker| {
+            service(docker, "node_1").container_name = Some("first".to_owned());
+            set(docker, "PEER_ADDRESSES", "first:8001");
         },
         // Each on the network of the machine.
-        |seen| {
+        |docker| {
             for (name, peer) in [("node_1", "localhost:8002"), ("node_2", "127.0.0.1:8001")] {
-                let one = service(seen, name);
+                let one = service(docker, name);
                 (one.networks, one.ports) = (Vec::new(), Vec::new());
                 one.network_mode = Some("host".to_owned());
                 one.environment.insert("PEER_ADDRESSES".to_owned(), peer.to_owned());
@@ -262,38 +281,40 @@ fn good_files_of_all_kinds_are_taken() {
             }
         },
         // The type is said in the command, or all is in a file that only the container has.
-        |seen| {
-            let one = service(seen, "node_2");
+        |docker| {
+            let one = service(docker, "node_2");
             one.environment.remove("NODE_TYPE");
             one.command = Some("dsd --node-type lock".to_owned());
         },
-        |seen| {
-            let one = service(seen, "node_2");
+        |docker| {
+            let one = service(docker, "node_2");
             one.environment.remove("NODE_ID");
             one.command = Some("dsd --env-file /etc/dsync/node.env".to_owned());
         },
-        |seen| set(seen, "DSCTL_ENDPOINTS", "127.0.0.1:8002"),
+        |docker| set(docker, "DSCTL_ENDPOINTS", "127.0.0.1:8002"),
     ];
     for (number, change) in changes.into_iter().enumerate() {
-        let mut seen = good();
-        change(&mut seen);
-        let report = check_docker(&seen);
+        let mut docker = good();
+        change(&mut docker);
+        let report = check_docker(&docker);
         assert!(report.is_healthy(), "{number}: {report:#?}");
     }
 }
 
 #[test]
 fn a_compose_that_its_engine_has_outgrown() {
-    let old = |seen: &mut DockerSeen| seen.compose_tool = Tool::There("1.29.2".to_owned());
+    let old =
+        |docker: &mut DockerObservation| docker.compose_tool = Tool::There("1.29.2".to_owned());
     found(old, Verdict::Degraded, "DS-DOCK-004", "ContainerConfig");
-    let mut seen = good();
-    old(&mut seen);
-    seen.engine = Tool::There("20.10.24".to_owned());
-    assert!(check_docker(&seen).is_healthy());
+    let mut docker = good();
+    old(&mut docker);
+    docker.engine = Tool::There("20.10.24".to_owned());
+    assert!(check_docker(&docker).is_healthy());
 }
 
-fn dockerfile(change: impl FnOnce(&mut DockerfileSeen), id: &str, says: &str) {
-    let change = |seen: &mut DockerSeen| change(seen.dockerfiles.get_mut("node_1").unwrap());
+fn dockerfile(change: impl FnOnce(&mut DockerfileObservation), id: &str, says: &str) {
+    let change =
+        |docker: &mut DockerObservation| change(docker.dockerfiles.get_mut("node_1").unwrap());
     found(change, Verdict::Failed, id, says);
 }
 
@@ -316,14 +337,14 @@ fn what_is_wrong_with_a_dockerfile() {
         "FROM a\nCOPY <<-\"END\" /x\n\tany text\n\tEND\n",
         "ARG X\nFROM a\nCOPY --from=${X} /x /y\n",
     ] {
-        let mut seen = good();
-        seen.dockerfiles.get_mut("node_1").unwrap().text = Some(text.to_owned());
-        let report = check_docker(&seen);
+        let mut docker = good();
+        docker.dockerfiles.get_mut("node_1").unwrap().text = Some(text.to_owned());
+        let report = check_docker(&docker);
         assert!(report.is_healthy(), "{report:#?}");
         assert!(copies(text).is_empty(), "{text}");
     }
-    let source = |file: &mut DockerfileSeen, seen: (bool, bool)| {
-        file.sources.insert("src".to_owned(), seen);
+    let source = |file: &mut DockerfileObservation, docker: (bool, bool)| {
+        file.sources.insert("src".to_owned(), docker);
     };
     let missing = "docker/Dockerfile.node:2: there is no src";
     dockerfile(|file| source(file, (false, false)), "DS-DOCK-031", missing);
@@ -335,88 +356,88 @@ fn what_is_wrong_with_a_dockerfile() {
 #[test]
 fn a_crate_that_needs_a_library_of_the_system() {
     let lock = |text: &'static str| {
-        move |seen: &mut DockerSeen| {
-            seen.dockerfiles.get_mut("node_1").unwrap().locked = Some(locked(text));
+        move |docker: &mut DockerObservation| {
+            docker.dockerfiles.get_mut("node_1").unwrap().locked = Some(locked(text));
         }
     };
     let linked = lock("name = \"openssl-sys\"\n");
     found(linked, Verdict::Degraded, "DS-DOCK-032", "apt-get install -y libssl-dev pkg-config");
-    let mut seen = good();
-    lock("name = \"openssl-src\"\nname = \"openssl-sys\"\n")(&mut seen);
-    assert!(check_docker(&seen).is_healthy());
-    linked(&mut seen);
-    let file = seen.dockerfiles.get_mut("node_1").unwrap();
+    let mut docker = good();
+    lock("name = \"openssl-src\"\nname = \"openssl-sys\"\n")(&mut docker);
+    assert!(check_docker(&docker).is_healthy());
+    linked(&mut docker);
+    let file = docker.dockerfiles.get_mut("node_1").unwrap();
     file.text = Some(TEXT.replace("RUN cargo", "RUN apt-get install libssl-dev && cargo"));
-    assert!(check_docker(&seen).is_healthy());
+    assert!(check_docker(&docker).is_healthy());
 }
 
 #[test]
 fn what_the_machine_lacks_and_how_containers_end() {
     use Verdict::{Degraded, Failed};
     let small = "docker compose -f docker/docker-compose.yml build --build-arg CARGO_BUILD_JOBS=1";
-    found(|seen| seen.machine = Some((2, 2 << 30)), Degraded, "DS-DOCK-040", small);
-    let full = |seen: &mut DockerSeen| seen.disk_free = Some(1 << 30);
+    found(|docker| docker.machine = Some((2, 2 << 30)), Degraded, "DS-DOCK-040", small);
+    let full = |docker: &mut DockerObservation| docker.disk_free = Some(1 << 30);
     found(full, Degraded, "DS-DOCK-041", "would destroy docker_redis_data");
-    let many = |seen: &mut DockerSeen| seen.inodes_free = Some(7);
+    let many = |docker: &mut DockerObservation| docker.inodes_free = Some(7);
     found(many, Degraded, "DS-DOCK-041", "only 7 more files");
-    let mount = |seen: &mut DockerSeen| {
-        seen.buildx = Tool::Missing;
-        let file = seen.dockerfiles.get_mut("node_1").unwrap();
+    let mount = |docker: &mut DockerObservation| {
+        docker.buildx = Tool::Missing;
+        let file = docker.dockerfiles.get_mut("node_1").unwrap();
         file.text = Some("FROM a\nRUN --mount=type=cache,target=/x y\n".to_owned());
     };
     found(mount, Failed, "DS-DOCK-005", "docker/Dockerfile.node:2: RUN --mount");
-    let container = |state: &str, exit_code: i64| ContainerSeen {
+    let container = |state: &str, exit_code: i64| ContainerObservation {
         project: "docker".to_owned(),
         service: "node_1".to_owned(),
         name: "docker_node_1_1".to_owned(),
         state: state.to_owned(),
         exit_code,
         networks: vec!["docker_dist_sys_net".to_owned()],
-        ..ContainerSeen::default()
+        ..ContainerObservation::default()
     };
-    let memory = ContainerSeen { out_of_memory: true, ..container("exited", 137) };
-    found(|seen| seen.containers = vec![memory], Failed, "DS-DOCK-050", "it ran out of memory");
+    let memory = ContainerObservation { out_of_memory: true, ..container("exited", 137) };
+    found(|docker| docker.containers = vec![memory], Failed, "DS-DOCK-050", "it ran out of memory");
     let ended = container("exited", 78);
-    found(|seen| seen.containers = vec![ended], Failed, "DS-DOCK-050", "exit code 78");
+    found(|docker| docker.containers = vec![ended], Failed, "DS-DOCK-050", "exit code 78");
     // One that others waited for has done its work.
-    let mut seen = good();
-    seen.containers = vec![container("exited", 0), container("running", 0)];
-    assert!(!check_docker(&seen).is_healthy());
+    let mut docker = good();
+    docker.containers = vec![container("exited", 0), container("running", 0)];
+    assert!(!check_docker(&docker).is_healthy());
     let done = ("node_1".to_owned(), "service_completed_successfully".to_owned());
-    service(&mut seen, "node_2").depends_on.push(done);
-    assert!(check_docker(&seen).is_healthy());
-    let again = ContainerSeen { restarts: 9, ..container("running", 1) };
-    found(|seen| seen.containers = vec![again], Degraded, "DS-DOCK-050", "restarted 9 times");
-    let apart = ContainerSeen { networks: Vec::new(), ..container("running", 0) };
+    service(&mut docker, "node_2").depends_on.push(done);
+    assert!(check_docker(&docker).is_healthy());
+    let again = ContainerObservation { restarts: 9, ..container("running", 1) };
+    found(|docker| docker.containers = vec![again], Degraded, "DS-DOCK-050", "restarted 9 times");
+    let apart = ContainerObservation { networks: Vec::new(), ..container("running", 0) };
     let join = "docker network connect --alias node_1 docker_dist_sys_net docker_node_1_1";
-    found(|seen| seen.containers = vec![apart], Failed, "DS-DOCK-012", join);
+    found(|docker| docker.containers = vec![apart], Failed, "DS-DOCK-012", join);
 }
 
 #[test]
 fn a_failed_init_explains_the_containers_that_wait_for_it() {
-    let container = |service: &str, state: &str, exit_code| ContainerSeen {
+    let container = |service: &str, state: &str, exit_code| ContainerObservation {
         project: "docker".to_owned(),
         service: service.to_owned(),
         name: format!("docker-{service}-1"),
         state: state.to_owned(),
         exit_code,
         published: vec!["8001".to_owned(); usize::from(service == "node_1")],
-        ..ContainerSeen::default()
+        ..ContainerObservation::default()
     };
     let (node, init) = (container("node_1", "created", 0), container("init", "exited", 64));
     let fix = "docker logs --tail 20 docker-init-1";
     // As Compose 2 leaves them, and as Compose 1 does.
     for containers in [vec![node, init.clone()], vec![init]] {
-        let report = check_docker(&DockerSeen { containers: containers.clone(), ..good() });
+        let report = check_docker(&DockerObservation { containers: containers.clone(), ..good() });
         let root = report.root_cause.unwrap();
         assert_eq!(root.summary, "init has failed, so Compose starts no other service");
         assert!(root.fix.starts_with(fix), "{root:?}");
 
-        let mut seen = healthy();
-        (seen.nodes, seen.write, seen.containers) = (Vec::new(), None, containers);
+        let mut docker = healthy();
+        (docker.nodes, docker.write, docker.containers) = (Vec::new(), None, containers);
         let (address, dial) = ("127.0.0.1:8001".to_owned(), not(DialClass::Refused));
-        seen.reach = vec![Reach { address, dial, ..reach(1, Listed::Default) }];
-        let root = root_is(&seen, Verdict::Failed, "DS-NET-001", None).root_cause.unwrap();
+        docker.reach = vec![DialResult { address, dial, ..reach(1, AddressSource::Default) }];
+        let root = root_is(&docker, Verdict::Failed, "DS-NET-001", None).root_cause.unwrap();
         assert!(root.fix.starts_with(fix), "{root:?}");
     }
 }
@@ -427,7 +448,7 @@ fn a_machine() {
         ("127.0.0.1:8001".to_owned(), Some("a".to_owned()), Occupied::Node("a".to_owned())),
         ("127.0.0.1:8002".to_owned(), Some("b".to_owned()), Occupied::Free),
     ];
-    let good = HostSeen {
+    let good = HostObservation {
         ports,
         open_files: Some(1 << 20),
         disk_free: Some(1 << 40),
@@ -443,11 +464,12 @@ fn a_machine() {
     let report = check_host(&taken);
     assert!(report.is_healthy(), "{report:#?}");
     assert_eq!(report.checks[0].status, Status::Unknown, "{report:#?}");
-    let poor = HostSeen { open_files: Some(100), disk_free: Some(1), memory_free: Some(1), ..good };
+    let poor =
+        HostObservation { open_files: Some(100), disk_free: Some(1), memory_free: Some(1), ..good };
     let ids: Vec<&str> =
         check_host(&poor).checks.iter().filter(|c| c.is_finding()).map(|c| c.id).collect();
     assert_eq!(ids, ["DS-HOST-002", "DS-HOST-003", "DS-HOST-004"]);
-    let many = HostSeen { disk_free: Some(1 << 40), inodes_free: Some(7), ..taken };
+    let many = HostObservation { disk_free: Some(1 << 40), inodes_free: Some(7), ..taken };
     let says = |check: &Check| check.id == "DS-HOST-003" && check.summary.contains("7 more files");
     assert!(check_host(&many).checks.iter().any(says));
 }

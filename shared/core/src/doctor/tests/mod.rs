@@ -29,8 +29,8 @@ fn address(number: usize) -> String {
     format!("h:800{number}")
 }
 
-fn raft(leads: bool) -> RaftSeen {
-    RaftSeen {
+fn raft(leads: bool) -> RaftObservation {
+    RaftObservation {
         id: 0,
         voter_ids: Vec::new(),
         state: if leads { "leader" } else { "follower" }.to_owned(),
@@ -49,7 +49,7 @@ fn raft(leads: bool) -> RaftSeen {
     }
 }
 
-fn node(number: usize) -> NodeSeen {
+fn node(number: usize) -> NodeObservation {
     let others: Vec<usize> = (1..=3).filter(|n| *n != number).collect();
     let peers: Vec<String> = others.iter().map(|n| address(*n)).collect();
     let settings = [
@@ -57,7 +57,7 @@ fn node(number: usize) -> NodeSeen {
         ("NODE_HOST", "0.0.0.0".to_owned()),
         ("STORE", "raft".to_owned()),
     ];
-    NodeSeen {
+    NodeObservation {
         node: name(number),
         role: Role::Lock,
         reached: address(number),
@@ -78,13 +78,13 @@ fn node(number: usize) -> NodeSeen {
     }
 }
 
-fn reach(number: usize, listed: Listed) -> Reach {
+fn reach(number: usize, listed: AddressSource) -> DialResult {
     let (node, role, silence) = (None, None, None);
-    Reach { address: address(number), listed, node, role, dial: ok(&name(number)), silence }
+    DialResult { address: address(number), listed, node, role, dial: ok(&name(number)), silence }
 }
 
-fn probe() -> ProbeSeen {
-    ProbeSeen {
+fn probe() -> ProbeObservation {
+    ProbeObservation {
         leader: name(1),
         trip_us: 4_000,
         flushed_us: 1_500,
@@ -97,29 +97,33 @@ fn probe() -> ProbeSeen {
 /// Three lock nodes of which nothing is wrong.
 pub(super) fn healthy() -> Observations {
     Observations {
-        reach: (1..=3).map(|n| reach(n, Listed::Endpoint)).collect(),
+        reach: (1..=3).map(|n| reach(n, AddressSource::Endpoint)).collect(),
         nodes: (1..=3).map(node).collect(),
-        write: Some(WriteSeen { probes: vec![probe()], timeout_ms: 5_000, ..WriteSeen::default() }),
-        queues: Some(QueuesSeen { audited: 2, ..QueuesSeen::default() }),
+        write: Some(WriteObservation {
+            probes: vec![probe()],
+            timeout_ms: 5_000,
+            ..WriteObservation::default()
+        }),
+        queues: Some(QueuesObservation { audited: 2, ..QueuesObservation::default() }),
         upgrades: Vec::new(),
         containers: Vec::new(),
     }
 }
 
 /// The cluster after a node has stopped.
-fn without(seen: &mut Observations, number: usize, class: DialClass) {
-    seen.nodes.retain(|node| node.node != name(number));
-    for node in &mut seen.nodes {
+fn without(observed: &mut Observations, number: usize, class: DialClass) {
+    observed.nodes.retain(|node| node.node != name(number));
+    for node in &mut observed.nodes {
         node.dials.insert(address(number), not(class));
     }
-    for one in seen.reach.iter_mut().filter(|one| one.address == address(number)) {
+    for one in observed.reach.iter_mut().filter(|one| one.address == address(number)) {
         one.dial = not(class);
     }
 }
 
 /// No node leads.
-fn leaderless(seen: &mut Observations) {
-    for node in &mut seen.nodes {
+fn leaderless(observed: &mut Observations) {
+    for node in &mut observed.nodes {
         node.state = "no-leader".to_owned();
         for raft in &mut node.raft {
             raft.state = "candidate".to_owned();
@@ -127,18 +131,18 @@ fn leaderless(seen: &mut Observations) {
             raft.quorum_ack_age_ms = None;
         }
     }
-    seen.write = Some(WriteSeen {
+    observed.write = Some(WriteObservation {
         failures: vec!["no leader".to_owned()],
         timeout_ms: 5_000,
-        ..WriteSeen::default()
+        ..WriteObservation::default()
     });
 }
 
 /// Findings whose summary is all that there is to say.
 const SAID: [&str; 2] = ["DS-NET-015", "DS-RAFT-003"];
 
-fn report(seen: &Observations) -> Report {
-    let report = diagnose(seen, Scope::Cluster);
+fn report(observed: &Observations) -> Report {
+    let report = diagnose(observed, Scope::Cluster);
     for check in &report.checks {
         assert!(entry(check.id).is_some(), "{} is in the catalogue", check.id);
         assert!(!check.is_finding() || check.fix.is_some(), "{check:?} has a fix");
@@ -157,8 +161,8 @@ fn findings(report: &Report) -> Vec<(&str, Option<&str>)> {
 }
 
 #[track_caller]
-fn root_is(seen: &Observations, verdict: Verdict, id: &str, node: Option<&str>) -> Report {
-    let report = report(seen);
+fn root_is(observed: &Observations, verdict: Verdict, id: &str, node: Option<&str>) -> Report {
+    let report = report(observed);
     let root = report.root_cause.clone().unwrap_or_else(|| panic!("{report:#?}"));
     assert_eq!((report.verdict, root.id, root.node.as_deref()), (verdict, id, node), "{report:#?}");
     report
@@ -183,27 +187,27 @@ fn ids_are_unique_and_have_pages() {
 
 #[test]
 fn nobody_answers() {
-    let mut seen = healthy();
-    seen.nodes.clear();
-    seen.write = None;
-    for one in &mut seen.reach {
+    let mut observed = healthy();
+    observed.nodes.clear();
+    observed.write = None;
+    for one in &mut observed.reach {
         one.dial = not(DialClass::Refused);
     }
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-001", None);
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-001", None);
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
-    for one in &mut seen.reach {
+    for one in &mut observed.reach {
         one.dial = not(DialClass::Secret);
     }
-    let report = root_is(&seen, Verdict::Failed, "DS-SEC-001", None);
+    let report = root_is(&observed, Verdict::Failed, "DS-SEC-001", None);
     let found = report.checks.iter().find(|check| check.id == "DS-SEC-001").unwrap();
     assert!(found.summary.contains("used here"), "the nodes agree: {found:?}");
 }
 
 #[test]
 fn a_part_is_asked_for_and_a_cause_elsewhere_is_told() {
-    let mut seen = healthy();
-    without(&mut seen, 3, DialClass::Refused);
-    let report = diagnose(&seen, Scope::Raft);
+    let mut observed = healthy();
+    without(&mut observed, 3, DialClass::Refused);
+    let report = diagnose(&observed, Scope::Raft);
     let ids: Vec<&str> = report.checks.iter().map(|check| check.id).collect();
     assert!(ids.contains(&"DS-NET-002") && ids.contains(&"DS-RAFT-001"), "{ids:?}");
     assert!(!ids.contains(&"DS-NET-004") && !ids.contains(&"DS-WRITE-001"), "{ids:?}");
@@ -211,15 +215,15 @@ fn a_part_is_asked_for_and_a_cause_elsewhere_is_told() {
 
 #[test]
 fn a_queue_whose_counts_are_wrong_is_a_warning() {
-    let mut seen = healthy();
+    let mut observed = healthy();
     let why = "leases and holders: 2 against 1".to_owned();
-    let queues = seen.queues.as_mut().unwrap();
+    let queues = observed.queues.as_mut().unwrap();
     queues.findings.push((crate::name::Name::parse("queue", "mails").unwrap(), vec![why]));
-    let report = root_is(&seen, Verdict::Degraded, "DS-QUEUE-001", None);
+    let report = root_is(&observed, Verdict::Degraded, "DS-QUEUE-001", None);
     let root = report.root_cause.unwrap();
     assert!(root.summary.contains("mails") && root.fix.contains("export mails"), "{root:?}");
-    assert!(diagnose(&seen, Scope::Redis).root_cause.is_some());
-    assert!(diagnose(&seen, Scope::Raft).is_healthy());
+    assert!(diagnose(&observed, Scope::Redis).root_cause.is_some());
+    assert!(diagnose(&observed, Scope::Raft).is_healthy());
 }
 
 /// What was not checked is said, with the reason.
@@ -227,16 +231,24 @@ fn a_queue_whose_counts_are_wrong_is_a_warning() {
 fn queues_that_were_not_all_checked() {
     let late = Some(crate::name::Name::parse("queue", "mails").unwrap());
     for (queues, status, says) in [
-        (QueuesSeen { audited: 100, more: true, ..QueuesSeen::default() }, Status::Pass, "more"),
         (
-            QueuesSeen { audited: 3, late: late.clone(), ..QueuesSeen::default() },
+            QueuesObservation { audited: 100, more: true, ..QueuesObservation::default() },
+            Status::Pass,
+            "more",
+        ),
+        (
+            QueuesObservation { audited: 3, late: late.clone(), ..QueuesObservation::default() },
             Status::Pass,
             "time",
         ),
-        (QueuesSeen { late, ..QueuesSeen::default() }, Status::Unknown, "queue audit mails"),
+        (
+            QueuesObservation { late, ..QueuesObservation::default() },
+            Status::Unknown,
+            "queue audit mails",
+        ),
     ] {
-        let seen = Observations { queues: Some(queues), ..healthy() };
-        let report = report(&seen);
+        let observed = Observations { queues: Some(queues), ..healthy() };
+        let report = report(&observed);
         let found = report.checks.iter().find(|check| check.id == "DS-QUEUE-001").unwrap();
         assert!(found.status == status && found.summary.contains(says), "{found:?}");
     }
@@ -245,28 +257,28 @@ fn queues_that_were_not_all_checked() {
 /// Whatever a part depends on is reported with it: without access or a leader, nothing works.
 #[test]
 fn a_part_names_the_cause_of_its_failures() {
-    let mut seen = healthy();
-    leaderless(&mut seen);
-    for (at, raft) in seen.nodes.iter_mut().flat_map(|node| &mut node.raft).enumerate() {
+    let mut observed = healthy();
+    leaderless(&mut observed);
+    for (at, raft) in observed.nodes.iter_mut().flat_map(|node| &mut node.raft).enumerate() {
         raft.state = "forming".to_owned();
         raft.voters.clear();
         raft.fingerprint = u64::try_from(at / 2).unwrap();
     }
-    let root = diagnose(&seen, Scope::Write).root_cause.unwrap();
+    let root = diagnose(&observed, Scope::Write).root_cause.unwrap();
     assert_eq!(root.id, "DS-RAFT-004", "{root:?}");
-    assert!(diagnose(&seen, Scope::Redis).is_healthy());
-    let mut seen = healthy();
-    (seen.nodes, seen.write) = (Vec::new(), None);
-    seen.reach.iter_mut().for_each(|one| one.dial = not(DialClass::Secret));
-    let root = diagnose(&seen, Scope::Network).root_cause.unwrap();
+    assert!(diagnose(&observed, Scope::Redis).is_healthy());
+    let mut observed = healthy();
+    (observed.nodes, observed.write) = (Vec::new(), None);
+    observed.reach.iter_mut().for_each(|one| one.dial = not(DialClass::Secret));
+    let root = diagnose(&observed, Scope::Network).root_cause.unwrap();
     assert_eq!(root.id, "DS-SEC-001", "{root:?}");
 }
 
 #[test]
 fn a_clock_that_is_off() {
-    let mut seen = healthy();
-    seen.nodes[1].clock_ahead_ms = Some(-3_599_999);
-    let report = root_is(&seen, Verdict::Degraded, "DS-HOST-005", Some("lock-2"));
+    let mut observed = healthy();
+    observed.nodes[1].clock_ahead_ms = Some(-3_599_999);
+    let report = root_is(&observed, Verdict::Degraded, "DS-HOST-005", Some("lock-2"));
     let found = report.checks.iter().find(|check| check.id == "DS-HOST-005").unwrap();
     assert_eq!(found.evidence, ["lock-2 is 3600 s behind this machine"]);
 }
@@ -274,12 +286,12 @@ fn a_clock_that_is_off() {
 /// Whatever no rule knows is told by the node itself, and only where nothing else explains it.
 #[test]
 fn a_node_that_says_that_it_does_not_serve() {
-    let mut seen = healthy();
-    seen.nodes[1].state = "no-leader".to_owned();
-    seen.nodes[1].problems = vec!["another node has this one's name".to_owned()];
-    root_is(&seen, Verdict::Failed, "DS-NET-014", Some("lock-2"));
-    without(&mut seen, 3, DialClass::Refused);
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-002", Some("lock-3"));
+    let mut observed = healthy();
+    observed.nodes[1].state = "no-leader".to_owned();
+    observed.nodes[1].problems = vec!["another node has this one's name".to_owned()];
+    root_is(&observed, Verdict::Failed, "DS-NET-014", Some("lock-2"));
+    without(&mut observed, 3, DialClass::Refused);
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
     assert!(report.checks.iter().all(|check| check.id != "DS-NET-014"), "{report:#?}");
 }
 

@@ -3,9 +3,9 @@ use crate::format::{Format, Member, Upgrade};
 
 #[test]
 fn a_stopped_node() {
-    let mut seen = healthy();
-    without(&mut seen, 3, DialClass::Refused);
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-002", Some("lock-3"));
+    let mut observed = healthy();
+    without(&mut observed, 3, DialClass::Refused);
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
     assert_eq!(
         findings(&report),
         [("DS-NET-002", Some("lock-3")), ("DS-RAFT-002", Some("lock-3"))]
@@ -16,11 +16,11 @@ fn a_stopped_node() {
 
 #[test]
 fn two_stopped_nodes() {
-    let mut seen = healthy();
-    without(&mut seen, 2, DialClass::Refused);
-    without(&mut seen, 3, DialClass::Refused);
-    leaderless(&mut seen);
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-002", Some("lock-2"));
+    let mut observed = healthy();
+    without(&mut observed, 2, DialClass::Refused);
+    without(&mut observed, 3, DialClass::Refused);
+    leaderless(&mut observed);
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-2"));
     let root = report.root_cause.as_ref().unwrap();
     assert_eq!(root.summary, "lock-2 (h:8002) is down; likewise lock-3");
     let ids: Vec<&str> = findings(&report).iter().map(|(id, _)| *id).collect();
@@ -44,33 +44,33 @@ fn an_upgrade_that_nobody_finished() {
         by_itself: false,
         members: vec![member],
     };
-    let seen = Observations { upgrades: vec![open.clone()], ..healthy() };
-    let report = root_is(&seen, Verdict::Degraded, "DS-NET-016", None);
+    let observed = Observations { upgrades: vec![open.clone()], ..healthy() };
+    let report = root_is(&observed, Verdict::Degraded, "DS-NET-016", None);
     let fix = "start this version on every node, then: dsctl cluster upgrade --finish";
     assert_eq!(report.root_cause.unwrap().fix, fix);
     let check = report.checks.iter().find(|check| check.is_finding()).unwrap();
     assert!(check.evidence[1].starts_with("lock-3 runs an earlier version"), "{check:?}");
     let missed = Upgrade { in_force: Format(2), ..open.clone() };
-    let seen = Observations { upgrades: vec![missed.clone()], ..healthy() };
-    root_is(&seen, Verdict::Failed, "DS-NET-016", None);
+    let observed = Observations { upgrades: vec![missed.clone()], ..healthy() };
+    root_is(&observed, Verdict::Failed, "DS-NET-016", None);
     for closed in [Upgrade { members: Vec::new(), ..missed }, Upgrade { by_itself: true, ..open }] {
-        let seen = Observations { upgrades: vec![closed], ..healthy() };
-        assert!(diagnose(&seen, Scope::Cluster).is_healthy());
+        let observed = Observations { upgrades: vec![closed], ..healthy() };
+        assert!(diagnose(&observed, Scope::Cluster).is_healthy());
     }
 }
 
 #[test]
 fn a_node_at_another_port() {
-    let mut seen = healthy();
-    let moved = &mut seen.nodes[1];
+    let mut observed = healthy();
+    let moved = &mut observed.nodes[1];
     moved.address = "h:8012".to_owned();
     moved.reached = "h:8012".to_owned();
     moved.listen = "0.0.0.0:8012".to_owned();
     for at in [0, 2] {
-        seen.nodes[at].dials.insert("h:8002".to_owned(), not(DialClass::Refused));
+        observed.nodes[at].dials.insert("h:8002".to_owned(), not(DialClass::Refused));
     }
-    seen.reach[1].dial = not(DialClass::Refused);
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-003", Some("lock-2"));
+    observed.reach[1].dial = not(DialClass::Refused);
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-003", Some("lock-2"));
     let root = report.root_cause.unwrap();
     assert_eq!(root.summary, "lock-2 answers on 8012, not on h:8002");
     assert!(root.fix.starts_with("NODE_PORT=8002 for lock-2"), "{}", root.fix);
@@ -78,16 +78,16 @@ fn a_node_at_another_port() {
 
 #[test]
 fn a_wrong_port_in_a_list() {
-    let mut seen = healthy();
-    seen.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001,h:8012".to_owned());
-    seen.nodes[2].dials.remove("h:8002");
-    seen.nodes[2].dials.insert("h:8012".to_owned(), not(DialClass::Refused));
+    let mut observed = healthy();
+    observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001,h:8012".to_owned());
+    observed.nodes[2].dials.remove("h:8002");
+    observed.nodes[2].dials.insert("h:8012".to_owned(), not(DialClass::Refused));
     let right = "replace h:8012 with h:8002 in PEER_ADDRESSES of lock-3";
     // Asked for by hand, the address is no node either.
     let address = "h:8012".to_owned();
     let dial = not(DialClass::Refused);
-    seen.reach.push(Reach { address, dial, ..reach(1, Listed::Endpoint) });
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-003", Some("lock-3"));
+    observed.reach.push(DialResult { address, dial, ..reach(1, AddressSource::Endpoint) });
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-003", Some("lock-3"));
     assert_eq!(findings(&report), [("DS-NET-003", Some("lock-3")), ("DS-NET-004", Some("lock-3"))]);
     assert_eq!([fix(&report, "DS-NET-003"), fix(&report, "DS-NET-004")], [right, right]);
 }
@@ -95,24 +95,25 @@ fn a_wrong_port_in_a_list() {
 /// A node that names itself, and that no list has, is not the one that is down.
 #[test]
 fn a_dead_node_beside_one_that_no_list_has() {
-    let mut seen = healthy();
-    let unlisted = NodeSeen { node: "new".to_owned(), address: "h:8004".to_owned(), ..node(2) };
-    seen.nodes.push(NodeSeen { raft: Vec::new(), run: (1, 9), ..unlisted });
-    without(&mut seen, 3, DialClass::Refused);
-    root_is(&seen, Verdict::Failed, "DS-NET-002", Some("lock-3"));
+    let mut observed = healthy();
+    let unlisted =
+        NodeObservation { node: "new".to_owned(), address: "h:8004".to_owned(), ..node(2) };
+    observed.nodes.push(NodeObservation { raft: Vec::new(), run: (1, 9), ..unlisted });
+    without(&mut observed, 3, DialClass::Refused);
+    root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
 }
 
 /// CLUSTER_ADDRESSES of the lock nodes have a cache node, which answers none of them.
 fn cache_is_away(node: Option<&str>) -> Observations {
-    let mut seen = healthy();
+    let mut observed = healthy();
     let address = "h:7001".to_owned();
-    for one in &mut seen.nodes {
+    for one in &mut observed.nodes {
         one.settings.insert("CLUSTER_ADDRESSES".to_owned(), address.clone());
         one.dials.insert(address.clone(), not(DialClass::Refused));
     }
     let (node, dial) = (node.map(str::to_owned), not(DialClass::Refused));
-    seen.reach.push(Reach { address, node, dial, ..reach(1, Listed::Told) });
-    seen
+    observed.reach.push(DialResult { address, node, dial, ..reach(1, AddressSource::Told) });
+    observed
 }
 
 #[test]
@@ -125,76 +126,78 @@ fn a_node_of_another_type_is_missed_once_it_was_heard() {
     let report = root_is(&never, Verdict::Degraded, "DS-NET-002", Some("h:7001"));
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
     // One node reaches it: names of containers lead nowhere from here.
-    let mut seen = gone;
-    seen.nodes[1].dials.insert("h:7001".to_owned(), ok("cache-1"));
-    assert_eq!(findings(&self::report(&seen)), []);
+    let mut observed = gone;
+    observed.nodes[1].dials.insert("h:7001".to_owned(), ok("cache-1"));
+    assert_eq!(findings(&self::report(&observed)), []);
 }
 
 #[test]
 fn a_node_that_lists_itself() {
-    let mut seen = healthy();
-    seen.nodes[1].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001,alias:8002".to_owned());
-    seen.nodes[1].dials.insert("alias:8002".to_owned(), ok("lock-2"));
-    root_is(&seen, Verdict::Failed, "DS-NET-005", Some("lock-2"));
+    let mut observed = healthy();
+    observed.nodes[1].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001,alias:8002".to_owned());
+    observed.nodes[1].dials.insert("alias:8002".to_owned(), ok("lock-2"));
+    root_is(&observed, Verdict::Failed, "DS-NET-005", Some("lock-2"));
 }
 
 #[test]
 fn two_nodes_of_one_name() {
-    let mut seen = healthy();
-    let twin = NodeSeen { node: name(2), ..node(3) };
-    seen.nodes[2] = twin;
-    root_is(&seen, Verdict::Failed, "DS-NET-006", Some("lock-2"));
+    let mut observed = healthy();
+    let twin = NodeObservation { node: name(2), ..node(3) };
+    observed.nodes[2] = twin;
+    root_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
 }
 
 /// A queue node has the name of a lock node: they are no peers.
 #[test]
 fn one_name_in_two_roles() {
-    let mut seen = healthy();
+    let mut observed = healthy();
     let (role, at) = (Role::Queue, "h:9002".to_owned());
-    let twin = NodeSeen { role, address: at.clone(), reached: at, run: (1, 77), ..node(2) };
+    let twin = NodeObservation { role, address: at.clone(), reached: at, run: (1, 77), ..node(2) };
     let settings = [("STORE".to_owned(), "redis".to_owned())].into();
     let dials = std::collections::BTreeMap::new();
-    seen.nodes.insert(0, NodeSeen { settings, dials, raft: Vec::new(), ..twin });
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-006", Some("lock-2"));
+    observed.nodes.insert(0, NodeObservation { settings, dials, raft: Vec::new(), ..twin });
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
     assert!(findings(&report).iter().all(|(id, _)| *id != "DS-NET-008"), "{report:#?}");
 }
 
 /// A reader may not have nodes connect anywhere. What nobody has seen is unknown.
 #[test]
 fn connections_that_were_not_checked() {
-    let status = |seen: &Observations, id: &str| {
-        let report = report(seen);
+    let status = |observed: &Observations, id: &str| {
+        let report = report(observed);
         let found = report.checks.into_iter().find(|check| check.id == id);
         found.unwrap_or_else(|| panic!("{id}"))
     };
-    let mut seen = healthy();
-    seen.nodes.pop();
-    seen.reach.truncate(2);
-    seen.nodes.iter_mut().for_each(|node| node.dials.clear());
+    let mut observed = healthy();
+    observed.nodes.pop();
+    observed.reach.truncate(2);
+    observed.nodes.iter_mut().for_each(|node| node.dials.clear());
     for id in ["DS-NET-002", "DS-NET-009", "DS-NET-012"] {
-        assert_eq!(status(&seen, id).status, Status::Unknown, "{id}");
+        assert_eq!(status(&observed, id).status, Status::Unknown, "{id}");
     }
-    assert!(status(&seen, "DS-NET-002").summary.contains("h:8003"));
+    assert!(status(&observed, "DS-NET-002").summary.contains("h:8003"));
     // Nobody lists another one: there is nothing to check.
-    for node in &mut seen.nodes {
+    for node in &mut observed.nodes {
         node.settings.insert("PEER_ADDRESSES".to_owned(), String::new());
     }
-    assert_eq!(status(&seen, "DS-NET-009").status, Status::Skip);
-    assert_eq!(status(&seen, "DS-NET-002").status, Status::Pass);
+    assert_eq!(status(&observed, "DS-NET-009").status, Status::Skip);
+    assert_eq!(status(&observed, "DS-NET-002").status, Status::Pass);
 }
 
 #[test]
 fn one_node_under_two_addresses() {
-    let mut seen = healthy();
-    seen.nodes[0].settings.insert("PEER_ADDRESSES".to_owned(), "h:8002,b:8002,h:8003".to_owned());
-    seen.nodes[0].dials.insert("b:8002".to_owned(), ok("lock-2"));
-    root_is(&seen, Verdict::Degraded, "DS-NET-007", Some("lock-1"));
+    let mut observed = healthy();
+    observed.nodes[0]
+        .settings
+        .insert("PEER_ADDRESSES".to_owned(), "h:8002,b:8002,h:8003".to_owned());
+    observed.nodes[0].dials.insert("b:8002".to_owned(), ok("lock-2"));
+    root_is(&observed, Verdict::Degraded, "DS-NET-007", Some("lock-1"));
 }
 
 #[test]
 fn a_node_of_another_type_among_the_peers() {
-    let mut seen = healthy();
-    let queue = NodeSeen {
+    let mut observed = healthy();
+    let queue = NodeObservation {
         node: "queue-1".to_owned(),
         role: Role::Queue,
         address: "h:9001".to_owned(),
@@ -205,40 +208,42 @@ fn a_node_of_another_type_among_the_peers() {
         run: (1, 77),
         ..node(1)
     };
-    seen.nodes.push(queue);
-    seen.nodes[0].settings.insert("PEER_ADDRESSES".to_owned(), "h:8002,h:8003,h:9001".to_owned());
-    seen.nodes[0].dials.insert("h:9001".to_owned(), ok("queue-1"));
-    root_is(&seen, Verdict::Failed, "DS-NET-008", Some("lock-1"));
+    observed.nodes.push(queue);
+    observed.nodes[0]
+        .settings
+        .insert("PEER_ADDRESSES".to_owned(), "h:8002,h:8003,h:9001".to_owned());
+    observed.nodes[0].dials.insert("h:9001".to_owned(), ok("queue-1"));
+    root_is(&observed, Verdict::Failed, "DS-NET-008", Some("lock-1"));
 }
 
 #[test]
 fn something_else_answers() {
     for class in [DialClass::Http, DialClass::Redis, DialClass::Foreign, DialClass::Tls] {
-        let mut seen = healthy();
-        without(&mut seen, 3, class);
-        root_is(&seen, Verdict::Failed, "DS-NET-011", Some("lock-3"));
+        let mut observed = healthy();
+        without(&mut observed, 3, class);
+        root_is(&observed, Verdict::Failed, "DS-NET-011", Some("lock-3"));
     }
 }
 
 #[test]
 fn a_node_that_stands_still() {
     for class in [DialClass::Silent, DialClass::Reset, DialClass::Timeout] {
-        let mut seen = healthy();
-        without(&mut seen, 3, class);
-        root_is(&seen, Verdict::Failed, "DS-NET-012", Some("lock-3"));
+        let mut observed = healthy();
+        without(&mut observed, 3, class);
+        root_is(&observed, Verdict::Failed, "DS-NET-012", Some("lock-3"));
     }
 }
 
 /// Somebody is there: to start it would not help.
 #[test]
 fn all_nodes_stand_still() {
-    let mut seen = healthy();
-    (seen.nodes, seen.write) = (Vec::new(), None);
-    for one in &mut seen.reach {
+    let mut observed = healthy();
+    (observed.nodes, observed.write) = (Vec::new(), None);
+    for one in &mut observed.reach {
         one.dial = not(DialClass::Silent);
     }
-    seen.reach[2].dial = not(DialClass::Refused);
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-012", Some("h:8001"));
+    observed.reach[2].dial = not(DialClass::Refused);
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-012", Some("h:8001"));
     assert!(fix(&report, "DS-NET-012").contains("kill -CONT"), "{report:#?}");
     let also = [("DS-NET-002", Some("h:8003")), ("DS-NET-012", Some("h:8001"))];
     assert_eq!(findings(&report)[..2], also);
@@ -246,79 +251,82 @@ fn all_nodes_stand_still() {
 
 #[test]
 fn who_stands_still_is_not_to_be_started() {
-    let mut seen = healthy();
-    without(&mut seen, 3, DialClass::Silent);
-    assert_eq!(fix(&report(&seen), "DS-RAFT-002"), "see the findings about lock-3");
-    without(&mut seen, 3, DialClass::Refused);
-    assert_eq!(fix(&report(&seen), "DS-RAFT-002"), "start lock-3");
+    let mut observed = healthy();
+    without(&mut observed, 3, DialClass::Silent);
+    assert_eq!(fix(&report(&observed), "DS-RAFT-002"), "see the findings about lock-3");
+    without(&mut observed, 3, DialClass::Refused);
+    assert_eq!(fix(&report(&observed), "DS-RAFT-002"), "start lock-3");
 }
 
 #[test]
 fn one_way_only() {
-    let mut seen = healthy();
-    seen.nodes[0].dials.insert("h:8003".to_owned(), not(DialClass::Timeout));
-    root_is(&seen, Verdict::Failed, "DS-NET-009", Some("lock-1"));
+    let mut observed = healthy();
+    observed.nodes[0].dials.insert("h:8003".to_owned(), not(DialClass::Timeout));
+    root_is(&observed, Verdict::Failed, "DS-NET-009", Some("lock-1"));
 }
 
 #[test]
 fn localhost_in_a_container() {
-    let mut seen = healthy();
-    for node in &mut seen.nodes {
+    let mut observed = healthy();
+    for node in &mut observed.nodes {
         node.container = Some(true);
     }
-    seen.nodes[0]
+    observed.nodes[0]
         .settings
         .insert("PEER_ADDRESSES".to_owned(), "localhost:8002,127.0.0.1:8003".to_owned());
     for peer in ["localhost:8002", "127.0.0.1:8003"] {
-        seen.nodes[0].dials.insert(peer.to_owned(), not(DialClass::Refused));
+        observed.nodes[0].dials.insert(peer.to_owned(), not(DialClass::Refused));
     }
-    leaderless(&mut seen);
-    root_is(&seen, Verdict::Failed, "DS-NET-010", Some("lock-1"));
+    leaderless(&mut observed);
+    root_is(&observed, Verdict::Failed, "DS-NET-010", Some("lock-1"));
     // A whole cluster in one container: localhost is right there.
-    seen.nodes[0].address = "127.0.0.1:8001".to_owned();
-    let report = report(&seen);
+    observed.nodes[0].address = "127.0.0.1:8001".to_owned();
+    let report = report(&observed);
     assert!(findings(&report).iter().all(|(id, _)| *id != "DS-NET-010"), "{report:#?}");
 }
 
 #[test]
 fn lists_that_do_not_agree() {
-    let mut seen = healthy();
-    seen.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001".to_owned());
-    seen.nodes[2].dials.remove("h:8002");
-    root_is(&seen, Verdict::Degraded, "DS-NET-004", Some("lock-3"));
+    let mut observed = healthy();
+    observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001".to_owned());
+    observed.nodes[2].dials.remove("h:8002");
+    root_is(&observed, Verdict::Degraded, "DS-NET-004", Some("lock-3"));
 }
 
 #[test]
 fn dns_is_blamed_only_for_the_names_of_running_nodes() {
     let with = |look_up: LookUp| {
-        let mut seen = healthy();
-        seen.nodes[0].dials.get_mut("h:8002").unwrap().detail = format!("lock node; {look_up}");
-        seen
+        let mut observed = healthy();
+        observed.nodes[0].dials.get_mut("h:8002").unwrap().detail = format!("lock node; {look_up}");
+        observed
     };
     assert_eq!(findings(&report(&with(LookUp::Took(299)))), []);
     for bad in [LookUp::Took(300), LookUp::Running(500), LookUp::Failed(1, "x".to_owned())] {
         root_is(&with(bad), Verdict::Degraded, "DS-NET-013", Some("lock-1"));
     }
-    let mut seen = healthy();
-    seen.nodes[0].dials.insert("h:8002".to_owned(), not(DialClass::Dns));
-    root_is(&seen, Verdict::Failed, "DS-NET-013", Some("lock-1"));
+    let mut observed = healthy();
+    observed.nodes[0].dials.insert("h:8002".to_owned(), not(DialClass::Dns));
+    root_is(&observed, Verdict::Failed, "DS-NET-013", Some("lock-1"));
     // The name of a stopped container is gone with it.
-    let mut seen = healthy();
-    without(&mut seen, 3, DialClass::Dns);
-    root_is(&seen, Verdict::Failed, "DS-NET-002", Some("lock-3"));
+    let mut observed = healthy();
+    without(&mut observed, 3, DialClass::Dns);
+    root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
 }
 
 /// Names of containers do not resolve outside of them: what the nodes see counts.
 #[test]
 fn what_only_the_outside_does_not_see_is_no_finding() {
-    let mut seen = healthy();
-    for one in &mut seen.reach {
-        one.listed = Listed::Told;
+    let mut observed = healthy();
+    for one in &mut observed.reach {
+        one.listed = AddressSource::Told;
         one.dial = not(DialClass::Dns);
     }
-    seen.reach.push(Reach { address: "127.0.0.1:9001".to_owned(), ..reach(1, Listed::Default) });
-    seen.reach[3].dial = not(DialClass::Refused);
-    let report = report(&seen);
+    observed.reach.push(DialResult {
+        address: "127.0.0.1:9001".to_owned(),
+        ..reach(1, AddressSource::Default)
+    });
+    observed.reach[3].dial = not(DialClass::Refused);
+    let report = report(&observed);
     assert_eq!(findings(&report), [], "{report:#?}");
 }
 
@@ -326,11 +334,12 @@ fn what_only_the_outside_does_not_see_is_no_finding() {
 #[test]
 fn another_program_at_a_port_that_was_only_guessed_is_no_failure() {
     for class in [DialClass::Http, DialClass::Silent] {
-        let mut seen = healthy();
+        let mut observed = healthy();
         let address = "127.0.0.1:9001".to_owned();
-        let guessed = Reach { address: address.clone(), node: None, ..reach(1, Listed::Default) };
-        seen.reach.push(Reach { dial: not(class), ..guessed });
-        let report = report(&seen);
+        let guessed =
+            DialResult { address: address.clone(), node: None, ..reach(1, AddressSource::Default) };
+        observed.reach.push(DialResult { dial: not(class), ..guessed });
+        let report = report(&observed);
         assert_eq!(report.verdict, Verdict::Degraded, "{report:#?}");
         assert_eq!(report.root_cause.unwrap().node, Some(address));
     }
@@ -338,19 +347,23 @@ fn another_program_at_a_port_that_was_only_guessed_is_no_failure() {
 
 #[test]
 fn an_endpoint_that_was_asked_for_is_missed() {
-    let mut seen = healthy();
+    let mut observed = healthy();
     let address = "127.0.0.1:9999".to_owned();
     let dial = not(DialClass::Refused);
-    seen.reach.push(Reach { address: address.clone(), dial, ..reach(1, Listed::Endpoint) });
-    root_is(&seen, Verdict::Failed, "DS-NET-002", Some(&address));
+    observed.reach.push(DialResult {
+        address: address.clone(),
+        dial,
+        ..reach(1, AddressSource::Endpoint)
+    });
+    root_is(&observed, Verdict::Failed, "DS-NET-002", Some(&address));
 }
 
 /// The container behind an address that nobody answers at, and what the report says of it.
 #[track_caller]
-fn behind(container: ContainerSeen, evidence: &str, fix: &str) {
-    let mut seen = healthy();
-    without(&mut seen, 3, DialClass::Refused);
-    seen.containers = vec![ContainerSeen {
+fn behind(container: ContainerObservation, evidence: &str, fix: &str) {
+    let mut observed = healthy();
+    without(&mut observed, 3, DialClass::Refused);
+    observed.containers = vec![ContainerObservation {
         project: "docker".to_owned(),
         service: "node_lock_3".to_owned(),
         name: "docker_node_lock_3_1".to_owned(),
@@ -358,13 +371,13 @@ fn behind(container: ContainerSeen, evidence: &str, fix: &str) {
         ..container
     }];
     for address in ["node_lock_3:8003", "127.0.0.1:8003"] {
-        let mut seen = seen.clone();
-        for node in &mut seen.nodes {
+        let mut observed = observed.clone();
+        for node in &mut observed.nodes {
             node.settings.insert("PEER_ADDRESSES".to_owned(), address.to_owned());
             node.dials = [(address.to_owned(), not(DialClass::Refused))].into();
             node.raft.iter_mut().for_each(|raft| raft.voters[2].1 = address.to_owned());
         }
-        let report = root_is(&seen, Verdict::Failed, "DS-NET-002", Some("lock-3"));
+        let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
         let found = report.checks.iter().find(|check| check.id == "DS-NET-002").unwrap();
         assert!(found.evidence.iter().any(|line| line.contains(evidence)), "{found:#?}");
         assert!(report.root_cause.unwrap().fix.contains(fix), "{found:#?}");
@@ -373,19 +386,19 @@ fn behind(container: ContainerSeen, evidence: &str, fix: &str) {
 
 #[test]
 fn a_container_says_why_its_node_is_away() {
-    let of = |state: &str| ContainerSeen {
+    let of = |state: &str| ContainerObservation {
         state: state.to_owned(),
         networks: vec!["docker_dist_sys_net".to_owned()],
-        ..ContainerSeen::default()
+        ..ContainerObservation::default()
     };
-    let ended = ContainerSeen { exit_code: 78, ..of("exited") };
+    let ended = ContainerObservation { exit_code: 78, ..of("exited") };
     let name = "container docker_node_lock_3_1";
     behind(ended, &format!("{name} exited with code 78"), "docker start docker_node_lock_3_1");
-    let full = ContainerSeen { exit_code: 137, out_of_memory: true, ..of("exited") };
+    let full = ContainerObservation { exit_code: 137, out_of_memory: true, ..of("exited") };
     behind(full, "ran out of memory", "more memory");
-    let again = ContainerSeen { restarts: 7, exit_code: 70, ..of("restarting") };
+    let again = ContainerObservation { restarts: 7, exit_code: 70, ..of("restarting") };
     behind(again, "restarted 7 times, last after exit code 70", "docker logs");
-    let apart = ContainerSeen { networks: vec!["bridge".to_owned()], ..of("running") };
+    let apart = ContainerObservation { networks: vec!["bridge".to_owned()], ..of("running") };
     behind(
         apart,
         "is not on dist_sys_net, but on bridge",
@@ -397,28 +410,30 @@ fn a_container_says_why_its_node_is_away() {
 
 #[test]
 fn containers_that_all_ended_explain_why_nobody_answers() {
-    let mut seen = healthy();
-    seen.nodes.clear();
-    seen.write = None;
-    seen.reach = vec![Reach {
+    let mut observed = healthy();
+    observed.nodes.clear();
+    observed.write = None;
+    observed.reach = vec![DialResult {
         address: "127.0.0.1:8001".to_owned(),
         dial: not(DialClass::Refused),
-        ..reach(1, Listed::Default)
+        ..reach(1, AddressSource::Default)
     }];
-    let container = |port: &str| ContainerSeen {
+    let container = |port: &str| ContainerObservation {
         project: "docker".to_owned(),
         name: format!("at_{port}"),
         state: "exited".to_owned(),
         published: vec![port.to_owned()],
-        ..ContainerSeen::default()
+        ..ContainerObservation::default()
     };
-    seen.containers = vec![container("8001"), container("9")];
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-001", None);
+    observed.containers = vec![container("8001"), container("9")];
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-001", None);
     let found = &report.checks[0];
     assert_eq!(found.evidence.last().unwrap(), "container at_8001 exited with code 0");
     assert!(found.fix.as_ref().unwrap().starts_with("docker start at_8001;"), "{found:?}");
-    seen.containers.push(ContainerSeen { name: "other".to_owned(), ..container("8001") });
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-001", None);
+    observed
+        .containers
+        .push(ContainerObservation { name: "other".to_owned(), ..container("8001") });
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-001", None);
     let wanted = "docker start $(docker ps -aq --filter label=com.docker.compose.project=docker)";
     assert_eq!(report.checks[0].fix.as_deref(), Some(wanted));
 }

@@ -2,70 +2,70 @@ use super::*;
 
 #[test]
 fn one_node_of_three_that_never_met() {
-    let mut seen = healthy();
-    without(&mut seen, 2, DialClass::Refused);
-    without(&mut seen, 3, DialClass::Refused);
-    leaderless(&mut seen);
-    for raft in &mut seen.nodes[0].raft {
+    let mut observed = healthy();
+    without(&mut observed, 2, DialClass::Refused);
+    without(&mut observed, 3, DialClass::Refused);
+    leaderless(&mut observed);
+    for raft in &mut observed.nodes[0].raft {
         raft.state = "forming".to_owned();
         raft.voters.clear();
     }
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-002", Some("h:8002"));
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("h:8002"));
     assert!(findings(&report).iter().any(|(id, _)| *id == "DS-RAFT-004"), "{report:#?}");
 }
 
 #[test]
 fn lists_that_differ_form_no_cluster() {
-    let mut seen = healthy();
-    leaderless(&mut seen);
-    for (at, node) in seen.nodes.iter_mut().enumerate() {
+    let mut observed = healthy();
+    leaderless(&mut observed);
+    for (at, node) in observed.nodes.iter_mut().enumerate() {
         for raft in &mut node.raft {
             raft.state = "forming".to_owned();
             raft.voters.clear();
             raft.fingerprint = u64::try_from(at).unwrap();
         }
     }
-    root_is(&seen, Verdict::Failed, "DS-RAFT-004", Some("lock-1"));
+    root_is(&observed, Verdict::Failed, "DS-RAFT-004", Some("lock-1"));
 }
 
 /// All have been heard, and what keeps them apart is told by another check.
 #[test]
 fn two_nodes_of_one_name_form_no_cluster() {
-    let mut seen = healthy();
-    seen.nodes[2] = NodeSeen { node: name(2), ..node(3) };
-    leaderless(&mut seen);
-    for raft in seen.nodes.iter_mut().flat_map(|node| &mut node.raft) {
+    let mut observed = healthy();
+    observed.nodes[2] = NodeObservation { node: name(2), ..node(3) };
+    leaderless(&mut observed);
+    for raft in observed.nodes.iter_mut().flat_map(|node| &mut node.raft) {
         raft.state = "forming".to_owned();
         raft.voters.clear();
         raft.problems = vec!["two nodes are lock-2".to_owned()];
     }
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-006", Some("lock-2"));
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
     let found = report.checks.iter().find(|check| check.id == "DS-RAFT-004").unwrap();
     assert!(found.fix.as_ref().unwrap().starts_with("see the other findings"), "{found:?}");
 }
 
 #[test]
 fn elections_without_an_end() {
-    let mut seen = healthy();
-    leaderless(&mut seen);
-    for node in &mut seen.nodes {
+    let mut observed = healthy();
+    leaderless(&mut observed);
+    for node in &mut observed.nodes {
         node.raft[1].term += 4;
         node.raft[1].elections_last_minute = 30;
     }
-    root_is(&seen, Verdict::Failed, "DS-RAFT-005", Some("lock-3"));
+    root_is(&observed, Verdict::Failed, "DS-RAFT-005", Some("lock-3"));
 }
 
 /// dsctl reaches all of them, and a node is cut off from the others.
 #[test]
 fn a_partition_between_the_nodes() {
-    let mut seen = healthy();
-    leaderless(&mut seen);
+    let mut observed = healthy();
+    leaderless(&mut observed);
     for number in [2, 3] {
-        seen.nodes[0].dials.insert(address(number), not(DialClass::Timeout));
-        seen.nodes[number - 1].dials.insert(address(1), not(DialClass::Timeout));
+        observed.nodes[0].dials.insert(address(number), not(DialClass::Timeout));
+        observed.nodes[number - 1].dials.insert(address(1), not(DialClass::Timeout));
     }
-    seen.nodes[1].dials.insert(address(3), not(DialClass::Timeout));
-    let report = report(&seen);
+    observed.nodes[1].dials.insert(address(3), not(DialClass::Timeout));
+    let report = report(&observed);
     let root = report.root_cause.clone().unwrap();
     assert_eq!(root.id, "DS-NET-009", "{report:#?}");
     assert!(findings(&report).iter().any(|(id, _)| *id == "DS-RAFT-006"), "{report:#?}");
@@ -73,99 +73,103 @@ fn a_partition_between_the_nodes() {
 
 #[test]
 fn two_leaders() {
-    let mut seen = healthy();
-    for raft in &mut seen.nodes[1].raft {
+    let mut observed = healthy();
+    for raft in &mut observed.nodes[1].raft {
         *raft = super::raft(true);
         raft.term = 4;
     }
-    root_is(&seen, Verdict::Degraded, "DS-RAFT-007", Some("lock-1"));
-    for raft in &mut seen.nodes[1].raft {
+    root_is(&observed, Verdict::Degraded, "DS-RAFT-007", Some("lock-1"));
+    for raft in &mut observed.nodes[1].raft {
         raft.term = 3;
     }
-    root_is(&seen, Verdict::Failed, "DS-RAFT-007", Some("lock-1"));
+    root_is(&observed, Verdict::Failed, "DS-RAFT-007", Some("lock-1"));
 }
 
 #[test]
 fn a_slow_disk_and_a_full_one() {
-    let mut seen = healthy();
-    for raft in &mut seen.nodes[2].raft {
+    let mut observed = healthy();
+    for raft in &mut observed.nodes[2].raft {
         raft.fsync_p99_us = 240_000;
     }
-    root_is(&seen, Verdict::Degraded, "DS-RAFT-008", Some("lock-3"));
-    seen.nodes[2].disk_free = Some(10);
-    root_is(&seen, Verdict::Failed, "DS-RAFT-009", Some("lock-3"));
+    root_is(&observed, Verdict::Degraded, "DS-RAFT-008", Some("lock-3"));
+    observed.nodes[2].disk_free = Some(10);
+    root_is(&observed, Verdict::Failed, "DS-RAFT-009", Some("lock-3"));
 }
 
 /// The write is what does not work, and the disk is why, though it only is slow.
 #[test]
 fn a_slow_disk_explains_a_write_that_does_not_end() {
-    let mut seen = healthy();
+    let mut observed = healthy();
     let failures = vec!["lock-1: no answer within 3000 ms".to_owned()];
-    seen.write = Some(WriteSeen { failures, timeout_ms: 5_000, ..WriteSeen::default() });
-    root_is(&seen, Verdict::Failed, "DS-WRITE-001", None);
-    seen.nodes[0].raft[1].fsync_p99_us = 1_200_000;
-    root_is(&seen, Verdict::Failed, "DS-RAFT-008", Some("lock-1"));
+    observed.write =
+        Some(WriteObservation { failures, timeout_ms: 5_000, ..WriteObservation::default() });
+    root_is(&observed, Verdict::Failed, "DS-WRITE-001", None);
+    observed.nodes[0].raft[1].fsync_p99_us = 1_200_000;
+    root_is(&observed, Verdict::Failed, "DS-RAFT-008", Some("lock-1"));
 }
 
 #[test]
 fn a_write_that_was_not_tried_is_not_one_that_failed() {
-    let mut seen = healthy();
-    seen.write = Some(WriteSeen { timeout_ms: 5_000, ..WriteSeen::default() });
-    assert!(report(&seen).is_healthy());
+    let mut observed = healthy();
+    observed.write = Some(WriteObservation { timeout_ms: 5_000, ..WriteObservation::default() });
+    assert!(report(&observed).is_healthy());
     // Whoever only looks hears of no fault that is none.
-    seen.write = Some(WriteSeen { denied: true, ..WriteSeen::default() });
-    assert!(report(&seen).is_healthy());
-    leaderless(&mut seen);
-    let report = report(&seen);
+    observed.write = Some(WriteObservation { denied: true, ..WriteObservation::default() });
+    assert!(report(&observed).is_healthy());
+    leaderless(&mut observed);
+    let report = report(&observed);
     let found = report.checks.iter().find(|check| check.id == "DS-WRITE-001").unwrap();
     assert_eq!(found.summary, "no write was tried: there is no leader");
 }
 
 #[test]
 fn a_member_on_an_older_copy_of_its_data_does_not_count() {
-    let mut seen = healthy();
-    for (node, own) in seen.nodes.iter_mut().zip(1..) {
+    let mut observed = healthy();
+    for (node, own) in observed.nodes.iter_mut().zip(1..) {
         for raft in &mut node.raft {
             (raft.id, raft.voter_ids) = (own, vec![1, 2, 3]);
         }
     }
-    assert!(report(&seen).is_healthy());
-    for raft in &mut seen.nodes[2].raft {
+    assert!(report(&observed).is_healthy());
+    for raft in &mut observed.nodes[2].raft {
         (raft.id, raft.voter_ids, raft.committed) = (9, vec![1, 2, 9], 1);
     }
-    root_is(&seen, Verdict::Degraded, "DS-RAFT-010", Some("lock-3"));
+    root_is(&observed, Verdict::Degraded, "DS-RAFT-010", Some("lock-3"));
 }
 
 #[test]
 fn one_voter_alone() {
-    let mut seen = healthy();
-    seen.nodes.truncate(1);
-    seen.reach.truncate(1);
-    seen.nodes[0].settings.insert("PEER_ADDRESSES".to_owned(), String::new());
-    seen.nodes[0].dials.clear();
-    for raft in &mut seen.nodes[0].raft {
+    let mut observed = healthy();
+    observed.nodes.truncate(1);
+    observed.reach.truncate(1);
+    observed.nodes[0].settings.insert("PEER_ADDRESSES".to_owned(), String::new());
+    observed.nodes[0].dials.clear();
+    for raft in &mut observed.nodes[0].raft {
         raft.voters.truncate(1);
     }
-    root_is(&seen, Verdict::Degraded, "DS-RAFT-003", Some("lock-1"));
+    root_is(&observed, Verdict::Degraded, "DS-RAFT-003", Some("lock-1"));
 }
 
 #[test]
 fn what_is_committed_is_not_applied() {
-    let mut seen = healthy();
-    seen.nodes[1].raft[0].committed = 150;
-    seen.nodes[1].raft[1].committed = 180;
-    root_is(&seen, Verdict::Failed, "DS-WRITE-004", Some("lock-2"));
+    let mut observed = healthy();
+    observed.nodes[1].raft[0].committed = 150;
+    observed.nodes[1].raft[1].committed = 180;
+    root_is(&observed, Verdict::Failed, "DS-WRITE-004", Some("lock-2"));
 }
 
 #[test]
 fn slow_writes_are_blamed_on_their_stage() {
-    let slow = |change: fn(&mut ProbeSeen)| {
-        let mut seen = healthy();
-        let mut probe = ProbeSeen { trip_us: 800_000, ..probe() };
+    let slow = |change: fn(&mut ProbeObservation)| {
+        let mut observed = healthy();
+        let mut probe = ProbeObservation { trip_us: 800_000, ..probe() };
         change(&mut probe);
-        seen.write =
-            Some(WriteSeen { probes: vec![probe], timeout_ms: 5_000, ..WriteSeen::default() });
-        seen
+        observed.write = Some(WriteObservation {
+            probes: vec![probe],
+            timeout_ms: 5_000,
+            ..WriteObservation::default()
+        });
+        observed
     };
     let disk = slow(|probe| {
         probe.flushed_us = 700_000;
@@ -190,16 +194,16 @@ fn slow_writes_are_blamed_on_their_stage() {
 #[test]
 fn a_node_that_hands_writes_on_late_or_never() {
     for trip_us in [Ok(900_000), Err("no answer".to_owned())] {
-        let mut seen = healthy();
-        let handed = HandedSeen { by: name(2), leader: name(1), trip_us };
-        seen.write.as_mut().unwrap().handed = vec![handed];
-        root_is(&seen, Verdict::Degraded, "DS-WRITE-006", Some("lock-2"));
+        let mut observed = healthy();
+        let handed = ForwardedWrite { by: name(2), leader: name(1), trip_us };
+        observed.write.as_mut().unwrap().handed = vec![handed];
+        root_is(&observed, Verdict::Degraded, "DS-WRITE-006", Some("lock-2"));
         // Where the leader itself is as slow, it is not the way that is to blame.
-        for probe in &mut seen.write.as_mut().unwrap().probes {
+        for probe in &mut observed.write.as_mut().unwrap().probes {
             probe.trip_us = 480_000;
         }
-        let report = diagnose(&seen, Scope::Write);
-        let is_slow = seen.write.unwrap().handed[0].trip_us.is_ok();
+        let report = diagnose(&observed, Scope::Write);
+        let is_slow = observed.write.unwrap().handed[0].trip_us.is_ok();
         assert_eq!(report.is_healthy(), is_slow, "{report:?}");
     }
 }
@@ -207,30 +211,33 @@ fn a_node_that_hands_writes_on_late_or_never() {
 /// A flush that does not end is told before the follower that was stopped.
 #[test]
 fn a_disk_that_hangs_and_one_that_gives_back_other_bytes() {
-    let mut seen = healthy();
-    let say = |seen: &mut Observations, why: &str| {
-        for raft in &mut seen.nodes[0].raft {
+    let mut observed = healthy();
+    let say = |observed: &mut Observations, why: &str| {
+        for raft in &mut observed.nodes[0].raft {
             raft.problems = vec![why.to_owned()];
         }
     };
-    say(&mut seen, "its disk returned corrupted data: /data/log/log-1.seg is damaged at byte 9");
-    root_is(&seen, Verdict::Degraded, "DS-RAFT-012", Some("lock-1"));
-    say(&mut seen, "its disk hangs: a write has not finished after 8000 ms");
-    without(&mut seen, 2, DialClass::Refused);
-    root_is(&seen, Verdict::Failed, "DS-RAFT-011", Some("lock-1"));
+    say(
+        &mut observed,
+        "its disk returned corrupted data: /data/log/log-1.seg is damaged at byte 9",
+    );
+    root_is(&observed, Verdict::Degraded, "DS-RAFT-012", Some("lock-1"));
+    say(&mut observed, "its disk hangs: a write has not finished after 8000 ms");
+    without(&mut observed, 2, DialClass::Refused);
+    root_is(&observed, Verdict::Failed, "DS-RAFT-011", Some("lock-1"));
 }
 
 /// Two nodes came back with new disks: the third one alone cannot give them back what they had.
 #[test]
 fn voters_that_lost_their_data() {
-    let mut seen = healthy();
-    for (at, node) in seen.nodes.iter_mut().enumerate() {
+    let mut observed = healthy();
+    for (at, node) in observed.nodes.iter_mut().enumerate() {
         for raft in &mut node.raft {
             raft.id = u64::try_from(at).unwrap() + 1;
             raft.voter_ids = vec![1, 2, 3];
         }
     }
-    let wipe = |node: &mut NodeSeen| {
+    let wipe = |node: &mut NodeObservation| {
         for raft in &mut node.raft {
             (raft.id, raft.state) = (raft.id + 90, "forming".to_owned());
             raft.voters.clear();
@@ -238,11 +245,11 @@ fn voters_that_lost_their_data() {
             raft.committed = 0;
         }
     };
-    wipe(&mut seen.nodes[2]);
-    root_is(&seen, Verdict::Degraded, "DS-RAFT-013", Some("lock-3"));
-    wipe(&mut seen.nodes[1]);
-    leaderless(&mut seen);
-    let report = root_is(&seen, Verdict::Failed, "DS-RAFT-013", Some("lock-2"));
+    wipe(&mut observed.nodes[2]);
+    root_is(&observed, Verdict::Degraded, "DS-RAFT-013", Some("lock-3"));
+    wipe(&mut observed.nodes[1]);
+    leaderless(&mut observed);
+    let report = root_is(&observed, Verdict::Failed, "DS-RAFT-013", Some("lock-2"));
     let root = report.root_cause.unwrap();
     assert!(root.summary.starts_with("lock-2 and lock-3 lost their data"), "{root:?}");
 }
@@ -250,15 +257,15 @@ fn voters_that_lost_their_data() {
 /// What a node said before it ended is the cause, with the fix that it named.
 #[test]
 fn the_last_words_of_a_node_are_told() {
-    let mut seen = healthy();
-    without(&mut seen, 2, DialClass::Refused);
+    let mut observed = healthy();
+    without(&mut observed, 2, DialClass::Refused);
     let words = "connection refused; it ended 4 s ago: the Raft log has stopped: cannot write \
                  /data/log/log-1.seg: No space left on device (os error 28) (free space on that disk, then \
                  start the node again)";
     // The other one was restarted since.
-    let heard = seen.nodes.last_mut().unwrap().dials.get_mut(&address(2)).unwrap();
+    let heard = observed.nodes.last_mut().unwrap().dials.get_mut(&address(2)).unwrap();
     heard.detail = words.to_owned();
-    let report = root_is(&seen, Verdict::Failed, "DS-NET-017", Some("lock-2"));
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-017", Some("lock-2"));
     assert_eq!(fix(&report, "DS-RAFT-002"), "see the findings about lock-2");
     let root = report.root_cause.unwrap();
     assert!(root.summary.contains("No space left on device"), "{root:?}");
@@ -267,24 +274,24 @@ fn the_last_words_of_a_node_are_told() {
 
 /// Each pair of nodes has found a difference; the first of them tells.
 fn differing(pairs: &[(usize, usize)]) -> Observations {
-    let mut seen = healthy();
+    let mut observed = healthy();
     for (one, other) in pairs {
-        for raft in &mut seen.nodes[one - 1].raft {
+        for raft in &mut observed.nodes[one - 1].raft {
             raft.problems.push(crate::raft::replicas::difference(&name(*other), 90));
         }
     }
-    seen
+    observed
 }
 
 #[test]
 fn the_node_that_differs_from_the_majority_is_named() {
-    let seen = differing(&[(1, 2), (2, 1), (2, 3), (3, 2)]);
-    let report = root_is(&seen, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
+    let observed = differing(&[(1, 2), (2, 1), (2, 3), (3, 2)]);
+    let report = root_is(&observed, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
     assert!(fix(&report, "DS-RAFT-015").starts_with("stop lock-2, and save what lock-2 has"));
-    let mut seen = differing(&[(1, 2), (3, 2)]);
-    without(&mut seen, 2, DialClass::Refused);
-    root_is(&seen, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
+    let mut observed = differing(&[(1, 2), (3, 2)]);
+    without(&mut observed, 2, DialClass::Refused);
+    root_is(&observed, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
 }
 
 #[test]

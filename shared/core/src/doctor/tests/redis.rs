@@ -1,7 +1,7 @@
 use super::*;
 
-fn redis(run: &str) -> RedisSeen {
-    RedisSeen {
+fn redis(run: &str) -> RedisObservation {
+    RedisObservation {
         address: "redis:6379".to_owned(),
         class: RedisClass::Ok,
         detail: "PONG".to_owned(),
@@ -19,8 +19,8 @@ fn redis(run: &str) -> RedisSeen {
     }
 }
 
-fn queue(number: usize, redis: RedisSeen) -> NodeSeen {
-    NodeSeen {
+fn queue(number: usize, redis: RedisObservation) -> NodeObservation {
+    NodeObservation {
         node: format!("queue-{number}"),
         role: Role::Queue,
         reached: format!("h:900{number}"),
@@ -35,14 +35,14 @@ fn queue(number: usize, redis: RedisSeen) -> NodeSeen {
     }
 }
 
-fn with(change: impl Fn(&mut RedisSeen)) -> Observations {
-    let mut seen = healthy();
+fn with(change: impl Fn(&mut RedisObservation)) -> Observations {
+    let mut observed = healthy();
     for number in 1..=3 {
         let mut one = redis("aaa");
         change(&mut one);
-        seen.nodes.push(queue(number, one));
+        observed.nodes.push(queue(number, one));
     }
-    seen
+    observed
 }
 
 #[test]
@@ -80,68 +80,72 @@ fn one_node_with_a_wrong_setting() {
         (RedisClass::Auth, "redis:6379", "DS-REDIS-003", "not that of queue-2"),
         (RedisClass::Timeout, "redis:6379", "DS-REDIS-001", "queue-2 cannot reach"),
     ] {
-        let mut seen = with(|_| {});
-        seen.nodes[4].redis =
-            Some(RedisSeen { class, address: address.to_owned(), ..RedisSeen::default() });
-        let root = root_is(&seen, Verdict::Failed, id, Some("queue-2")).root_cause.unwrap();
+        let mut observed = with(|_| {});
+        observed.nodes[4].redis = Some(RedisObservation {
+            class,
+            address: address.to_owned(),
+            ..RedisObservation::default()
+        });
+        let root = root_is(&observed, Verdict::Failed, id, Some("queue-2")).root_cause.unwrap();
         assert!(root.summary.contains(says) && root.fix.contains("queue-2"), "{root:?}");
     }
 }
 
 #[test]
 fn nodes_that_keep_their_jobs_elsewhere() {
-    let mut seen = with(|_| {});
-    seen.nodes[4].redis = None;
-    seen.nodes[4].settings.insert("STORE".to_owned(), "raft".to_owned());
-    let root = root_is(&seen, Verdict::Failed, "DS-REDIS-013", Some("queue-2")).root_cause.unwrap();
+    let mut observed = with(|_| {});
+    observed.nodes[4].redis = None;
+    observed.nodes[4].settings.insert("STORE".to_owned(), "raft".to_owned());
+    let root =
+        root_is(&observed, Verdict::Failed, "DS-REDIS-013", Some("queue-2")).root_cause.unwrap();
     assert_eq!(root.fix, "set REDIS_HOST of queue-2 as on queue-1");
-    let mut seen = with(|_| {});
-    seen.nodes[5].settings.insert("REDIS_DB".to_owned(), "1".to_owned());
-    root_is(&seen, Verdict::Failed, "DS-REDIS-013", Some("queue-3"));
+    let mut observed = with(|_| {});
+    observed.nodes[5].settings.insert("REDIS_DB".to_owned(), "1".to_owned());
+    root_is(&observed, Verdict::Failed, "DS-REDIS-013", Some("queue-3"));
 }
 
 #[test]
 fn two_clusters_on_one_redis() {
-    let lists = |seen: &mut Observations, peers: [&str; 3]| {
-        for (node, peers) in seen.nodes[3..].iter_mut().zip(peers) {
+    let lists = |observed: &mut Observations, peers: [&str; 3]| {
+        for (node, peers) in observed.nodes[3..].iter_mut().zip(peers) {
             node.settings.insert("PEER_ADDRESSES".to_owned(), peers.to_owned());
         }
     };
-    let mut seen = with(|_| {});
-    lists(&mut seen, ["h:9002", "h:9001", "h:9009"]);
-    root_is(&seen, Verdict::Degraded, "DS-REDIS-015", Some("queue-3"));
+    let mut observed = with(|_| {});
+    lists(&mut observed, ["h:9002", "h:9001", "h:9009"]);
+    root_is(&observed, Verdict::Degraded, "DS-REDIS-015", Some("queue-3"));
     // One that names itself found the others there; and a chain of lists is one cluster.
     for peers in [["h:9002", "h:9001", ""], ["h:9002", "h:9003", "h:9009"]] {
-        lists(&mut seen, peers);
-        assert!(findings(&report(&seen)).iter().all(|(id, _)| *id != "DS-REDIS-015"));
+        lists(&mut observed, peers);
+        assert!(findings(&report(&observed)).iter().all(|(id, _)| *id != "DS-REDIS-015"));
     }
 }
 
 #[test]
 fn a_redis_that_leaves_flushing_to_the_system() {
-    let seen = with(|redis| redis.detail.push_str(UNSYNCED));
+    let observed = with(|redis| redis.detail.push_str(UNSYNCED));
     let root =
-        root_is(&seen, Verdict::Degraded, "DS-REDIS-010", Some("queue-1")).root_cause.unwrap();
+        root_is(&observed, Verdict::Degraded, "DS-REDIS-010", Some("queue-1")).root_cause.unwrap();
     assert!(root.fix.contains("appendfsync everysec"), "{root:?}");
 }
 
 #[test]
 fn localhost_in_a_container_is_no_redis() {
-    let mut seen = with(|redis| {
+    let mut observed = with(|redis| {
         redis.class = RedisClass::Refused;
         redis.address = "localhost:6379".to_owned();
     });
-    root_is(&seen, Verdict::Failed, "DS-REDIS-001", Some("queue-1"));
-    for node in &mut seen.nodes {
+    root_is(&observed, Verdict::Failed, "DS-REDIS-001", Some("queue-1"));
+    for node in &mut observed.nodes {
         node.container = Some(true);
     }
-    let report = root_is(&seen, Verdict::Failed, "DS-REDIS-002", Some("queue-1"));
+    let report = root_is(&observed, Verdict::Failed, "DS-REDIS-002", Some("queue-1"));
     assert!(report.root_cause.unwrap().fix.starts_with("REDIS_HOST=redis"));
 }
 
 #[test]
 fn a_redis_that_is_not_safe() {
-    type Change = fn(&mut RedisSeen);
+    type Change = fn(&mut RedisObservation);
     let cases: [(Change, Verdict, &str); 9] = [
         (|r| r.replica = Some(true), Verdict::Failed, "DS-REDIS-005"),
         (|r| r.refuses_writes = Some("READONLY".to_owned()), Verdict::Failed, "DS-REDIS-005"),
@@ -175,22 +179,22 @@ fn a_redis_that_is_not_safe() {
 /// The node itself only warns then.
 #[test]
 fn a_redis_that_is_accepted_as_it_is() {
-    let mut seen = with(|redis| redis.eviction = Some("allkeys-lru".to_owned()));
-    for node in &mut seen.nodes {
+    let mut observed = with(|redis| redis.eviction = Some("allkeys-lru".to_owned()));
+    for node in &mut observed.nodes {
         node.settings.insert("REDIS_ALLOW_UNSAFE".to_owned(), "true".to_owned());
     }
-    root_is(&seen, Verdict::Degraded, "DS-REDIS-011", Some("queue-1"));
+    root_is(&observed, Verdict::Degraded, "DS-REDIS-011", Some("queue-1"));
     // One of them refuses it.
-    seen.nodes[5].settings.remove("REDIS_ALLOW_UNSAFE");
-    root_is(&seen, Verdict::Failed, "DS-REDIS-011", Some("queue-1"));
+    observed.nodes[5].settings.remove("REDIS_ALLOW_UNSAFE");
+    root_is(&observed, Verdict::Failed, "DS-REDIS-011", Some("queue-1"));
 }
 
 #[test]
 fn a_redis_that_was_not_checked() {
-    let mut seen = with(|_| {});
+    let mut observed = with(|_| {});
     for at in 3..=5 {
-        seen.nodes[at].redis = None;
-        let report = report(&seen);
+        observed.nodes[at].redis = None;
+        let report = report(&observed);
         let found = report.checks.iter().find(|check| check.id == "DS-REDIS-001").unwrap();
         assert_eq!(found.status, Status::Unknown, "{report:#?}");
     }
@@ -198,17 +202,18 @@ fn a_redis_that_was_not_checked() {
 
 #[test]
 fn two_servers() {
-    let mut seen = with(|_| {});
-    seen.nodes[4].redis = Some(RedisSeen { address: "other:6379".to_owned(), ..redis("bbb") });
-    root_is(&seen, Verdict::Failed, "DS-REDIS-013", Some("queue-2"));
+    let mut observed = with(|_| {});
+    observed.nodes[4].redis =
+        Some(RedisObservation { address: "other:6379".to_owned(), ..redis("bbb") });
+    root_is(&observed, Verdict::Failed, "DS-REDIS-013", Some("queue-2"));
 }
 
 /// What could not be seen is no finding.
 #[test]
 fn a_redis_that_does_not_tell() {
-    let seen = with(|redis| {
+    let observed = with(|redis| {
         let (address, class, detail) = (redis.address.clone(), redis.class, redis.detail.clone());
-        *redis = RedisSeen {
+        *redis = RedisObservation {
             address,
             class,
             detail,
@@ -225,21 +230,21 @@ fn a_redis_that_does_not_tell() {
             ping_us: None,
         };
     });
-    assert_eq!(findings(&report(&seen)), []);
+    assert_eq!(findings(&report(&observed)), []);
 }
 
 #[test]
 fn what_nodes_report_of_their_sentinels() {
-    let mut seen = with(|_| {});
-    seen.nodes[4].problems = vec!["cannot follow the Sentinel at s:26379: NOPERM".to_owned()];
-    let root = root_is(&seen, Verdict::Degraded, "DS-REDIS-017", Some("queue-2")).root_cause;
+    let mut observed = with(|_| {});
+    observed.nodes[4].problems = vec!["cannot follow the Sentinel at s:26379: NOPERM".to_owned()];
+    let root = root_is(&observed, Verdict::Degraded, "DS-REDIS-017", Some("queue-2")).root_cause;
     assert!(root.unwrap().fix.contains("Sentinel at s:26379 runs"));
 
-    let seen = with(|redis| {
+    let observed = with(|redis| {
         redis.class = RedisClass::Other;
         redis.detail = "Sentinel is replacing the master at m:1: writes wait".to_owned();
     });
-    let report = root_is(&seen, Verdict::Failed, "DS-REDIS-001", Some("queue-1"));
+    let report = root_is(&observed, Verdict::Failed, "DS-REDIS-001", Some("queue-1"));
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
     let root = report.root_cause.unwrap();
     assert!(root.summary.ends_with("at m:1") && root.fix.contains("log of Sentinel"), "{root:?}");

@@ -62,7 +62,7 @@ impl Query {
 
 /// The result of a query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Seen {
+pub enum QueryResult {
     /// Result of `Queues`.
     Queues {
         /// One page.

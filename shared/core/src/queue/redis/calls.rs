@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::decode::{Done, decode_piece, is_partial};
+use super::decode::{ScriptResult, decode_piece, is_partial};
 use super::encode::encode_at;
 use crate::format::Format;
 use crate::name::Name;
@@ -19,7 +19,7 @@ pub struct Calls<'a> {
     left: Cow<'a, [Command]>,
     outcomes: Vec<Outcome>,
     /// `None` before the first reply.
-    begun: Option<Begun>,
+    begun: Option<PartialOutcome>,
     woken: bool,
     full: bool,
 }
@@ -40,14 +40,14 @@ impl<'a> Calls<'a> {
     /// Whether a part of the commands was carried out.
     pub fn has_begun(&self) -> bool {
         !self.outcomes.is_empty()
-            || self.begun.as_ref().is_some_and(|begun| *begun != Begun::default())
+            || self.begun.as_ref().is_some_and(|begun| *begun != PartialOutcome::default())
     }
 
     /// Reads the reply. The last one has the outcomes of all commands, the others have none.
     ///
     /// # Errors
     /// Those of [`decode`](super::decode()).
-    pub fn read(&mut self, reply: Reply) -> Result<Done, String> {
+    pub fn read(&mut self, reply: Reply) -> Result<ScriptResult, String> {
         let (mut done, mut rest) = decode_piece(&self.left, reply)?;
         self.woken |= done.woken;
         self.full |= done.full;
@@ -74,7 +74,7 @@ impl<'a> Calls<'a> {
         }
         if !done.again {
             let outcomes = std::mem::take(&mut self.outcomes);
-            return Ok(Done { outcomes, woken: self.woken, full: self.full, ..done });
+            return Ok(ScriptResult { outcomes, woken: self.woken, full: self.full, ..done });
         }
         let later = self.left.iter().skip(finished + usize::from(rest.is_some())).cloned();
         self.left = rest.into_iter().chain(later).collect();
@@ -99,13 +99,13 @@ fn without_jobs(command: &Command, count: usize) -> Command {
 
 /// What became of the jobs that were taken off the first command that is left.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Begun {
+struct PartialOutcome {
     pushed: Vec<Pushed>,
     settled: Vec<Settled>,
     moved: u64,
 }
 
-impl Begun {
+impl PartialOutcome {
     /// The outcome of the whole command, from that of the `rest`.
     fn joined(mut self, rest: &Command, outcome: Outcome) -> Outcome {
         if self == Self::default() {
@@ -138,7 +138,7 @@ pub struct StoredAnswers {
 impl StoredAnswers {
     /// Notes a call, which had no commands (`checked`) or has `kept` answers. Returns the time until
     /// a call without commands is due.
-    pub fn next_check_ms(&mut self, done: &Done, checked: bool, kept: bool) -> Option<u64> {
+    pub fn next_check_ms(&mut self, done: &ScriptResult, checked: bool, kept: bool) -> Option<u64> {
         let present = done.now_ms / SLICE_MS;
         if kept {
             self.slices = Some((self.slices.map_or(present, |(first, _)| first), present));

@@ -2,10 +2,10 @@
 
 use super::PARTITION_QUEUES_MAX;
 use super::coalesce::{Kind, Run, runs};
-use super::record::{Marks, Record};
+use super::record::{DeliveryHistory, Record};
 use crate::queue::push::full_text;
 use crate::queue::{
-    Command, Delivery, Happened, Outcome, Popped, Pushed, Receipt, Settled, State, check,
+    Command, Delivery, JobEventCounts, Outcome, Popped, Pushed, Receipt, Settled, State, check,
 };
 use crate::redis::reply::{Read, Reply};
 
@@ -13,7 +13,7 @@ const NO_MEMORY: &str = "Redis is out of memory";
 
 /// The result of a call of the command script.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Done {
+pub struct ScriptResult {
     /// One outcome per command, in the same order; see `again`.
     pub outcomes: Vec<Outcome>,
     /// Number of ready jobs now.
@@ -26,7 +26,7 @@ pub struct Done {
     /// The time of the call.
     pub now_ms: u64,
     /// Statistics of the jobs.
-    pub happened: Happened,
+    pub happened: JobEventCounts,
     /// Redis is full: commands that add jobs were refused with `LimitReached`. The others were
     /// executed.
     pub full: bool,
@@ -39,12 +39,15 @@ pub struct Done {
 ///
 /// # Errors
 /// A reply that the script never sends; the text is for the log. It is unknown what the call did.
-pub fn decode(commands: &[Command], reply: Reply) -> Result<Done, String> {
+pub fn decode(commands: &[Command], reply: Reply) -> Result<ScriptResult, String> {
     decode_piece(commands, reply).map(|(done, _)| done)
 }
 
 /// The same, and the rest of the last command with an outcome, if it has left dead letters to move.
-pub(super) fn decode_piece(commands: &[Command], reply: Reply) -> Read<(Done, Option<Command>)> {
+pub(super) fn decode_piece(
+    commands: &[Command],
+    reply: Reply,
+) -> Read<(ScriptResult, Option<Command>)> {
     let [now, woken, ready, due, answers, happened] = reply.array()?;
     let [acked, expired, died, outlived] = happened.array()?;
     let now_ms = now.count()?;
@@ -82,13 +85,13 @@ pub(super) fn decode_piece(commands: &[Command], reply: Reply) -> Read<(Done, Op
         }
     }
     outcomes.truncate(ends.unwrap_or(commands.len()));
-    let done = Done {
+    let done = ScriptResult {
         outcomes,
         ready: ready.count()?,
         next_due_ms: due.count_or_none()?,
         woken: woken.count()? > 0,
         now_ms,
-        happened: Happened {
+        happened: JobEventCounts {
             acked: acked.count()?,
             expired: expired.count()?,
             died: died.count()?,
@@ -232,24 +235,24 @@ fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
         "none" => popped.next_ms = next().count_or_none()?,
         "jobs" => {
             let (first, ids) = (next().count()?, next().bytes()?);
-            let (records, marks) = (next().list()?, next().list()?);
+            let (records, history) = (next().list()?, next().list()?);
             let lease_ms = if *ack { 0 } else { *lease_ms };
-            let jobs = ids.chunks(16).zip(records).zip(marks).zip(first..);
-            for (((id, record), marks), token) in jobs {
-                popped.jobs.push(delivery(id, record, marks, (token, lease_ms, now))?);
+            let jobs = ids.chunks(16).zip(records).zip(history).zip(first..);
+            for (((id, record), history), token) in jobs {
+                popped.jobs.push(delivery(id, record, history, (token, lease_ms, now))?);
             }
         }
         "again" => {
             let mut rest: Vec<Reply> = parts.collect();
             while !rest.is_empty() {
                 let tail = rest.split_off(rest.len().min(5));
-                let [token, id, lease, record, marks] = Reply::List(rest).array()?;
+                let [token, id, lease, record, history] = Reply::List(rest).array()?;
                 rest = tail;
                 let token = crate::redis::bytes::Bytes(&token.bytes()?).number(8)?;
                 popped.jobs.push(delivery(
                     &id.bytes()?,
                     record,
-                    marks,
+                    history,
                     (token, lease.count()?, now),
                 )?);
             }
@@ -262,20 +265,20 @@ fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
 fn delivery(
     id: &[u8],
     record: Reply,
-    marks: Reply,
+    history: Reply,
     (token, lease_ms, now): (u64, u64, u64),
 ) -> Read<Delivery> {
     let record = Record::read(id, record.bytes()?)?;
-    let mut marks = Marks::read(marks.option().map(Reply::bytes).transpose()?)?;
+    let mut history = DeliveryHistory::read(history.option().map(Reply::bytes).transpose()?)?;
     Ok(Delivery {
         receipt: Receipt { id: record.id, token },
         payload: record.payload,
         priority: record.priority,
-        attempt: marks.attempts.saturating_add(1),
+        attempt: history.attempts.saturating_add(1),
         max_attempts: record.max_attempts,
         lease_ms,
         age_ms: now.saturating_sub(record.pushed_ms),
         headers: record.headers,
-        last_error: marks.errors.pop(),
+        last_error: history.errors.pop(),
     })
 }

@@ -1,7 +1,7 @@
 //! Heartbeats: encodes the calls of the member script, and decodes its replies.
 
 use crate::name::Name;
-use crate::queue::{BEAT_LIFE_MS, Beat};
+use crate::queue::{BEAT_LIFE_MS, Heartbeat};
 use crate::redis::Call;
 use crate::redis::reply::{Read, Reply};
 
@@ -10,12 +10,12 @@ pub const MEMBERS: &str =
     concat!(include_str!("../../redis/lua/format.lua"), include_str!("lua/members.lua"));
 
 /// The key with the heartbeats, before format 3; the script derives the later one from it.
-pub const SIGNS: &str = "dsync:members";
+pub const HEARTBEAT_KEYS: &str = "dsync:members";
 /// After this time without a heartbeat, a node is no longer shown.
 const FORGET_MS: u64 = 60_000;
 
 /// The call with which a node sends a heartbeat, or reports that it leaves. It has no effect if
-/// another process [uses the same name](Beat::forbids).
+/// another process [uses the same name](Heartbeat::forbids).
 pub fn encode_beat(node: &Name, incarnation: u64, address: &str, leaves: bool) -> Call {
     let what = if leaves { "leave" } else { "beat" };
     let args = [
@@ -27,7 +27,7 @@ pub fn encode_beat(node: &Name, incarnation: u64, address: &str, leaves: bool) -
         FORGET_MS.to_string(),
     ];
     Call {
-        keys: vec![SIGNS.as_bytes().to_vec()],
+        keys: vec![HEARTBEAT_KEYS.as_bytes().to_vec()],
         args: args.into_iter().map(String::into_bytes).collect(),
     }
 }
@@ -36,12 +36,12 @@ pub fn encode_beat(node: &Name, incarnation: u64, address: &str, leaves: bool) -
 ///
 /// # Errors
 /// A reply that the script never sends; the text is for the log.
-pub fn decode_beats(reply: Reply) -> Read<Vec<Beat>> {
+pub fn decode_beats(reply: Reply) -> Read<Vec<Heartbeat>> {
     let beat = |one: Reply| {
         let [node, incarnation, address, age] = one.array()?;
         let node = Name::parse("NODE_ID", &node.text()?).map_err(|fault| fault.message)?;
         let incarnation = incarnation.text()?;
-        Ok(Beat {
+        Ok(Heartbeat {
             node,
             incarnation: incarnation.parse().map_err(|_| format!("incarnation {incarnation:?}"))?,
             address: address.text()?,
@@ -60,7 +60,7 @@ mod tests {
         let text = |t: &str| Reply::Bytes(t.as_bytes().to_vec());
         let one = Reply::List(vec![text("n"), text("7"), text("a:1"), Reply::Int(5)]);
         let node = Name::parse("node", "n").unwrap();
-        let beat = Beat { node, incarnation: 7, address: "a:1".into(), age_ms: 5 };
+        let beat = Heartbeat { node, incarnation: 7, address: "a:1".into(), age_ms: 5 };
         assert_eq!(decode_beats(Reply::List(vec![one])), Ok(vec![beat]));
         assert!(decode_beats(Reply::List(vec![Reply::Nil])).is_err());
     }

@@ -31,9 +31,9 @@ mod record;
 
 pub use calls::{Calls, StoredAnswers};
 pub use coalesce::Kind;
-pub use decode::{Done, decode};
+pub use decode::{ScriptResult, decode};
 pub use encode::encode;
-pub use members::{MEMBERS, SIGNS, decode_beats, encode_beat};
+pub use members::{HEARTBEAT_KEYS, MEMBERS, decode_beats, encode_beat};
 pub use query::{decode_query, encode_query, go_on};
 
 pub use crate::redis::{Call, Reply};

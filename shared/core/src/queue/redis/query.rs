@@ -2,11 +2,11 @@
 
 use super::decode::state as state_of;
 use super::encode::{clock, id_bytes, number};
-use super::record::{Marks, Record, consumer, limits, state};
+use super::record::{DeliveryHistory, Record, consumer, limits, state};
 use super::{PARTITIONS, names_key, partition, prefix, queue_key};
 use crate::name::Name;
 use crate::queue::view::fitting;
-use crate::queue::{JOBS_PAGE, JobView, QUEUES_PAGE, Query, Seen, State, Stats};
+use crate::queue::{JOBS_PAGE, JobView, QUEUES_PAGE, Query, QueryResult, State, Stats};
 use crate::redis::Call;
 use crate::redis::reply::{Read, Reply};
 
@@ -86,7 +86,7 @@ pub fn go_on(call: &Call, reply: &Reply) -> Option<Call> {
 ///
 /// # Errors
 /// Replies that the script never sends; the text is for the log.
-pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<Seen, String> {
+pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, String> {
     let mut answers = Vec::with_capacity(replies.len());
     for reply in replies {
         let [now, answer] = reply.array()?;
@@ -103,31 +103,31 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<Seen, String> 
     match query {
         Query::Stats { queue } => {
             let stats = answer.option().map(|answer| stats(queue.clone(), answer));
-            Ok(Seen::Stats(stats.transpose()?))
+            Ok(QueryResult::Stats(stats.transpose()?))
         }
         Query::Job { .. } => {
-            Ok(Seen::Job(answer.option().map(|answer| view(answer, now)).transpose()?))
+            Ok(QueryResult::Job(answer.option().map(|answer| view(answer, now)).transpose()?))
         }
         Query::Audit { .. } | Query::Queues { .. } | Query::Peek { .. } => {
             let words = answer.list()?.into_iter().map(Reply::text);
-            Ok(Seen::Audit(words.collect::<Read<_>>()?))
+            Ok(QueryResult::Audit(words.collect::<Read<_>>()?))
         }
     }
 }
 
 /// Merges the queues of all partitions into one page, sorted by name. Each list must be sorted, and
 /// have one more queue than the page if there are that many.
-fn merge(lists: Vec<Vec<Stats>>, limit: u32) -> Seen {
+fn merge(lists: Vec<Vec<Stats>>, limit: u32) -> QueryResult {
     let mut items: Vec<Stats> = lists.into_iter().flatten().collect();
     items.sort_by(|a, b| a.queue.cmp(&b.queue));
     let limit = usize::try_from(limit.clamp(1, QUEUES_PAGE)).unwrap_or(1);
     let more = items.len() > limit;
     items.truncate(limit);
-    Seen::Queues { items, more }
+    QueryResult::Queues { items, more }
 }
 
 /// The parts of one page of jobs.
-fn jobs(parts: Vec<(u64, Reply)>) -> Read<Seen> {
+fn jobs(parts: Vec<(u64, Reply)>) -> Read<QueryResult> {
     let (mut all, mut more) = (Vec::new(), false);
     for (now, part) in parts {
         let [is_more, views, _] = part.array()?;
@@ -137,7 +137,7 @@ fn jobs(parts: Vec<(u64, Reply)>) -> Read<Seen> {
         }
     }
     let (items, more) = fitting(all.into_iter(), more);
-    Ok(Seen::Jobs { items, more })
+    Ok(QueryResult::Jobs { items, more })
 }
 
 fn queues(answer: Reply) -> Read<Vec<Stats>> {
@@ -168,21 +168,21 @@ fn stats(queue: Name, answer: Reply) -> Read<Stats> {
 }
 
 fn view(answer: Reply, now: u64) -> Read<JobView> {
-    let [id, letter, record, marks, time, holder, cause] = answer.array()?;
+    let [id, letter, record, history, time, holder, cause] = answer.array()?;
     let state = state_of(letter.bytes()?.first().copied().unwrap_or(0))?;
     let record = Record::read(&id.bytes()?, record.bytes()?)?;
-    let marks = Marks::read(marks.option().map(Reply::bytes).transpose()?)?;
+    let history = DeliveryHistory::read(history.option().map(Reply::bytes).transpose()?)?;
     let holder = holder.option().map(Reply::text).transpose()?;
     Ok(JobView {
         id: record.id,
         state,
         priority: record.priority,
-        attempts: marks.attempts.saturating_add(u32::from(state == State::Leased)),
+        attempts: history.attempts.saturating_add(u32::from(state == State::Leased)),
         max_attempts: record.max_attempts,
         age_ms: now.saturating_sub(record.pushed_ms),
         time_ms: time.count()?,
-        consumer: holder.map(|text| consumer(&text)).transpose()?.or(marks.consumer),
-        errors: marks.errors,
+        consumer: holder.map(|text| consumer(&text)).transpose()?.or(history.consumer),
+        errors: history.errors,
         cause: cause.option().map(Reply::text).transpose()?,
         headers: record.headers,
         payload: record.payload,
@@ -213,8 +213,8 @@ mod tests {
     #[test]
     fn pages_of_partitions_become_one_page() {
         let lists = || vec![vec![named("b"), named("d")], vec![], vec![named("a"), named("c")]];
-        let names = |seen: Seen| {
-            let Seen::Queues { items, more } = seen else { panic!("{seen:?}") };
+        let names = |result: QueryResult| {
+            let QueryResult::Queues { items, more } = result else { panic!("{result:?}") };
             (items.iter().map(|one| one.queue.to_string()).collect::<String>(), more)
         };
         assert_eq!(names(merge(lists(), 3)), ("abc".to_owned(), true));

@@ -50,16 +50,16 @@ impl Record {
 
 /// Data of a job that was leased before.
 #[derive(Debug, Default)]
-pub(super) struct Marks {
+pub(super) struct DeliveryHistory {
     pub(super) attempts: u32,
     pub(super) consumer: Option<Name>,
     pub(super) errors: Vec<String>,
 }
 
-impl Marks {
-    pub(super) fn read(marks: Option<Vec<u8>>) -> Read<Self> {
-        let Some(marks) = marks else { return Ok(Self::default()) };
-        let mut bytes = Bytes(&marks);
+impl DeliveryHistory {
+    pub(super) fn read(history: Option<Vec<u8>>) -> Read<Self> {
+        let Some(history) = history else { return Ok(Self::default()) };
+        let mut bytes = Bytes(&history);
         let attempts = bytes.narrow(4)?;
         bytes.take(9)?;
         let consumer = Some(consumer(&bytes.text(1)?)?);

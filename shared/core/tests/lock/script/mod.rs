@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 use parse::{Line, Read};
 
 use crate::api::format::Format;
-use crate::api::lock::{At, Batch, LockMachine, Settings, Snapshot};
+use crate::api::lock::{Batch, LockMachine, LogPosition, Settings, Snapshot};
 
 /// A machine under a script.
 #[derive(Debug)]
@@ -102,7 +102,7 @@ impl Script {
 
     fn apply(&mut self, batch: &Batch, out: &mut String) {
         self.index += 1;
-        let at = At { index: self.index, term: self.term, t_ms: self.t_ms };
+        let at = LogPosition { index: self.index, term: self.term, t_ms: self.t_ms };
         let applied = self.machine.apply(at, batch);
         for (session, left) in batch.keep_alives.iter().zip(&applied.keep_alives) {
             let left = left.map_or("over".to_owned(), |ms| format!("{ms} ms"));

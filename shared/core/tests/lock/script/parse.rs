@@ -14,7 +14,8 @@
 //! A key is `dN` (detached) or `session.seq[/first_outstanding]`.
 
 use crate::api::lock::{
-    Batch, Command, KEEPERS, Mode, Policy, Request, RequestKey, SessionId, Settings, Token, Want,
+    Batch, Command, LockSpec, Mode, Policy, Request, RequestKey, SELF_RENEWING_LABELS, SessionId,
+    Settings, Token,
 };
 use crate::api::name::Name;
 
@@ -147,9 +148,9 @@ fn mode(text: &str) -> Mode {
     }
 }
 
-fn want(text: &str) -> Want {
+fn want(text: &str) -> LockSpec {
     let (lock, how) = text.split_once(':').unwrap_or((text, "exclusive"));
-    Want { lock: name(lock), mode: mode(how) }
+    LockSpec { lock: name(lock), mode: mode(how) }
 }
 
 fn request(text: &str) -> Request {
@@ -172,7 +173,7 @@ fn take(words: &Words<'_>) -> Command {
     let take = Command::Take {
         wants: words.at(2).split(',').map(want).collect(),
         owner: name(words.value("owner").unwrap_or("me")),
-        meta: if labelled { KEEPERS[0].to_owned() } else { String::new() },
+        meta: if labelled { SELF_RENEWING_LABELS[0].to_owned() } else { String::new() },
         ttl_ms: words.number("ttl", 15_000),
         waiting_ttl_ms: words.number("ttl", 15_000).min(5_000),
         wait_ms: words.number("wait", 0),

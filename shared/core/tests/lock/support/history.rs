@@ -4,8 +4,8 @@
 use proptest::prelude::*;
 
 use super::api::lock::{
-    Applied, Batch, Command, LockMachine, Mode, Outcome, Policy, Request, RequestKey, SessionId,
-    Token, Want,
+    Applied, Batch, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
+    SessionId, Token,
 };
 use super::api::name::Name;
 
@@ -448,8 +448,8 @@ fn label_of(session: SessionId, label: u8) -> Name {
     name(&format!("s{}{}", session.0, ["x", "y"][usize::from(label % 2)]))
 }
 
-fn distinct(wants: &[(u8, u8)]) -> Vec<Want> {
-    let mut named: Vec<Want> = Vec::new();
+fn distinct(wants: &[(u8, u8)]) -> Vec<LockSpec> {
+    let mut named: Vec<LockSpec> = Vec::new();
     for (lock, mode) in wants {
         let lock = lock_of(*lock);
         let mode = match (lock.as_str(), mode % 16) {
@@ -459,7 +459,7 @@ fn distinct(wants: &[(u8, u8)]) -> Vec<Want> {
             _ => Mode::Exclusive,
         };
         if named.iter().all(|w| w.lock != lock) {
-            named.push(Want { lock, mode });
+            named.push(LockSpec { lock, mode });
         }
     }
     named

@@ -1,7 +1,8 @@
 //! Runs one history over the real machine: the invariants first, then the reference model.
 
 use super::api::lock::{
-    Applied, At, Batch, EventKind, LockMachine, Outcome, RequestKey, SessionId, Settings, Snapshot,
+    Applied, Batch, EventKind, LockMachine, LogPosition, Outcome, RequestKey, SessionId, Settings,
+    Snapshot,
 };
 use super::history::{Clients, Event, Op};
 use super::invariants::Checkers;
@@ -124,7 +125,7 @@ impl Run {
     fn flush_now(&mut self, batch: &mut Batch, behind_ms: u64) -> Result<(), Violation> {
         self.index += 1;
         let t_ms = self.t_ms.saturating_sub(behind_ms);
-        let at = At { index: self.index, term: self.term, t_ms };
+        let at = LogPosition { index: self.index, term: self.term, t_ms };
         let applied = self.machine.apply(at, batch);
         self.seen.count(&applied);
         self.checkers.check(at, batch, &applied, &self.machine)?;
@@ -137,7 +138,12 @@ impl Run {
         Ok(())
     }
 
-    fn compare(&mut self, at: At, batch: &Batch, applied: &Applied) -> Result<(), Violation> {
+    fn compare(
+        &mut self,
+        at: LogPosition,
+        batch: &Batch,
+        applied: &Applied,
+    ) -> Result<(), Violation> {
         let mut expected = self.reference.apply(at, batch, victims(applied).collect());
         let mut got = applied.clone();
         blur(&mut expected);

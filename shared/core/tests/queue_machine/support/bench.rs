@@ -1,10 +1,10 @@
 //! One queue under test, with its clock in the test's hand.
 
-use crate::api::lock::At;
+use crate::api::lock::LogPosition;
 use crate::api::name::Name;
 use crate::api::queue::{
     Backoff, Batch, Command, Delivery, JobId, JobView, NewJob, Outcome, Popped, Pushed, Query,
-    QueueMachine, Receipt, Request, Seen, Settled, State, Stats,
+    QueryResult, QueueMachine, Receipt, Request, Settled, State, Stats,
 };
 
 pub(crate) fn name(text: &str) -> Name {
@@ -41,7 +41,7 @@ pub(crate) struct Bench {
 impl Bench {
     pub(crate) fn run_on(&mut self, queue: &str, command: Command) -> Outcome {
         self.index += 1;
-        let at = At { index: self.index, term: 1, t_ms: self.now };
+        let at = LogPosition { index: self.index, term: 1, t_ms: self.now };
         let batch = Batch { requests: vec![Request { queue: name(queue), command }] };
         let mut applied = self.machine.apply(at, &batch);
         applied.outcomes.pop().unwrap()
@@ -54,7 +54,8 @@ impl Bench {
     /// An entry without commands: what ends by itself, ends.
     pub(crate) fn tick(&mut self) {
         self.index += 1;
-        self.machine.apply(At { index: self.index, term: 1, t_ms: self.now }, &Batch::default());
+        self.machine
+            .apply(LogPosition { index: self.index, term: 1, t_ms: self.now }, &Batch::default());
     }
 
     pub(crate) fn push(&mut self, jobs: Vec<NewJob>) -> Vec<Pushed> {
@@ -101,7 +102,7 @@ impl Bench {
 
     pub(crate) fn stats(&self) -> Stats {
         match self.machine.query(self.now, &Query::Stats { queue: name("q") }) {
-            Seen::Stats(Some(stats)) => stats,
+            QueryResult::Stats(Some(stats)) => stats,
             other => panic!("{other:?}"),
         }
     }
@@ -114,7 +115,7 @@ impl Bench {
 
     pub(crate) fn peek(&self, state: State) -> Vec<JobView> {
         let query = Query::Peek { queue: name("q"), state, skip: 0, limit: 100 };
-        let Seen::Jobs { items, .. } = self.machine.query(self.now, &query) else {
+        let QueryResult::Jobs { items, .. } = self.machine.query(self.now, &query) else {
             panic!("not jobs")
         };
         items
@@ -122,7 +123,7 @@ impl Bench {
 
     pub(crate) fn audit(&self) -> Vec<String> {
         match self.machine.query(self.now, &Query::Audit { queue: name("q") }) {
-            Seen::Audit(found) => found,
+            QueryResult::Audit(found) => found,
             other => panic!("{other:?}"),
         }
     }

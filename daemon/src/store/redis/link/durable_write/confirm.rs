@@ -19,8 +19,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::CONFIRM;
-use crate::store::redis::connect::{self, ANSWER, CannotConnect, Wire};
-use crate::store::redis::fault::said;
+use crate::store::redis::connect::{self, ANSWER, CannotConnect, RedisConnection};
+use crate::store::redis::fault::error_message;
 use crate::store::redis::server::{Flush, Server};
 use crate::task::spawn;
 
@@ -69,7 +69,7 @@ impl Confirmer {
             && match waitaof(&mut wire, 0).await {
                 Ok(_) => true,
                 Err(error) if matches!(error.code(), Some("ERR" | "NOPERM")) => false,
-                Err(error) => return Err(Fault::unavailable(said(&error))),
+                Err(error) => return Err(Fault::unavailable(error_message(&error))),
             };
         let (writes, arrivals) = mpsc::channel(BACKLOG);
         let now = Instant::now();
@@ -104,16 +104,16 @@ impl Confirmer {
 }
 
 /// A connection to the same run of that server: another one knows nothing of its writes.
-async fn open(redis: &Redis, known: &Server) -> Result<(Wire, Server), Fault> {
+async fn open(redis: &Redis, known: &Server) -> Result<(RedisConnection, Server), Fault> {
     let not_now = |why| match why {
         CannotConnect::NotNow(fault) => fault,
         CannotConnect::Refused(why) => Fault::unavailable(why),
     };
     let (connection, address) = connect::one(redis, ANSWER + CONFIRM).await.map_err(not_now)?;
-    let mut wire = Wire::One(connection);
-    let server = connect::look(&mut wire)
-        .await
-        .map_err(|error| Fault::unavailable(format!("Redis at {address}: {}", said(&error))))?;
+    let mut wire = RedisConnection::One(connection);
+    let server = connect::look(&mut wire).await.map_err(|error| {
+        Fault::unavailable(format!("Redis at {address}: {}", error_message(&error)))
+    })?;
     if !server.runs.keys().eq(known.runs.keys()) {
         let text = format!("Redis at {address} was restarted, or is a different server");
         return Err(Fault::unavailable(text));
@@ -123,7 +123,7 @@ async fn open(redis: &Redis, known: &Server) -> Result<(Wire, Server), Fault> {
 
 struct Task {
     redis: Redis,
-    wire: Wire,
+    wire: RedisConnection,
     /// As it was at the end of the last round.
     server: Server,
     /// When it was last found to have put off a sync. Holding begins again then.
@@ -299,7 +299,7 @@ impl Task {
 }
 
 /// True if the server says that the mark is on its disk. With 0 `copies`, it does not wait.
-async fn waitaof(wire: &mut Wire, copies: u8) -> RedisResult<bool> {
+async fn waitaof(wire: &mut RedisConnection, copies: u8) -> RedisResult<bool> {
     let mut wait = redis::cmd("WAITAOF");
     let counts: Vec<Value> = wait.arg(copies).arg(0).arg(millis(CONFIRM)).query_async(wire).await?;
     Ok(matches!(counts.first(), Some(Value::Int(1..))))

@@ -1,14 +1,14 @@
 //! L7 and its other side: nothing ends before its time, and nothing long after it.
 
 use super::super::api::lock::{
-    Applied, At, Batch, Command, Event, EventKind, LockMachine, Outcome, SessionId,
+    Applied, Batch, Command, Event, EventKind, LockMachine, LogPosition, Outcome, SessionId,
 };
 use super::super::suite::Violation;
 use super::{Checkers, is_nested, violation};
 
 impl Checkers {
     /// Cluster time as the rules T1-T3 say it, counted here once more.
-    pub(super) fn move_time(&mut self, at: At, batch: &Batch, applied: &Applied) {
+    pub(super) fn move_time(&mut self, at: LogPosition, batch: &Batch, applied: &Applied) {
         let passed = at.t_ms.saturating_sub(self.now_ms);
         self.now_ms += passed;
         if std::mem::take(&mut self.stands_still) {

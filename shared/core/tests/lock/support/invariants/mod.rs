@@ -11,8 +11,8 @@ mod waiting;
 use std::collections::BTreeMap;
 
 use super::api::lock::{
-    Applied, At, Batch, Command, Event, EventKind, Grant, Holder, LockMachine, LockView, Mode,
-    Outcome, RequestKey, SessionId, Token,
+    Applied, Batch, Command, Event, EventKind, Grant, Holder, LockMachine, LockView, LogPosition,
+    Mode, Outcome, RequestKey, SessionId, Token,
 };
 use super::api::name::Name;
 use super::history::{NESTED, name};
@@ -66,7 +66,7 @@ impl Checkers {
     /// Checks one entry.
     pub(crate) fn check(
         &mut self,
-        at: At,
+        at: LogPosition,
         batch: &Batch,
         applied: &Applied,
         machine: &LockMachine,

@@ -1,6 +1,6 @@
 //! Commands inside others, and their levels of a grant.
 
-use super::super::api::lock::{EventKind, Grant, Outcome, SessionId, Token, Want};
+use super::super::api::lock::{EventKind, Grant, LockSpec, Outcome, SessionId, Token};
 use super::super::api::name::Name;
 use super::requests::covers;
 use super::{Held, Keeper, Reference, Session, Standing, Ticket};
@@ -38,7 +38,7 @@ impl Reference {
         own.or_else(|| self.around(ticket.session).into_iter().find_map(of))
     }
 
-    pub(super) fn can_enter(&self, ticket: &Ticket, want: &Want) -> bool {
+    pub(super) fn can_enter(&self, ticket: &Ticket, want: &LockSpec) -> bool {
         self.entry(ticket, &want.lock).is_some_and(|held| covers(held.mode, want.mode))
     }
 
@@ -194,7 +194,7 @@ impl Reference {
         self.lost_something.push(id);
         if id == held.session {
             self.pass_on(lock, token);
-            self.end_leaning(held);
+            self.end_dependents(held);
         } else {
             let now = self.held_mut(lock, token).unwrap();
             now.guests.retain(|guest| *guest != id);

@@ -8,8 +8,8 @@ mod view;
 mod waiting;
 
 use super::api::lock::{
-    Applied, At, Batch, Event, EventKind, Mode, Outcome, RequestKey, SessionId, Settings, Token,
-    Want,
+    Applied, Batch, Event, EventKind, LockSpec, LogPosition, Mode, Outcome, RequestKey, SessionId,
+    Settings, Token,
 };
 use super::api::name::Name;
 
@@ -80,7 +80,7 @@ struct Ticket {
     key: RequestKey,
     session: SessionId,
     owner: Name,
-    wants: Vec<(Want, Standing)>,
+    wants: Vec<(LockSpec, Standing)>,
     /// By wound-wait.
     wounds: bool,
     since: u64,
@@ -132,7 +132,12 @@ fn conflict(a: Mode, b: Mode) -> bool {
 }
 
 impl Reference {
-    pub(crate) fn apply(&mut self, at: At, batch: &Batch, victims: Vec<RequestKey>) -> Applied {
+    pub(crate) fn apply(
+        &mut self,
+        at: LogPosition,
+        batch: &Batch,
+        victims: Vec<RequestKey>,
+    ) -> Applied {
         self.victims = victims;
         self.settings = batch.settings;
         self.index = at.index;
@@ -324,11 +329,11 @@ impl Reference {
             why: why.to_owned(),
         });
         self.lost_something.extend(held.levels());
-        self.end_leaning(&held);
+        self.end_dependents(&held);
     }
 
     /// A holder has lost its grant: its request that counts on it ends.
-    fn end_leaning(&mut self, held: &Held) {
+    fn end_dependents(&mut self, held: &Held) {
         let lock = &held.lock;
         let leaning = self.tickets.iter().find(|t| {
             t.session == held.session

@@ -1,7 +1,7 @@
 //! Requests of the reference model. Histories are well formed and within the limits.
 
 use super::super::api::lock::{
-    Command, Grant, Mode, Outcome, Policy, Request, RequestKey, SessionId, Token, Want,
+    Command, Grant, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId, Token,
 };
 use super::super::api::name::Name;
 use super::{Keeper, Reference, Session, Standing, Ticket};
@@ -157,7 +157,7 @@ impl Reference {
         }
     }
 
-    fn ask(&mut self, ticket: Ticket, wants: &[Want], policy: Policy) -> Outcome {
+    fn ask(&mut self, ticket: Ticket, wants: &[LockSpec], policy: Policy) -> Outcome {
         let Some(ticket) = self.stand(ticket, wants) else { return invalid() };
         if self.is_clear(&ticket) {
             self.grant_all(&ticket)
@@ -247,7 +247,7 @@ impl Reference {
         Outcome::Acknowledged
     }
 
-    fn stand(&self, mut ticket: Ticket, wants: &[Want]) -> Option<Ticket> {
+    fn stand(&self, mut ticket: Ticket, wants: &[LockSpec]) -> Option<Ticket> {
         for want in wants {
             let standing = match self.entry(&ticket, &want.lock) {
                 Some(held) if covers(held.mode, want.mode) => Standing::Held,
@@ -417,7 +417,7 @@ impl Reference {
                     return invalid();
                 }
                 let ticket = Ticket {
-                    wants: vec![(Want { lock: lock.clone(), mode: to }, Standing::Upgrade)],
+                    wants: vec![(LockSpec { lock: lock.clone(), mode: to }, Standing::Upgrade)],
                     age: held.age,
                     ..self.ticket(key, held.session, &held.owner, wait_ms)
                 };

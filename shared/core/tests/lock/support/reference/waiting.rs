@@ -1,6 +1,8 @@
 //! Queues of the reference model.
 
-use super::super::api::lock::{EventKind, Grant, Mode, Outcome, Policy, RequestKey, Token, Want};
+use super::super::api::lock::{
+    EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token,
+};
 use super::super::api::name::Name;
 use super::{Held, Reference, Standing, Ticket, conflict, go_together};
 
@@ -81,7 +83,7 @@ impl Reference {
         Outcome::Granted(grants)
     }
 
-    fn grant(&mut self, ticket: &Ticket, want: &Want) -> Grant {
+    fn grant(&mut self, ticket: &Ticket, want: &LockSpec) -> Grant {
         self.last_token += 1;
         let token = Token(self.last_token);
         self.grants.push(Held {
@@ -129,7 +131,7 @@ impl Reference {
     }
 
     pub(super) fn wait(&mut self, mut ticket: Ticket, policy: Policy) -> Outcome {
-        let blocked: Vec<Want> = ticket.wants.iter().map(|(w, _)| w.clone()).collect();
+        let blocked: Vec<LockSpec> = ticket.wants.iter().map(|(w, _)| w.clone()).collect();
         let mut victims = Vec::new();
         for want in blocked {
             let mut alone = ticket.clone();
@@ -170,7 +172,7 @@ impl Reference {
         self.queued(&ticket)
     }
 
-    fn older(&self, want: &Want, ticket: &Ticket) -> Option<Name> {
+    fn older(&self, want: &LockSpec, ticket: &Ticket) -> Option<Name> {
         let mut holders: Vec<&Held> = self.grants.iter().filter(|g| g.lock == want.lock).collect();
         holders.sort_by_key(|g| g.token);
         let holder = holders.iter().find(|g| g.age < ticket.age && conflict(g.mode, want.mode));
@@ -183,7 +185,7 @@ impl Reference {
         holder.map(|g| g.owner.clone()).or_else(|| waiter.map(|t| t.owner.clone()))
     }
 
-    fn younger(&self, want: &Want, ticket: &Ticket) -> Vec<(Name, Token)> {
+    fn younger(&self, want: &LockSpec, ticket: &Ticket) -> Vec<(Name, Token)> {
         let at: Vec<&Held> = self.grants.iter().filter(|g| g.lock == want.lock).collect();
         let taken: u32 = at
             .iter()
