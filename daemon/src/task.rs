@@ -15,8 +15,8 @@ pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) 
     tokio::spawn(task.boxed().in_current_span())
 }
 
-/// `join_all` for a future per node: whenever one is woken, all are polled. That of `futures` does the same up to
-/// thirty, and brings a scheduler for more, which is compiled anew for each use.
+/// `join_all` for one future per node: whenever one is woken, all are polled. That of `futures`
+/// does the same up to thirty, but adds a scheduler for more, which is compiled again for each use.
 pub(crate) fn join_few<F: Future>(futures: impl IntoIterator<Item = F>) -> JoinFew<F> {
     let mut all = Vec::new();
     for future in futures {

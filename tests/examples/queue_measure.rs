@@ -5,10 +5,10 @@
 #![expect(clippy::print_stdout, reason = "a bench prints")]
 #![expect(clippy::panic, clippy::expect_used, reason = "a bench fails by panicking")]
 
+#[path = "queue_measure/deployment.rs"]
+mod deployment;
 #[path = "queue_measure/load.rs"]
 mod load;
-#[path = "queue_measure/place.rs"]
-mod place;
 #[path = "queue_measure/rate.rs"]
 mod rate;
 #[path = "queue_measure/ready.rs"]
@@ -16,7 +16,7 @@ mod ready;
 #[path = "queue_measure/wait.rs"]
 mod wait;
 
-use place::Store;
+use deployment::Store;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {

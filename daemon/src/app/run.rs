@@ -185,7 +185,7 @@ impl Signals {
     /// Starts to handle the signals, which no longer end the process by themselves.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     pub fn new() -> std::io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,

@@ -46,7 +46,8 @@ impl ShutdownNotice {
         self.send(&self.to, why, Format::FIRST).await;
     }
 
-    /// Tells the `known` nodes that this one has stopped in order, so that they take it off their lists.
+    /// Notifies the `known` nodes of a clean shutdown, so that they remove this node from their
+    /// lists.
     ///
     /// # Cancel safety
     /// Cancel safe.

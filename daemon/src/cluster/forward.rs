@@ -237,7 +237,7 @@ impl Forwarder {
         let why = format!("{} forwarded the request to {address}: {error}", self.node);
         match error {
             CallError::TooLarge(_) => return Err(Fault::new(Code::InvalidArgument, why)),
-            // Clients that know another way ask for this code.
+            // Clients check for this code to fall back to an older request.
             CallError::Unreadable(_) => return Err(Fault::new(Code::Incompatible, why)),
             CallError::NotSent | CallError::Lost(_) | CallError::TimedOut(_) => {}
         }

@@ -11,8 +11,8 @@ use super::NodeService;
 const NOTED_WITHIN: Duration = Duration::from_millis(500);
 
 impl NodeService {
-    /// Has the leader write the cluster time to the log, so that no lease gets its idle time back
-    /// if the other nodes stop too. A follower does this as well: the quorum may end with it.
+    /// Asks the leader to log the cluster time, so that leases are not extended by the idle time if
+    /// the other nodes stop too. A follower also does this: the quorum may be lost when it stops.
     ///
     /// # Cancel safety
     /// Cancel safe.

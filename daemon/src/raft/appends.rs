@@ -11,14 +11,14 @@ use super::types::TypeConfig;
 /// How long an append without entries waits for one that has some.
 const ALONE: Duration = Duration::from_millis(1);
 
-/// Leaves out appends that only say what is committed, if entries follow at once: those say it too, and a
-/// follower that is busy with the first answers the second later. What is left out needs no answer of its own,
-/// because openraft takes an answer for all appends up to that entry.
+/// Skips appends that only carry the commit index if entries follow immediately: those carry it
+/// too, and a follower that is busy with the first answers the second later. A skipped append needs
+/// no reply, because openraft treats a reply as acknowledging all appends up to that entry.
 pub(super) fn worth_sending<S>(appends: S) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
-    // It may be asked once more after its end.
+    // The stream may be polled once more after its end.
     stream::unfold(appends.fuse(), |mut appends| async move {
         let mut append = appends.next().await?;
         let until = Instant::now() + ALONE;

@@ -251,7 +251,7 @@ async fn take(
     let (index, t_ms, state) = engine.backup();
     let header = Header { format: FORMAT, role, index, t_ms };
     // Encoding a large state takes long, so it must block neither the state nor the runtime. The
-    // place is taken until that ends, even if the client has gone.
+    // slot stays taken until that ends, even if the client has gone.
     let encoded =
         engine.run_blocking(move || whole(&header, state).map(|whole| (slot, whole))).await;
     encoded.map_err(|error| failed(&error))?

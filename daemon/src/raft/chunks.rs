@@ -66,7 +66,7 @@ impl Chunks {
         hash.digest()
     }
 
-    /// All bytes in one vector. Pieces that nobody else has are freed on the way.
+    /// All bytes in one vector. Chunks that are not shared are freed as they are copied.
     pub(super) fn joined(self) -> Vec<u8> {
         let mut whole = Vec::with_capacity(self.bytes);
         self.list.into_iter().for_each(|piece| whole.extend_from_slice(&piece));

@@ -28,7 +28,7 @@ pub trait Fs: fmt::Debug + Send + Sync + 'static {
     /// Creates a folder and its parents.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
     /// Creates an empty file for reading and writing.
     ///
@@ -43,7 +43,7 @@ pub trait Fs: fmt::Debug + Send + Sync + 'static {
     /// Renames a file, and replaces an existing one.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     ///
@@ -53,12 +53,12 @@ pub trait Fs: fmt::Debug + Send + Sync + 'static {
     /// Names of the files in a folder, sorted.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Makes the names in a folder durable.
     ///
     /// # Errors
-    /// Those of the system; see rule 4.
+    /// Any I/O error; see rule 4.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Locks a lock file until the guard is dropped or the process ends.
     ///
@@ -83,27 +83,27 @@ pub trait FsFile: fmt::Debug + Send + Sync {
     /// Its length.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn size(&self) -> io::Result<u64>;
     /// Reads up to `buf.len()` bytes; fewer only at the end of the file.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes all bytes.
     ///
     /// # Errors
-    /// Those of the system; some of the bytes may have been written.
+    /// Any I/O error; some of the bytes may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Truncates the file, or extends it with zeros.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Makes all written data durable, including the length.
     ///
     /// # Errors
-    /// Those of the system; see rule 4.
+    /// Any I/O error; see rule 4.
     fn sync_data(&self) -> io::Result<()>;
 }
 
@@ -113,7 +113,7 @@ pub trait FsLock: fmt::Debug + Send + Sync {}
 /// Reads a whole file.
 ///
 /// # Errors
-/// Those of the system.
+/// Any I/O error.
 pub fn read_all(fs: &dyn Fs, path: &Path) -> io::Result<Vec<u8>> {
     let file = fs.open(path)?;
     let len = usize::try_from(file.size()?).map_err(io::Error::other)?;
@@ -126,7 +126,7 @@ pub fn read_all(fs: &dyn Fs, path: &Path) -> io::Result<Vec<u8>> {
 /// Replaces a file atomically: after a crash, it has either the old or the new content.
 ///
 /// # Errors
-/// Those of the system. The old file remains unless the rename was done.
+/// Any I/O error. The old file remains unless the rename was done.
 pub fn replace(fs: &dyn Fs, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     match fs.remove(&temporary) {
@@ -147,7 +147,7 @@ pub fn replace(fs: &dyn Fs, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<
 /// folders of other users.
 ///
 /// # Errors
-/// Those of the system for the direct parent.
+/// Any I/O error for the direct parent.
 pub fn sync_above(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     for (far, above) in dir.ancestors().skip(1).enumerate() {
         let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
@@ -164,7 +164,7 @@ pub fn sync_above(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
 /// Creates a file that only its owner can read, because it contains names, values and payloads.
 ///
 /// # Errors
-/// Those of the system; with `AlreadyExists`, the existing file is unchanged.
+/// Any I/O error; with `AlreadyExists`, the existing file is unchanged.
 pub fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all_at(bytes, 0)?;

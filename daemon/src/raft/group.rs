@@ -49,7 +49,7 @@ pub trait Group: fmt::Debug + Send + Sync {
     fn idle_state(&self) -> &'static str {
         "no-leader"
     }
-    /// The connection to Redis, if that stands in for the group.
+    /// The connection to Redis, if the role uses that instead of a Raft group.
     fn redis(&self) -> Option<&RedisLink> {
         None
     }

@@ -64,7 +64,7 @@ struct Work {
     next: Option<(u64, Digest)>,
     /// Index of the last frozen state.
     frozen: u64,
-    /// The applied index at the last look.
+    /// The applied index at the last check.
     seen: u64,
     /// When a state was last frozen because no more entries came.
     idle_at: Option<Instant>,

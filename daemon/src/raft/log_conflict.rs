@@ -16,7 +16,7 @@ impl Core {
     /// Compares what a call shows of its leader's log with the entries that are committed here.
     ///
     /// # Errors
-    /// They cannot be of one log. If the sender is a member, this node stops.
+    /// The two logs conflict. If the sender is a member, this node stops.
     pub(super) fn check_leader(&self, leader: RaftId, call: &RaftCall) -> Result<(), String> {
         let (vote, ids, entries) = match call {
             RaftCall::Append { vote, prev, commit, entries, .. } => {

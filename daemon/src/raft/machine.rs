@@ -267,10 +267,11 @@ impl Shared {
     }
 }
 
-/// Niceness of the thread that builds a snapshot: a third of a core's time beside a busy one.
+/// Niceness of the thread that builds a snapshot: it gets a third of a core that a busy thread
+/// uses.
 const BEHIND: i32 = 5;
 
-/// Lets those who are served come before this thread, which needs seconds of a core for a large state.
+/// Lowers this thread's priority below that of requests: it needs seconds of CPU for a large state.
 pub(super) fn lower_priority() {
     if let Err(error) = rustix::process::setpriority_process(None, BEHIND) {
         tracing::debug!(%error, "a snapshot is built with the usual priority");

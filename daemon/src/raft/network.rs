@@ -48,7 +48,8 @@ const BYTES_PER_MS: usize = 200;
 const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a refused snapshot.
 const SNAPSHOT_AGAIN: Duration = Duration::from_secs(2);
-/// How long the kept connection stands in for one that could not be opened, before another attempt.
+/// How long the persistent connection substitutes for one that could not be opened, before another
+/// attempt.
 const BORROWED_FOR: Duration = Duration::from_secs(5);
 /// Maximum number of appends in flight per follower.
 const PIPELINE: usize = 4;
@@ -246,7 +247,7 @@ fn time_to_restore(bytes: usize) -> Duration {
     Duration::from_millis(u64::try_from(bytes / 10_000).unwrap_or(u64::MAX))
 }
 
-/// The timeout of an append while so many bytes are on their way to its follower.
+/// The timeout of an append while that many bytes are in flight to its follower.
 fn time_to_append(bytes: usize) -> Duration {
     APPEND_TIMEOUT + Duration::from_millis(u64::try_from(bytes / BYTES_PER_MS).unwrap_or(u64::MAX))
 }

@@ -57,7 +57,7 @@ impl Default for EngineOptions {
             command_max: COMMAND_MAX,
             log_bytes: LOG_BYTES,
             scrub_every,
-            // So that runs can be repeated. A node has it from its configuration.
+            // Fixed, so that runs are reproducible. A real node reads it from its configuration.
             count_from: CountFrom::One,
         }
     }

@@ -131,7 +131,7 @@ pub(super) struct Backup {
 }
 
 impl Backup {
-    /// Reads its state, and counts what comes back.
+    /// Decodes its state, and counts the restored items.
     pub(super) fn read(self) -> Result<(AnyState, u64), String> {
         let mut pieces = self.before.pieces.clone();
         pieces.push(self.last);
@@ -364,7 +364,7 @@ impl Replica {
         self.replace_by(last, read).map(drop)
     }
 
-    /// The same with a snapshot that was read before. Returns the former state, which may take long
+    /// Restores a snapshot that was already decoded. Returns the former state, which may take long
     /// to drop.
     pub(super) fn replace_by(
         &mut self,

@@ -363,7 +363,7 @@ fn names(fs: &dyn Fs, dir: &Path) -> Result<Vec<String>, SnapshotError> {
 /// Removes unfinished files.
 ///
 /// # Errors
-/// Those of the system; a missing folder is empty.
+/// Any I/O error; a missing folder is empty.
 pub fn remove_drafts(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     let names = match fs.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

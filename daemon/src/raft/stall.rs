@@ -28,7 +28,7 @@ const AGAIN: Duration = Duration::from_secs(3);
 
 type Member = (RaftId, RaftNode);
 
-/// What became of a large message.
+/// The result of sending a large message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Sent {
     /// An answer or an error came back.

@@ -21,8 +21,8 @@ use crate::task::spawn;
 
 /// Time between two checks for a leader that was elected without a notification.
 const RETRY: Duration = Duration::from_millis(25);
-/// How long before its caller gives up a request is answered, at the latest: an answer that says
-/// what happened is better than a late one. This is more than a deadline is rounded up.
+/// A request is answered at least this long before its caller's deadline: a timely error is better
+/// than a late answer. This is more than the rounding of a deadline.
 const MARGIN: Duration = Duration::from_millis(200);
 
 /// A request that only the leader can serve.
@@ -237,7 +237,8 @@ impl<M: Machine> LeaderClient<M> {
         told
     }
 
-    /// Sends a request to a member that has a leader, and waits as long as that is the only way.
+    /// Sends a request through a member that has a leader, and waits while there is no direct
+    /// route.
     async fn relay<C: LeaderCall>(
         &self,
         call: &C,
@@ -248,7 +249,7 @@ impl<M: Machine> LeaderClient<M> {
             while matches!(self.route(), Route::Through(now) if now == by) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
-            // The leader may only be heard again: an answer that is on its way still counts.
+            // The leader may merely be reachable again: an answer that is in flight still counts.
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         // This is rare. The box keeps the future of every request small.
@@ -312,7 +313,7 @@ pub fn answer_by(until: Instant) -> Instant {
 /// The fault for a proposal that was not executed, or may not have been.
 pub fn fault_of(error: ProposeError) -> Fault {
     match error {
-        // It may be in the log of a deposed leader. The key decides, not this node.
+        // The entry may be in a deposed leader's log. The request key deduplicates a retry.
         ProposeError::NotLeader(_) => Fault {
             code: Code::Unavailable,
             ..Fault::unknown("the leader changed while the request was being processed")
@@ -343,7 +344,7 @@ pub fn no_leader(role: Role) -> Fault {
     ))
 }
 
-/// The fault for a request that is given up on one way to the leader, to try another.
+/// The fault for a request that is abandoned on one route to the leader, to try another.
 fn unanswered() -> Fault {
     Fault { code: Code::Unavailable, ..Fault::unknown("the leader does not answer this node") }
 }

@@ -1,5 +1,5 @@
-//! Collects requests into log entries: while one entry is on its way to the disks, the next one
-//! fills. For every role whose machine takes batches.
+//! Batches requests into log entries: while one entry is being replicated, the next one fills. Used
+//! by every role whose machine takes batches.
 //!
 //! An entry costs one sync on the disks of a majority, whatever it holds, so all who wait share that
 //! cost. No timer collects requests: while the disk is idle, one leaves at once, alone. Only what
@@ -25,7 +25,7 @@ use crate::telemetry::Metrics;
 
 /// Maximum number of entries in progress: one being written, and the next one.
 const IN_FLIGHT: usize = 2;
-/// Requests of one entry, beside those that linger.
+/// Maximum requests in one entry, not counting those that linger.
 static BATCH_REQUESTS: TunableLimit = TunableLimit::new("requests of an entry", 1, 1_024);
 /// Maximum size of an entry: a full one, plus a last command with a thousand jobs.
 pub const COMMAND_MAX: usize = 3 * 512 * 1024;
@@ -38,12 +38,13 @@ const QUEUE: usize = 16_384;
 /// Their maximum size.
 const QUEUE_BYTES: usize = 64 * 1024 * 1024;
 
-/// A machine whose log entries are made of many requests. An entry of none is a tick: it lets time pass,
-/// and ends what is due.
+/// A machine whose log entries are batches of requests. An empty batch is a tick: it advances time,
+/// and expires what is due.
 pub trait Batched: Machine {
     /// Bytes after which an entry takes no further request.
     const ENTRY_BYTES: usize = 256 * 1024;
-    /// The machine counts time anew with each term: a new leader proposes an entry at once, if need be a tick.
+    /// True if the machine restarts its clock with each term: a new leader then proposes an entry
+    /// at once, a tick if necessary.
     const OPENS_TERMS: bool = false;
 
     /// A request.
@@ -55,13 +56,14 @@ pub trait Batched: Machine {
 
     /// Bytes of a request, about.
     fn size(item: &Self::Item) -> usize;
-    /// It may wait a moment, so that one entry has many of its kind. In an entry such requests come first.
+    /// True if the request may be delayed briefly to fill a batch. Such requests come first in an
+    /// entry.
     fn lingers(_item: &Self::Item) -> bool {
         false
     }
     /// The entry of those requests.
     fn entry(items: Vec<Self::Item>, settings: &Self::Settings) -> Self::Command;
-    /// The outcomes, one per request and in order; what else there is to tell is counted.
+    /// The outcomes, one per request and in order; the rest of the response goes to the metrics.
     fn outcomes(response: Self::Response, metrics: &Metrics) -> Vec<Self::Outcome>;
     /// Cluster time at which an empty entry would have an effect, with notifications of changes.
     fn deadlines(&self) -> watch::Receiver<Option<u64>>;
@@ -147,7 +149,7 @@ impl<M: Batched> Proposer<M> {
         Self { jobs, memory: Arc::new(tokio::sync::Semaphore::new(QUEUE_BYTES)) }
     }
 
-    /// Has a request carried out.
+    /// Submits a request, and waits for its outcome.
     ///
     /// # Errors
     /// [`NotProposed::QueueFull`]: nothing was done. After other errors the command may have been
@@ -293,7 +295,7 @@ impl<M: Batched> Task<M> {
     }
 }
 
-/// Has an entry carried out, and answers its requests; false: that failed.
+/// Proposes an entry and answers its requests; returns false if that failed.
 async fn propose<M: Batched>(
     engine: Engine<M>,
     jobs: impl Iterator<Item = Job<M>>,

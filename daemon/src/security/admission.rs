@@ -80,7 +80,7 @@ pub(super) fn admit(
         // Nodes also connect as clients, to check whether another node is up. They only get read
         // access.
         (Plane::Client, Some(member)) => Ok(Admission::of_node(Right::Reader, member)),
-        // What a session holds has many names, which only the door for HTTP follows.
+        // A session can hold locks of many names, and only the HTTP gateway checks them all.
         (Plane::Client, None) => match of_client(token) {
             Ok(client) if client.prefixes.is_some() => {
                 denied("this token is limited to some names: use it with HTTP".to_owned())

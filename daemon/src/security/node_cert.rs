@@ -53,7 +53,7 @@ pub(super) fn authority(key: KeyPair, name: &str) -> Result<Authority, Failure> 
 /// Creates a certificate for that node, valid from `now` on.
 ///
 /// # Errors
-/// Those of the library.
+/// Any error of the library.
 pub(super) fn mint(
     secret: &ClusterSecret,
     member: &Member,

@@ -21,7 +21,7 @@ use crate::security::{Admission, Security};
 
 /// Requests of one caller. Each is checked for its rights, counted, and answered even if its handler panics.
 pub(crate) trait NodeAccess: Send + Sync {
-    /// Who asks.
+    /// The authenticated caller.
     fn caller(&self) -> &Caller;
 
     /// The lock service. The caller waits until that time.

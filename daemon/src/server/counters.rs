@@ -12,14 +12,14 @@ macro_rules! counters {
 
         /// The values at one moment.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-        pub struct Reading {
+        pub struct CounterSnapshot {
             $($(#[doc = $doc])+ pub $name: u64,)+
         }
 
         impl Counters {
             /// The current values.
-            pub fn read(&self) -> Reading {
-                Reading { $($name: self.$name.load(Ordering::Relaxed),)+ }
+            pub fn read(&self) -> CounterSnapshot {
+                CounterSnapshot { $($name: self.$name.load(Ordering::Relaxed),)+ }
             }
         }
     };

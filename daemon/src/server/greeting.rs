@@ -153,8 +153,8 @@ pub(super) async fn refuse(stream: &mut Stream, refusal: &Refusal) {
     say_and_close(stream, refusal.encode().as_bytes()).await;
 }
 
-/// Refuses a client for which there is no slot, without waiting until it has read that: clients
-/// above the limit must not take the places of others that have not greeted yet.
+/// Refuses a client over the connection limit, without waiting until it has read that: such clients
+/// must not hold the handshake slots of others.
 pub(super) async fn refuse_busy(stream: &mut Stream, answer: &[u8]) {
     let talk = async {
         stream.write_all(answer).await?;

@@ -1,6 +1,6 @@
-//! A room with a limited number of places for connections that may be silent. If it is full, the
-//! connection that has been there for the longest time is closed. There is one for connections that
-//! have not greeted yet, and one for HTTP.
+//! A limited number of slots for connections that may stay silent. If all are taken, the oldest
+//! connection is closed. There is one set for connections that have not greeted yet, and one for
+//! HTTP.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 /// share: enough for all of them to do a handshake.
 const OWN_GRACE: Duration = Duration::from_secs(1);
 
-/// The room.
+/// A set of slots.
 #[derive(Debug)]
 pub(crate) struct HandshakeSlots {
     limit: usize,
@@ -28,12 +28,12 @@ pub(crate) struct HandshakeSlots {
 #[derive(Debug, Default)]
 struct SlotsState {
     next: u64,
-    /// The places, in order of entry.
+    /// The occupied slots, oldest first.
     slots: VecDeque<PendingHandshake>,
     by_address: HashMap<IpAddr, usize>,
 }
 
-/// A connection in the room.
+/// A connection that occupies a slot.
 #[derive(Debug)]
 struct PendingHandshake {
     number: u64,
@@ -43,7 +43,7 @@ struct PendingHandshake {
 }
 
 impl SlotsState {
-    /// Closes the connection at this place, if its protected time is over.
+    /// Closes the connection at this index, if its grace period is over.
     fn evict(&mut self, at: usize, grace: Duration) -> bool {
         let over = self.slots.get(at).is_some_and(|one| one.since.elapsed() >= grace);
         let Some(one) = over.then(|| self.slots.remove(at)).flatten() else { return false };
@@ -62,7 +62,7 @@ impl SlotsState {
     }
 }
 
-/// A place in the room, which is released when this is dropped.
+/// A slot, which is released when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Slot {
     handshake_slots: Arc<HandshakeSlots>,
@@ -80,8 +80,8 @@ impl HandshakeSlots {
         Arc::new(Self { limit, per_address, grace, inside, freed })
     }
 
-    /// Waits for a free place. If a connection has been silent for longer than its protected time,
-    /// closes it to make room.
+    /// Waits for a free slot. If a connection has been silent for longer than its grace period,
+    /// closes it to free one.
     ///
     /// Returns whether a connection was closed.
     pub(crate) async fn make_slot(&self) -> bool {
@@ -105,9 +105,9 @@ impl HandshakeSlots {
         }
     }
 
-    /// False if this address has the maximum number of places and none of them for long. Otherwise
-    /// its oldest connection is closed: many clients may share one address, and only one of them
-    /// may be silent.
+    /// False if this address has the maximum number of slots, all within their grace period.
+    /// Otherwise its oldest connection is closed: many clients may share one address, and only one
+    /// of them may be silent.
     pub(crate) fn is_open_to(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let mut inside = self.inside.lock();
@@ -140,7 +140,7 @@ impl HandshakeSlots {
 }
 
 impl Slot {
-    /// Waits until this connection must be closed to make room.
+    /// Waits until this connection is evicted.
     pub(crate) async fn must_leave(&self) {
         self.leave.cancelled().await;
     }

@@ -2,17 +2,17 @@
 //! handlers.
 //!
 //! ```text
-//! accept ── room for the not yet greeted ──▶ greet ──┬─ seats of clients ──▶ serve
-//!                                                    └─ seats of nodes ────▶ serve
+//! accept ── handshake slots ──▶ greet ──┬─ client slots ──▶ serve
+//!                                       └─ node slots ────▶ serve
 //! ```
 //! Rules, each with a limit in [`Limits`]:
-//! - S1 A connection that has not greeted yet occupies a place in a waiting room for at most
-//!   `greet`. If the room is full, the connection that has been silent for the longest time is
+//! - S1 A connection that has not greeted yet occupies a handshake slot for at most
+//!   `greet`. If all are taken, the connection that has been silent for the longest time is
 //!   closed. So silent connections, however many, never keep out a client that greets.
 //! - S2 After a failed `accept` (too many open files) the server pauses and continues. It neither
 //!   spins nor exits.
-//! - S3 HTTP requests are answered by `doors::http`, within the same limits. Clients of other
-//!   protocols get an answer in their own protocol if possible.
+//! - S3 HTTP requests are answered by `gateways::http`, within the same limits. Clients of
+//!   other protocols get an answer in their own protocol if possible.
 //! - S4 The handlers of a connection run in the connection's task, and are dropped when it ends. A
 //!   handler may be dropped at any await, so it only sends messages to the task that owns the
 //!   state.
@@ -21,8 +21,8 @@
 //! - S6 A stopping server refuses new connections and requests, and gives requests in flight
 //!   `drain` to finish.
 //! - S7 Clients and nodes have separate slots; the greeting names the plane. Without a free slot, a
-//!   connection is refused immediately. During a flood of clients, connections wait in the room,
-//!   which silent ones leave first, or they are refused. In both cases nodes can still connect.
+//!   connection is refused immediately. During a flood of clients, connections wait in handshake
+//!   slots, where silent ones are evicted first, or are refused. Either way nodes can connect.
 
 mod accept;
 mod access;
@@ -38,7 +38,7 @@ mod serve;
 pub(crate) use accept::MessageBudget;
 pub use accept::Server;
 pub(crate) use access::{Authenticator, NodeAccess};
-pub use counters::{Counters, Reading};
+pub use counters::{CounterSnapshot, Counters};
 pub use greeting::Identity;
 pub use handler::{Call, Caller, Handlers, NodeHandler, PeerHandler};
 pub use limits::Limits;

@@ -89,7 +89,7 @@ impl Scope {
         })
     }
 
-    /// Has a request of a client answered, if its caller has the right to it.
+    /// Checks the caller's right, and passes a client request to its handler.
     pub(super) async fn answer<R: ServiceRequest, F: Future<Output = Answer<R::Reply>>>(
         &self,
         what: &str,
@@ -190,7 +190,8 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
     ) -> BoxFuture<'_, Box<PeerResponse>> {
         let Self { handler, scope } = self;
         let call = scope.call(until);
-        // A future for each kind: what is frequent does not take the room that a greeting needs.
+        // A separate future for each kind, so that frequent requests are not as large as a
+        // greeting.
         match *request {
             PeerRequest::Hello { from } => Box::pin(async move {
                 let handled = pin!(handler.hello(call, from));

@@ -285,7 +285,7 @@ async fn begin(
 }
 
 impl Limited {
-    /// The next connection on which something was said.
+    /// The next connection that has sent data.
     async fn accept(&mut self) -> ExpiringStream {
         loop {
             let accepted = tokio::select! {

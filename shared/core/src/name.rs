@@ -66,7 +66,7 @@ impl Serialize for Name {
     }
 }
 
-/// Straight from the text: by way of a `String`, each name would be copied twice.
+/// Reads from a borrowed string: through a `String`, each name would be copied twice.
 impl<'de> Deserialize<'de> for Name {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Text;

@@ -1,12 +1,12 @@
-//! An ordered map that finds the n-th of its keys at once. With an ordinary one a page far behind is a walk over
-//! all that stand before it.
+//! An ordered map with fast access to its n-th key. In an ordinary map, a page at a large offset
+//! needs a scan of all keys before it.
 
 use std::collections::VecDeque;
 use std::fmt;
 
-/// Most keys of a block: to make room among so few takes no longer than to find the place.
+/// Maximum keys per block: at this size, shifting them takes no longer than the search.
 const BLOCK: usize = 512;
-/// A block with fewer joins one beside it, if both fit into one.
+/// A block with fewer keys is merged with a neighbour, if both fit into one.
 const NARROW: usize = BLOCK / 4;
 
 type Block<K, V> = VecDeque<(K, V)>;
@@ -70,7 +70,8 @@ impl<K, V> RankMap<K, V> {
         self.blocks.range(block..).flatten().skip(at).map(pair)
     }
 
-    /// The place of the first key for which that does not hold, which is in that block or begins the next one.
+    /// The index of the first key for which the predicate is false, which is in that block or
+    /// begins the next one.
     fn end_of(&self, is_before: impl Fn(&K) -> bool) -> (usize, usize) {
         let begins = |block: &Block<K, V>| block.front().is_some_and(|(key, _)| is_before(key));
         let block = self.blocks.partition_point(begins).saturating_sub(1);
@@ -80,7 +81,7 @@ impl<K, V> RankMap<K, V> {
 }
 
 impl<K: Ord, V> RankMap<K, V> {
-    /// The block that the key belongs to, and its place there: where it is, or would be.
+    /// The block that the key belongs to, and its index or insertion point there.
     fn find(&self, key: &K) -> (usize, Result<usize, usize>) {
         let begins = |block: &Block<K, V>| block.front().is_some_and(|(first, _)| first <= key);
         let place = self.blocks.partition_point(begins).saturating_sub(1);
@@ -102,7 +103,7 @@ impl<K: Ord, V> RankMap<K, V> {
         self.get(key).is_some()
     }
 
-    /// Puts a value in, in place of the one that was there.
+    /// Inserts a value, or replaces the existing one.
     pub(crate) fn insert(&mut self, key: K, value: V) {
         let (place, at) = self.find(&key);
         let Some(block) = self.blocks.get_mut(place) else {

@@ -28,8 +28,8 @@ pub fn of_clock(wall_ms: u64) -> u64 {
     (wall_ms.saturating_mul(1 << SECOND_BITS) / 1_000).min(CLOCK_MAX)
 }
 
-/// Where a counter continues when a backup is restored. The cluster of the backup has used more
-/// numbers since, and so may other clusters that were made of it.
+/// Where a counter continues when a backup is restored. The source cluster has used more numbers
+/// since the backup, and so may other clusters that were restored from it.
 #[derive(Debug, Clone, Copy)]
 pub struct Restore {
     /// The format of the running cluster.
@@ -93,8 +93,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The origin of a cluster at this time. One that was formed at an earlier format goes on
-    /// counting.
+    /// The origin of a cluster at this time. One formed at an earlier format keeps its counters.
     pub fn new(cluster: ClusterId, from: CountFrom, wall_ms: u64) -> Self {
         let is_new = cluster.format() >= WITH_ORIGIN && from == CountFrom::Clock;
         Self { cluster, base: if is_new { of_clock(wall_ms) } else { 0 } }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::fault::{Effect, Fault};
 
-/// A repetition must be answered this long before the first answer is forgotten: it may be on its way
-/// for a moment after its sender has given up.
+/// A retry must be answered this long before the stored reply expires: it may still be in transit
+/// briefly after its sender has given up.
 const MARGIN: Duration = Duration::from_secs(2);
 
 /// What is unknown about a command. Times are relative to its first attempt.
@@ -34,8 +34,8 @@ impl UnknownOutcome {
         self.first.is_some()
     }
 
-    /// The deadline for further attempts, at most `wanted`. It is not enough that a repetition begins
-    /// in time: whoever gets it may wait for a leader or a store for as long as it is allowed to.
+    /// The deadline for further attempts, at most `wanted`. It is not enough that a retry starts in
+    /// time: the receiving node may wait for a leader or a store until the deadline.
     pub fn deadline(&self, wanted: Duration) -> Duration {
         let forgotten = self.first.as_ref().map(|(sent, _)| sent.saturating_add(self.known_for));
         forgotten.map_or(wanted, |forgotten| forgotten.min(wanted))

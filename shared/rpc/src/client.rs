@@ -82,7 +82,7 @@ impl Client {
         Self { routes: Arc::new(Routes::new(config, net, Plane::Forward)), fail_fast: false }
     }
 
-    /// The same client with new connections, for another runtime.
+    /// A copy of this client with its own connections, for use on another runtime.
     pub(crate) fn anew(&self) -> Self {
         let client = Self::new(self.routes.config.clone(), Arc::clone(&self.routes.net));
         match self.cluster(Role::Lock) {
@@ -107,15 +107,15 @@ impl Client {
         self
     }
 
-    /// The cluster of the nodes of this role, once the client has met one.
+    /// The cluster id for this role, once the client has connected to one of its nodes.
     #[doc(hidden)]
     pub fn cluster(&self, role: Role) -> Option<ClusterId> {
         self.routes.cluster(role)
     }
 
-    /// Refuses endpoints of more than one cluster, as far as they answer soon. A long-running
-    /// program stays with the first cluster that it meets. A program that runs one request and
-    /// exits does not, and could find a lock free in one cluster while it is held in the other.
+    /// Checks that all endpoints that answer promptly belong to one cluster. A long-running program
+    /// stays with the first cluster that it connects to. A program that sends one request and exits
+    /// does not, and could find a lock free in one cluster while it is held in the other.
     ///
     /// # Errors
     /// `WrongCluster`, with the endpoint that belongs to another cluster.
@@ -131,7 +131,7 @@ impl Client {
         })
     }
 
-    /// The network that it uses, and its clock.
+    /// The network and clock that this client uses.
     pub fn net(&self) -> &Net {
         &self.routes.net
     }
@@ -141,7 +141,8 @@ impl Client {
         &self.routes.config
     }
 
-    /// Its greeting, for [`NodeConnection::open`](crate::NodeConnection::open).
+    /// The greeting that this client sends, for
+    /// [`NodeConnection::open`](crate::NodeConnection::open).
     pub fn hail(&self) -> &ClientHello {
         &self.routes.hail
     }
@@ -168,7 +169,7 @@ impl Client {
     /// Sends an admin request.
     ///
     /// # Errors
-    /// Those of [`Self::lock`].
+    /// Same as [`Self::lock`].
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].
@@ -185,7 +186,7 @@ impl Client {
     /// [`POP_WAIT_MAX_MS`]: crate::api::POP_WAIT_MAX_MS
     ///
     /// # Errors
-    /// Those of [`Self::lock`].
+    /// Same as [`Self::lock`].
     ///
     /// # Cancel safety
     /// Like [`Self::lock`]. If a pop is dropped, its jobs return to the queue when their lease
@@ -201,7 +202,7 @@ impl Client {
     /// Calls the cache service.
     ///
     /// # Errors
-    /// Those of [`Self::lock`]. After `Effect::Unknown` a change may be repeated with the same
+    /// Same as [`Self::lock`]. After `Effect::Unknown` a change may be repeated with the same
     /// request id, as long as nobody else has changed the key.
     ///
     /// # Cancel safety
@@ -218,7 +219,7 @@ impl Client {
     /// number of hops.
     ///
     /// # Errors
-    /// Those of [`Self::lock`].
+    /// Same as [`Self::lock`].
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].
@@ -234,7 +235,7 @@ impl Client {
     /// Forwards an admin request unchanged.
     ///
     /// # Errors
-    /// Those of [`Self::lock`].
+    /// Same as [`Self::lock`].
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].
@@ -250,7 +251,7 @@ impl Client {
     /// Forwards a request to the queue service unchanged.
     ///
     /// # Errors
-    /// Those of [`Self::lock`].
+    /// Same as [`Self::lock`].
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].
@@ -272,7 +273,8 @@ impl Client {
         self.run(request, head, timeout).boxed()
     }
 
-    /// Its callers box it: an `async fn` is compiled again in every crate that awaits it.
+    /// Callers box this future, because an `async fn` is compiled again in every crate that awaits
+    /// it.
     async fn run<R: ServiceRequest>(
         &self,
         request: R,

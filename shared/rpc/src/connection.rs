@@ -140,8 +140,8 @@ impl<C> Connection<C> {
         self.shared.closed.cancelled().await;
     }
 
-    /// Waits for a call. It comes in a box, as it has room for several copies of its request: without one,
-    /// everybody who may have to call a node would need that room, also when no call is made.
+    /// Awaits a call. Its future is boxed because it holds several copies of the request: unboxed,
+    /// it would enlarge every future that might call a node, even if no call is made.
     async fn call<T>(
         &self,
         limit: Duration,
@@ -242,7 +242,7 @@ impl NodeConnection {
     /// Sends an admin request.
     ///
     /// # Errors
-    /// Those of [`Self::lock`]. `Unreadable`: the node runs an earlier version, and nothing was
+    /// Same as [`Self::lock`]. `Unreadable`: the node runs an earlier version, and nothing was
     /// sent.
     ///
     /// # Cancel safety
@@ -259,7 +259,7 @@ impl NodeConnection {
     /// Calls the queue service.
     ///
     /// # Errors
-    /// Those of [`Self::lock`].
+    /// Same as [`Self::lock`].
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].
@@ -275,7 +275,7 @@ impl NodeConnection {
     /// Calls the cache service.
     ///
     /// # Errors
-    /// Those of [`Self::lock`].
+    /// Same as [`Self::lock`].
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].

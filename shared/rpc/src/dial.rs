@@ -36,7 +36,7 @@ pub struct ConnectError {
 }
 
 impl ConnectError {
-    /// The same as a report.
+    /// Converts the error to a report.
     pub fn report(&self) -> DialReport {
         DialReport {
             class: self.class.as_str().to_owned(),
@@ -57,8 +57,8 @@ pub(crate) fn whole_ms(time: Duration) -> String {
     format!("{} ms", (time + Duration::from_micros(500)).as_millis())
 }
 
-/// Connects to `address`, greets, disconnects, and reports the result, and how the look-up of its
-/// host went. Never fails.
+/// Connects to `address`, greets, disconnects, and reports the result, including that of the DNS
+/// lookup. Never fails.
 ///
 /// # Cancel safety
 /// Cancel safe.

@@ -24,7 +24,7 @@ pub enum Line {
 /// Reads until the line is complete or is not a greeting. Limited by [`LINE_MAX`], not by time.
 ///
 /// # Errors
-/// Those of the connection.
+/// Any error of the connection.
 ///
 /// # Cancel safety
 /// The received bytes are in `buffer`.

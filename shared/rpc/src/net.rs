@@ -32,7 +32,7 @@ pub trait Listener: Send + Sync {
     /// Accepts the next connection; returns it with the caller's address.
     ///
     /// # Errors
-    /// Those of the network. The listener can still be used: accept again after a short pause.
+    /// Any error of the network. The listener can still be used: accept again after a short pause.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -40,7 +40,7 @@ pub trait Listener: Send + Sync {
     /// The local address.
     ///
     /// # Errors
-    /// Those of the network.
+    /// Any error of the network.
     fn local_addr(&self) -> io::Result<std::net::SocketAddr>;
 }
 
@@ -68,8 +68,8 @@ pub trait Network: Send + Sync + fmt::Debug {
     async fn addresses(&self, address: &str) -> io::Result<Vec<String>> {
         Ok(vec![address.to_owned()])
     }
-    /// How the look-ups of the host in `host:port` go, after waiting at most `within` for a running
-    /// one; `None` if there was none.
+    /// The state of DNS lookups for the host in `host:port`, after waiting at most `within` for a
+    /// running one; `None` if there was none.
     ///
     /// # Cancel safety
     /// Cancel safe.

@@ -1,5 +1,5 @@
-//! Locks for a caller that has no session: the request opens one, which ends with its last grant. `dsctl` and
-//! the nodes' HTTP ask like this; a program has a [`Session`](crate::lock::Session).
+//! Acquiring locks without an existing session: the request opens one, which ends with its last
+//! grant. Used by `dsctl` and the HTTP gateway; programs use a [`Session`](crate::lock::Session).
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use crate::api::{LockReply, LockRequest};
 use crate::dial::millis;
 use crate::lease::has_ended;
 
-/// Longest lease of a request that waits at a living caller, which renews it. A shorter one would end waits on
-/// machines that are suspended or overloaded for a moment.
+/// Maximum lease of a waiting request, which its caller renews. A shorter one would cancel waits on
+/// machines that are briefly suspended or overloaded.
 pub const WAITING: Duration = Duration::from_secs(10);
 
-/// Number of the request that closes a session.
+/// Sequence number of the request that closes a session.
 const LAST_REQUEST: u64 = 0xffff_ffff;
 
-/// The lock service, as its caller reaches it.
+/// Access to the lock service: through a client, or inside a node.
 pub trait Service {
-    /// An error, as the caller's user is told of it.
+    /// The error type that the caller reports to its user.
     type Failure: AsRef<Fault>;
 
     /// Sends a request, and returns the reply with the NODE_ID of the node that answered.
@@ -39,16 +39,16 @@ pub trait Service {
     fn unexpected(&self, served_by: &str) -> Self::Failure;
 }
 
-/// Has something changed, once, however often that is asked.
+/// Sends a command. It is idempotent: retries with the same key have no further effect.
 ///
 /// # Errors
-/// Those of the service.
+/// Any error of the service.
 pub async fn change<S: Service>(
     service: &S,
     key: RequestKey,
     command: Command,
 ) -> Result<(Outcome, String), S::Failure> {
-    // A caller without a session waits for all answers to one before the next.
+    // These callers have only one request in flight per session.
     let first_outstanding = match key {
         RequestKey::Session { seq, .. } => seq,
         RequestKey::Detached(_) => 0,
@@ -60,10 +60,10 @@ pub async fn change<S: Service>(
     }
 }
 
-/// Renews the lease of a session, and returns how long it is now; `None`: it has ended.
+/// Renews the lease of a session, and returns the time left; `None`: the session has ended.
 ///
 /// # Errors
-/// Those of the service.
+/// Any error of the service.
 pub async fn keep_alive<S: Service>(
     service: &S,
     session: SessionId,
@@ -83,51 +83,51 @@ pub async fn keep_alive<S: Service>(
 pub struct AcquireRequest {
     /// The locks.
     pub wants: Vec<LockSpec>,
-    /// A label for people.
+    /// The owner, as shown to other clients.
     pub owner: Name,
     /// Description of the session.
     pub meta: String,
-    /// Lease from the grant on.
+    /// The lease that starts with the grant.
     pub ttl: Duration,
-    /// Lease while the request waits: if its client is dead, a free lock waits for it this long.
+    /// Lease while the request waits: if its client dies, it can block a free lock this long.
     pub waiting: Duration,
     /// Maximum wait.
     pub wait: Duration,
     /// What to do if the request would have to wait.
     pub policy: Policy,
-    /// Ids of the commands around this one, and its own.
+    /// Ids of the enclosing commands, outermost first, and its own last.
     pub line: Vec<u128>,
     /// The caller renews the session itself, until it closes it.
     pub self_renewing: bool,
 }
 
-/// A request that was granted, or waits.
+/// A request that was granted or queued.
 #[derive(Debug)]
 pub struct PendingAcquire {
-    /// Names the request.
+    /// The idempotency key of the request.
     pub key: RequestKey,
     /// Its session.
     pub session: SessionId,
-    /// The lease: that of a waiting request, if it waits.
+    /// The current lease: the waiting lease while the request is queued.
     pub ttl: Duration,
-    /// The cluster itself begins the lease that was asked for.
+    /// True if the cluster starts the requested lease without a `Renew`.
     by_itself: bool,
-    /// What it was granted; `Err`: it waits.
+    /// The grants; `Err`: the request is queued.
     pub grants: Result<Vec<Grant>, Waiting>,
     /// NODE_ID of the node that answered.
     pub served_by: String,
 }
 
-/// A request that waits.
+/// A queued request.
 #[derive(Debug, Clone)]
 pub struct Waiting {
     /// Its position in the queue.
     pub position: u32,
-    /// Those who are in its way.
+    /// The holders that block it.
     pub blockers: Vec<Holder>,
 }
 
-/// A new name for a request.
+/// A new random idempotency key.
 pub fn new_key() -> RequestKey {
     RequestKey::Detached(rand::random::<u128>().max(1))
 }
@@ -139,18 +139,18 @@ impl AcquireRequest {
         names.join(", ")
     }
 
-    /// Makes the request under this id. `opened` hears of the session before anything else can fail.
+    /// Sends the request with this id. `opened` gets the session before anything else can fail.
     ///
     /// # Errors
-    /// Nothing is held and nothing waits, unless it is unknown whether the request had an effect, or `opened`
-    /// was called: then [`withdraw`] or [`close`] ends that.
+    /// Nothing is held or queued, unless the effect is unknown or `opened` was called: then clean
+    /// up with [`withdraw`] or [`close`].
     pub async fn begin<S: Service>(
         &self,
         service: &S,
         id: u128,
         opened: impl Fn(SessionId),
     ) -> Result<PendingAcquire, S::Failure> {
-        // A cluster that has not finished an upgrade knows only the earlier ways to ask.
+        // Fall back to older commands for a cluster that has not finished its upgrade.
         let ways: &[bool] = if self.self_renewing { &[true, false] } else { &[false] };
         for self_renewing in ways {
             match self.begin_at_once(service, id, *self_renewing).await {
@@ -200,8 +200,8 @@ impl AcquireRequest {
         Ok(PendingAcquire { key, session, ttl, by_itself: true, grants, served_by })
     }
 
-    /// The same in two steps, which all versions know. The request is named by its session, so whoever knows
-    /// that one can go on to wait.
+    /// Like [`Self::begin`], with two commands that all versions support. The request's key derives
+    /// from its session, so any caller that knows the session can resume the wait.
     ///
     /// # Errors
     /// See [`Self::begin`].
@@ -244,11 +244,11 @@ impl AcquireRequest {
         Ok(PendingAcquire { key, session, ttl, by_itself: lease == self.ttl, grants, served_by })
     }
 
-    /// Begins the lease that was asked for, once the request was granted after a wait, and returns how long it
-    /// is; `None`: the locks are not held any more.
+    /// Starts the requested lease after a queued request was granted, and returns its length;
+    /// `None`: the locks are no longer held.
     ///
     /// # Errors
-    /// Those of the service.
+    /// Any error of the service.
     pub async fn begin_lease<S: Service>(
         &self,
         service: &S,
@@ -274,10 +274,11 @@ pub const fn only_request(session: SessionId) -> RequestKey {
     RequestKey::Session { session, seq: 1 }
 }
 
-/// Has the cluster close a session after a time, and describe it by `meta` until then. False: it had ended.
+/// Schedules the close of a session, and sets its description to `meta`. Returns false if the
+/// session had already ended.
 ///
 /// # Errors
-/// Those of the service; `Incompatible` until an upgrade is finished.
+/// Any error of the service; `Incompatible` until an upgrade is finished.
 pub async fn close_later<S: Service>(
     service: &S,
     session: SessionId,
@@ -292,7 +293,7 @@ pub async fn close_later<S: Service>(
 /// Withdraws a request whose answer has not arrived, or releases what it was granted.
 ///
 /// # Errors
-/// Those of the service. Then it ends with its lease.
+/// Any error of the service. The request then ends when its lease expires.
 pub async fn withdraw<S: Service>(service: &S, id: u128) -> Result<(), S::Failure> {
     let command = Command::Cancel { target: RequestKey::Detached(id) };
     let (outcome, _) = change(service, new_key(), command).await?;
@@ -302,11 +303,11 @@ pub async fn withdraw<S: Service>(service: &S, id: u128) -> Result<(), S::Failur
     Ok(())
 }
 
-/// Ends a session: its locks are released, and its requests withdrawn. False: it had ended. With the node that
-/// answered.
+/// Closes a session, which releases its locks and withdraws its requests. Returns whether it was
+/// still open, and the node that answered.
 ///
 /// # Errors
-/// Those of the service.
+/// Any error of the service.
 pub async fn close<S: Service>(
     service: &S,
     session: SessionId,

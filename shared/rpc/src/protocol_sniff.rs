@@ -52,8 +52,8 @@ pub enum HttpHead {
     Whole,
 }
 
-/// Looks for the head of an HTTP/1 request of at most `limit` bytes. The request that begins an HTTP/2
-/// connection is none.
+/// Finds the head of an HTTP/1 request of at most `limit` bytes. The HTTP/2 connection preface does
+/// not count as one.
 pub fn http_head(bytes: &[u8], limit: usize) -> HttpHead {
     let of_http_1 = |method: &&&[u8]| **method != b"PRI ";
     if !METHODS.iter().filter(of_http_1).any(|method| bytes.starts_with(method)) {

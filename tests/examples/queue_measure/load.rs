@@ -12,7 +12,7 @@ use dsync_core::queue::{
 };
 use tokio::time::Instant;
 
-use super::place::Place;
+use super::deployment::Deployment;
 
 /// What a measurement came to.
 pub(crate) struct Figures {
@@ -107,7 +107,7 @@ pub(crate) async fn ack(client: &Client, queue: &Name, receipts: Vec<Receipt>) {
 }
 
 /// Lets all clients work, spread over the nodes, in turn on the connections.
-pub(crate) async fn run(place: &Place, load: &Load) -> Figures {
+pub(crate) async fn run(place: &Deployment, load: &Load) -> Figures {
     let from = Instant::now() + load.warm_up;
     let shared: Vec<Client> = (0..load.connections).map(|at| place.client_from(at)).collect();
     let clients: Vec<_> = shared

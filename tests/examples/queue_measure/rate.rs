@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::deployment::{Deployment, Store, cpu_percent};
 use super::load::{self, Load, name, quantile_ms};
-use super::place::{Place, Store, cpu_percent};
 
 /// Measures cycles of push, pop and ack.
 pub(crate) async fn run(
@@ -12,7 +12,7 @@ pub(crate) async fn run(
     seconds: usize,
     batch: usize,
 ) {
-    let place = Place::start(store).await;
+    let place = Deployment::start(store).await;
     let time = Duration::from_secs(u64::try_from(seconds).expect("not so many"));
     let warm_up = Duration::from_millis(700);
     let queue = name("bench");

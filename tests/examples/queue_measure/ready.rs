@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use tokio::time::{Instant, sleep};
 
+use super::deployment::{Deployment, Store};
 use super::load::{self, Load, job, name, push, quantile_ms};
-use super::place::{Place, Store};
 
 /// Bytes of a payload.
 const BYTES: usize = 200;
@@ -15,7 +15,7 @@ const PUSH: usize = 500;
 
 /// Fills a queue with ready jobs, and compares work on it with work on an empty one.
 pub(crate) async fn run(store: Store, jobs: usize, seconds: usize) {
-    let place = Place::start(store).await;
+    let place = Deployment::start(store).await;
     let full = name("full");
     // In turns, for the machine is not always the same.
     let mut rates = [Vec::new(), Vec::new()];
@@ -53,7 +53,7 @@ pub(crate) async fn run(store: Store, jobs: usize, seconds: usize) {
     );
 }
 
-async fn measure(place: &Place, what: &str, queue: &str, seconds: usize) -> f64 {
+async fn measure(place: &Deployment, what: &str, queue: &str, seconds: usize) -> f64 {
     let load = Load {
         queue: name(queue),
         clients: 64,
@@ -75,7 +75,7 @@ async fn measure(place: &Place, what: &str, queue: &str, seconds: usize) -> f64 
 }
 
 /// Bytes in use: what Redis says, and what is resident of each process.
-fn memory(place: &Place) -> Vec<(String, u64)> {
+fn memory(place: &Deployment) -> Vec<(String, u64)> {
     let mut all = Vec::new();
     if place.redis.is_some() {
         all.push(("Redis used_memory".to_owned(), place.redis_info("used_memory")));
@@ -87,7 +87,7 @@ fn memory(place: &Place) -> Vec<(String, u64)> {
 }
 
 /// Redis rewrites its file after it has grown so much: that is not what is measured.
-async fn settle(place: &Place) {
+async fn settle(place: &Deployment) {
     sleep(Duration::from_secs(2)).await;
     while place.redis.is_some() && place.redis_info("aof_rewrite_in_progress") > 0 {
         sleep(Duration::from_millis(200)).await;

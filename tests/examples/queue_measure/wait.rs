@@ -7,8 +7,8 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use super::deployment::{Deployment, Store, cpu_percent};
 use super::load::{ack, job, name, pop, push, quantile_ms};
-use super::place::{Place, Store, cpu_percent};
 
 /// Lease of a job that nobody acknowledges.
 const LEASE: Duration = Duration::from_millis(500);
@@ -20,7 +20,7 @@ const TOGETHER: usize = 10;
 /// From a push at one node to the job at a consumer that waits at another; and from the end of a
 /// lease to the job at the next consumer.
 pub(crate) async fn wake(store: Store, rounds: usize) {
-    let place = Place::start(store).await;
+    let place = Deployment::start(store).await;
     let mut times = Vec::new();
     for round in 0..rounds {
         // A queue of its own each time, so that nobody knows yet which node is in charge of it.
@@ -62,7 +62,7 @@ fn print_times(what: &str, sorted: &[Duration]) {
 
 /// How late a job comes back whose consumer is silent. The lease is counted from when the pop was
 /// sent, so a little too much is told rather than too little.
-async fn redelivered(place: &Place, round: usize) -> Duration {
+async fn redelivered(place: &Deployment, round: usize) -> Duration {
     // Not all at the same moment.
     sleep(Duration::from_millis(7 * u64::try_from(round % TOGETHER).unwrap_or(0))).await;
     let queue = name(&format!("lease/{round}"));
@@ -81,7 +81,7 @@ async fn redelivered(place: &Place, round: usize) -> Duration {
 
 /// What so many waiting consumers cost, and whether each is woken.
 pub(crate) async fn waiters(store: Store, count: usize, queues: usize) {
-    let place = Place::start(store).await;
+    let place = Deployment::start(store).await;
     sleep(Duration::from_secs(2)).await;
     let idle = place.usage();
     let queue = |at: usize| name(&format!("waiters/{}", at % queues));

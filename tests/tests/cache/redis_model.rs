@@ -21,9 +21,9 @@ const SEEDS: u64 = 150;
 const ASKED: usize = 400;
 
 /// What was answered in histories, and how often.
-type Seen = BTreeMap<String, u64>;
+type OutcomeCounts = BTreeMap<String, u64>;
 
-fn history(seed: u64, both: &mut Differential, result: &mut Seen) -> Result<(), String> {
+fn history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Result<(), String> {
     both.begin();
     let mut random = Random::new(seed);
     let mut reply: Vec<String> = Vec::new();
@@ -54,7 +54,7 @@ fn history(seed: u64, both: &mut Differential, result: &mut Seen) -> Result<(), 
     Ok(())
 }
 
-fn note(req: &StoreRequest, reply: &StoreReply, result: &mut Seen) {
+fn note(req: &StoreRequest, reply: &StoreReply, result: &mut OutcomeCounts) {
     let kind = match (req, reply) {
         (
             StoreRequest::Do(Command::Write { write: WritePayload::Put { .. }, .. }),
@@ -77,7 +77,7 @@ fn note(req: &StoreRequest, reply: &StoreReply, result: &mut Seen) {
             format!("item {}", item.value.is_some())
         }
         (_, StoreReply::Found(QueryResult::Size(_))) => "size".to_owned(),
-        (_, StoreReply::Seen(_)) => "seen".to_owned(),
+        (_, StoreReply::OutcomeCounts(_)) => "seen".to_owned(),
         (_, StoreReply::Done(_)) => "other".to_owned(),
     };
     *result.entry(kind).or_default() += 1;
@@ -120,7 +120,7 @@ fn seeds() -> u64 {
 async fn random_questions_are_answered_alike() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut both = Differential::new(&server);
-    let mut result = Seen::new();
+    let mut result = OutcomeCounts::new();
     for seed in 0..seeds() {
         if let Err(why) = history(seed, &mut both, &mut result) {
             panic!("{why}");
@@ -166,7 +166,8 @@ async fn faults_in_the_script_are_seen() {
     for (fault, line, instead) in FAULTS {
         assert_eq!(COMMANDS.matches(line).count(), 1, "{fault}: the script has no such line");
         let mut both = Differential::with(&server, &COMMANDS.replace(line, instead));
-        let caught = (0..seeds()).find(|seed| history(*seed, &mut both, &mut Seen::new()).is_err());
+        let caught =
+            (0..seeds()).find(|seed| history(*seed, &mut both, &mut OutcomeCounts::new()).is_err());
         println!("{fault}: seen by seed {caught:?}");
         assert!(caught.is_some(), "{fault}: not seen by {} seeds", seeds());
     }
@@ -246,7 +247,7 @@ async fn signs_of_life_are_kept_while_they_are_given() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut both = Differential::new(&server);
     let mut nodes = |req: &StoreRequest| -> Vec<(String, u64)> {
-        let StoreReply::Seen(result) = both.redis(req).unwrap() else { panic!() };
+        let StoreReply::OutcomeCounts(result) = both.redis(req).unwrap() else { panic!() };
         result.beats.iter().map(|beat| (beat.member.node.to_string(), beat.count)).collect()
     };
     assert_eq!(nodes(&sign("a", 1, false)), [("a".to_owned(), 1)]);
@@ -261,7 +262,9 @@ async fn signs_of_life_are_kept_while_they_are_given() {
     let mut put = redis::cmd("HSET");
     put.arg("dsync:{dsync-cache}:b").arg("b").arg(older);
     put.exec(both.connection()).unwrap();
-    let StoreReply::Seen(result) = both.redis(&sign("c", 1, false)).unwrap() else { panic!() };
+    let StoreReply::OutcomeCounts(result) = both.redis(&sign("c", 1, false)).unwrap() else {
+        panic!()
+    };
     assert_eq!(result.beats.len(), 1, "{result:?}");
 }
 

@@ -21,7 +21,7 @@ type Data = Cursor<Vec<u8>>;
 
 /// The smallest state machine: it counts nothing and remembers where it is.
 #[derive(Clone, Default)]
-struct Place(Arc<Mutex<State>>);
+struct PositionOnly(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -30,7 +30,7 @@ struct State {
     snapshot: Option<SnapshotMeta>,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Place {
+impl RaftSnapshotBuilder<TypeConfig> for PositionOnly {
     type SnapshotData = Data;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, Data>> {
@@ -42,7 +42,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Place {
     }
 }
 
-impl RaftStateMachine<TypeConfig> for Place {
+impl RaftStateMachine<TypeConfig> for PositionOnly {
     type SnapshotData = Data;
     type SnapshotBuilder = Self;
 
@@ -94,24 +94,24 @@ const SMALL: LogOptions =
 
 struct OnDisk;
 
-impl StoreBuilder<TypeConfig, LogStore, Place, tempfile::TempDir> for OnDisk {
+impl StoreBuilder<TypeConfig, LogStore, PositionOnly, tempfile::TempDir> for OnDisk {
     async fn build(
         &self,
-    ) -> Result<(tempfile::TempDir, LogStore, Place), StorageError<TypeConfig>> {
+    ) -> Result<(tempfile::TempDir, LogStore, PositionOnly), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let store = LogStore::open(Arc::new(RealFs), &dir.path().join("log"), SMALL).unwrap();
-        Ok((dir, store, Place::default()))
+        Ok((dir, store, PositionOnly::default()))
     }
 }
 
 struct Simulated;
 
-impl StoreBuilder<TypeConfig, LogStore, Place, ()> for Simulated {
-    async fn build(&self) -> Result<((), LogStore, Place), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, PositionOnly, ()> for Simulated {
+    async fn build(&self) -> Result<((), LogStore, PositionOnly), StorageError<TypeConfig>> {
         let writer = WriterKind::Task { sync_takes: Duration::from_micros(10) };
         let fs: Arc<dyn Fs> = Arc::new(SimFs::new());
         let store = LogStore::open(fs, Path::new("/d/log"), LogOptions { writer, ..SMALL });
-        Ok(((), store.unwrap(), Place::default()))
+        Ok(((), store.unwrap(), PositionOnly::default()))
     }
 }
 

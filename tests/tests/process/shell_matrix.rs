@@ -17,10 +17,10 @@ use rustix::process::Signal;
 use super::upgrade::name_as_the_first_version;
 
 /// What a command of its own makes of the exit code.
-type Told = fn(i32) -> i32;
+type MapExitCode = fn(i32) -> i32;
 
 /// Where `"$@"`, the command, runs.
-const PLACES: [(&str, &str, Told); 8] = [
+const PLACES: [(&str, &str, MapExitCode); 8] = [
     ("script", r#""$@""#, |code| code),
     ("strict", r#"set -e; "$@"; exit 0"#, |code| code),
     ("bare", r#"exec env -i DSCTL_ENDPOINTS="$DSCTL_ENDPOINTS" "$@""#, |code| code),
@@ -88,7 +88,7 @@ impl End {
 struct Case<'a> {
     cluster: &'a Cluster,
     lock: String,
-    place: (&'static str, &'static str, Told),
+    place: (&'static str, &'static str, MapExitCode),
     end: End,
 }
 

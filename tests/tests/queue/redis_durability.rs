@@ -34,7 +34,7 @@ struct Call {
 
 /// What became of pushes with `fsync`.
 #[derive(Debug, Default)]
-struct Told {
+struct Confirmations {
     /// The ids that were said to be on the disk, and when.
     confirmed: Vec<(String, f64)>,
     refusals: Vec<String>,
@@ -77,9 +77,10 @@ impl Traced {
     }
 
     /// Pushes `each` jobs in turn to each of the queues. The queues begin `apart`.
-    async fn push(&self, name: &str, queues: u32, each: u32, apart: Duration) -> Told {
+    async fn push(&self, name: &str, queues: u32, each: u32, apart: Duration) -> Confirmations {
         let producer = async |queue: u32| {
-            let (user, mut told) = (hand(&self.cluster, &format!("q-{queue}")), Told::default());
+            let (user, mut told) =
+                (hand(&self.cluster, &format!("q-{queue}")), Confirmations::default());
             sleep(apart * queue).await;
             for number in 0..each {
                 let id = format!("{name}-{queue}-{number}-job");
@@ -96,7 +97,7 @@ impl Traced {
             }
             told
         };
-        let mut all = Told::default();
+        let mut all = Confirmations::default();
         for told in join_all((0..queues).map(producer)).await {
             all.confirmed.extend(told.confirmed);
             all.refusals.extend(told.refusals);
@@ -106,12 +107,12 @@ impl Traced {
     }
 
     /// Pushes at all moments between two syncs.
-    async fn push_some(&self, name: &str) -> Told {
+    async fn push_some(&self, name: &str) -> Confirmations {
         self.push(name, 8, 2, Duration::from_millis(130)).await
     }
 
     /// Each confirmed job was written to a file, whose sync then began and ended before the answer.
-    fn verify(&self, told: &Told) {
+    fn verify(&self, told: &Confirmations) {
         let mut calls = Vec::new();
         for thread in std::fs::read_dir(self.traces.path()).unwrap() {
             let trace = std::fs::read_to_string(thread.unwrap().path()).unwrap();
@@ -133,7 +134,7 @@ impl Traced {
     }
 
     /// A server with `WAITAOF` confirms; one without it is refused, with the settings that help.
-    fn confirms_if_it_can(&self, told: &Told) {
+    fn confirms_if_it_can(&self, told: &Confirmations) {
         if self.has_waitaof() {
             assert!(!told.confirmed.is_empty() && told.refusals.is_empty(), "{told:?}");
         } else {

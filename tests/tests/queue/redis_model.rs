@@ -19,7 +19,7 @@ const CALLS: usize = 150;
 const BEGIN_MS: u64 = 1_700_000_000_000;
 
 /// What happened in histories, and how often.
-type Seen = BTreeMap<String, u64>;
+type OutcomeCounts = BTreeMap<String, u64>;
 
 /// Which history.
 #[derive(Debug, Clone, Copy)]
@@ -34,7 +34,7 @@ fn usual(seed: u64) -> Setup {
 }
 
 /// Runs the history of a seed; what the two do not agree on, with the last commands before it.
-fn history(setup: Setup, scripts: &mut Scripts, seen: &mut Seen) -> Result<(), String> {
+fn history(setup: Setup, scripts: &mut Scripts, seen: &mut OutcomeCounts) -> Result<(), String> {
     let Setup { seed, .. } = setup;
     let mut random = Random::new(seed);
     let mut both = Differential::new(&format!("queue-{seed}"), BEGIN_MS + seed, scripts);
@@ -73,7 +73,7 @@ fn step(
     commands: &[Command],
     both: &mut Differential<'_>,
     random: &mut Random,
-    seen: &mut Seen,
+    seen: &mut OutcomeCounts,
 ) -> Result<(), String> {
     let outcomes = both.run(commands)?;
     for (command, outcome) in commands.iter().zip(&outcomes) {
@@ -94,7 +94,7 @@ fn step(
 }
 
 /// Counts what an answer was.
-fn note(command: &Command, outcome: &Outcome, seen: &mut Seen) {
+fn note(command: &Command, outcome: &Outcome, seen: &mut OutcomeCounts) {
     let plain = format!("{:?}", command.plain());
     let plain = plain.split([' ', '{']).next().unwrap_or_default();
     let once = if matches!(command, Command::Once { .. }) { "once " } else { "" };
@@ -179,7 +179,7 @@ fn seeds() -> u64 {
 async fn random_commands_are_answered_alike() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
-    let mut seen = Seen::new();
+    let mut seen = OutcomeCounts::new();
     for seed in 0..seeds() {
         // The keys of the earlier formats, then those of the latest.
         if seed == seeds() / 2 {
@@ -216,7 +216,7 @@ async fn however_few_entries_a_call_looks_at_the_answers_are_the_same() {
     assert!(COMMANDS.contains(stale) && READS.contains(looks));
     let commands = COMMANDS.replace(stale, "STALE_MAX = 1\n");
     let mut scripts = Scripts::load_these(&server, &commands, &READS.replace(looks, "LOOKS = 2\n"));
-    let mut seen = Seen::new();
+    let mut seen = OutcomeCounts::new();
     // The commands are those of the test above: only the steps differ.
     for seed in 0..seeds().div_ceil(4) {
         let setup = Setup { seed, smallest: true };
@@ -275,7 +275,7 @@ async fn faults_in_the_script_are_seen() {
         let mut scripts = Scripts::load_these(&server, &COMMANDS.replace(line, instead), READS);
         redis::cmd("FLUSHDB").exec(scripts.connection()).unwrap();
         let caught = (0..seeds())
-            .find(|seed| history(usual(*seed), &mut scripts, &mut Seen::new()).is_err());
+            .find(|seed| history(usual(*seed), &mut scripts, &mut OutcomeCounts::new()).is_err());
         println!("{fault}: seen by seed {caught:?}");
         assert!(caught.is_some(), "{fault}: not seen by {} seeds", seeds());
     }

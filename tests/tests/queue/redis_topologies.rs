@@ -62,14 +62,14 @@ fn created() -> Outcome {
 
 /// What producers were told is safe, and how long they were told nothing.
 #[derive(Default)]
-struct Told {
+struct Confirmations {
     safe: Mutex<BTreeSet<String>>,
     gap: Mutex<Duration>,
     stop: AtomicBool,
 }
 
 /// Pushes job after job, each until it is known to be on a replica too.
-async fn produce(hand: QueueTestClient, number: usize, told: Arc<Told>) {
+async fn produce(hand: QueueTestClient, number: usize, told: Arc<Confirmations>) {
     let (mut last, mut count) = (Instant::now(), 0);
     while !told.stop.load(Ordering::Relaxed) {
         let id = format!("{number}-{count}");
@@ -94,7 +94,7 @@ async fn produce(hand: QueueTestClient, number: usize, told: Arc<Told>) {
 async fn sentinel_fails_over_and_nothing_replicated_is_lost() {
     let mut watched = Watched::start().await;
     let cluster = start(3, watched.lines()).await;
-    let told = Arc::<Told>::default();
+    let told = Arc::<Confirmations>::default();
     let producers: Vec<_> = (0..4)
         .map(|number| tokio::spawn(produce(hand(&cluster, "safe"), number, Arc::clone(&told))))
         .collect();

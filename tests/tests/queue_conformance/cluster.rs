@@ -16,13 +16,13 @@ pub(crate) const SLACK: Duration = Duration::from_secs(3);
 pub(crate) const NONE: Duration = Duration::ZERO;
 
 /// The nodes, and the Redis below them if there is one.
-pub(crate) struct Place {
+pub(crate) struct Deployment {
     pub(crate) cluster: Cluster,
     pub(crate) queue: &'static str,
     _redis: Option<Redis>,
 }
 
-impl Place {
+impl Deployment {
     pub(crate) async fn on_redis(queue: &'static str) -> Self {
         let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
         let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());

@@ -8,9 +8,9 @@ use dsync_tests::jobs::test_client::{ids, job};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
-pub(crate) async fn paused_and_resumed(place: &Place) {
+pub(crate) async fn paused_and_resumed(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create([job("a", "")]).await;
     let held = one.take(LONG, NONE).await;
@@ -41,7 +41,7 @@ pub(crate) async fn paused_and_resumed(place: &Place) {
     assert_eq!(one.stats().await.paused, None);
 }
 
-pub(crate) async fn purged(place: &Place) {
+pub(crate) async fn purged(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create(["dead", "leased", "ready"].map(|id| job(id, ""))).await;
     let dead = one.take(LONG, NONE).await.receipt;
@@ -69,7 +69,7 @@ async fn four_kinds(hand: &QueueTestClient) -> Receipt {
 }
 
 /// A queue that is not used any more goes for good, with all that is known of it.
-pub(crate) async fn deleted(place: &Place) {
+pub(crate) async fn deleted(place: &Deployment) {
     let [one, two, three] = place.hands();
     let leased = four_kinds(&one).await;
     one.limit(Limits { max_jobs: 7, ..Limits::default() }).await;
@@ -86,7 +86,7 @@ pub(crate) async fn deleted(place: &Place) {
 }
 
 /// A key can be used while its owner is down, as long as Redis is there.
-pub(crate) async fn a_node_less(place: &Place) {
+pub(crate) async fn a_node_less(place: &Deployment) {
     // So many queues that the killed node is in charge of some.
     let names: Vec<String> = (0..24).map(|number| format!("less-{number}")).collect();
     let hand = |node: usize, name: &str| place.at(node).at(name);
@@ -115,7 +115,7 @@ pub(crate) async fn a_node_less(place: &Place) {
 }
 
 /// The limits of a queue are what was set last, whole.
-pub(crate) async fn limits_are_kept(place: &Place) {
+pub(crate) async fn limits_are_kept(place: &Deployment) {
     let [one, two, _] = place.hands();
     let limits = Limits { max_jobs: 9, max_in_flight: 8, dedup_ms: 7, ..Limits::default() };
     one.limit(limits.clone()).await;

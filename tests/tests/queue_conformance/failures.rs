@@ -10,10 +10,10 @@ use dsync_tests::jobs::test_client::{ids, job};
 use dsync_tests::process::node::http_get;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
 /// The pause that was wanted, then the job's own, doubled each time.
-pub(crate) async fn nacked_with_a_pause(place: &Place) {
+pub(crate) async fn nacked_with_a_pause(place: &Deployment) {
     let [one, two, three] = place.hands();
     let backoff = Backoff { base_ms: 400, max_ms: 500 };
     one.create([NewJob { backoff, ..job("a", "") }]).await;
@@ -58,7 +58,7 @@ fn some(ids: &[&str]) -> Vec<JobId> {
 }
 
 /// What happens without a command is in the figures too, once for all nodes.
-pub(crate) async fn deaths_are_counted(place: &Place) {
+pub(crate) async fn deaths_are_counted(place: &Deployment) {
     let client = place.at(0);
     let once = |name: &str| NewJob { max_attempts: 1, ..job(name, "") };
     let dying = NewJob { ttl_ms: 300, ..job("ttl", "") };
@@ -81,7 +81,7 @@ pub(crate) async fn deaths_are_counted(place: &Place) {
 }
 
 /// A job that cannot be carried out ends as a dead letter.
-pub(crate) async fn dead_after_the_last_attempt(place: &Place) {
+pub(crate) async fn dead_after_the_last_attempt(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create([NewJob { max_attempts: 2, ..job("nacked", "n") }]).await;
     let first = one.take(LONG, NONE).await;
@@ -99,7 +99,7 @@ pub(crate) async fn dead_after_the_last_attempt(place: &Place) {
     assert_eq!((stats.dead, stats.totals.died, stats.totals.failed), (1, 1, 2), "once");
 }
 
-pub(crate) async fn dead_after_the_last_lease(place: &Place) {
+pub(crate) async fn dead_after_the_last_lease(place: &Deployment) {
     let [one, two, _] = place.hands();
     let lease = Duration::from_millis(300);
     one.create([NewJob { max_attempts: 2, ..job("forgotten", "") }]).await;
@@ -122,7 +122,7 @@ async fn reject(client: &QueueTestClient, receipt: Receipt) -> Vec<Settled> {
     client.settle(Command::Reject { receipts: vec![receipt], error: "never".to_owned() }).await
 }
 
-pub(crate) async fn rejected(place: &Place) {
+pub(crate) async fn rejected(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create([job("bad", "")]).await;
     let bad = one.take(LONG, NONE).await.receipt;
@@ -136,7 +136,7 @@ pub(crate) async fn rejected(place: &Place) {
     assert_eq!((dead.cause.as_deref(), dead.errors), (Some("rejected"), vec!["never".to_owned()]));
 }
 
-pub(crate) async fn expired_in_its_time(place: &Place) {
+pub(crate) async fn expired_in_its_time(place: &Deployment) {
     let [one, two, three] = place.hands();
     let ttl = |id| NewJob { ttl_ms: 2_000, ..job(id, "") };
     one.create([ttl("held")]).await;
@@ -154,7 +154,7 @@ pub(crate) async fn expired_in_its_time(place: &Place) {
     assert_eq!(one.nack(&held, Some(0), "late").await, Settled::Dead);
 }
 
-pub(crate) async fn dead_letters_are_moved(place: &Place) {
+pub(crate) async fn dead_letters_are_moved(place: &Deployment) {
     let [one, two, three] = place.hands();
     bury(&one).await;
     let redrive = Command::Redrive { ids: some(&["c", "c", "nobody", "live"]), max: 10 };
@@ -169,7 +169,7 @@ pub(crate) async fn dead_letters_are_moved(place: &Place) {
     assert_eq!((totals.died, totals.redriven), (4, 2));
 }
 
-pub(crate) async fn dead_letters_are_purged(place: &Place) {
+pub(crate) async fn dead_letters_are_purged(place: &Deployment) {
     let [one, two, three] = place.hands();
     bury(&one).await;
     let purge = Command::PurgeDead { ids: some(&["d", "live"]), max: 10 };

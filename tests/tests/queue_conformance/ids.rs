@@ -7,14 +7,14 @@ use dsync_core::queue::{Command, JobId, Limits, NewJob, PAYLOAD_MAX, Pushed, Set
 use dsync_tests::jobs::test_client::{ids, job, receipts};
 use futures::future::join_all;
 
-use crate::cluster::{LONG, NONE, Place};
+use crate::cluster::{Deployment, LONG, NONE};
 
 const fn duplicate(state: State) -> Pushed {
     Pushed::Duplicate { state }
 }
 
 /// A push that is repeated makes no second job.
-pub(crate) async fn one_id_is_one_job(place: &Place) {
+pub(crate) async fn one_id_is_one_job(place: &Deployment) {
     let hands = place.hands();
     let at_once = join_all(hands.iter().map(|hand| hand.push([job("a", "first")]))).await;
     let created = at_once.concat().iter().filter(|one| **one == Pushed::Created).count();
@@ -32,7 +32,7 @@ pub(crate) async fn one_id_is_one_job(place: &Place) {
     assert_eq!((stats.totals.pushed, stats.totals.duplicates, stats.totals.acked), (2, 6, 1));
 }
 
-pub(crate) async fn an_id_is_free_after_the_window(place: &Place) {
+pub(crate) async fn an_id_is_free_after_the_window(place: &Deployment) {
     let [one, two, _] = place.hands();
     one.limit(Limits { dedup_ms: 400, ..Limits::default() }).await;
     one.create([job("a", "")]).await;
@@ -43,7 +43,7 @@ pub(crate) async fn an_id_is_free_after_the_window(place: &Place) {
 }
 
 /// Two jobs with one payload are told apart.
-pub(crate) async fn equal_payloads_are_two_jobs(place: &Place) {
+pub(crate) async fn equal_payloads_are_two_jobs(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create(["a", "b", "c"].map(|id| job(id, "the same"))).await;
     let taken = two.pop(3, LONG, NONE).await;
@@ -61,7 +61,7 @@ pub(crate) async fn equal_payloads_are_two_jobs(place: &Place) {
 }
 
 /// Bytes of any kind and number come back as they were; too many are refused by name.
-pub(crate) async fn all_bytes_and_sizes(place: &Place) {
+pub(crate) async fn all_bytes_and_sizes(place: &Deployment) {
     let [one, two, three] = place.hands();
     let every: Vec<u8> = (0..=u8::MAX).collect();
     let largest: Vec<u8> = every.iter().copied().cycle().take(PAYLOAD_MAX).collect();

@@ -6,10 +6,10 @@ use dsync_core::queue::{Command, Settled, State};
 use dsync_tests::jobs::test_client::{QueueTestClient, ids, job, receipts};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
 /// A consumer that dies loses its job with the lease; an ack names its delivery.
-pub(crate) async fn a_dead_consumers_job_comes_back(place: &Place) {
+pub(crate) async fn a_dead_consumers_job_comes_back(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create([job("a", "x"), job("b", "y")]).await;
     let lease = Duration::from_secs(3);
@@ -31,7 +31,7 @@ pub(crate) async fn a_dead_consumers_job_comes_back(place: &Place) {
 }
 
 /// An answer that is lost loses no job.
-pub(crate) async fn a_repeated_pop_gives_the_same_jobs(place: &Place) {
+pub(crate) async fn a_repeated_pop_gives_the_same_jobs(place: &Deployment) {
     let hands = place.hands();
     hands[0].create(["a", "b", "c", "d"].map(|id| job(id, id))).await;
     let pop = || QueueTestClient::pop_command(7, 3, LONG, false);
@@ -49,7 +49,7 @@ pub(crate) async fn a_repeated_pop_gives_the_same_jobs(place: &Place) {
     assert_eq!(ids(&hands[2].pop(9, LONG, NONE).await), ["d"], "another request, another job");
 }
 
-pub(crate) async fn given_back(place: &Place) {
+pub(crate) async fn given_back(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create(["a", "b", "c"].map(|id| job(id, ""))).await;
     let taken = one.popped(QueueTestClient::pop_command(1, 2, LONG, false), NONE).await.jobs;
@@ -65,7 +65,7 @@ pub(crate) async fn given_back(place: &Place) {
     assert_eq!(three.ack(receipts(&taken)).await, [Settled::Done]);
 }
 
-pub(crate) async fn released_is_not_counted(place: &Place) {
+pub(crate) async fn released_is_not_counted(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create([job("a", ""), job("b", "")]).await;
     let taken = one.pop(1, LONG, NONE).await;
@@ -79,7 +79,7 @@ pub(crate) async fn released_is_not_counted(place: &Place) {
     assert_eq!(one.ack(receipts).await, [Settled::Stale]);
 }
 
-pub(crate) async fn returned_together_in_their_order(place: &Place) {
+pub(crate) async fn returned_together_in_their_order(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create((100..700).map(|number| job(&number.to_string(), ""))).await;
     let all: Vec<String> = (100..700).map(|number| number.to_string()).collect();
@@ -94,7 +94,7 @@ pub(crate) async fn returned_together_in_their_order(place: &Place) {
     assert_eq!(ids(&one.pop(600, LONG, NONE).await), all);
 }
 
-pub(crate) async fn extended_in_time(place: &Place) {
+pub(crate) async fn extended_in_time(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create([job("a", "")]).await;
     // Long enough that a busy machine extends it in time.
@@ -116,7 +116,7 @@ pub(crate) async fn extended_in_time(place: &Place) {
 }
 
 /// A pop that acknowledges: at most once, and no lease.
-pub(crate) async fn acknowledged_as_it_is_taken(place: &Place) {
+pub(crate) async fn acknowledged_as_it_is_taken(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create(["a", "b", "c"].map(|id| job(id, id))).await;
     let taken = two.popped(QueueTestClient::pop_command(1, 2, LONG, true), NONE).await.jobs;

@@ -6,9 +6,9 @@ use dsync_core::queue::{Limits, NewJob, Overflow, Pushed, Settled, State};
 use dsync_tests::jobs::test_client::{QueueTestClient, job};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
-pub(crate) async fn a_full_queue_refuses(place: &Place) {
+pub(crate) async fn a_full_queue_refuses(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.limit(Limits { max_jobs: 3, ..Limits::default() }).await;
     let delayed = NewJob { delay_ms: 60_000, ..job("delayed", "") };
@@ -24,7 +24,7 @@ pub(crate) async fn a_full_queue_refuses(place: &Place) {
     assert_eq!(one.stats().await.totals.refused, 1);
 }
 
-pub(crate) async fn a_full_queue_drops_the_oldest(place: &Place) {
+pub(crate) async fn a_full_queue_drops_the_oldest(place: &Deployment) {
     let [one, two, three] = place.hands();
     let high = |id| NewJob { priority: 9, ..job(id, "") };
     one.create([NewJob { delay_ms: 60_000, ..job("delayed", "") }, high("b"), job("a", "")]).await;
@@ -42,7 +42,7 @@ pub(crate) async fn a_full_queue_drops_the_oldest(place: &Place) {
     assert_eq!(one.stats().await.totals.refused, 1);
 }
 
-pub(crate) async fn rate_and_jobs_in_flight(place: &Place) {
+pub(crate) async fn rate_and_jobs_in_flight(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.limit(Limits { rate_per_s: 5, burst: 2, ..Limits::default() }).await;
     one.create((0..7).map(|number| job(&number.to_string(), ""))).await;
@@ -74,7 +74,7 @@ pub(crate) async fn rate_and_jobs_in_flight(place: &Place) {
 }
 
 /// Each of those who wait has its turn as soon as the rate allows it.
-pub(crate) async fn a_rate_and_many_who_wait(place: &Place) {
+pub(crate) async fn a_rate_and_many_who_wait(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.limit(Limits { rate_per_s: 10, burst: 1, ..Limits::default() }).await;
     let wait = |client: &QueueTestClient| {

@@ -26,7 +26,7 @@ macro_rules! suite {
         mod on_redis {
             $($(#[tokio::test]
             async fn $scenario() {
-                let place = crate::cluster::Place::on_redis(stringify!($scenario)).await;
+                let place = crate::cluster::Deployment::on_redis(stringify!($scenario)).await;
                 crate::$file::$scenario(&place).await;
                 place.check().await;
             })*)*
@@ -35,7 +35,7 @@ macro_rules! suite {
         mod on_raft {
             $($(#[tokio::test]
             async fn $scenario() {
-                let place = crate::cluster::Place::on_raft(stringify!($scenario)).await;
+                let place = crate::cluster::Deployment::on_raft(stringify!($scenario)).await;
                 crate::$file::$scenario(&place).await;
                 place.check().await;
             })*)*

@@ -7,10 +7,10 @@ use dsync_core::queue::{BATCH_MAX, Command, NewJob, Settled, State};
 use dsync_tests::jobs::test_client::{ids, job, receipts};
 use tokio::time::Instant;
 
-use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
 /// By priority, then by push, wherever it was pushed; what failed goes first within its priority.
-pub(crate) async fn priorities_and_then_first_in_first_out(place: &Place) {
+pub(crate) async fn priorities_and_then_first_in_first_out(place: &Deployment) {
     let hands = place.hands();
     let mut wanted = Vec::new();
     for number in 0..30_u8 {
@@ -32,7 +32,7 @@ pub(crate) async fn priorities_and_then_first_in_first_out(place: &Place) {
     assert_eq!(ids(&rest)[2..], wanted[4..]);
 }
 
-pub(crate) async fn a_thousand_at_once(place: &Place) {
+pub(crate) async fn a_thousand_at_once(place: &Deployment) {
     let [one, two, three] = place.hands();
     let id = |number: usize| format!("job-{number:04}");
     let many = |count: usize| (0..count).map(move |number| job(&id(number), id(number)));
@@ -50,7 +50,7 @@ pub(crate) async fn a_thousand_at_once(place: &Place) {
     assert_eq!(one.counts().await, [0; 4]);
 }
 
-pub(crate) async fn delays_are_never_early(place: &Place) {
+pub(crate) async fn delays_are_never_early(place: &Deployment) {
     let [one, two, _] = place.hands();
     let delays = [2_200, 1_400, 1_800, 1_401];
     let begun = Instant::now();

@@ -6,9 +6,9 @@ use dsync_core::queue::{
 };
 use dsync_tests::jobs::test_client::job;
 
-use crate::cluster::{LONG, NONE, Place};
+use crate::cluster::{Deployment, LONG, NONE};
 
-pub(crate) async fn looks_show_what_is_there(place: &Place) {
+pub(crate) async fn looks_show_what_is_there(place: &Deployment) {
     let [one, two, three] = place.hands();
     let delayed = NewJob { delay_ms: 600_000, ..job("later", "12345") };
     let headers = vec![("lang".to_owned(), "en".to_owned())];
@@ -30,7 +30,7 @@ pub(crate) async fn looks_show_what_is_there(place: &Place) {
     assert!((500_000..=600_000).contains(&later.time_ms), "{later:?}");
 }
 
-pub(crate) async fn counts_follow_a_job(place: &Place) {
+pub(crate) async fn counts_follow_a_job(place: &Deployment) {
     let [one, two, three] = place.hands();
     one.create([job("long", [7; 5_000]), job("short", "12345")]).await;
     let taken = one.take(LONG, NONE).await;
@@ -47,7 +47,7 @@ pub(crate) async fn counts_follow_a_job(place: &Place) {
     assert_eq!(two.stats().await.bytes, 5);
 }
 
-pub(crate) async fn queues_are_listed_by_name(place: &Place) {
+pub(crate) async fn queues_are_listed_by_name(place: &Deployment) {
     let [one, _, three] = place.hands();
     for name in ["list/a", "list/b", "list/c"] {
         one.at(name).create([job("x", "")]).await;
@@ -59,7 +59,7 @@ pub(crate) async fn queues_are_listed_by_name(place: &Place) {
     assert_eq!((items[0].queue.as_str(), items[0].ready), ("list/b", 1));
 }
 
-pub(crate) async fn an_unknown_queue_is_empty(place: &Place) {
+pub(crate) async fn an_unknown_queue_is_empty(place: &Deployment) {
     let [one, two, three] = place.hands();
     let receipt = Receipt { id: JobId::parse("nobody").unwrap(), token: 1 };
     assert_eq!(one.try_stats().await, None);

@@ -9,7 +9,7 @@ use dsync_tests::jobs::test_client::job;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{LONG, NONE, Place, SLACK, SOON};
+use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
 /// In line before the next one comes.
 const IN_LINE: Duration = Duration::from_millis(500);
@@ -25,7 +25,7 @@ fn wait(client: &QueueTestClient) -> tokio::task::JoinHandle<(String, u32, Insta
 }
 
 /// Consumers are woken: they do not poll.
-pub(crate) async fn a_push_at_another_node_wakes(place: &Place) {
+pub(crate) async fn a_push_at_another_node_wakes(place: &Deployment) {
     let hands = place.hands();
     for consumer in 0..3 {
         for producer in 0..3 {
@@ -51,7 +51,7 @@ pub(crate) async fn a_push_at_another_node_wakes(place: &Place) {
     assert!(fault.message.contains("21000 ms"), "{fault:?}");
 }
 
-pub(crate) async fn first_come_first_served(place: &Place) {
+pub(crate) async fn first_come_first_served(place: &Deployment) {
     let hands = place.hands();
     let mut waiters = Vec::new();
     for number in 0..6 {
@@ -72,7 +72,7 @@ pub(crate) async fn first_come_first_served(place: &Place) {
 }
 
 /// A job that comes for a consumer who has gone is given to another.
-pub(crate) async fn who_goes_away_takes_nothing_along(place: &Place) {
+pub(crate) async fn who_goes_away_takes_nothing_along(place: &Deployment) {
     let hands = place.hands();
     for round in 0..9 {
         let at = round % 3;

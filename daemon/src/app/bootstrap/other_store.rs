@@ -24,7 +24,7 @@ fn left_behind(config: &NodeConfig, fs: &dyn Fs) -> Option<String> {
         Role::Cache => "values",
     };
     let dir = Path::new(&config.data_dir);
-    // What cannot be read is reported by whoever needs it.
+    // Read errors are ignored here; the code that needs the file reports them.
     let has_log = holds_log(fs, &dir.join("log")).unwrap_or_default();
     let dir = dir.display();
     match config.store {

@@ -1,5 +1,5 @@
-//! Places for the backups that are being transferred: there are only a few, because each backup is
-//! in memory as a whole.
+//! Limits the number of concurrent backup transfers, because each backup is held in memory as a
+//! whole.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Number of places.
+/// Number of slots.
 pub(super) const SLOTS: usize = 2;
-/// A transfer that was idle for this time makes way for another one: its client was probably
+/// A transfer that was idle for this time can be preempted by another one: its client was probably
 /// interrupted.
 const PREEMPT_AFTER: Duration = Duration::from_secs(3);
-/// Idle transfers are dropped after this time, even if no other one needs the place.
+/// Idle transfers are dropped after this time, even if no other one needs the slot.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval of checks for a free place.
+/// Interval of checks for a free slot.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ struct Transfer<T> {
     touched: Instant,
 }
 
-/// The places for one direction. Cheap to clone.
+/// The slots for one direction. Cheap to clone.
 #[derive(Debug)]
 pub(super) struct TransferSlots<T>(Arc<Mutex<VecMap<u64, Transfer<T>>>>);
 
@@ -43,8 +43,8 @@ impl<T> Default for TransferSlots<T> {
 }
 
 impl<T: Send + 'static> TransferSlots<T> {
-    /// Takes a place for the transfer with that id. If all are taken, waits until one is free, or its
-    /// transfer has been idle for a few seconds.
+    /// Takes a slot for the transfer with that id. If all are taken, waits until one is free, or
+    /// its transfer has been idle for a few seconds.
     pub(super) async fn take(&self, id: u64) -> Result<TransferSlot<T>, Fault> {
         let until = Instant::now() + PREEMPT_AFTER;
         loop {
@@ -84,14 +84,14 @@ impl<T: Send + 'static> TransferSlots<T> {
         transfer.data.as_mut().map(with)
     }
 
-    /// Ends a transfer. Its place is free again when the returned one is dropped.
+    /// Ends a transfer. Its slot is released when the returned value is dropped.
     pub(super) fn end(&self, id: u64) -> Option<(TransferSlot<T>, T)> {
         let data = self.0.lock().get_mut(&id)?.data.take()?;
         Some((TransferSlot { all: self.clone(), id }, data))
     }
 }
 
-/// A place whose transfer has not begun yet; if it is dropped, the place is free again.
+/// A slot whose transfer has not begun yet; dropping it releases the slot.
 #[derive(Debug)]
 pub(super) struct TransferSlot<T> {
     all: TransferSlots<T>,

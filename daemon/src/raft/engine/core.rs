@@ -288,7 +288,7 @@ impl Core {
             )?;
             reading.await_ready(raft).await.map_err(|e| ProposeError::Stopped(self.why(&e)))
         });
-        // In a box: every request to a node has room for a read, and few are reads.
+        // Boxed, so that this large future does not enlarge that of every request; few are reads.
         ready.boxed().await.map_or_else(
             |_| {
                 let within = timeout.as_millis();

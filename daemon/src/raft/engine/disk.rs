@@ -67,7 +67,7 @@ impl Core {
     /// for a snapshot before the last of them, which contains the state and the backup.
     ///
     /// # Errors
-    /// Those of [`check_room`](Self::check_room); nothing was done.
+    /// Same as [`check_room`](Self::check_room); nothing was done.
     pub(in crate::raft) fn check_room_for(&self, backup: u64) -> Result<(), Fault> {
         self.check_room()?;
         let needs = self.next_snapshot().saturating_add(backup.saturating_mul(2));

@@ -24,7 +24,7 @@ fn sequence_of(name: &str) -> Option<u64> {
 /// True if a folder contains a log.
 ///
 /// # Errors
-/// Those of the system; a missing folder contains none.
+/// Any I/O error; a missing folder contains none.
 pub fn holds_log(fs: &dyn Fs, dir: &Path) -> io::Result<bool> {
     match fs.list(dir) {
         Ok(names) => Ok(names.iter().any(|name| sequence_of(name).is_some())),
@@ -50,7 +50,7 @@ pub(super) fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<u64>, LogError> {
 /// Removes unfinished files after a crash.
 ///
 /// # Errors
-/// Those of the system; a missing folder is empty.
+/// Any I/O error; a missing folder is empty.
 pub fn remove_drafts(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     let names = match fs.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

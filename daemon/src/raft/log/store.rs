@@ -251,7 +251,7 @@ impl LogStore {
         LogWatch(Arc::clone(&self.shared))
     }
 
-    /// Reserves a place in the queue. Nothing is changed before, so a cancelled caller has changed
+    /// Reserves a slot in the queue. Nothing is changed before, so a cancelled caller has changed
     /// nothing.
     async fn room(&self) -> io::Result<mpsc::Permit<'_, Command>> {
         self.shared.check()?;
@@ -323,7 +323,7 @@ fn close_group(
 }
 
 fn send(room: &mut mpsc::PermitIterator<'_, Command>, change: Change, done: Completion) {
-    // There is one reserved place per change.
+    // There is one reserved slot per change.
     if let Some(permit) = room.next() {
         permit.send(Command { change, done });
     }

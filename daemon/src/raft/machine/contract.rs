@@ -43,8 +43,8 @@ pub trait Machine: Send + 'static {
     /// Freezes the whole state, to be encoded while the machine continues. No entries are applied
     /// until this returns, so it must be fast even for a large state.
     fn frozen(&self) -> Encode;
-    /// The same for a backup at cluster time `now_ms`. The last entry may be old, and a restore must
-    /// not give that time back.
+    /// Encodes the state for a backup at cluster time `now_ms`. The last entry may be old, and a
+    /// restore must not extend leases by that time.
     fn backup(&self, _now_ms: u64) -> Encode {
         self.frozen()
     }

@@ -28,7 +28,7 @@ type Effects = Vec<HomeEffect<Name, Value, Op>>;
 
 /// Number of parts of the directory. Each has its own lock.
 const SHARDS: usize = 16;
-/// Maximum number of entries in one part; then others make room for new ones.
+/// Maximum number of entries in one part; beyond it, entries are evicted.
 static ENTRIES_MAX: TunableLimit = TunableLimit::new("cache: entries of a home", 1, 65_536);
 
 /// Work for a key that is valid only in one epoch.
@@ -124,7 +124,7 @@ impl Keys {
         }
     }
 
-    /// A key that can make room for `new`: nobody waits for it.
+    /// A key that can be evicted for `new`: it has no waiters.
     fn next_surplus(&mut self, new: &Key) -> Option<Key> {
         let idle = |key: &Key, entry: &KeyEntry| key != new && entry.waiting().is_none();
         while let Some(key) = self.surplus.pop() {
@@ -333,7 +333,7 @@ impl Home {
         (answer, work)
     }
 
-    /// Revokes a key at all nodes, so that its entry makes room for `new`.
+    /// Revokes a key at all nodes, so that its entry can be evicted for `new`.
     fn clear_one(&self, keys: &mut Keys, new: &Key) -> Vec<HomeWork> {
         let Some(key) = keys.next_surplus(new) else { return Vec::new() };
         keys.requests += 1;

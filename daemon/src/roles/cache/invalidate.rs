@@ -64,7 +64,7 @@ impl CacheRole {
         let sent = self.forwarder.forward_request(&member.address, head, request.clone(), until);
         let answer = tokio::select! {
             answer = sent => answer,
-            // It may have frozen. Whatever it has deleted does not come back.
+            // The node may be frozen. Keys that it has already deleted stay deleted.
             () = self.cache.gone(&member) => return None,
         };
         match answer {

@@ -366,7 +366,8 @@ impl CacheRole {
         until: Instant,
     ) -> Result<CacheReply, Fault> {
         let (mut all, mut room) = (Vec::with_capacity(keys.len()), REPLY_BYTES);
-        // What does not fit is fetched in vain: few at first, and more as long as there is room.
+        // Values beyond the reply's size limit are fetched for nothing: start with few, and add
+        // more while they fit.
         let (mut rest, mut some) = (keys, TOGETHER_FIRST);
         while !rest.is_empty() {
             let (now, later) = rest.split_at(some.min(rest.len()));

@@ -361,7 +361,7 @@ impl Cache {
         }
     }
 
-    /// Gives back a cache line.
+    /// Returns a cache line to its home.
     pub(super) async fn give_back(&self, key: &Key, revocation: Revocation) -> CacheAnswer {
         use super::table::Revoked;
         let table = &self.shared.table;

@@ -108,16 +108,16 @@ impl QueueRole {
             Self::Redis(queues) => queues.call(head, request, within).await,
         };
         if acknowledges && let Err(fault) = &mut answer.result {
-            // Clients of earlier versions repeat it for as long as they are told that they may, and no client
-            // knows whether the store keeps answers yet.
+            // Older clients retry for as long as the fault permits, and no client knows whether the
+            // store deduplicates yet.
             unknown.add(Duration::ZERO, fault);
             fault.retryable &= unknown.may_repeat(begun.elapsed() + LAST_ANSWER);
         }
         answer
     }
 
-    /// Answers a pop that was waiting when the node began to stop. It may have been given jobs at
-    /// this moment: under its request id they come again. Without jobs, the client can wait at
+    /// Answers a pop that was waiting when the node began to stop. It may have just been given
+    /// jobs, which a retry with its request id returns. Without jobs, the client can wait at
     /// another node.
     async fn ask_last(
         &self,

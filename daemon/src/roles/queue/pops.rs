@@ -49,7 +49,7 @@ impl Pops {
     /// Takes jobs.
     ///
     /// # Errors
-    /// Those of the store.
+    /// Any error of the store.
     ///
     /// # Cancel safety
     /// Dropping the future returns the jobs to the queue, unless the pop acknowledges them

@@ -36,7 +36,7 @@ impl<S: Store> QueueService<S> {
     /// to `wait` for a job, and is answered by `until`.
     ///
     /// # Errors
-    /// Those of the store; `InvalidArgument` and `LimitReached` if the command breaks a rule.
+    /// Any error of the store; `InvalidArgument` and `LimitReached` if the command breaks a rule.
     ///
     /// # Cancel safety
     /// A command that reached the store is executed nevertheless. The jobs of a pop return to the

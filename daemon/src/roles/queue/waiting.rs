@@ -119,7 +119,7 @@ impl Waiting {
     }
 }
 
-/// A place in a line. Dropping it leaves the line.
+/// A position in a wait queue. Dropping it leaves the queue.
 #[derive(Debug)]
 pub(super) struct WaitGuard {
     waiting: Waiting,

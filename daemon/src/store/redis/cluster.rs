@@ -81,7 +81,7 @@ impl Cluster {
         Ok(Self { shared, slot: None, _refreshing: Arc::new(dropped.drop_guard()) })
     }
 
-    /// The same cluster, whose commands without a key go to the master of this one.
+    /// A handle for this cluster that sends commands without a key to the master of `key`.
     pub(super) fn toward(&self, key: &[u8]) -> Self {
         Self { slot: Some(slot_of(key)), ..self.clone() }
     }
@@ -195,7 +195,7 @@ impl Shared {
         there.clone()
     }
 
-    /// `asking`: the slot is on its way to this server.
+    /// `asking`: the slot is being migrated to this server.
     async fn send(&self, address: &str, command: &Cmd, asking: bool) -> RedisResult<Value> {
         let mut master = self.master(address).await?;
         let answer = if asking {
@@ -268,7 +268,7 @@ impl Shared {
     }
 }
 
-/// The topology as the first of these servers tells it that does.
+/// Reads the topology from the first of these servers that answers.
 async fn discover(redis: &Redis, servers: &[String]) -> RedisResult<Topology> {
     let answers = servers.iter().map(|address| async move {
         slots(connect::at(redis, address, ANSWER).await?, address).await
@@ -276,7 +276,7 @@ async fn discover(redis: &Redis, servers: &[String]) -> RedisResult<Topology> {
     first_answer(answers.collect()).await
 }
 
-/// Of several errors, what a server has said tells more than the silence of another.
+/// Returns the first answer. Among errors, prefers a server's error reply to a timeout.
 async fn first_answer(
     mut answers: FuturesUnordered<impl Future<Output = RedisResult<Topology>>>,
 ) -> RedisResult<Topology> {
@@ -298,7 +298,7 @@ async fn slots(mut connection: MultiplexedConnection, address: &str) -> RedisRes
         .ok_or_else(|| not_sent(format!("{address} knows of no slots: it is in no cluster yet")))
 }
 
-/// Whether the slot has moved for good, the slot, and its server.
+/// Parses a redirection: whether it is permanent (`MOVED`), the slot, and its server.
 fn redirection(answer: &Value, asked: &str) -> Option<(bool, u16, String)> {
     let Value::ServerError(error) = answer else { return None };
     let is_for_good = match error.code() {

@@ -124,7 +124,7 @@ pub(super) async fn is_fenced(
     Ok(get(connection, FENCED).await? == Some(format.to_string()))
 }
 
-/// Has them fenced again, because a server may have other data than it had.
+/// Makes the keys be fenced again, because a server's data may have been replaced.
 pub(super) async fn forget_fenced(connection: &mut RedisConnection) -> RedisResult<()> {
     let mut del = redis::cmd("DEL");
     del.arg(FENCED).exec_async(connection).await

@@ -1,4 +1,4 @@
-//! Tells apart the data that one process of Redis has had.
+//! Distinguishes the successive data sets of one Redis process.
 //!
 //! The run id names a process. But a server that was a replica for a moment has the data of its master
 //! since, under the same run id and on the same connections. Each promotion gives it a new replication id.

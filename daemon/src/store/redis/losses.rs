@@ -46,7 +46,7 @@ pub(super) async fn number(
         return Ok(there);
     }
     if known.is_some() {
-        // This comes first: whoever sees the number again must also see the loss.
+        // Report first: any node that sees the number again must also see the loss.
         report(connection, &[STORE.to_owned()]).await?;
         if matches!(connection, RedisConnection::Cluster(_)) {
             renew_marks(connection, true).await?;
@@ -65,9 +65,9 @@ pub(super) async fn number(
     redis::cmd("GET").arg(STORE).query_async(connection).await
 }
 
-/// To be called if the store has another number than the one that was there before. If that was drawn in
-/// this run of the server, the server was found empty, and all nodes are told. Otherwise it came with data:
-/// a backup was restored.
+/// Called if the store's number has changed. If the new one was generated in this run of the
+/// server, the server was found empty, and all nodes are notified. Otherwise it came with data: a
+/// backup was restored.
 pub(super) async fn report_if_new(connection: &mut RedisConnection) -> RedisResult<()> {
     let mut get = redis::cmd("GET");
     let created: Option<String> = get.arg(CREATED).query_async(&mut *connection).await?;
@@ -87,7 +87,7 @@ pub(super) async fn check_marks(connection: &mut RedisConnection, count: u16) ->
     let (number, marked): (Option<String>, Option<String>) =
         get.query_async(&mut *connection).await?;
     if number.is_none() {
-        // It was emptied just now: whoever writes the number again checks all marks.
+        // It was just emptied: the node that writes the number again checks all marks.
         return Ok(());
     }
     let marked = marked.is_some();
@@ -118,7 +118,7 @@ async fn mark(mut connection: RedisConnection, key: &str) -> RedisResult<()> {
     set.arg(key).arg(1).exec_async(&mut connection).await
 }
 
-/// The missing marks of these partitions, and the error of a server that did not tell.
+/// The missing marks of these partitions, and the error of a server that did not answer.
 async fn missing(
     connection: &RedisConnection,
     partitions: impl Iterator<Item = u16>,

@@ -27,7 +27,7 @@ pub(super) struct MasterInfo {
     pub(super) master: (String, u16),
     /// It is about to promote a replica, or may have done so.
     pub(super) promotes: bool,
-    /// It does not permit the question whether it does.
+    /// It refuses the command that would show whether it does.
     pub(super) is_mute: bool,
     /// It cannot reach this master, so it may have missed a failover.
     blind: bool,

@@ -12,13 +12,13 @@ pub enum Flush {
     /// After about a second, or unknown.
     #[default]
     Soon,
-    /// Before the reply, but not while a snapshot or the append-only file is written anew.
+    /// Before the reply, except while a snapshot is saved or the append-only file is rewritten.
     UnlessSaving,
     /// Before the reply, also while the append-only file is rewritten.
     Always,
 }
 
-/// Whether a server writes its append-only file anew.
+/// Whether a server is rewriting its append-only file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Rewrite {
     /// It does not.
@@ -44,7 +44,7 @@ pub struct AppendOnlyFile {
 /// Information about a server, as far as known.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Server {
-    /// The version of Redis that it is, or stands in for: major, minor, patch.
+    /// Its Redis version, or the one that it is compatible with: major, minor, patch.
     pub version: (u32, u32, u32),
     /// Its own version, as in `7.0.15` or `9.1.0 (Valkey)`.
     pub release: String,
@@ -56,7 +56,7 @@ pub struct Server {
     pub aof: bool,
     /// When it writes its data to disk.
     pub flush: Flush,
-    /// Whether it writes its append-only file anew.
+    /// Whether it is rewriting its append-only file.
     pub rewrite: Rewrite,
     /// The state of that file.
     pub file: AppendOnlyFile,
@@ -133,8 +133,8 @@ impl Server {
         self
     }
 
-    /// The same server, which was like this `before`: `INFO` does not tell the first rewrite from
-    /// the later ones.
+    /// Combines this with the state `before`: `INFO` does not distinguish the first rewrite from
+    /// later ones.
     pub(super) fn after(mut self, before: &Self) -> Self {
         if self.rewrite == Rewrite::Running && (!before.aof || before.rewrite == Rewrite::First) {
             self.rewrite = Rewrite::First;

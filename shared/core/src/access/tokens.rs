@@ -52,7 +52,7 @@ const NAME_MAX: usize = 64;
 /// Length of the prefix of a hash that identifies a token in reports.
 const MARK_BYTES: usize = 4;
 
-/// The file beside this one, with the tokens that are only for some names.
+/// The path of the file with the prefix-scoped tokens, next to the main token file.
 pub fn scoped_tokens_file(file: &Path) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(".limited");
@@ -92,7 +92,7 @@ impl TokenList {
         Ok(())
     }
 
-    /// Those for all names, and those for some, each for a file of their own.
+    /// Splits the list into unscoped and prefix-scoped tokens, which are stored in separate files.
     pub fn apart(&self) -> (Self, Self) {
         let (limited, all) =
             self.entries.iter().cloned().partition(|entry| !entry.prefixes.is_empty());

@@ -12,7 +12,7 @@ use crate::name::Name;
 /// Identifies a write, unique among all writes.
 pub type WriteId = u128;
 
-/// Who writes.
+/// The author of a write: a node that holds the key, or its home.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Writer<N = Name> {
     /// A node that holds the key exclusively, in that session with the key's home.

@@ -195,10 +195,11 @@ pub enum Outcome {
     },
 }
 
-/// Why there is no room, for [`Outcome::Full`].
+/// The message for [`Outcome::Full`].
 pub fn no_room(used: u64, limit: u64) -> String {
     if used == limit {
-        // So nodes with STORE=raft say that they accept no more, whatever the limit is.
+        // Nodes with STORE=raft use this to report that they refuse writes, regardless of the
+        // limit.
         return "the cache takes no more: see `dsctl doctor cluster health` whether the disks of \
                 its nodes are nearly full"
             .to_owned();

@@ -58,8 +58,8 @@ impl BackingMachine {
         }
     }
 
-    /// The same for a backup at cluster time `now_ms`: what has passed since the last entry stays
-    /// passed.
+    /// A snapshot for a backup at cluster time `now_ms`: the time since the last entry counts as
+    /// elapsed.
     pub fn backup(&self, now_ms: u64) -> Snapshot {
         Snapshot { now_ms: self.now_ms.max(now_ms), ..self.frozen() }
     }
@@ -101,7 +101,7 @@ impl BackingMachine {
     /// with time: another cluster may have continued from that backup, and be lost.
     ///
     /// # Errors
-    /// Those of [`restore`](Self::restore). `Internal`: an impossible counter. This is checked
+    /// Same as [`restore`](Self::restore). `Internal`: an impossible counter. This is checked
     /// because a backup comes from outside and reaches all nodes.
     pub fn restore_backup(&self, backup: Snapshot, floor: u64) -> Result<Self, Fault> {
         let mut machine = Self::restore(backup)?;

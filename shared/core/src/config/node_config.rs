@@ -145,7 +145,7 @@ pub struct NodeConfig {
     pub peers: Vec<String>,
     /// CLUSTER_ADDRESSES: some nodes of other roles.
     pub cluster: Vec<String>,
-    /// The hosts above that were written with a final dot. It counts for look-ups, but is not part
+    /// The hosts above that were written with a final dot. It counts for lookups, but is not part
     /// of the addresses, which nodes compare.
     pub absolute_names: Vec<String>,
     /// DATA_DIR.

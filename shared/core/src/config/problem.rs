@@ -1,4 +1,4 @@
-//! Problems of a configuration: the place, the value and the fix.
+//! Configuration errors: where the value was set, the value, and the fix.
 
 use std::fmt;
 

@@ -135,7 +135,7 @@ pub(super) fn timers(values: &mut Values) -> Timers {
     timers
 }
 
-/// The place of `key`, or that of `other` if `key` has its default.
+/// Where `key` was set, or where `other` was set if `key` has its default.
 fn first_set(values: &Values, key: Key, other: Key) -> String {
     values.place(if values.get(key).is_some() { key } else { other })
 }

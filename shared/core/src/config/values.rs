@@ -1,4 +1,4 @@
-//! The given values with their places, and their precedence.
+//! Configuration values with their sources, and the precedence of these.
 
 use super::problem::{Problem, Warning, one_line, shown};
 use super::{Key, Secret};
@@ -72,7 +72,7 @@ pub struct Setting {
     pub source: String,
 }
 
-/// A value and its place.
+/// A value and where it was set.
 #[derive(Debug, Clone)]
 pub(super) struct SourcedValue {
     pub(super) value: String,

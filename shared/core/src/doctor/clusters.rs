@@ -52,7 +52,7 @@ fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
     let [first, others @ ..] = clusters else { return None };
     let odd = others.first()?;
     let (node, _) = odd.first()?;
-    // The first cluster has a place for all of them.
+    // The first cluster has a voter for each of them.
     let voters = || first.iter().flat_map(|(_, raft)| &raft.voters);
     let is_missed = |node: &NodeObservation| voters().any(|(name, _)| *name == node.node);
     let strayed = others.iter().flatten().all(|(node, _)| is_missed(node));

@@ -11,8 +11,8 @@ use crate::config::{self, EnvFile, EnvLine, Inputs, Key, Problem};
 use crate::node::Role;
 use crate::vec_map::VecMap;
 
-/// The advertised address of a node whose file leaves it to the others, which this machine's name
-/// must not stand for: the node may run on another one.
+/// Placeholder for the advertised address of a node that learns it from its peers. This machine's
+/// name must not be used instead: the node may run on another one.
 const ELSEWHERE: &str = "elsewhere.invalid";
 
 /// A node file.

@@ -389,13 +389,13 @@ impl NodeObservation {
         self.raft.last()
     }
 
-    /// Something may be in motion there, or stand still that should move: a second look tells.
+    /// True if the state may be changing, or stuck: only a second sample can distinguish the two.
     pub fn needs_second_sample(&self) -> bool {
         self.raft_now().is_some_and(|raft| raft.leader.is_none() || raft.applied < raft.committed)
     }
 }
 
-/// A node that should be there does not answer somebody.
+/// True if an expected node is unreachable for `dsctl` or for another node.
 pub fn is_missed(reach: &[DialResult], nodes: &[NodeObservation]) -> bool {
     let dials = nodes.iter().flat_map(|node| node.dials.values());
     reach.iter().map(|one| &one.dial).chain(dials).any(|dial| dial.class != DialClass::Ok)

@@ -18,7 +18,7 @@ pub(super) fn renew(name: &str) -> String {
 
 /// Names the nodes that differ from a majority, or all that differ if no majority agrees.
 pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
-    // One report tells of both nodes: the other one may be down.
+    // A single report covers both nodes, because the other one may be down.
     let (mut pairs, mut evidence) = (BTreeSet::new(), Vec::new());
     for (node, raft) in &group.nodes {
         for problem in &raft.problems {

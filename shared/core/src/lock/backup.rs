@@ -100,7 +100,7 @@ impl LockMachine {
     /// [`restored_from_backup`](Snapshot::restored_from_backup).
     ///
     /// # Errors
-    /// Those of that function, and of [`restore`](Self::restore).
+    /// The errors of that function and of [`restore`](Self::restore).
     pub fn with_backup(
         &self,
         backup: Snapshot,

@@ -1,7 +1,7 @@
 //! Validation of requests without looking at the state.
 //!
-//! The state machine checks again, and sessions remember what it says: nodes of two versions must write the
-//! same texts.
+//! The state machine validates again, and stores the messages in the replies of sessions: nodes of
+//! two versions must produce the same texts.
 
 use std::collections::BTreeSet;
 

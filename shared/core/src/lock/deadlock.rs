@@ -29,7 +29,7 @@ const CYCLE_SHOWN_MAX: usize = 64;
 /// Grants that are about to be revoked: nobody waits for them forever.
 type Victims = BTreeSet<(Name, Token)>;
 
-/// True if a ticket at this place of a queue could be granted with this occupancy.
+/// True if a ticket at this queue position could be granted with this occupancy.
 fn is_free(position: QueuePosition, mode: Mode, taken: Occupancy) -> bool {
     if position.ordinary { taken.fits(mode) } else { taken == Occupancy::ONE_SHARER }
 }
@@ -51,7 +51,7 @@ impl LockMachine {
         back.then(|| search.cycle_among(start, reached)).flatten()
     }
 
-    /// The cycle on which any ticket is. Others may wait behind it, which is a way back too.
+    /// The cycle that contains this ticket, if any. Requests queued behind it also lead back to it.
     pub(super) fn cycle_through(&self, start: TicketId) -> Option<Vec<CycleStep>> {
         let search = Search { machine: self, victims: &Victims::new() };
         let (reached, _) = search.reach(start, self.state.tickets.get(&start)?);

@@ -3,10 +3,10 @@
 //! Each level is a session, with its own lease and its own release. The grant lasts while any level
 //! does: if the session that holds it ends, it passes on to one that has entered it.
 //!
-//! All levels have the same token, so a request with nothing but the token does not say whose level
-//! it means. Such a release takes the level that ends first, and an expired one before all others:
-//! then what is left lasts at least as long as anybody was promised. Such a renewal counts for all.
-//! Neither touches a level that its client keeps itself.
+//! All levels have the same token, so a request that has only the token does not identify a level.
+//! Such a release removes the level that ends first, an expired one before all others: the
+//! remaining ones then last at least as long as any holder was promised. Such a renewal applies to
+//! all levels. Neither affects a level that its own client renews.
 
 use std::collections::BTreeSet;
 
@@ -19,13 +19,13 @@ use super::nested_owners::Nesting;
 use super::{EXPIRED_MAX, Outcome, RequestKey, SessionId, Token, WITH_LEVELS};
 use crate::name::Name;
 
-/// Who renews a session and ends it.
+/// Which party renews and closes a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) enum Renewer {
-    /// Whoever has the token of its grant.
+    /// Any caller that has the token of its grant.
     #[default]
     Token,
-    /// Its client, which stays until it closes the session.
+    /// Its client, which keeps running until it closes the session.
     Client,
     /// Nobody: its client has left, and the cluster closes it when its time is over.
     Cluster,
@@ -77,8 +77,8 @@ impl LockMachine {
             || self.held(lock, token).is_some_and(|held| !held.expired.is_empty())
     }
 
-    /// True if a session is renewed and released by token. One whose lease has not begun is not: its
-    /// client has yet to hear of the grant.
+    /// True if a session is renewed and released by token. That excludes one whose lease has not
+    /// begun: its client does not know of the grant yet.
     fn is_kept_by_token(&self, session: SessionId) -> bool {
         self.state
             .nesting
@@ -171,7 +171,7 @@ impl LockMachine {
             return self.not_holder(lock);
         }
         if held.expired.renewed && is_by_token {
-            // The longest lease must stay, whoever has it.
+            // The longest lease must remain, regardless of which level has it.
             return self.release_first(step, lock, token);
         }
         self.end_level(step, lock, token, session)
@@ -291,7 +291,7 @@ impl LockMachine {
         self.state.nesting.get(&id).is_some_and(|nesting| nesting.renewer == Renewer::Cluster)
     }
 
-    /// Counts the levels anew after a restore, which may have brought only some of them.
+    /// Recounts the levels after a restore, which may have restored only some of them.
     pub(super) fn recount_levels(&mut self) {
         let grants: BTreeSet<_> =
             self.state.nesting.keys().flat_map(|id| self.levels_of(*id)).collect();

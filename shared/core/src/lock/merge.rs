@@ -18,11 +18,11 @@ use crate::unique_numbers::WITH_ORIGIN;
 /// Every session of a backup is known here: missing ones have ended.
 const ALL: SessionId = SessionId(u64::MAX);
 
-/// The name in a backup of format 1. A cluster that has it among the others whose backups it has
-/// taken in cannot be the origin of such a backup.
+/// The cluster name in a backup of format 1. A cluster that lists it among the sources of restored
+/// backups cannot be the origin of such a backup.
 pub(super) const NAMELESS: u64 = 0;
 
-/// Grants of a backup that did not come back.
+/// Grants in a backup that were not restored.
 struct LostGrants {
     locks: BTreeMap<Token, BTreeSet<Name>>,
     format: Format,
@@ -40,8 +40,8 @@ impl LostGrants {
 /// Restored sessions, with their new ids.
 type RestoredSessions = BTreeMap<SessionId, SessionId>;
 
-/// Sessions of a backup that an earlier one has brought. If they make way for those of the later one:
-/// their ids here, and the ends of their leases.
+/// Sessions of a backup that an earlier restore already created. If the later restore replaces
+/// them: their local ids, and the ends of their leases.
 type EarlierRestores = BTreeMap<SessionId, Option<(SessionId, u64)>>;
 
 impl State {

@@ -135,7 +135,7 @@ impl Nesting {
         self.ttl_ms == 0
     }
 
-    /// Its client leaves, and renews it no more.
+    /// Records that the client has exited and no longer renews the session.
     pub(super) fn leave_to_cluster(&mut self) {
         (self.renewer, self.ttl_ms) = (Renewer::Cluster, 0);
     }

@@ -1,9 +1,9 @@
 //! Waiting requests of commands inside others (`nested_owners.rs`), after a command around them has gained or
 //! lost a level.
 //!
-//! Any other owner gains nothing while it waits. But such a request may now be able to enter what it
-//! waits for, or no longer what it counted on. And whoever waits for the new level waits for this
-//! request too, which can close a cycle.
+//! Other owners cannot gain locks while they wait. But a nested request may now be able to re-enter
+//! the lock that it waits for, or may have lost one that it expected to re-enter. And requests that
+//! wait for the new level now wait for this request too, which can close a cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +13,12 @@ use super::state::{Ticket, TicketId, TicketStatus};
 use super::{EventKind, Outcome, SessionId, WITH_LEVELS};
 use crate::name::Name;
 
-/// What an entry has left to look at.
+/// The requests that must be checked again before a log entry is complete.
 #[derive(Debug, Default)]
 pub(super) struct Rechecks {
-    /// Ids of commands whose levels have changed; true if somebody waits for such a lock.
+    /// Ids of commands whose levels have changed; true if such a lock has waiters.
     owners: BTreeMap<u128, bool>,
-    /// Requests that may stand differently to their locks.
+    /// Requests whose status at their locks may have changed.
     statuses: BTreeSet<TicketId>,
     /// Requests that may be on a cycle.
     cycles: BTreeSet<TicketId>,

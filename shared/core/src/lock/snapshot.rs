@@ -168,8 +168,8 @@ impl LockMachine {
         Frozen(Snapshot::of(self.format, self.state.frozen()))
     }
 
-    /// The same for a backup at cluster time `now_ms`: what has passed since the last entry stays
-    /// passed.
+    /// A snapshot for a backup at cluster time `now_ms`: the time since the last entry counts as
+    /// elapsed.
     pub fn backup(&self, now_ms: u64) -> Frozen {
         let state = State { now_ms: self.state.now_ms.max(now_ms), ..self.state.frozen() };
         Frozen(Snapshot::of(self.format, state))

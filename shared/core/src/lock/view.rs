@@ -22,7 +22,7 @@ const VIEW_BYTES: usize = PAGE_BYTES / 2;
 const LISTED_BYTES: usize = PAGE_BYTES / 16;
 /// Maximum number of steps in the wait-for graph.
 pub const WAIT_GRAPH_MAX: usize = 10_000;
-/// Maximum number of places in queues that are looked at for it, which takes some milliseconds.
+/// Maximum number of queue positions that are scanned for it, which takes some milliseconds.
 const SCAN_MAX: usize = 200_000;
 
 /// Number of objects in the state.
@@ -74,7 +74,8 @@ impl LockMachine {
         let mut budget = PageBudget::new(PAGE_BYTES);
         let locks = &self.state.locks;
         let range: Box<dyn Iterator<Item = (&Name, &Lock)>> = if waiting {
-            // Few of a million, perhaps: nobody is served while they are looked for.
+            // Use the index: few of a million locks may have waiters, and a scan would block all
+            // requests.
             let awaited = self.awaited.range::<str, _>((from, Bound::Unbounded));
             Box::new(awaited.filter_map(|name| locks.get_key_value(name)))
         } else {
@@ -244,7 +245,8 @@ impl LockMachine {
         until_ms.max(self.state.no_expiry_before_ms).saturating_sub(self.state.now_ms)
     }
 
-    /// The nearest waiter ahead in the queue that is incompatible with `mode`; counts the places looked at.
+    /// The nearest waiter ahead in the queue that is incompatible with `mode`; counts the scanned
+    /// positions.
     fn nearest_ahead(
         &self,
         lock: &Lock,

@@ -57,7 +57,7 @@ events! {
     RedisEmptied = "redis-emptied",
     /// A lock was taken away by force.
     LockForced = "lock-forced",
-    /// Somebody did something that needs the role admin.
+    /// A request that needs the admin right was executed.
     AdminAction = "admin-action",
 }
 

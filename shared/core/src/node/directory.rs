@@ -24,7 +24,7 @@ const BEFORE: u64 = 1 << 48;
 pub struct Directory {
     entries: VecMap<Name, (DirectoryEntry, u64)>,
     kept: BTreeSet<String>,
-    /// Processes that have stopped in order, and when: other nodes may still tell of them.
+    /// Processes that shut down cleanly, and when: other nodes may still report them.
     left: VecMap<Name, (DirectoryEntry, u64)>,
 }
 
@@ -74,7 +74,7 @@ impl Directory {
         self.entries.retain(|_, (entry, heard)| {
             moment(now_ms).saturating_sub(*heard) <= FORGET_MS || is_among(kept, entry)
         });
-        // By then, nodes that were not told have forgotten them too.
+        // By then they have also expired at nodes that missed the notice.
         self.left.retain(|_, (_, at)| now_ms.saturating_sub(*at) <= 2 * FORGET_MS);
     }
 

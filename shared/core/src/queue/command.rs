@@ -135,7 +135,7 @@ pub enum Command {
         /// Maximum number.
         max: u32,
     },
-    /// Removes dead letters for good.
+    /// Deletes dead letters permanently.
     PurgeDead {
         /// Ids of the jobs; empty: the oldest `max`.
         ids: Vec<JobId>,
@@ -218,7 +218,7 @@ impl Command {
             Self::Purge => part(b"purge"),
             Self::Delete => part(b"delete"),
             Self::Pop { max, ack: true, .. } => part(&max.to_be_bytes()),
-            // A late repetition of these would undo what somebody has set since.
+            // A late retry of these would overwrite a newer setting.
             Self::Pause { reason } => [&b"pause"[..], reason.as_bytes()].into_iter().for_each(part),
             Self::Resume => part(b"resume"),
             // Clients fill in the limits that they leave as they are, so a repetition may have others.
@@ -258,7 +258,7 @@ impl Command {
             | Self::Redrive { .. }
             | Self::PurgeDead { .. }
             | Self::Once { .. } => SLICE_MS,
-            // They name a delivery, which never comes again.
+            // These refer to one delivery, and receipts are never reused.
             Self::Ack { .. }
             | Self::Nack { .. }
             | Self::Reject { .. }

@@ -180,7 +180,7 @@ impl QueueMachine {
             (Some(Outcome::Pushed(before)), Command::Push { jobs }) => {
                 let outcome = self.push_the_rest(queue, jobs, before.clone(), applied);
                 if outcome == Outcome::Pushed(before) {
-                    // It is forgotten in time, however often it is asked for.
+                    // A stored reply expires on schedule, however often it is repeated.
                     return outcome;
                 }
                 outcome

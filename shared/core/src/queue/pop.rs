@@ -16,7 +16,7 @@ pub(super) struct PopOptions<'a> {
     pub(super) consumer: &'a Name,
 }
 
-/// The first format in which a pop looks at the end of a job's life itself.
+/// The first format in which a pop itself checks the time to live of a job.
 const WITH_STRICT_TTL: Format = Format(3);
 
 /// Units in the token bucket for one delivery.
@@ -40,7 +40,8 @@ impl Queue {
             let no = *no;
             let is_over = self.jobs.get(no).is_some_and(|job| job.expires_ms <= step.now_ms);
             if is_over && step.format >= WITH_STRICT_TTL {
-                // The sweep has not come to it yet: `next_try` says to ask again at once.
+                // The sweep has not removed it yet: `next_try` tells the client to retry
+                // immediately.
                 break;
             }
             let size = self.jobs.get(no).map_or(0, Job::bytes);

@@ -93,8 +93,8 @@ impl QueueMachine {
         }
     }
 
-    /// The same for a backup at cluster time `now_ms`: what has passed since the last entry stays
-    /// passed.
+    /// A snapshot for a backup at cluster time `now_ms`: the time since the last entry counts as
+    /// elapsed.
     pub fn backup(&self, now_ms: u64) -> Snapshot {
         Snapshot { now_ms: self.now_ms.max(now_ms), ..self.frozen() }
     }
@@ -136,7 +136,7 @@ impl QueueMachine {
     /// issued twice: they continue above `floor`, the [clock](crate::unique_numbers).
     ///
     /// # Errors
-    /// Those of [`restore`](Self::restore). `Internal`: an invalid state; the message says what is
+    /// Same as [`restore`](Self::restore). `Internal`: an invalid state; the message says what is
     /// wrong. This is checked because a backup comes from outside, and reaches all nodes at the
     /// same time.
     pub fn restore_backup(&self, mut backup: Snapshot, floor: u64) -> Result<Self, Fault> {

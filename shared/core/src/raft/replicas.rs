@@ -12,15 +12,16 @@ use serde::{Deserialize, Serialize};
 use crate::node::RaftId;
 use crate::vec_map::VecMap;
 
-/// How a node begins to say that it stops because of its leader's log.
+/// Prefix of the message of a node that stops because of its leader's log.
 pub const CONTRADICTED: &str = "the leader contradicts entries that this node has committed";
-/// How a node begins to say that a member has another state.
+/// Prefix of the message that a member has a different state.
 const DIFFERS: &str = "its state differs from that of ";
 const AFTER: &str = " after entry ";
 
 /// The shortest period of hashes.
 const PERIOD_MS: u64 = 1 << 12;
-/// A state is hashed so seldom that this many bytes come to a millisecond: some thousandths of a core.
+/// Bytes of state per millisecond between two hashes, so that hashing takes some thousandths of a
+/// core.
 const BYTES_PER_MS: u64 = 100;
 /// Number of hashes that a node remembers: members that lag by fewer can be compared.
 const KEPT: usize = 8;

@@ -1,6 +1,6 @@
 //! A leader whose heartbeats arrive, but whose entries do not.
 
-/// How a node reports it, before the names of the others; the doctor looks for these words.
+/// The text that a node reports, before the names of the peers; the doctor searches for it.
 pub const LARGE_PACKETS_LOST: &str = "its small packets arrive, but large ones do not, at";
 
 /// The voters, as seen by a leader that commits nothing.
@@ -10,7 +10,7 @@ pub struct Stall {
     pub voters: usize,
     /// Followers that answer heartbeats.
     pub answering: usize,
-    /// Those of them at which a large message does not arrive.
+    /// The number of those that do not receive large messages.
     pub cut: usize,
 }
 

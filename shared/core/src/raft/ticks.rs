@@ -6,8 +6,8 @@
 const AGAIN_MS: u64 = 1_000;
 /// The cluster clock may stand still: check again after this time.
 const RECHECK_MS: u64 = 1_000;
-/// The time that the log does not know of is at most this part of the time to the next deadline, so
-/// that a cluster with long leases seldom writes.
+/// The elapsed time that is not yet in the log is at most this fraction of the time to the next
+/// deadline, so that a cluster with long leases rarely writes.
 const UNNOTED_PART: u64 = 100;
 /// The limits of that time.
 const UNNOTED_MIN_MS: u64 = 2_000;

@@ -21,8 +21,8 @@ use crate::{cache, queue};
 /// The first format that is fenced.
 pub const WITH_FENCE: Format = Format(3);
 
-/// Has the format for which all of [`calls`] were made. It is lost together with their work, if
-/// the store is emptied or an earlier backup is restored.
+/// The key with the format for which all of [`calls`] were executed. It is lost together with their
+/// effects, if the store is emptied or an earlier backup is restored.
 pub const FENCED: &str = "dsync:fenced";
 
 /// The script of [`calls`].

@@ -48,7 +48,7 @@ fn histories_make_everything_happen() {
         ),
     );
     let strategy = history::history(120);
-    let mut sum = suite::Seen::default();
+    let mut sum = suite::Coverage::default();
     for _ in 0..100 {
         let events = strategy.new_tree(&mut runner).unwrap();
         let seen = suite::run(&events.current(), suite::Judge::All).unwrap().seen;

@@ -54,7 +54,7 @@ impl Client {
     /// [`Self::from_env`] with the variables from elsewhere.
     ///
     /// # Errors
-    /// Those of [`Self::from_env`].
+    /// Same as [`Self::from_env`].
     #[doc(hidden)]
     pub fn from_vars(vars: &dyn Fn(&str) -> Option<String>) -> Result<Self, Fault> {
         let vars = |name: &str| vars(name).filter(|value| !value.trim().is_empty());

@@ -36,8 +36,8 @@ pub(super) struct Link {
 #[derive(Debug, Default)]
 struct Pool {
     open: Mutex<Vec<Arc<Load>>>,
-    /// Only one task connects; the others wait for it. The last attempt that ran out of time, and
-    /// when.
+    /// Held while connecting, so that only one task dials and the others wait. Contains the last
+    /// attempt that timed out, and its time.
     dialing: tokio::sync::Mutex<Option<(Instant, ConnectError)>>,
 }
 
@@ -61,7 +61,7 @@ impl PooledConnection {
         Self { connection: load.connection.clone(), load: Arc::clone(load) }
     }
 
-    /// Whether it leads to a node of that role which had no cluster when it greeted.
+    /// True if the peer has that role and had not joined a cluster at the time of the handshake.
     pub(super) fn lacks_cluster(&self, role: Role) -> bool {
         let greeting = self.connection.greeting();
         greeting.role == role && greeting.cluster.is_none()
@@ -125,7 +125,7 @@ impl Link {
             return Ok(lane);
         }
         let left = limit.saturating_sub(begun.elapsed());
-        // The task before this one had more time than is left, and that was not enough.
+        // The previous task timed out with more time than this one has left, so do not dial again.
         let tried = last.as_ref().filter(|(at, error)| *at >= begun && error.elapsed >= left);
         if let Some((_, error)) = tried {
             return Err(error.clone());
@@ -142,8 +142,8 @@ impl Link {
         Ok(lane)
     }
 
-    /// The same for a request to the service of a role. A greeting without a cluster says nothing
-    /// about the one that will answer: a client that knows its cluster asks again, and refuses a node
+    /// Like [`Self::lane`], for a request to the service of a role. If the node had no cluster at
+    /// the handshake, a client that knows its cluster repeats the handshake, and refuses a node
     /// that still has none.
     ///
     /// # Cancel safety
@@ -173,7 +173,7 @@ impl Link {
         })
     }
 
-    /// A connection in place of those whose greeting had no cluster.
+    /// Opens a connection that replaces those whose handshake reported no cluster.
     ///
     /// # Cancel safety
     /// Cancel safe.

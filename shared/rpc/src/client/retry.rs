@@ -102,7 +102,7 @@ impl<'a> CallInProgress<'a> {
         self.unknown_outcome.deadline(self.timeout.min(DAY)).saturating_sub(self.begun.elapsed())
     }
 
-    /// The last attempt may have been executed.
+    /// Records that the last attempt may have been executed.
     fn suspect(&mut self, why: String) {
         self.unknown_outcome.add(self.sent, &Fault::unknown(why.as_str()));
         self.in_doubt = Some(why);
@@ -129,11 +129,11 @@ impl<'a> CallInProgress<'a> {
         let lane = lane.map_err(AttemptError::Connect)?;
         let left = self.left();
         if left.is_zero() && self.in_doubt.is_some() {
-            // This program was paused, or the connection came late.
+            // The process was paused, or connecting used up the time.
             return Err(AttemptError::Call(CallError::NotSent));
         }
         self.sent = self.begun.elapsed();
-        // If there are other nodes, one that does not answer gets only a part of the time.
+        // If there are other nodes to try, one attempt may use only a part of the timeout.
         let hurries = !self.rules.is_slow && routes.has_choice(self.affinity);
         let limit = if hurries { left.min(self.rules.wait + ATTEMPT_TIMEOUT) } else { left };
         let result = lane.connection.send(self.head.clone(), request.clone(), limit).await;
@@ -166,7 +166,7 @@ impl<'a> CallInProgress<'a> {
         }
     }
 
-    /// The role whose service is asked; none for requests about nodes.
+    /// The role that serves the request; `None` for admin requests.
     fn role(&self) -> Option<Role> {
         self.affinity.map(|affinity| match affinity {
             Affinity::Locks => Role::Lock,
@@ -175,8 +175,7 @@ impl<'a> CallInProgress<'a> {
         })
     }
 
-    /// Finds out which cluster has answered, by that node at that address, if the greeting did not
-    /// say.
+    /// Checks the cluster of the node that answered, if its handshake did not report one.
     async fn check_cluster(
         &self,
         link: &Link,
@@ -187,7 +186,8 @@ impl<'a> CallInProgress<'a> {
         let routes = &self.client.routes;
         let Some(role) = self.role() else { return Ok(()) };
         if lane.lacks_cluster(role) {
-            // It has one by now, and this client belongs to it from now on.
+            // The node has joined a cluster since, and this client is bound to that cluster from
+            // now on.
             let limit = routes.config.connect_timeout.min(self.left());
             match link.greet_again(routes, false, limit).await {
                 Err(error) if error.class == Class::WrongCluster => return Err(error),
@@ -211,8 +211,8 @@ impl<'a> CallInProgress<'a> {
         Verdict::Again(answer)
     }
 
-    /// The last answer. If an earlier attempt may have been executed, it must not claim that
-    /// nothing happened.
+    /// Adjusts the final answer: if an earlier attempt may have been executed, the error must not
+    /// claim that the request had no effect.
     pub(super) fn mark_uncertain<T>(&self, mut answer: Answer<T>) -> Answer<T> {
         if let (Err(fault), Some(unknown_outcome)) = (&mut answer.result, &self.in_doubt)
             && fault.effect == Effect::None
@@ -305,8 +305,8 @@ pub(super) fn no_endpoints() -> Fault {
     Fault::new(Code::InvalidArgument, "no endpoints given").hint("give nodes as HOST:PORT")
 }
 
-/// The refusal by a node that was reached, which matters more than connection errors. These follow
-/// it.
+/// The fault for a refusal by a reachable node, with the connection errors appended: they matter
+/// less.
 fn refused_fault(mut refusal: Fault, failures: &[ConnectError]) -> Fault {
     for (i, failure) in failures.iter().enumerate() {
         let sep = if i == 0 { "; not reached: " } else { "; " };

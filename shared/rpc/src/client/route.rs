@@ -135,7 +135,7 @@ impl Routes {
                 Ok(dialing.next().await)
             };
             match dialed {
-                // Its head start is over: connect to the next one too.
+                // No greeting within the head start: dial the next endpoint in parallel.
                 Err(_) => {}
                 Ok(Some((at, Ok(_)))) => {
                     // If this fails, another call has already changed it.
@@ -221,7 +221,7 @@ impl Routes {
                     );
                     this.direct.write().insert(affinity, link);
                 }
-                // It is reachable, and `confirm` must go on asking it.
+                // The address is reachable, so `confirm` must keep checking it.
                 Err(error) if is_of_another_cluster(&error, &node) => {}
                 Ok(_) => this.shun(link.address()),
                 Err(error) => {
@@ -313,7 +313,7 @@ impl Routes {
     }
 }
 
-/// Whether that very node answered, and belongs to another cluster.
+/// True if the expected node answered and belongs to another cluster.
 fn is_of_another_cluster(error: &ConnectError, node: &str) -> bool {
     error.class == Class::WrongCluster && error.node.as_deref() == Some(node)
 }

@@ -19,7 +19,7 @@ static SILENT: AtomicBool = AtomicBool::new(false);
 /// The request that closes a session. If this is dropped before the answer, it is sent in the
 /// background. If the runtime ends meanwhile, it is sent from another thread.
 pub(super) struct CloseOnDrop {
-    words: Option<(Client, Request)>,
+    pending: Option<(Client, Request)>,
     timeout: Duration,
     in_background: bool,
 }
@@ -27,36 +27,37 @@ pub(super) struct CloseOnDrop {
 impl CloseOnDrop {
     /// A request that has not been sent yet.
     pub(super) fn new(client: Client, request: Request, timeout: Duration) -> Self {
-        Self { words: Some((client, request)), timeout, in_background: false }
+        Self { pending: Some((client, request)), timeout, in_background: false }
     }
 
     /// Sends it, and waits for the answer.
     ///
     /// # Cancel safety
     /// It is sent in the background.
-    pub(super) async fn say(mut self) -> Result<Outcome, LockError> {
-        let Some((client, request)) = self.words.clone() else {
+    pub(super) async fn send(mut self) -> Result<Outcome, LockError> {
+        let Some((client, request)) = self.pending.clone() else {
             return Ok(Outcome::SessionExpired);
         };
         let answer = ask(&client, request, self.timeout).await;
-        self.words = None;
+        self.pending = None;
         answer
     }
 }
 
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        let Some((client, request)) = self.words.take() else { return };
+        let Some((client, request)) = self.pending.take() else { return };
         match Handle::try_current() {
             Ok(runtime) if !self.in_background => {
                 let again = Self {
-                    words: Some((client, request)),
+                    pending: Some((client, request)),
                     timeout: self.timeout,
                     in_background: true,
                 };
-                // A runtime that ends drops this task, which then takes the other way.
+                // If the runtime shuts down, it drops this task, and the drop handler closes the
+                // session.
                 drop(runtime.spawn(async move {
-                    if let Err(error) = again.say().await {
+                    if let Err(error) = again.send().await {
                         tracing::debug!(%error, "a session was not closed: its lease will expire");
                     }
                 }));

@@ -47,7 +47,8 @@ async fn renew(session: &Weak<Inner>) -> Option<Duration> {
     let inner = session.upgrade()?;
     match renewed {
         Ok(expires_in) => {
-            // Whoever was told of the loss may have given up the locks: an answer that comes after it is too late.
+            // Once the loss was reported, the program may have given up its locks, so a later
+            // answer must be ignored.
             if inner.is_valid() {
                 inner.acknowledge(sent, expires_in);
             }

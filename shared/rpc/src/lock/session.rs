@@ -217,7 +217,7 @@ impl Session {
         let request = self.inner.request(Command::CloseSession);
         self.inner.end();
         let close_on_drop = CloseOnDrop::new(self.inner.client.clone(), request, COMMAND_TIMEOUT);
-        let outcome = close_on_drop.say().await?;
+        let outcome = close_on_drop.send().await?;
         if matches!(outcome, Outcome::SessionClosed | Outcome::SessionExpired) {
             return Ok(());
         }
@@ -242,7 +242,7 @@ impl Session {
     /// Acquires a lock without waiting; `None`: someone else holds it.
     ///
     /// # Errors
-    /// Those of [`Self::acquire`].
+    /// Same as [`Self::acquire`].
     ///
     /// # Cancel safety
     /// Like [`Self::acquire`].
@@ -264,7 +264,7 @@ impl Session {
     /// `how.mode` is ignored. The guards are in the order of the locks; the limit is 64.
     ///
     /// # Errors
-    /// Those of [`Self::acquire`].
+    /// Same as [`Self::acquire`].
     ///
     /// # Cancel safety
     /// Like [`Self::acquire`].

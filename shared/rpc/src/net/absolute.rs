@@ -1,4 +1,4 @@
-//! Host names that were written with a final dot, which keeps search domains out of their look-ups.
+//! Host names that were written with a final dot, which keeps search domains out of their lookups.
 //!
 //! Nodes compare, store and send addresses without the dot, so it is added here, at the last moment.
 

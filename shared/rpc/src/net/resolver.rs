@@ -1,8 +1,8 @@
 //! Host names and their last known addresses.
 //!
-//! Every new connection to a name starts a look-up, so that a changed address is followed at once.
+//! Every new connection to a name starts a lookup, so that a changed address is followed at once.
 //! But if the name has resolved before, the connection waits only a moment for the answer, and
-//! otherwise uses the last known addresses: an election cannot wait for a name server. Look-ups run
+//! otherwise uses the last known addresses: an election cannot wait for a name server. Lookups run
 //! in the background, and their answers are kept even if the caller has given up. "No such name"
 //! erases nothing either: with search domains or a second name server, an outage looks the same.
 
@@ -19,28 +19,28 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::NameError;
 use crate::dial::millis;
 
-/// How long a look-up is waited for if there are known addresses: enough for a healthy name server,
+/// How long a lookup is waited for if there are known addresses: enough for a healthy name server,
 /// and a small part of the time of a vote.
 const GRACE: Duration = Duration::from_millis(50);
-/// A look-up that takes longer does not delay the next one: its packet may be lost, while the name
+/// A lookup that takes longer does not delay the next one: its packet may be lost, while the name
 /// server is back.
 const OVERDUE: Duration = Duration::from_secs(1);
-/// A running look-up of this age does not show how the name server answers now.
+/// A running lookup of this age does not show how the name server answers now.
 const OLD: Duration = Duration::from_millis(200);
-/// Maximum number of running look-ups of one name for connections; as many more may be for reports.
+/// Maximum number of running lookups of one name for connections; as many more may be for reports.
 const RUNNING_MAX: usize = 8;
-/// Maximum number of names; the one that was not used for the longest time makes room.
+/// Maximum number of cached names; the least recently used one is evicted.
 const NAMES_MAX: usize = 1_024;
 
 /// What is known about one name.
 #[derive(Debug, Default)]
 struct Resolution {
     addresses: Vec<SocketAddr>,
-    /// The start of the look-up that has decided them.
+    /// When the lookup that returned these addresses started.
     since: Option<Instant>,
-    /// The starts of the running look-ups, the oldest first.
+    /// The starts of the running lookups, the oldest first.
     running: Vec<Instant>,
-    /// The newest look-up that has ended: its start, its duration, and why it failed.
+    /// The newest lookup that has ended: its start, its duration, and why it failed.
     last: Option<(Instant, Duration, Option<String>)>,
 }
 
@@ -51,7 +51,7 @@ type CacheEntry = (Instant, Arc<watch::Sender<Resolution>>);
 #[derive(Debug, Default)]
 pub struct Resolver(Mutex<BTreeMap<String, CacheEntry>>);
 
-/// A running look-up. Dropping it ends it without a result.
+/// A running lookup. Dropping it ends it without a result.
 #[derive(Debug)]
 pub struct Query {
     name: Arc<watch::Sender<Resolution>>,
@@ -65,7 +65,7 @@ impl Query {
             Ok(addresses) => (Some(addresses), None),
             Err(why) => (None, Some(why)),
         };
-        // Those who wait are woken by the drop.
+        // The drop wakes the waiters.
         self.name.send_if_modified(|known| {
             if known.last.as_ref().is_none_or(|(begun, ..)| *begun <= self.begun) {
                 known.last = Some((self.begun, took, why));
@@ -90,13 +90,13 @@ impl Resolver {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// The addresses of a host. `start` begins a look-up in the background, and must not block.
+    /// The addresses of a host. `start` begins a lookup in the background, and must not block.
     ///
     /// # Errors
-    /// The look-up has failed, and no address is known.
+    /// The lookup has failed, and no address is known.
     ///
     /// # Cancel safety
-    /// Cancel safe: the look-up goes on, and the next call has its answer.
+    /// Cancel safe: the lookup goes on, and the next call has its answer.
     pub async fn find(
         &self,
         host: &str,
@@ -132,9 +132,9 @@ impl Resolver {
         Ok(known.addresses.clone())
     }
 
-    /// How the look-ups of a host go, after waiting at most `within` for a running one; `None` if
-    /// there was none. If that one is old, `start` begins another: it may be from an outage that is
-    /// over.
+    /// The state of the lookups for a host, after waiting at most `within` for a running one;
+    /// `None` if there was none. If that one is old, `start` begins another: it may date from a
+    /// past outage.
     ///
     /// # Cancel safety
     /// Cancel safe.

@@ -224,7 +224,7 @@ impl Acceptor {
     /// Performs a handshake if the caller starts one, and otherwise continues without encryption.
     ///
     /// # Errors
-    /// Those of the connection.
+    /// Any error of the connection.
     ///
     /// # Cancel safety
     /// The connection is closed.
@@ -240,7 +240,7 @@ impl Acceptor {
     /// Performs a handshake with a caller whose first bytes, `head`, were already read.
     ///
     /// # Errors
-    /// Those of the connection; a caller with an untrusted certificate is informed.
+    /// Any error of the connection; a caller with an untrusted certificate is informed.
     ///
     /// # Cancel safety
     /// The connection is closed.

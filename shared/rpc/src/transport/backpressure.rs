@@ -53,8 +53,8 @@ impl InFlightLimit {
                 return Poll::Ready(());
             }
             let mut held = self.held.lock();
-            // The state may have ended meanwhile; whoever ends it checks for waiting requests
-            // afterwards.
+            // The limit may have been lifted meanwhile; the task that lifts it checks for waiting
+            // requests afterwards.
             if !self.full.load(Ordering::Acquire) {
                 return Poll::Ready(());
             }

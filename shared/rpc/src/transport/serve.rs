@@ -83,7 +83,7 @@ impl Link {
     /// Serves requests of a node in the same way.
     ///
     /// # Errors
-    /// Those of [`Self::serve_client`].
+    /// Same as [`Self::serve_client`].
     pub fn serve_peer<'a>(
         self,
         service: &'a dyn Service<PeerRequest, PeerResponse>,

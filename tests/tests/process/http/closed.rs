@@ -140,7 +140,7 @@ async fn tokens_open_what_is_theirs() {
     let session = ticket["session"].as_str().unwrap();
     assert_eq!(ask_as(limited, "POST", &format!("lock/cancel/{session}")), "410");
     assert_eq!(ask_as(writer.expose(), "POST", &format!("lock/cancel/{session}")), "200");
-    // The other door knows one name at a time, and no sessions.
+    // The native protocol knows one name at a time, and no sessions.
     let mut command = dsctl::command(address, &["lock", "list"]);
     command.env("DSCTL_TOKEN", limited);
     dsctl::run_command(command).await.expect(77);

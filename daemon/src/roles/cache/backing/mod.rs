@@ -53,7 +53,7 @@ impl BackingStore {
     /// Answers a request of another node, if this one is the leader.
     ///
     /// # Errors
-    /// Those of [`request`](Self::ask); `Unavailable` with effect `None` if this node is not the
+    /// Same as [`request`](Self::ask); `Unavailable` with effect `None` if this node is not the
     /// leader.
     ///
     /// # Cancel safety

@@ -59,7 +59,7 @@ impl RaftBacking {
     /// Sends a request to the leader: [`BackingStore::ask`](super::BackingStore::ask).
     ///
     /// # Errors
-    /// Those of that function.
+    /// Same as that function.
     ///
     /// # Cancel safety
     /// Like that function.
@@ -71,7 +71,7 @@ impl RaftBacking {
     /// Sends a request to the leader for another node that cannot reach it.
     ///
     /// # Errors
-    /// Those of [`ask`](Self::ask).
+    /// Same as [`ask`](Self::ask).
     ///
     /// # Cancel safety
     /// Like [`ask`](Self::ask).
@@ -91,7 +91,7 @@ impl RaftBacking {
     /// [`BackingStore::serve`](super::BackingStore::serve).
     ///
     /// # Errors
-    /// Those of that function.
+    /// Same as that function.
     ///
     /// # Cancel safety
     /// Like that function.

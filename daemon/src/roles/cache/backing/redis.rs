@@ -98,7 +98,7 @@ impl RedisBacking {
     /// Sends a request to Redis once: [`BackingStore::ask`](super::BackingStore::ask).
     ///
     /// # Errors
-    /// Those of that function. `Do` and `Look` fail with effect `None` if Redis was restarted since
+    /// Same as that function. `Do` and `Look` fail with effect `None` if Redis was restarted since
     /// the last `Live`; reads and writes also fail if the view belongs to another run.
     ///
     /// # Cancel safety
@@ -124,8 +124,9 @@ impl RedisBacking {
         result.map(|(result, _)| result)
     }
 
-    /// The same write in an epoch that never serves, if its own belongs to an earlier run. It is still sent,
-    /// because the store may know it by its id. A dirty line has its version already, and is written.
+    /// Moves a write to an epoch that never serves, if its own belongs to an earlier run. It is
+    /// still sent, because the store may recognise its id. A dirty line has its version already,
+    /// and is written.
     fn fenced(&self, request: &StoreRequest) -> Option<StoreRequest> {
         let StoreRequest::Do(Command::Write { key, by, id, write: write @ WritePayload::Apply(_) }) =
             request

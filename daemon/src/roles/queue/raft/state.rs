@@ -15,8 +15,8 @@ use crate::roles::proposer::Batched;
 use crate::roles::queue::waiting::Waiting;
 use crate::telemetry::Metrics;
 
-/// What a job that a command takes or moves counts for beside its bytes: nobody else is served while an entry is
-/// carried out, and a thousand pops of a thousand jobs each have few bytes.
+/// The extra weight in a batch of each job that a command takes or moves: applying an entry blocks
+/// other requests, and a thousand pops of a thousand jobs each are few bytes but much work.
 const MOVED: usize = 32;
 /// More jobs and answers than these are dropped by a thread of their own: that takes longer than a command may.
 const DROPPED_HERE: usize = 10_000;

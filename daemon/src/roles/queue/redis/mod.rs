@@ -361,7 +361,7 @@ impl RedisQueues {
         Ok(QueueReply::Seen { seen, owner, store: StoreKind::Redis.as_str().to_owned() })
     }
 
-    /// One call, and those that go on where it had to stop.
+    /// Executes one call and its follow-up calls.
     async fn read_all(&self, reads: &Script, call: &Call) -> Result<Vec<Reply>, Fault> {
         let (mut replies, mut next) = (Vec::new(), Some(call.clone()));
         while let Some(call) = next {

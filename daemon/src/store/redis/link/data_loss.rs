@@ -103,7 +103,7 @@ impl RedisLink {
         last_used.is_some_and(|last| last.replaces(&self.shared.redis.in_words(), met.store))
     }
 
-    /// Says so if the store replaces another one, and tells all nodes if it was found empty.
+    /// Logs that the store replaces another one, and notifies all nodes if it was found empty.
     pub(super) async fn report_replaced(&self, up: &Up) {
         if !up.replaces {
             return;

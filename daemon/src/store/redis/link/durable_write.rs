@@ -18,8 +18,8 @@ mod confirm;
 /// Timeout for the confirmation by a replica or a disk.
 pub const CONFIRM: Duration = Duration::from_millis(1_500);
 
-/// One wait of each kind serves all queues. They are apart, so that a silent replica does not hold
-/// up those who wait for the disk.
+/// One confirmer of each kind serves all queues. They are separate, so that a silent replica does
+/// not delay writes that wait for the disk.
 #[derive(Default)]
 pub(super) struct Durable {
     disk: Option<Confirmer>,
@@ -56,7 +56,7 @@ impl RedisLink {
                     .to_owned()
             }
             Durability::Replica if !alone => "a Redis Cluster cannot confirm it".to_owned(),
-            // Even with `appendfsync always`: that may have been changed since the last look.
+            // Even with `appendfsync always`: the setting may have changed since the last check.
             Durability::Fsync => return Ok(true),
             Durability::Replica if server.replicas > 0 => return Ok(true),
             // After a failover, the replicas soon follow the new master.

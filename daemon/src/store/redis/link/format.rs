@@ -67,7 +67,8 @@ impl RedisLink {
             Ok(Ok(now)) => {
                 self.shared.known.lock().standing = Some(now);
                 self.introduce(&up.met.wire).await;
-                // Whoever raised the format may have stopped halfway, or the data was replaced.
+                // The node that raised the format may have stopped halfway, or the data was
+                // replaced.
                 if let Err(fault) = self.fence(now.format).await {
                     tracing::debug!(%fault, "cannot fence nodes of earlier formats out yet");
                 }

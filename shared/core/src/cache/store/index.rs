@@ -42,7 +42,7 @@ fn tag_of(hash: u64) -> u32 {
     u32::try_from(hash >> 32).unwrap_or(u32::MAX)
 }
 
-/// The table takes a place from the lowest bits, and tells neighbours apart by the highest.
+/// The hash table picks a bucket by the lowest bits, and compares entries by the highest.
 fn spread(tag: u32) -> u64 {
     u64::from(tag) << 32 | u64::from(tag)
 }

@@ -16,7 +16,7 @@ pub(in crate::doctor) struct Members {
 /// How a list differs from those of the other nodes.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::doctor) struct Difference {
-    /// The place of the list among the given ones.
+    /// The index of the list in the input.
     pub(in crate::doctor) at: usize,
     /// Members that are missing in it.
     pub(in crate::doctor) lacks: Vec<String>,

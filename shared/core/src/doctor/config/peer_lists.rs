@@ -14,10 +14,10 @@ pub(super) struct Node {
     pub(super) config: NodeConfig,
     /// Its PEER_ADDRESSES, as they are compared when a cluster forms.
     pub(super) peers: Vec<String>,
-    /// It says where others reach the node. A node that listens at all addresses can leave that to
-    /// them.
+    /// True if the file sets the advertised address. A node that listens on all addresses can learn
+    /// it from its peers.
     pub(super) tells: bool,
-    /// Where others reach the node. Several: at one of them. None: the files do not say it.
+    /// The possible addresses of the node; empty if the files do not determine it.
     pub(super) own: Vec<String>,
 }
 
@@ -153,8 +153,8 @@ fn differs(group: &[&Node], node: &Node, difference: &Difference) -> Check {
     check.fix(difference.fix(&format!("in {file}"), str::to_owned))
 }
 
-/// A node that the others look for at another port than its own. A container or a router may map
-/// it.
+/// Reports a node that its peers list with a port other than its own. A container or a router may
+/// map it.
 fn mapped(node: &Node) -> Option<Check> {
     let [address] = node.own.as_slice() else { return None };
     let (id, port) = (&node.config.node_id, node.config.port);

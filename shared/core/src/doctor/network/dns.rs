@@ -1,20 +1,20 @@
-//! Look-ups of host names: slow or failing name servers.
+//! Lookups of host names: slow or failing name servers.
 
 use std::fmt;
 
 use super::super::Check;
 use super::super::observations::{Dial, DialClass, NodeObservation, Observations};
 
-/// A look-up that takes this long is slow: a healthy name server needs a few milliseconds.
+/// A lookup that takes this long is slow: a healthy name server needs a few milliseconds.
 const SLOW_MS: u64 = 300;
 
 const TOOK: &str = "the look-up of the name took ";
 const RUNNING: &str = "the look-up of the name has no answer after ";
 const FAILED: &str = "the look-up of the name failed after ";
 
-/// How the look-up of a host name went, with its milliseconds.
+/// The result of a DNS lookup, with its duration in milliseconds.
 ///
-/// It travels in the details of a connection attempt, whose report cannot get another field.
+/// It is encoded in the detail text of a dial report, whose wire format cannot get another field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LookUp {
     /// It has found addresses.
@@ -55,7 +55,7 @@ pub(super) fn unresolved(node: &NodeObservation, (peer, name): (&str, &str)) -> 
     Check::fail("DS-NET-013", text).at(&node.node).fix(fix(node, peer))
 }
 
-/// Look-ups of the nodes that answer. The name of one that is down may be gone with it.
+/// Checks the lookups of nodes that answer. The name of a node that is down may have been removed.
 pub(super) fn checks(observed: &Observations, found: &[Check]) -> Vec<Check> {
     let mut checks = Vec::new();
     let mut slowest = None;

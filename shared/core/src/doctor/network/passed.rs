@@ -35,7 +35,7 @@ fn listed(node: &NodeObservation) -> BTreeSet<String> {
     node.peers().into_iter().chain(node.addresses("CLUSTER_ADDRESSES")).collect()
 }
 
-/// Addresses in lists to which no node has connected, and where none was met.
+/// Listed addresses that no node has connected to, and at which no node was found.
 fn unseen(observed: &Observations) -> Vec<String> {
     let all: BTreeSet<String> = observed.nodes.iter().flat_map(listed).collect();
     let is_seen = |address: &String| {

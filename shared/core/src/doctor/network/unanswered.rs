@@ -16,7 +16,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 
 fn silent(observed: &Observations, one: &DialResult) -> Option<Check> {
     let (address, silence) = (&one.address, one.silence.as_ref()?);
-    // Without a greeting on the same way, another check reports why there is none.
+    // If the handshake failed on the same route, another check reports why.
     let dial: &Dial = match &silence.through {
         None => &one.dial,
         Some(by) => observed.nodes.iter().find(|node| node.node == *by)?.dials.get(address)?,

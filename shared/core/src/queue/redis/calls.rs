@@ -46,7 +46,7 @@ impl<'a> Calls<'a> {
     /// Reads the reply. The last one has the outcomes of all commands, the others have none.
     ///
     /// # Errors
-    /// Those of [`decode`](super::decode()).
+    /// Same as [`decode`](super::decode()).
     pub fn read(&mut self, reply: Reply) -> Result<ScriptResult, String> {
         let (mut done, mut rest) = decode_piece(&self.left, reply)?;
         self.woken |= done.woken;
@@ -97,7 +97,7 @@ fn without_jobs(command: &Command, count: usize) -> Command {
     }
 }
 
-/// What became of the jobs that were taken off the first command that is left.
+/// The outcomes of the jobs that were already split off the first remaining command.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct PartialOutcome {
     pushed: Vec<Pushed>,
@@ -115,7 +115,7 @@ impl PartialOutcome {
             Outcome::Pushed(some) => self.pushed.extend(some),
             Outcome::Settled(some) => return Outcome::Settled([self.settled, some].concat()),
             Outcome::Moved(some) => return Outcome::Moved(self.moved + some),
-            // These would say that nothing was changed.
+            // These outcomes would wrongly claim that nothing was changed.
             Outcome::LimitReached(why) | Outcome::Invalid(why) if !self.pushed.is_empty() => {
                 self.pushed.extend(std::iter::repeat_n(Pushed::Refused(why), rest.items()));
             }

@@ -103,7 +103,7 @@ pub(super) fn decode_piece(
     Ok((done, rest))
 }
 
-/// The answer to a run, and the command that goes on if it has left dead letters to move.
+/// The outcome of a run, and the follow-up command if dead letters remain to be moved.
 fn piece(run: &Run, commands: &[Command], answer: Reply) -> Read<(Reply, Option<Command>)> {
     if run.kind != Kind::Single || !matches!(answer, Reply::List(_)) {
         return Ok((answer, None));

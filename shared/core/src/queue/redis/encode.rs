@@ -22,8 +22,8 @@ pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
     encode_at(Format::LATEST, queue, (commands, None), now_ms)
 }
 
-/// The same while that format is in force. `resumed`: these commands are what a call has left, and
-/// the first one is a push without so many jobs, which are answered already.
+/// Encodes commands for that active format. `resumed`: they are the remainder of an earlier call,
+/// and the first one is a push without that many jobs, which were already answered.
 pub(super) fn encode_at(
     format: Format,
     queue: &Name,

@@ -63,8 +63,8 @@ fn letter(state: State) -> &'static str {
     }
 }
 
-/// The call that goes on where one had to stop, for others want Redis too; `None`: it is answered. It may come
-/// across the rest of a page.
+/// The follow-up to a call that stopped early so as not to block Redis; `None`: the query is
+/// complete. It may return the rest of a page.
 pub fn go_on(call: &Call, reply: &Reply) -> Option<Call> {
     let Reply::List(parts) = reply else { return None };
     let Some(Reply::List(page)) = parts.get(1) else { return None };
@@ -81,8 +81,8 @@ pub fn go_on(call: &Call, reply: &Reply) -> Option<Call> {
     Some(next)
 }
 
-/// Reads the answers to the calls that [`encode_query`] made of `query`, in their order, and to those that went on
-/// behind each.
+/// Decodes the replies to the calls that [`encode_query`] created for `query`, in order, each
+/// followed by those to its follow-up calls.
 ///
 /// # Errors
 /// Replies that the script never sends; the text is for the log.

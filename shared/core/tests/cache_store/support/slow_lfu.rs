@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 const COUNT_MAX: u32 = 15;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Region {
     Window,
     Probation,
     Protected,
@@ -16,7 +16,7 @@ enum Place {
 /// Keys with the time of their last use or move, and where each is.
 #[derive(Debug)]
 pub(crate) struct SlowLfu {
-    places: BTreeMap<u64, (Place, u64)>,
+    places: BTreeMap<u64, (Region, u64)>,
     window: BTreeMap<u64, u64>,
     probation: BTreeMap<u64, u64>,
     protected: BTreeMap<u64, u64>,
@@ -50,17 +50,17 @@ impl SlowLfu {
     pub(crate) fn ask(&mut self, key: u64) -> bool {
         self.count(key);
         match self.places.get(&key).map(|(place, _)| *place) {
-            Some(Place::Window) => self.put(key, Place::Window),
-            Some(Place::Protected) => self.put(key, Place::Protected),
-            Some(Place::Probation) => {
-                self.put(key, Place::Protected);
+            Some(Region::Window) => self.put(key, Region::Window),
+            Some(Region::Protected) => self.put(key, Region::Protected),
+            Some(Region::Probation) => {
+                self.put(key, Region::Protected);
                 if self.protected.len() > self.protected_max {
                     let oldest = *self.protected.first_key_value().unwrap().1;
-                    self.put(oldest, Place::Probation);
+                    self.put(oldest, Region::Probation);
                 }
             }
             None => {
-                self.put(key, Place::Window);
+                self.put(key, Region::Window);
                 self.make_room();
                 return false;
             }
@@ -74,20 +74,20 @@ impl SlowLfu {
         }
         let candidate = *self.window.first_key_value().unwrap().1;
         if self.probation.len() + self.protected.len() < self.main_max {
-            self.put(candidate, Place::Probation);
+            self.put(candidate, Region::Probation);
             return;
         }
         let victim = self.probation.first_key_value().or(self.protected.first_key_value());
         let victim = *victim.unwrap().1;
         if self.counted(candidate) > self.counted(victim) {
             self.drop(victim);
-            self.put(candidate, Place::Probation);
+            self.put(candidate, Region::Probation);
         } else {
             self.drop(candidate);
         }
     }
 
-    fn put(&mut self, key: u64, place: Place) {
+    fn put(&mut self, key: u64, place: Region) {
         self.drop(key);
         self.clock += 1;
         self.places.insert(key, (place, self.clock));
@@ -101,11 +101,11 @@ impl SlowLfu {
         }
     }
 
-    fn segment(&mut self, place: Place) -> &mut BTreeMap<u64, u64> {
+    fn segment(&mut self, place: Region) -> &mut BTreeMap<u64, u64> {
         match place {
-            Place::Window => &mut self.window,
-            Place::Probation => &mut self.probation,
-            Place::Protected => &mut self.protected,
+            Region::Window => &mut self.window,
+            Region::Probation => &mut self.probation,
+            Region::Protected => &mut self.protected,
         }
     }
 

@@ -92,12 +92,12 @@ pub(crate) struct Run {
     term: u64,
     t_ms: u64,
     /// What happened, to see that a run is not vacuous.
-    pub(crate) seen: Seen,
+    pub(crate) seen: Coverage,
 }
 
 /// Counts of what happened.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct Coverage {
     pub(crate) granted: u32,
     pub(crate) queued: u32,
     pub(crate) deadlocks: u32,
@@ -223,7 +223,7 @@ impl Run {
     }
 }
 
-impl Seen {
+impl Coverage {
     fn count(&mut self, applied: &Applied) {
         self.closed += u32::try_from(victims(applied).count()).unwrap();
         for outcome in applied.outcomes.iter().chain(applied.settled.iter().map(|(_, o)| o)) {

@@ -33,14 +33,14 @@ const GATHER: Duration = Duration::from_millis(20);
 /// The server begins no sync for a second after the last one, so this pause costs nothing unless
 /// a sync takes half of that. Writes that come during a round would miss the next sync.
 const BETWEEN_SYNCS: Duration = Duration::from_millis(500);
-/// Interval at which a running sync is looked at.
+/// Polling interval for a running sync.
 const POLL: Duration = Duration::from_millis(10);
-/// Interval at which a server that is not believed is tried again: it may have been too busy to tell.
+/// Interval at which an untrusted server is probed again: it may have been too busy for a result.
 const PROBE: Duration = Duration::from_secs(10);
 /// Writes that the task has not seen yet. Each queue has one at most.
 const BACKLOG: usize = 1_024;
 
-/// The way to the task, which ends when the last one is dropped.
+/// A handle for the task, which ends when the last one is dropped.
 #[derive(Clone)]
 pub(super) struct Confirmer {
     writes: mpsc::Sender<Write>,
@@ -138,7 +138,7 @@ struct Task {
 #[derive(Clone, Copy)]
 struct Disk {
     has_waitaof: bool,
-    /// It was seen not to answer `WAITAOF` early.
+    /// True if a probe showed that the server does not answer `WAITAOF` early.
     believed: bool,
     next_probe: Instant,
     next_round: Instant,
@@ -172,7 +172,7 @@ impl Task {
             match round {
                 Ok(Round::Until(then)) => {
                     for write in self.waiting.extract_if(.., |write| write.at <= then) {
-                        // Whoever asked may have given up.
+                        // The caller may have given up.
                         write.confirmed.send(()).ok();
                     }
                 }
@@ -257,8 +257,8 @@ impl Task {
         })
     }
 
-    /// True if the server has had nothing to do for a turn, and still says that a write is not on
-    /// its disk: that is when one with the flaw says that it is.
+    /// True if the server was idle for a turn and still reports a write as not synced: at that
+    /// point, a server with the bug reports it as synced.
     async fn probe(&mut self) -> RedisResult<bool> {
         // The first write after a pause is synced at once, and others may write in between.
         for _ in 0..5 {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::super::api::lock::{Mode, SessionId};
-use super::{Held, Keeper, Reference, Session, go_together};
+use super::{HeldGrant, Keeper, Reference, Session, go_together};
 
 impl Reference {
     /// A backup is restored, and the counters go on from `floor`. Only the first restore of another
@@ -35,12 +35,12 @@ impl Reference {
                 let hold_until =
                     grant.hold_until.map(|t| (t + self.now).saturating_sub(backup.now));
                 let session = ids[&grant.session];
-                self.grants.push(Held { session, guests, hold_until, wound: None, ..grant });
+                self.grants.push(HeldGrant { session, guests, hold_until, wound: None, ..grant });
             }
         }
     }
 
-    fn has_room_for(&self, grant: &Held) -> bool {
+    fn has_room_for(&self, grant: &HeldGrant) -> bool {
         let held = self.grants.iter().filter(|g| g.lock == grant.lock).map(|g| (g.token, g.mode));
         let lost = self.lost.iter().filter(|l| l.lock == grant.lock).map(|l| (l.token, l.mode));
         let (tokens, mut modes): (Vec<_>, Vec<_>) = held.chain(lost).unzip();

@@ -3,7 +3,7 @@
 use super::super::api::lock::{EventKind, Grant, LockSpec, Outcome, SessionId, Token};
 use super::super::api::name::Name;
 use super::requests::covers;
-use super::{Held, Keeper, Reference, Session, Standing, Ticket};
+use super::{HeldGrant, Keeper, Reference, Session, Standing, Ticket};
 
 impl Session {
     pub(super) fn is_kept_by_token(&self) -> bool {
@@ -11,7 +11,7 @@ impl Session {
     }
 }
 
-impl Held {
+impl HeldGrant {
     pub(super) fn levels(&self) -> Vec<SessionId> {
         [self.session].into_iter().chain(self.guests.iter().copied()).collect()
     }
@@ -32,7 +32,7 @@ impl Reference {
     }
 
     /// The grant that a request for a lock would enter.
-    pub(super) fn entry(&self, ticket: &Ticket, lock: &Name) -> Option<&Held> {
+    pub(super) fn entry(&self, ticket: &Ticket, lock: &Name) -> Option<&HeldGrant> {
         let of = |id| self.grants.iter().find(|g| g.lock == *lock && g.levels().contains(&id));
         let own = self.held_by(ticket.session, &ticket.owner, lock);
         own.or_else(|| self.around(ticket.session).into_iter().find_map(of))
@@ -44,7 +44,7 @@ impl Reference {
 
     /// A lock that a request counts on entering, and cannot.
     pub(super) fn lost_entry(&self, ticket: &Ticket) -> Option<Outcome> {
-        let entered = ticket.wants.iter().filter(|(_, standing)| *standing == Standing::Held);
+        let entered = ticket.wants.iter().filter(|(_, standing)| *standing == Standing::HeldGrant);
         let lost = entered.map(|(want, _)| want).find(|want| !self.can_enter(ticket, want));
         lost.map(|want| self.not_holder(&want.lock))
     }
@@ -61,7 +61,7 @@ impl Reference {
     }
 
     /// True if a grant cannot be released while this request waits.
-    pub(super) fn is_held_up_by(&self, grant: &Held, ticket: &Ticket) -> bool {
+    pub(super) fn is_held_up_by(&self, grant: &HeldGrant, ticket: &Ticket) -> bool {
         let around = self.around(ticket.session);
         (grant.session, &grant.owner) == (ticket.session, &ticket.owner)
             || grant.guests.contains(&ticket.session)
@@ -73,7 +73,7 @@ impl Reference {
         let mut entering = ticket.clone();
         for (want, standing) in &mut entering.wants {
             if *standing == Standing::Queued && self.can_enter(ticket, want) {
-                *standing = Standing::Held;
+                *standing = Standing::HeldGrant;
             }
         }
         entering
@@ -113,12 +113,12 @@ impl Reference {
         held.count -= 1;
     }
 
-    fn kept_by_token(&self, held: &Held) -> Vec<&Session> {
+    fn kept_by_token(&self, held: &HeldGrant) -> Vec<&Session> {
         let levels = held.levels().into_iter().map(|id| self.session(id).unwrap());
         levels.filter(|session| session.is_kept_by_token()).collect()
     }
 
-    pub(super) fn release_first(&mut self, held: &Held) -> Outcome {
+    pub(super) fn release_first(&mut self, held: &HeldGrant) -> Outcome {
         let mut levels: Vec<Session> = self.kept_by_token(held).into_iter().cloned().collect();
         levels.sort_by_key(|s| (s.expires, s.id));
         if let Some(first) = held.expired.first() {
@@ -147,7 +147,7 @@ impl Reference {
         session.ttl = session.ttl.max(like.ttl);
     }
 
-    fn forget_expired(&mut self, held: &Held, id: SessionId) {
+    fn forget_expired(&mut self, held: &HeldGrant, id: SessionId) {
         let held = self.held_mut(&held.lock, held.token).unwrap();
         if let Some(place) = held.expired.iter().position(|expired| *expired == id) {
             held.expired.remove(place);
@@ -156,7 +156,7 @@ impl Reference {
     }
 
     /// The grant with that token, or what a conversion has made of it for a command with ids.
-    fn named(&self, (lock, token): (&Name, Token), id: SessionId) -> Option<Held> {
+    fn named(&self, (lock, token): (&Name, Token), id: SessionId) -> Option<HeldGrant> {
         let has_line = self.session(id).is_some_and(|s| !s.line.is_empty());
         let mut later = self.grants.iter().filter(|g| g.lock == *lock && g.token > token);
         later.find(|g| has_line && g.levels().contains(&id)).or(self.held(lock, token)).cloned()
@@ -164,7 +164,7 @@ impl Reference {
 
     /// A keep-alive for a session that converts a grant is for its other levels too.
     pub(super) fn keep_levels_alive(&mut self, id: SessionId) {
-        let converts = |g: &&Held| {
+        let converts = |g: &&HeldGrant| {
             let mut own = self.tickets.iter().filter(|t| t.session == id).flat_map(|t| &t.wants);
             g.session == id && own.any(|(w, s)| w.lock == g.lock && *s == Standing::Upgrade)
         };
@@ -186,7 +186,7 @@ impl Reference {
         }
     }
 
-    pub(super) fn end_level(&mut self, held: &Held, id: SessionId) -> Outcome {
+    pub(super) fn end_level(&mut self, held: &HeldGrant, id: SessionId) -> Outcome {
         let (lock, token) = (&held.lock, held.token);
         if held.guests.is_empty() {
             return Outcome::Released { token, remaining: self.leave(lock, token, false).unwrap() };

@@ -41,7 +41,7 @@ enum Keeper {
 }
 
 #[derive(Debug, Clone)]
-struct Held {
+struct HeldGrant {
     lock: Name,
     token: Token,
     session: SessionId,
@@ -71,7 +71,7 @@ struct Lost {
 enum Standing {
     Queued,
     Upgrade,
-    Held,
+    HeldGrant,
 }
 
 #[derive(Debug, Clone)]
@@ -101,7 +101,7 @@ pub(crate) struct Reference {
     index: u64,
     settings: Settings,
     sessions: Vec<Session>,
-    grants: Vec<Held>,
+    grants: Vec<HeldGrant>,
     lost: Vec<Lost>,
     tickets: Vec<Ticket>,
     remembered: Vec<(RequestKey, Outcome)>,
@@ -172,15 +172,15 @@ impl Reference {
         self.sessions.iter_mut().find(|s| s.id == id)
     }
 
-    fn held(&self, lock: &Name, token: Token) -> Option<&Held> {
+    fn held(&self, lock: &Name, token: Token) -> Option<&HeldGrant> {
         self.grants.iter().find(|g| g.lock == *lock && g.token == token)
     }
 
-    fn held_mut(&mut self, lock: &Name, token: Token) -> Option<&mut Held> {
+    fn held_mut(&mut self, lock: &Name, token: Token) -> Option<&mut HeldGrant> {
         self.grants.iter_mut().find(|g| g.lock == *lock && g.token == token)
     }
 
-    fn held_by(&self, session: SessionId, owner: &Name, lock: &Name) -> Option<&Held> {
+    fn held_by(&self, session: SessionId, owner: &Name, lock: &Name) -> Option<&HeldGrant> {
         self.grants.iter().find(|g| g.session == session && g.owner == *owner && g.lock == *lock)
     }
 
@@ -295,7 +295,7 @@ impl Reference {
             g.count -= 1;
         }
         between(self);
-        let mut grants: Vec<Held> =
+        let mut grants: Vec<HeldGrant> =
             self.grants.iter().filter(|g| g.session == id).cloned().collect();
         grants.sort_by_key(|g| (g.owner.clone(), g.lock.clone()));
         for g in grants {
@@ -333,7 +333,7 @@ impl Reference {
     }
 
     /// A holder has lost its grant: its request that counts on it ends.
-    fn end_dependents(&mut self, held: &Held) {
+    fn end_dependents(&mut self, held: &HeldGrant) {
         let lock = &held.lock;
         let leaning = self.tickets.iter().find(|t| {
             t.session == held.session

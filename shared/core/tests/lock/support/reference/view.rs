@@ -2,14 +2,14 @@
 
 use super::super::api::lock::{Delay, Holder, LockView, Outcome, SessionView, Waiter};
 use super::super::api::name::Name;
-use super::{Held, Reference, Standing, Ticket, conflict};
+use super::{HeldGrant, Reference, Standing, Ticket, conflict};
 
 impl Reference {
     fn left(&self, until: u64) -> u64 {
         until.max(self.no_expiry_before).saturating_sub(self.now)
     }
 
-    fn holder(&self, held: &Held) -> Holder {
+    fn holder(&self, held: &HeldGrant) -> Holder {
         let levels = held.levels().into_iter().filter_map(|id| self.session(id));
         let lease = levels.map(|s| self.left(s.expires)).max().unwrap_or(0);
         Holder {
@@ -22,8 +22,8 @@ impl Reference {
         }
     }
 
-    fn at(&self, lock: &Name) -> Vec<&Held> {
-        let mut held: Vec<&Held> = self.grants.iter().filter(|g| g.lock == *lock).collect();
+    fn at(&self, lock: &Name) -> Vec<&HeldGrant> {
+        let mut held: Vec<&HeldGrant> = self.grants.iter().filter(|g| g.lock == *lock).collect();
         held.sort_by_key(|g| g.token);
         held
     }
@@ -39,7 +39,7 @@ impl Reference {
     fn blockers(&self, ticket: &Ticket) -> Vec<Holder> {
         let mut found = Vec::new();
         for (want, standing) in &ticket.wants {
-            if *standing == Standing::Held {
+            if *standing == Standing::HeldGrant {
                 continue;
             }
             for g in self.at(&want.lock) {
@@ -57,7 +57,7 @@ impl Reference {
         let mut queue: Vec<(bool, &Ticket)> = Vec::new();
         for ticket in &self.tickets {
             for (want, standing) in &ticket.wants {
-                if want.lock == *lock && *standing != Standing::Held {
+                if want.lock == *lock && *standing != Standing::HeldGrant {
                     queue.push((*standing != Standing::Upgrade, ticket));
                 }
             }
@@ -69,7 +69,7 @@ impl Reference {
     pub(super) fn queued(&self, ticket: &Ticket) -> Outcome {
         let mut position = 1;
         for (want, standing) in &ticket.wants {
-            if *standing == Standing::Held {
+            if *standing == Standing::HeldGrant {
                 continue;
             }
             let ahead = self.queue(&want.lock).iter().position(|t| t.id == ticket.id).unwrap();
@@ -106,7 +106,7 @@ impl Reference {
         let mut names: Vec<Name> = self.grants.iter().map(|g| g.lock.clone()).collect();
         names.extend(self.lost.iter().map(|l| l.lock.clone()));
         for ticket in &self.tickets {
-            let queued = ticket.wants.iter().filter(|(_, s)| *s != Standing::Held);
+            let queued = ticket.wants.iter().filter(|(_, s)| *s != Standing::HeldGrant);
             names.extend(queued.map(|(w, _)| w.lock.clone()));
         }
         names.sort();
@@ -162,7 +162,7 @@ impl Reference {
                         .iter()
                         .filter(|t| t.session == s.id)
                         .flat_map(|t| &t.wants)
-                        .filter(|(_, standing)| *standing != Standing::Held)
+                        .filter(|(_, standing)| *standing != Standing::HeldGrant)
                         .count(),
                 ),
             })

@@ -4,12 +4,12 @@ use super::super::api::lock::{
     EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token,
 };
 use super::super::api::name::Name;
-use super::{Held, Reference, Standing, Ticket, conflict, go_together};
+use super::{HeldGrant, Reference, Standing, Ticket, conflict, go_together};
 
 impl Ticket {
     fn at(&self, lock: &Name) -> Option<(Mode, Standing)> {
         let found = self.wants.iter().find(|(w, _)| w.lock == *lock);
-        found.map(|(w, s)| (w.mode, *s)).filter(|(_, s)| *s != Standing::Held)
+        found.map(|(w, s)| (w.mode, *s)).filter(|(_, s)| *s != Standing::HeldGrant)
     }
 
     /// The request of a `Take`.
@@ -30,7 +30,7 @@ impl Reference {
     /// What a ticket is measured against at a lock: holders, lost grants and those ahead.
     fn before(&self, lock: &Name, ticket: &Ticket) -> Vec<Mode> {
         let upgrade = ticket.at(lock).is_some_and(|(_, s)| s == Standing::Upgrade);
-        let own = |g: &Held| upgrade && g.session == ticket.session && g.owner == ticket.owner;
+        let own = |g: &HeldGrant| upgrade && g.session == ticket.session && g.owner == ticket.owner;
         let holders = self.grants.iter().filter(|g| g.lock == *lock && !own(g)).map(|g| g.mode);
         let lost = self.lost.iter().filter(|l| l.lock == *lock).map(|l| l.mode);
         let ahead = self.tickets.iter().filter(|t| t.is_ahead_of(ticket, lock));
@@ -39,7 +39,7 @@ impl Reference {
     }
 
     pub(super) fn is_clear(&self, ticket: &Ticket) -> bool {
-        ticket.wants.iter().filter(|(_, s)| *s != Standing::Held).all(|(want, _)| {
+        ticket.wants.iter().filter(|(_, s)| *s != Standing::HeldGrant).all(|(want, _)| {
             let mut modes = self.before(&want.lock, ticket);
             modes.push(want.mode);
             go_together(&modes)
@@ -72,7 +72,7 @@ impl Reference {
         for (want, standing) in &ticket.wants {
             match standing {
                 Standing::Queued => grants.push(self.grant(ticket, want)),
-                Standing::Held => grants.push(self.enter(ticket, &want.lock)),
+                Standing::HeldGrant => grants.push(self.enter(ticket, &want.lock)),
                 Standing::Upgrade => {
                     let (session, owner) = (ticket.session, &ticket.owner);
                     let token = self.held_by(session, owner, &want.lock).unwrap().token;
@@ -86,7 +86,7 @@ impl Reference {
     fn grant(&mut self, ticket: &Ticket, want: &LockSpec) -> Grant {
         self.last_token += 1;
         let token = Token(self.last_token);
-        self.grants.push(Held {
+        self.grants.push(HeldGrant {
             lock: want.lock.clone(),
             token,
             session: ticket.session,
@@ -136,7 +136,7 @@ impl Reference {
         for want in blocked {
             let mut alone = ticket.clone();
             alone.id = u64::MAX;
-            alone.wants.retain(|(w, s)| w.lock == want.lock && *s != Standing::Held);
+            alone.wants.retain(|(w, s)| w.lock == want.lock && *s != Standing::HeldGrant);
             if self.is_clear(&alone) {
                 continue;
             }
@@ -173,7 +173,8 @@ impl Reference {
     }
 
     fn older(&self, want: &LockSpec, ticket: &Ticket) -> Option<Name> {
-        let mut holders: Vec<&Held> = self.grants.iter().filter(|g| g.lock == want.lock).collect();
+        let mut holders: Vec<&HeldGrant> =
+            self.grants.iter().filter(|g| g.lock == want.lock).collect();
         holders.sort_by_key(|g| g.token);
         let holder = holders.iter().find(|g| g.age < ticket.age && conflict(g.mode, want.mode));
         let mut waiters: Vec<&Ticket> =
@@ -186,7 +187,7 @@ impl Reference {
     }
 
     fn younger(&self, want: &LockSpec, ticket: &Ticket) -> Vec<(Name, Token)> {
-        let at: Vec<&Held> = self.grants.iter().filter(|g| g.lock == want.lock).collect();
+        let at: Vec<&HeldGrant> = self.grants.iter().filter(|g| g.lock == want.lock).collect();
         let taken: u32 = at
             .iter()
             .filter(|g| g.wound.is_none())
@@ -196,7 +197,7 @@ impl Reference {
         let lost: u32 =
             lost.map(|l| if let Mode::Permits { take, .. } = l.mode { take } else { 0 }).sum();
         let all_permits = at.iter().all(|g| matches!(g.mode, Mode::Permits { .. }));
-        let mut younger: Vec<&&Held> = at
+        let mut younger: Vec<&&HeldGrant> = at
             .iter()
             .filter(|g| g.wound.is_none() && g.age > ticket.age && conflict(g.mode, want.mode))
             .collect();
@@ -264,7 +265,8 @@ impl Reference {
     /// Strikes out, again and again, whoever could go on if all who are not stuck gave back what
     /// they have; gives the rest.
     pub(super) fn stuck(&self, victims: &[(Name, Token)]) -> Vec<&Ticket> {
-        let ends = |g: &Held| g.wound.is_some() || victims.contains(&(g.lock.clone(), g.token));
+        let ends =
+            |g: &HeldGrant| g.wound.is_some() || victims.contains(&(g.lock.clone(), g.token));
         let leans_on_ending = |t: &Ticket| {
             t.wants
                 .iter()
@@ -274,8 +276,8 @@ impl Reference {
         let mut stuck: Vec<&Ticket> = self.tickets.iter().filter(|t| !leans_on_ending(t)).collect();
         loop {
             let goes_on = stuck.iter().position(|t| {
-                t.wants.iter().filter(|(_, s)| *s != Standing::Held).all(|(want, standing)| {
-                    let own = |g: &Held| g.session == t.session && g.owner == t.owner;
+                t.wants.iter().filter(|(_, s)| *s != Standing::HeldGrant).all(|(want, standing)| {
+                    let own = |g: &HeldGrant| g.session == t.session && g.owner == t.owner;
                     let mut modes: Vec<Mode> = self
                         .grants
                         .iter()

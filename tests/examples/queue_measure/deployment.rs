@@ -30,12 +30,12 @@ impl Store {
 }
 
 /// A cluster at work.
-pub(crate) struct Place {
+pub(crate) struct Deployment {
     pub(crate) cluster: Cluster,
     pub(crate) redis: Option<Redis>,
 }
 
-impl Place {
+impl Deployment {
     /// Starts three nodes. Redis writes its append-only file to disk every second.
     pub(crate) async fn start(store: Store) -> Self {
         let mut lines = "LOG_LEVEL=warn\n".to_owned();
