@@ -156,10 +156,10 @@ impl Journal {
             match entry.seen {
                 Observed::Read(..) | Observed::Absent(_) | Observed::Had(_) => sum.reads += 1,
                 Observed::Wrote(..) | Observed::Deleted(_) | Observed::Counted(..) => {
-                    sum.writes += 1
+                    sum.writes += 1;
                 }
                 Observed::Perhaps(_) | Observed::PerhapsDeleted | Observed::PerhapsCounted => {
-                    sum.unknown += 1
+                    sum.unknown += 1;
                 }
                 Observed::Refused(_) => sum.refused += 1,
                 Observed::Ends(..) => {}

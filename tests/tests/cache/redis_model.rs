@@ -77,7 +77,7 @@ fn note(req: &StoreRequest, reply: &StoreReply, result: &mut OutcomeCounts) {
             format!("item {}", item.value.is_some())
         }
         (_, StoreReply::Found(QueryResult::Size(_))) => "size".to_owned(),
-        (_, StoreReply::OutcomeCounts(_)) => "seen".to_owned(),
+        (_, StoreReply::Seen(_)) => "seen".to_owned(),
         (_, StoreReply::Done(_)) => "other".to_owned(),
     };
     *result.entry(kind).or_default() += 1;
@@ -247,7 +247,7 @@ async fn signs_of_life_are_kept_while_they_are_given() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut both = Differential::new(&server);
     let mut nodes = |req: &StoreRequest| -> Vec<(String, u64)> {
-        let StoreReply::OutcomeCounts(result) = both.redis(req).unwrap() else { panic!() };
+        let StoreReply::Seen(result) = both.redis(req).unwrap() else { panic!() };
         result.beats.iter().map(|beat| (beat.member.node.to_string(), beat.count)).collect()
     };
     assert_eq!(nodes(&sign("a", 1, false)), [("a".to_owned(), 1)]);
@@ -262,9 +262,7 @@ async fn signs_of_life_are_kept_while_they_are_given() {
     let mut put = redis::cmd("HSET");
     put.arg("dsync:{dsync-cache}:b").arg("b").arg(older);
     put.exec(both.connection()).unwrap();
-    let StoreReply::OutcomeCounts(result) = both.redis(&sign("c", 1, false)).unwrap() else {
-        panic!()
-    };
+    let StoreReply::Seen(result) = both.redis(&sign("c", 1, false)).unwrap() else { panic!() };
     assert_eq!(result.beats.len(), 1, "{result:?}");
 }
 

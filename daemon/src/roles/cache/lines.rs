@@ -217,7 +217,7 @@ impl Lines {
                     work.push(Work::Write { key: key.clone(), id, change, session });
                 }
                 Effect::Read { waiter, item, until } => {
-                    self.tell(waiter, WaiterReply::Read(item, until))
+                    self.tell(waiter, WaiterReply::Read(item, until));
                 }
                 Effect::Changed { waiter, outcome, version } => {
                     self.tell(waiter, WaiterReply::Changed(outcome, version));

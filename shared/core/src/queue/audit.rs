@@ -92,9 +92,9 @@ impl Queue {
         if order.find(&job.id) != Some(no) {
             audit.note("ids");
         }
-        let (what, agrees) = match &job.job_state {
-            JobState::Ready { order: job_state } => {
-                ("ready jobs", order.ready.get(&(rank(job.priority), *job_state)) == Some(&no))
+        let (what, agrees) = match &job.state {
+            JobState::Ready { order: at } => {
+                ("ready jobs", order.ready.get(&(rank(job.priority), *at)) == Some(&no))
             }
             JobState::Delayed { due_ms, .. } => {
                 ("delayed jobs", order.delayed.contains_key(&(*due_ms, no)))

@@ -36,7 +36,7 @@ impl Queue {
         let mut seen = BTreeSet::new();
         chosen.retain(|no| seen.insert(*no));
         for no in &chosen {
-            let job_state = self.ready_at(End::Tail);
+            let state = self.ready_at(End::Tail);
             let now = step.now_ms;
             self.change(*no, |job| {
                 job.attempts = 0;
@@ -45,7 +45,7 @@ impl Queue {
                 if job.ttl_ms > 0 {
                     job.expires_ms = now.saturating_add(job.ttl_ms);
                 }
-                job.job_state = job_state;
+                job.state = state;
             });
         }
         step.woken |= !chosen.is_empty();

@@ -18,7 +18,7 @@ pub(super) struct Jobs {
 
 impl Job {
     pub(super) fn is_dead(&self) -> bool {
-        matches!(self.job_state, JobState::Dead { .. })
+        matches!(self.state, JobState::Dead { .. })
     }
 }
 

@@ -106,7 +106,7 @@ impl Queue {
         let token = *step.token;
         let until_ms = step.now_ms.saturating_add(options.lease_ms);
         self.change(no, |job| {
-            job.job_state = JobState::Leased { token, until_ms };
+            job.state = JobState::Leased { token, until_ms };
             job.attempts = job.attempts.saturating_add(1);
             job.consumer = Some(options.consumer.clone());
         });
@@ -159,7 +159,7 @@ impl Bucket {
 impl Job {
     /// When the lease with this token ends, if it is the current one.
     pub(super) fn leased_until(&self, token: u64) -> Option<u64> {
-        let JobState::Leased { token: now, until_ms } = self.job_state else { return None };
+        let JobState::Leased { token: now, until_ms } = self.state else { return None };
         (now == token).then_some(until_ms)
     }
 

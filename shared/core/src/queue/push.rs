@@ -33,7 +33,7 @@ impl Queue {
     /// than required are ignored.
     fn state_of(&self, id: &super::JobId, now: u64) -> Option<State> {
         match self.order.find(id).and_then(|no| self.jobs.get(no)) {
-            Some(job) => Some(job.job_state.state()),
+            Some(job) => Some(job.state.state()),
             None => self.done.get(id).filter(|done| done.until_ms > now).map(|_| State::Done),
         }
     }
@@ -60,7 +60,7 @@ impl Queue {
     pub(super) fn dead_letter(&mut self, step: &Step<'_>, no: JobNo, cause: String) {
         self.totals.died += 1;
         let since_ms = step.now_ms;
-        self.change(no, |job| job.job_state = JobState::Dead { since_ms, cause });
+        self.change(no, |job| job.state = JobState::Dead { since_ms, cause });
         if step.format >= WITH_ONCE {
             self.forget_letters(since_ms);
         }

@@ -132,7 +132,7 @@ impl Queue {
 
 impl Job {
     fn view(&self, now: u64) -> JobView {
-        let (time_ms, cause) = match &self.job_state {
+        let (time_ms, cause) = match &self.state {
             JobState::Ready { .. } => (0, None),
             JobState::Delayed { due_ms: until, .. } | JobState::Leased { until_ms: until, .. } => {
                 (until.saturating_sub(now), None)
@@ -143,7 +143,7 @@ impl Job {
         };
         JobView {
             id: self.id.clone(),
-            state: self.job_state.state(),
+            state: self.state.state(),
             priority: self.priority,
             attempts: self.attempts,
             max_attempts: self.max_attempts,

@@ -32,7 +32,7 @@ impl Queue {
         if known != Some((receipt.token, wanted)) {
             return Settled::Stale;
         }
-        match job.map(|job| &job.job_state) {
+        match job.map(|job| &job.state) {
             Some(JobState::Dead { .. }) => Settled::Dead,
             _ => Settled::Done,
         }
@@ -117,7 +117,7 @@ impl Queue {
         let Some(no) = self.leased(receipt) else { return Settled::Stale };
         let until_ms = step.now_ms.saturating_add(lease_ms);
         let token = receipt.token;
-        self.change(no, |job| job.job_state = JobState::Leased { token, until_ms });
+        self.change(no, |job| job.state = JobState::Leased { token, until_ms });
         Settled::Done
     }
 
@@ -147,14 +147,14 @@ impl Queue {
             self.back_to_head(step, no);
         } else {
             let due_ms = step.now_ms.saturating_add(pause);
-            self.change(no, |job| job.job_state = JobState::Delayed { due_ms, head: true });
+            self.change(no, |job| job.state = JobState::Delayed { due_ms, head: true });
         }
         Settled::Done
     }
 
     pub(super) fn back_to_head(&mut self, step: &mut Step<'_>, no: JobNo) {
-        let job_state = self.ready_at(End::Head);
-        self.change(no, |job| job.job_state = job_state);
+        let state = self.ready_at(End::Head);
+        self.change(no, |job| job.state = state);
         step.heads.push(no);
         step.woken = true;
     }
@@ -166,12 +166,12 @@ impl Queue {
         let leave = |queue: &mut Self, no: JobNo| {
             let job = queue.jobs.get(no)?;
             queue.order.leave(no, job);
-            Some(job.job_state.clone())
+            Some(job.state.clone())
         };
         let places: Vec<Option<JobState>> = heads.iter().rev().map(|no| leave(self, *no)).collect();
-        for (no, job_state) in heads.into_iter().zip(places) {
-            if let (Some(job), Some(job_state)) = (self.jobs.get_mut(no), job_state) {
-                job.job_state = job_state;
+        for (no, state) in heads.into_iter().zip(places) {
+            if let (Some(job), Some(state)) = (self.jobs.get_mut(no), state) {
+                job.state = state;
                 self.order.enter(no, job);
             }
         }
@@ -225,14 +225,14 @@ impl Queue {
             return false;
         }
         let head = matches!(
-            self.jobs.get(no).map(|job| &job.job_state),
+            self.jobs.get(no).map(|job| &job.state),
             Some(JobState::Delayed { head: true, .. })
         );
         if head {
             self.back_to_head(step, no);
         } else {
-            let job_state = self.ready_at(End::Tail);
-            self.change(no, |job| job.job_state = job_state);
+            let state = self.ready_at(End::Tail);
+            self.change(no, |job| job.state = state);
             step.woken = true;
         }
         true

@@ -190,7 +190,7 @@ impl Queue {
         for job in self.jobs.values_mut() {
             job.pushed_ms = moved(job.pushed_ms);
             job.expires_ms = moved(job.expires_ms);
-            match &mut job.job_state {
+            match &mut job.state {
                 JobState::Delayed { due_ms: at, .. }
                 | JobState::Leased { until_ms: at, .. }
                 | JobState::Dead { since_ms: at, .. } => *at = moved(*at),
@@ -213,7 +213,7 @@ impl Queue {
             .chain([self.head.unsigned_abs(), self.tail.unsigned_abs()]);
         let mut ready = 0;
         for (_, job) in self.jobs.iter() {
-            match job.job_state {
+            match job.state {
                 JobState::Ready { order } if order < self.head || order > self.tail => {
                     return Some("a job outside the range of positions");
                 }

@@ -40,7 +40,7 @@ pub(super) struct Job {
     pub(super) consumer: Option<Name>,
     /// The token of its last lease, and the command that ended it, to recognise a repetition.
     pub(super) ended: Option<(u64, SettleKind)>,
-    pub(super) job_state: JobState,
+    pub(super) state: JobState,
 }
 
 /// The commands that end a lease.
@@ -184,7 +184,7 @@ impl Indexes {
     }
 
     pub(super) fn enter(&mut self, no: JobNo, job: &Job) {
-        match &job.job_state {
+        match &job.state {
             JobState::Ready { order } => {
                 self.ready.insert((rank(job.priority), *order), no);
             }
@@ -204,7 +204,7 @@ impl Indexes {
     }
 
     pub(super) fn leave(&mut self, no: JobNo, job: &Job) {
-        match &job.job_state {
+        match &job.state {
             JobState::Ready { order } => {
                 self.ready.remove(&(rank(job.priority), *order));
             }
@@ -227,7 +227,7 @@ impl Indexes {
 impl Job {
     pub(super) fn may_expire(&self) -> bool {
         self.expires_ms != u64::MAX
-            && matches!(self.job_state, JobState::Ready { .. } | JobState::Delayed { .. })
+            && matches!(self.state, JobState::Ready { .. } | JobState::Delayed { .. })
     }
 }
 
@@ -262,7 +262,7 @@ impl Queue {
         let no = self.next_no;
         self.next_no += 1;
         let due_ms = now.saturating_add(new.delay_ms);
-        let job_state = if new.delay_ms > 0 {
+        let state = if new.delay_ms > 0 {
             JobState::Delayed { due_ms, head: false }
         } else {
             self.ready_at(End::Tail)
@@ -282,7 +282,7 @@ impl Queue {
             errors: Vec::new(),
             consumer: None,
             ended: None,
-            job_state,
+            state,
         };
         self.order.live.add(no, &job);
         self.order.enter(no, &job);

@@ -53,11 +53,11 @@ impl BackingStore {
     /// Answers a request of another node, if this one is the leader.
     ///
     /// # Errors
-    /// Same as [`request`](Self::ask); `Unavailable` with effect `None` if this node is not the
+    /// Same as [`ask`](Self::ask); `Unavailable` with effect `None` if this node is not the
     /// leader.
     ///
     /// # Cancel safety
-    /// Like [`request`](Self::ask).
+    /// Like [`ask`](Self::ask).
     pub async fn serve(&self, request: StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
         match self {
             Self::Raft(backing) => Box::pin(backing.serve(request, until)).await,

@@ -44,7 +44,7 @@ impl Reference {
 
     /// A lock that a request counts on entering, and cannot.
     pub(super) fn lost_entry(&self, ticket: &Ticket) -> Option<Outcome> {
-        let entered = ticket.wants.iter().filter(|(_, standing)| *standing == Standing::HeldGrant);
+        let entered = ticket.wants.iter().filter(|(_, standing)| *standing == Standing::Held);
         let lost = entered.map(|(want, _)| want).find(|want| !self.can_enter(ticket, want));
         lost.map(|want| self.not_holder(&want.lock))
     }
@@ -73,7 +73,7 @@ impl Reference {
         let mut entering = ticket.clone();
         for (want, standing) in &mut entering.wants {
             if *standing == Standing::Queued && self.can_enter(ticket, want) {
-                *standing = Standing::HeldGrant;
+                *standing = Standing::Held;
             }
         }
         entering

@@ -71,7 +71,7 @@ struct Lost {
 enum Standing {
     Queued,
     Upgrade,
-    HeldGrant,
+    Held,
 }
 
 #[derive(Debug, Clone)]

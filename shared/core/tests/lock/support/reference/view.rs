@@ -39,7 +39,7 @@ impl Reference {
     fn blockers(&self, ticket: &Ticket) -> Vec<Holder> {
         let mut found = Vec::new();
         for (want, standing) in &ticket.wants {
-            if *standing == Standing::HeldGrant {
+            if *standing == Standing::Held {
                 continue;
             }
             for g in self.at(&want.lock) {
@@ -57,7 +57,7 @@ impl Reference {
         let mut queue: Vec<(bool, &Ticket)> = Vec::new();
         for ticket in &self.tickets {
             for (want, standing) in &ticket.wants {
-                if want.lock == *lock && *standing != Standing::HeldGrant {
+                if want.lock == *lock && *standing != Standing::Held {
                     queue.push((*standing != Standing::Upgrade, ticket));
                 }
             }
@@ -69,7 +69,7 @@ impl Reference {
     pub(super) fn queued(&self, ticket: &Ticket) -> Outcome {
         let mut position = 1;
         for (want, standing) in &ticket.wants {
-            if *standing == Standing::HeldGrant {
+            if *standing == Standing::Held {
                 continue;
             }
             let ahead = self.queue(&want.lock).iter().position(|t| t.id == ticket.id).unwrap();
@@ -106,7 +106,7 @@ impl Reference {
         let mut names: Vec<Name> = self.grants.iter().map(|g| g.lock.clone()).collect();
         names.extend(self.lost.iter().map(|l| l.lock.clone()));
         for ticket in &self.tickets {
-            let queued = ticket.wants.iter().filter(|(_, s)| *s != Standing::HeldGrant);
+            let queued = ticket.wants.iter().filter(|(_, s)| *s != Standing::Held);
             names.extend(queued.map(|(w, _)| w.lock.clone()));
         }
         names.sort();
@@ -162,7 +162,7 @@ impl Reference {
                         .iter()
                         .filter(|t| t.session == s.id)
                         .flat_map(|t| &t.wants)
-                        .filter(|(_, standing)| *standing != Standing::HeldGrant)
+                        .filter(|(_, standing)| *standing != Standing::Held)
                         .count(),
                 ),
             })

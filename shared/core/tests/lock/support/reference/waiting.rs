@@ -9,7 +9,7 @@ use super::{HeldGrant, Reference, Standing, Ticket, conflict, go_together};
 impl Ticket {
     fn at(&self, lock: &Name) -> Option<(Mode, Standing)> {
         let found = self.wants.iter().find(|(w, _)| w.lock == *lock);
-        found.map(|(w, s)| (w.mode, *s)).filter(|(_, s)| *s != Standing::HeldGrant)
+        found.map(|(w, s)| (w.mode, *s)).filter(|(_, s)| *s != Standing::Held)
     }
 
     /// The request of a `Take`.
@@ -39,7 +39,7 @@ impl Reference {
     }
 
     pub(super) fn is_clear(&self, ticket: &Ticket) -> bool {
-        ticket.wants.iter().filter(|(_, s)| *s != Standing::HeldGrant).all(|(want, _)| {
+        ticket.wants.iter().filter(|(_, s)| *s != Standing::Held).all(|(want, _)| {
             let mut modes = self.before(&want.lock, ticket);
             modes.push(want.mode);
             go_together(&modes)
@@ -72,7 +72,7 @@ impl Reference {
         for (want, standing) in &ticket.wants {
             match standing {
                 Standing::Queued => grants.push(self.grant(ticket, want)),
-                Standing::HeldGrant => grants.push(self.enter(ticket, &want.lock)),
+                Standing::Held => grants.push(self.enter(ticket, &want.lock)),
                 Standing::Upgrade => {
                     let (session, owner) = (ticket.session, &ticket.owner);
                     let token = self.held_by(session, owner, &want.lock).unwrap().token;
@@ -136,7 +136,7 @@ impl Reference {
         for want in blocked {
             let mut alone = ticket.clone();
             alone.id = u64::MAX;
-            alone.wants.retain(|(w, s)| w.lock == want.lock && *s != Standing::HeldGrant);
+            alone.wants.retain(|(w, s)| w.lock == want.lock && *s != Standing::Held);
             if self.is_clear(&alone) {
                 continue;
             }
@@ -276,7 +276,7 @@ impl Reference {
         let mut stuck: Vec<&Ticket> = self.tickets.iter().filter(|t| !leans_on_ending(t)).collect();
         loop {
             let goes_on = stuck.iter().position(|t| {
-                t.wants.iter().filter(|(_, s)| *s != Standing::HeldGrant).all(|(want, standing)| {
+                t.wants.iter().filter(|(_, s)| *s != Standing::Held).all(|(want, standing)| {
                     let own = |g: &HeldGrant| g.session == t.session && g.owner == t.owner;
                     let mut modes: Vec<Mode> = self
                         .grants
