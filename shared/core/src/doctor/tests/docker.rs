@@ -119,15 +119,15 @@ fn set(docker: &mut DockerObservation, key: &str, value: &str) {
 fn what_does_not_fit_together_in_a_compose_file() {
     use Verdict::Failed;
     let broken = |docker: &mut DockerObservation| {
-        docker.compose = Err("line 3: expected a mapping".to_owned())
+        docker.compose = Err("line 3: expected a mapping".to_owned());
     };
     found(broken, Failed, "DS-DOCK-010", "line 3");
     let network = |docker: &mut DockerObservation| {
-        service(docker, "node_2").networks.push("dist_sys".to_owned())
+        service(docker, "node_2").networks.push("dist_sys".to_owned());
     };
     found(network, Failed, "DS-DOCK-011", "dist_sys is not listed under networks:");
     let volume = |docker: &mut DockerObservation| {
-        service(docker, "node_2").volumes = vec!["lost".to_owned()]
+        service(docker, "node_2").volumes = vec!["lost".to_owned()];
     };
     found(volume, Failed, "DS-DOCK-011", "lost is not listed under volumes:");
     let off = |docker: &mut DockerObservation| service(docker, "node_2").networks.clear();
@@ -148,7 +148,7 @@ fn what_does_not_fit_together_in_a_compose_file() {
     found(fixed, Failed, "DS-DOCK-015", "container_name: n");
     found(|docker| set(docker, "NODE_ID", "node-1"), Failed, "DS-DOCK-016", "node_1 and node_2");
     let port = |docker: &mut DockerObservation| {
-        service(docker, "node_2").ports[0].target = "8003".to_owned()
+        service(docker, "node_2").ports[0].target = "8003".to_owned();
     };
     found(port, Failed, "DS-DOCK-017", "NODE_PORT=8002, ports: …:8003");
     for (peers, why) in [
@@ -222,7 +222,7 @@ fn the_settings_of_each_service_are_read_as_dsd_reads_them() {
     use Verdict::Failed;
     let without = |key: &'static str| {
         move |docker: &mut DockerObservation| {
-            drop(service(docker, "node_2").environment.remove(key))
+            drop(service(docker, "node_2").environment.remove(key));
         }
     };
     found(without("NODE_ID"), Failed, "DS-DOCK-021", "NODE_ID names the node");
