@@ -2,19 +2,20 @@
 
 use dsync::api::{
     AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader,
+    QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync::peer::{
     CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
 };
 use dsync_core::node::{Hello, Role};
+use dsync_core::spec::RequestKind;
 use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
 
 use super::refused::Reply;
 use super::{NodeService, RunningRole};
 use crate::server::{Call, NodeHandler, PeerHandler};
-use crate::telemetry::{Outcome, RequestKind};
+use crate::telemetry::Outcome;
 
 impl NodeService {
     /// Forwarded requests are counted by the node that received them from the client.
@@ -42,7 +43,7 @@ impl NodeHandler for NodeService {
         request: LockRequest,
     ) -> Answer<LockReply> {
         let begun = Instant::now();
-        let kind = RequestKind::from(&request);
+        let kind = request.spec().kind;
         // Boxed, so that the large future is not moved by each caller.
         let answer = Box::pin(self.serve_lock(&head, request, &call)).await;
         warn_of_unknown(&head, &call, &answer);
@@ -57,7 +58,7 @@ impl NodeHandler for NodeService {
         request: QueueRequest,
     ) -> Answer<QueueReply> {
         let begun = Instant::now();
-        let kind = RequestKind::from(&request);
+        let kind = request.spec().kind;
         let answer = Box::pin(self.serve_queue(&head, request, &call)).await;
         warn_of_unknown(&head, &call, &answer);
         self.account(&head, kind, begun, &answer);
@@ -71,7 +72,7 @@ impl NodeHandler for NodeService {
         request: CacheRequest,
     ) -> Answer<CacheReply> {
         let begun = Instant::now();
-        let kind = RequestKind::from(&request);
+        let kind = request.spec().kind;
         let answer = Box::pin(self.serve_cache(&head, request, &call)).await;
         warn_of_unknown(&head, &call, &answer);
         self.account(&head, kind, begun, &answer);
@@ -85,7 +86,7 @@ impl NodeHandler for NodeService {
         request: AdminRequest,
     ) -> Answer<AdminReply> {
         let begun = Instant::now();
-        let kind = RequestKind::from(&request);
+        let kind = request.spec().kind;
         // Use the timeout of the caller: replacing a node or a backup may take minutes.
         let until = begun + call.time_left();
         let answer = if matches!(request, AdminRequest::Logs { .. }) {

@@ -290,7 +290,7 @@ impl NodeService {
         let (id, node) = parts.raft.leader()?;
         // A leader of an earlier version would take its own format for the end of the upgrade.
         let is_upgrade = matches!(request, AdminRequest::Formats | AdminRequest::FinishUpgrade);
-        let needed = if is_upgrade { Format::LATEST } else { request.since() };
+        let needed = if is_upgrade { Format::LATEST } else { request.spec().since };
         if needed > Format::FIRST && !self.has_announced(&node, needed) || id == parts.me.raft_id {
             return None;
         }

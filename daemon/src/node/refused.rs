@@ -4,7 +4,6 @@ use dsync::api::{AdminReply, CacheReply, LockReply, QueueReply};
 use dsync_core::Code;
 use dsync_core::cache::op as cache;
 use dsync_core::lock::{Lookup, Outcome};
-use dsync_core::queue::{self, Pushed, Settled};
 
 /// A reply to a request.
 pub(super) trait Reply {
@@ -44,16 +43,7 @@ impl Reply for LockReply {
 impl Reply for QueueReply {
     fn refusal(&self) -> Option<Code> {
         let Self::Outcome { outcome, .. } = self else { return None };
-        match outcome {
-            queue::Outcome::Invalid(_) => Some(Code::InvalidArgument),
-            queue::Outcome::LimitReached(_) => Some(Code::LimitReached),
-            queue::Outcome::Pushed(jobs) => jobs
-                .iter()
-                .any(|job| matches!(job, Pushed::Refused(_)))
-                .then_some(Code::LimitReached),
-            queue::Outcome::Settled(all) => all.contains(&Settled::Stale).then_some(Code::Conflict),
-            queue::Outcome::Popped(_) | queue::Outcome::Set | queue::Outcome::Moved(_) => None,
-        }
+        outcome.refusal()
     }
 }
 
@@ -84,6 +74,7 @@ impl Reply for AdminReply {
 #[cfg(test)]
 mod tests {
     use dsync_core::lock::Token;
+    use dsync_core::queue::{self, Pushed, Settled};
 
     use super::*;
 

@@ -2,10 +2,9 @@
 
 use std::fmt::{self, Write as _};
 
-use dsync::api::{AdminRequest, CacheRequest, LockRequest, QueueRequest};
+use dsync_core::Code;
 use dsync_core::cache::line_events::LineState;
-use dsync_core::lock::Command;
-use dsync_core::{Code, queue};
+use dsync_core::spec::RequestKind;
 use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
 
 /// Declares an enum of label values with their names.
@@ -77,148 +76,13 @@ label! {
     }
 }
 
-label! {
-    /// The kind of a request.
-    RequestKind {
-        /// Opens a session.
-        OpenSession = "open_session",
-        /// Ends a session.
-        CloseSession = "close_session",
-        /// Requests locks.
-        Acquire = "acquire",
-        /// Cancels a request.
-        Cancel = "cancel",
-        /// Releases a lock.
-        Release = "release",
-        /// Renews a lease by token.
-        Renew = "renew",
-        /// Converts a lock to another mode.
-        Convert = "convert",
-        /// Takes a lock away by force.
-        ForceRelease = "force_release",
-        /// Acknowledges the answers of a session.
-        Acknowledge = "acknowledge",
-        /// Raises the counter of fencing tokens.
-        RaiseToken = "raise_token",
-        /// Renews the lease of a session.
-        KeepAlive = "keep_alive",
-        /// Waits for the outcome of a queued request.
-        Await = "await",
-        /// Reads locks and sessions.
-        Read = "read",
-        /// Waits for events or log lines.
-        Events = "events",
-        /// All requests about nodes.
-        Admin = "admin",
-        /// Pushes jobs.
-        Push = "push",
-        /// Pops jobs.
-        Pop = "pop",
-        /// Ends or extends the lease of jobs.
-        Settle = "settle",
-        /// Manages a queue, or many of its jobs.
-        Manage = "manage",
-        /// Reads queues.
-        Look = "look",
-        /// Reads cached keys.
-        Get = "get",
-        /// Changes cached keys.
-        Change = "change",
-        /// Deletes many cached keys.
-        Invalidate = "invalidate",
-        /// Reads information about the cache.
-        LookAtCache = "look_at_cache",
-    }
-}
+/// The kind of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Kind(pub(super) RequestKind);
 
-impl From<&QueueRequest> for RequestKind {
-    fn from(request: &QueueRequest) -> Self {
-        let QueueRequest::Do { command, .. } = request else { return Self::Look };
-        match command {
-            queue::Command::Push { .. } => Self::Push,
-            queue::Command::Pop { .. } => Self::Pop,
-            queue::Command::Ack { .. }
-            | queue::Command::Nack { .. }
-            | queue::Command::Reject { .. }
-            | queue::Command::Release { .. }
-            | queue::Command::Extend { .. }
-            | queue::Command::GiveBack { .. } => Self::Settle,
-            queue::Command::Pause { .. }
-            | queue::Command::Resume
-            | queue::Command::Purge
-            | queue::Command::Delete
-            | queue::Command::Limit { .. }
-            | queue::Command::Redrive { .. }
-            | queue::Command::PurgeDead { .. }
-            | queue::Command::Once { .. } => Self::Manage,
-        }
-    }
-}
-
-impl From<&CacheRequest> for RequestKind {
-    fn from(request: &CacheRequest) -> Self {
-        match request {
-            CacheRequest::Get { .. } => Self::Get,
-            CacheRequest::Do { .. } => Self::Change,
-            CacheRequest::Invalidate { .. } => Self::Invalidate,
-            CacheRequest::Inspect { .. }
-            | CacheRequest::Line { .. }
-            | CacheRequest::Keys { .. }
-            | CacheRequest::Stats
-            | CacheRequest::Lost { .. }
-            | CacheRequest::View => Self::LookAtCache,
-        }
-    }
-}
-
-impl From<&LockRequest> for RequestKind {
-    fn from(request: &LockRequest) -> Self {
-        match request {
-            LockRequest::Do(request) => match request.command {
-                Command::OpenSession { .. } => Self::OpenSession,
-                Command::CloseSession | Command::CloseLater { .. } => Self::CloseSession,
-                Command::Acquire { .. } | Command::Take { .. } | Command::TakeAndKeep { .. } => {
-                    Self::Acquire
-                }
-                Command::Cancel { .. } => Self::Cancel,
-                Command::Release { .. } | Command::ReleaseLevel { .. } => Self::Release,
-                Command::Renew { .. } | Command::RenewLevel { .. } => Self::Renew,
-                Command::Convert { .. } => Self::Convert,
-                Command::ForceRelease { .. } => Self::ForceRelease,
-                Command::Acknowledge { .. } => Self::Acknowledge,
-                Command::RaiseToken { .. } => Self::RaiseToken,
-            },
-            LockRequest::KeepAlive { .. } => Self::KeepAlive,
-            LockRequest::Await { .. } => Self::Await,
-            LockRequest::Get { .. }
-            | LockRequest::List { .. }
-            | LockRequest::Validate { .. }
-            | LockRequest::WaitGraph
-            | LockRequest::Sessions { .. } => Self::Read,
-            LockRequest::Events { .. } | LockRequest::Holding { .. } => Self::Events,
-        }
-    }
-}
-
-impl From<&AdminRequest> for RequestKind {
-    fn from(request: &AdminRequest) -> Self {
-        match request {
-            // It waits, like the requests for lock events.
-            AdminRequest::Logs { .. } => Self::Events,
-            AdminRequest::Ping
-            | AdminRequest::NodeInfo
-            | AdminRequest::Directory
-            | AdminRequest::RaftStatus
-            | AdminRequest::RaftProbe
-            | AdminRequest::RaftTransfer { .. }
-            | AdminRequest::RaftReplace { .. }
-            | AdminRequest::SnapshotRead { .. }
-            | AdminRequest::SnapshotWrite { .. }
-            | AdminRequest::DialCheck { .. }
-            | AdminRequest::Surroundings { .. }
-            | AdminRequest::Formats
-            | AdminRequest::FinishUpgrade => Self::Admin,
-        }
+impl EncodeLabelValue for Kind {
+    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> Result<(), fmt::Error> {
+        encoder.write_str(self.0.as_str())
     }
 }
 

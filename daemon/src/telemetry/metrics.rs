@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dsync_core::lock::{Applied, EventKind, MAX_HOLD, Outcome as Decided};
 use dsync_core::queue::JobEventCounts;
+use dsync_core::spec::RequestKind;
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -17,7 +18,7 @@ use prometheus_client::registry::Registry;
 
 use super::cache::CacheMetrics;
 use super::labels::{
-    ElectionReason, Expired, HeldBack, JobEvent, Outcome, Plane, RaftState, RequestKind, TurnedAway,
+    ElectionReason, Expired, HeldBack, JobEvent, Kind, Outcome, Plane, RaftState, TurnedAway,
 };
 
 /// Range of the latency histogram: 50 µs to 50 µs times 2^17, which is 6.5 s.
@@ -43,12 +44,12 @@ struct ByHeldBack {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ByKind {
-    kind: RequestKind,
+    kind: Kind,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ByOutcome {
-    kind: RequestKind,
+    kind: Kind,
     outcome: Outcome,
 }
 
@@ -275,6 +276,7 @@ impl Metrics {
 
     /// Counts an answered request with its duration.
     pub fn request(&self, kind: RequestKind, outcome: Outcome, took: Duration) {
+        let kind = Kind(kind);
         self.requests.get_or_create(&ByOutcome { kind, outcome }).inc();
         self.latency.get_or_create(&ByKind { kind }).observe(took.as_secs_f64());
     }

@@ -19,7 +19,7 @@ pub use cache::{CacheCounters, CacheMetrics};
 pub use http::{CannotListen, HttpServer};
 pub use labels::{CacheRead, CallTo, State};
 pub use labels::{
-    ElectionReason, Expired, HeldBack, JobEvent, Outcome, Plane, RaftState, RequestKind, TurnedAway,
+    ElectionReason, Expired, HeldBack, JobEvent, Outcome, Plane, RaftState, TurnedAway,
 };
 pub use lines::{Lines, LogFilter};
 pub use logging::{ADMIN, CannotLog, init};

@@ -28,7 +28,7 @@ pub use node_environment::NodeEnvironment;
 pub use queue::{
     ACK_WAIT, Durability, POP_WAIT_MAX_MS, QueueReply, QueueRequest, Ring, RingMember,
 };
-pub use request::{Affinity, Idempotency, Rules, ServiceRequest};
+pub use request::{Affinity, Rules, ServiceRequest};
 
 /// Requests of clients.
 #[tarpc::service]

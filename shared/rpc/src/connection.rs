@@ -213,7 +213,7 @@ impl NodeConnection {
         request: R,
         limit: Duration,
     ) -> Result<Answer<R::Reply>, CallError> {
-        if request.since() > self.format() {
+        if request.spec().since > self.format() {
             return Err(CallError::Unreadable(format!(
                 "{} runs an earlier version of dsd, which does not know this request",
                 self.greeting().id

@@ -5,8 +5,10 @@
 use std::time::Duration;
 
 use dsync::api::{LockRequest, QueueRequest, Rules, ServiceRequest};
+use dsync_core::format::Format;
 use dsync_core::lock::{Request, RequestKey};
 use dsync_core::name::Name;
+use dsync_core::queue::Command;
 
 use super::{golden, golden_cache, golden_queue};
 
@@ -34,7 +36,17 @@ fn all() -> Vec<Kind> {
         let request = Request { key: RequestKey::Detached(1), first_outstanding: 0, command };
         kind(name, &LockRequest::Do(request))
     });
-    let queues = golden_queue::commands_all().into_iter().map(|command| {
+    // A queue command is recorded once its format is released. So a new one needs no line, and shows up here if it
+    // claims an earlier format.
+    let released = golden_queue::commands_all()
+        .into_iter()
+        .filter(|command| command.spec().since < Format::LATEST);
+    let leasing = golden_queue::commands_all().into_iter().find_map(|mut command| {
+        let Command::Pop { ack, .. } = &mut command else { return None };
+        *ack = false;
+        Some(command)
+    });
+    let queues = released.chain(leasing).map(|command| {
         let queue = Name::parse("queue", "q").unwrap_or_else(|e| panic!("{e}"));
         let name = format!("queue Do {}", variant(&command));
         kind(name, &QueueRequest::Do { queue, command, wait_ms: 1_000, durability: None })
@@ -57,7 +69,7 @@ fn the_rules_of_each_request() {
             wait => format!(", waits {wait:?}"),
         };
         let slow = if rules.is_slow { ", slow" } else { "" };
-        format!("{name}: {}{audited}; {:?}{wait}{slow}", rules.needs, rules.repetition)
+        format!("{name}: {}{audited}; {:?}{wait}{slow}", rules.needs, rules.idempotency)
     });
     insta::assert_snapshot!(lines.collect::<Vec<_>>().join("\n"));
 }

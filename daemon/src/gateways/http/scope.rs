@@ -3,7 +3,6 @@
 
 use dsync::api::{AdminRequest, CacheRequest, LockRequest, QueueRequest};
 use dsync::cache::Selector;
-use dsync_core::lock::Command;
 use dsync_core::queue::Query;
 
 /// The names that a request reads or changes.
@@ -32,25 +31,7 @@ impl About<'_> {
 /// Of the lock service. Sessions have no names: whoever goes on with one has to show that it is his.
 pub(super) fn of_lock(request: &LockRequest) -> About<'_> {
     match request {
-        LockRequest::Do(request) => match &request.command {
-            Command::OpenSession { .. }
-            | Command::CloseSession
-            | Command::CloseLater { .. }
-            | Command::Cancel { .. }
-            | Command::Acknowledge { .. } => About::Nothing,
-            Command::Acquire { wants, .. }
-            | Command::Take { wants, .. }
-            | Command::TakeAndKeep { wants, .. } => {
-                About::Names(wants.iter().map(|want| want.lock.as_str()).collect())
-            }
-            Command::Release { lock, .. }
-            | Command::ReleaseLevel { lock, .. }
-            | Command::Renew { lock, .. }
-            | Command::RenewLevel { lock, .. }
-            | Command::Convert { lock, .. }
-            | Command::ForceRelease { lock, .. } => About::Names(vec![lock.as_str()]),
-            Command::RaiseToken { .. } => About::All(""),
-        },
+        LockRequest::Do(request) => request.command.locks().map_or(About::All(""), About::Names),
         LockRequest::KeepAlive { .. }
         | LockRequest::Await { .. }
         | LockRequest::Sessions { .. } => About::Nothing,
@@ -68,7 +49,7 @@ pub(super) fn of_queue(request: &QueueRequest) -> About<'_> {
         QueueRequest::Do { queue, .. } => About::Names(vec![queue.as_str()]),
         QueueRequest::Read(Query::Queues { prefix, .. }) => About::All(prefix),
         QueueRequest::Read(query) => {
-            About::Names(query.queue().into_iter().map(AsRef::as_ref).collect())
+            query.queue().map_or(About::All(""), |queue| About::Names(vec![queue.as_str()]))
         }
         QueueRequest::Ring { .. } => About::Nothing,
     }

@@ -116,16 +116,11 @@ impl LockRole {
     }
 
     async fn execute_command(&self, request: &Request, until: Instant) -> Result<LockReply, Fault> {
-        if request.command.since() > self.engine().format() {
+        let spec = request.command.spec();
+        if spec.since > self.engine().format() {
             return not_yet(&request.command);
         }
-        if matches!(
-            request.command,
-            Command::OpenSession { .. }
-                | Command::Acquire { .. }
-                | Command::Take { .. }
-                | Command::TakeAndKeep { .. }
-        ) {
+        if spec.needs_disk_space {
             self.engine().check_room()?;
         }
         let mut change = request.clone();

@@ -2,7 +2,7 @@
 //! that keep-alives come first in them. So they count before any session is judged expired.
 
 use dsync::api::LockReply;
-use dsync_core::lock::{Applied, Batch, Command, LockSpec, Outcome, Request, SessionId, Settings};
+use dsync_core::lock::{Applied, Batch, Outcome, Request, SessionId, Settings};
 use tokio::sync::watch;
 
 use super::state::LockState;
@@ -32,7 +32,7 @@ impl Batched for LockState {
     fn size(change: &Change) -> usize {
         match change {
             Change::KeepAlive(_) => 10,
-            Change::Do(request) => size(request),
+            Change::Do(request) => request.command.size(),
         }
     }
 
@@ -63,34 +63,4 @@ impl Batched for LockState {
     fn deadlines(&self) -> watch::Receiver<Option<u64>> {
         self.deadline.subscribe()
     }
-}
-
-/// Approximate size of a request in an entry.
-fn size(request: &Request) -> usize {
-    let variable = match &request.command {
-        Command::OpenSession { owner, meta, .. } => owner.as_str().len() + meta.len(),
-        Command::Acquire { wants, owner, .. } => sizes(wants) + owner.as_str().len(),
-        Command::Take { wants, owner, meta, line, .. }
-        | Command::TakeAndKeep { wants, owner, meta, line, .. } => {
-            sizes(wants) + owner.as_str().len() + meta.len() + line.len() * 19
-        }
-        Command::Release { lock, owner, .. } => {
-            lock.as_str().len() + owner.as_ref().map_or(0, |o| o.as_str().len())
-        }
-        Command::CloseLater { meta, .. } => meta.len(),
-        Command::Renew { lock, .. }
-        | Command::RenewLevel { lock, .. }
-        | Command::ReleaseLevel { lock, .. }
-        | Command::Convert { lock, .. } => lock.as_str().len(),
-        Command::ForceRelease { lock, actor, reason, .. } => {
-            lock.as_str().len() + actor.as_str().len() + reason.len()
-        }
-        Command::Acknowledge { awaited } => awaited.len() * 5,
-        Command::CloseSession | Command::Cancel { .. } | Command::RaiseToken { .. } => 0,
-    };
-    variable + 64
-}
-
-fn sizes(wants: &[LockSpec]) -> usize {
-    wants.iter().map(|want| want.lock.as_str().len() + 12).sum()
 }

@@ -1,36 +1,31 @@
 //! Counts what happened to jobs, from the outcomes of commands. Changes without a command are
 //! counted by the store: `Metrics::happened`.
 
-use dsync_core::queue::{Command, Outcome, Pushed, Settled};
+use dsync_core::queue::{Command, JobCounts, Outcome};
 
 use crate::telemetry::{JobEvent, Metrics};
 
 /// Counts one executed command.
 pub(super) fn count_command(metrics: &Metrics, command: &Command, outcome: &Outcome) {
-    match outcome {
-        Outcome::Pushed(pushed) => {
-            let count = |is: fn(&Pushed) -> bool| pushed.iter().filter(|one| is(one)).count();
-            let duplicates = count(|one| matches!(one, Pushed::Duplicate { .. }));
-            let refused = count(|one| matches!(one, Pushed::Refused(_)));
-            metrics.jobs(JobEvent::Pushed, pushed.len() - duplicates - refused);
-            metrics.jobs(JobEvent::Duplicate, duplicates);
-            metrics.jobs(JobEvent::Refused, refused);
+    let JobCounts { pushed, duplicate, refused, delivered, returned, stale } =
+        outcome.job_counts(command);
+    for (event, count) in [
+        (JobEvent::Pushed, pushed),
+        (JobEvent::Duplicate, duplicate),
+        (JobEvent::Refused, refused),
+        (JobEvent::Delivered, delivered),
+        (JobEvent::Returned, returned),
+        (JobEvent::Stale, stale),
+    ] {
+        if count > 0 {
+            metrics.jobs(event, count);
         }
-        Outcome::Popped(popped) => metrics.jobs(JobEvent::Delivered, popped.jobs.len()),
-        Outcome::Settled(settled) => {
-            let count = |what| settled.iter().filter(|one| **one == what).count();
-            if !matches!(command, Command::Ack { .. } | Command::Extend { .. }) {
-                metrics.jobs(JobEvent::Returned, count(Settled::Done));
-            }
-            metrics.jobs(JobEvent::Stale, count(Settled::Stale));
-        }
-        Outcome::Set | Outcome::Moved(_) | Outcome::Invalid(_) | Outcome::LimitReached(_) => {}
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use dsync_core::queue::{Popped, State};
+    use dsync_core::queue::{Popped, Pushed, Settled, State};
 
     use super::*;
 

@@ -193,6 +193,15 @@ fn admit(request: &QueueRequest, within: Duration) -> Result<Instant, Fault> {
     Ok(Instant::now() + within.min(budget))
 }
 
+/// The fault for a command that is newer than the active format: nodes of the earlier version could
+/// not read it in the log, or do not keep its rules in Redis.
+fn needs_upgrade(command: &Command) -> Fault {
+    let name = command.spec().name;
+    let text =
+        format!("{name} needs the latest format: finish the upgrade of the queue nodes first");
+    Fault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
+}
+
 /// How long after its execution a node can send a command again. Before format 2, stores keep no
 /// answers: then only those are repeated that take no jobs away.
 fn known_for(command: &Command, knows_once: bool) -> Duration {
@@ -236,13 +245,6 @@ fn is_empty(answer: &Answer<QueueReply>) -> bool {
 
 /// The fault for an unsuccessful outcome.
 fn not_done(outcome: Outcome) -> Fault {
-    match outcome {
-        Outcome::Invalid(why) => Fault::new(Code::InvalidArgument, why),
-        Outcome::LimitReached(why) => Fault::new(Code::LimitReached, why),
-        Outcome::Pushed(_)
-        | Outcome::Popped(_)
-        | Outcome::Settled(_)
-        | Outcome::Set
-        | Outcome::Moved(_) => Fault::new(Code::Internal, "the reply belongs to another command"),
-    }
+    let other = || Fault::new(Code::Internal, "the reply belongs to another command");
+    outcome.into_result().err().unwrap_or_else(other)
 }

@@ -53,7 +53,7 @@ impl<S: Store> QueueService<S> {
             let done = tokio::time::timeout_at(until, self.store.submit(queue.clone(), named));
             return match done.await {
                 Ok(done) => {
-                    let outcome = checked(done?)?;
+                    let outcome = done?.into_result()?;
                     self.count_command(command, &outcome);
                     Ok(outcome)
                 }
@@ -110,16 +110,4 @@ impl<S: Store> QueueService<S> {
 pub(super) fn named(queue: &Name, command: &Command, request: Option<u128>) -> Command {
     let command = command.clone();
     if let Some(request) = request { command.once(queue, request) } else { command }
-}
-
-/// Turns an outcome without an effect into a fault.
-pub(super) fn checked(outcome: Outcome) -> Result<Outcome, Fault> {
-    match outcome {
-        Outcome::Invalid(_) | Outcome::LimitReached(_) => Err(super::not_done(outcome)),
-        Outcome::Pushed(_)
-        | Outcome::Popped(_)
-        | Outcome::Settled(_)
-        | Outcome::Set
-        | Outcome::Moved(_) => Ok(outcome),
-    }
 }

@@ -1,17 +1,17 @@
-//! Checks that do not need the state of the queue.
+//! The limits of the fields of commands, for [`check`](super::check()).
 
 use std::collections::BTreeSet;
 
 use super::{
-    BATCH_BYTES_MAX, BATCH_MAX, Command, DELAY_MAX_MS, HEADERS_MAX, LEASE_MAX_MS, LEASE_MIN_MS,
-    Limits, NewJob, PAYLOAD_MAX, PRIORITY_MAX,
+    BATCH_BYTES_MAX, BATCH_MAX, DELAY_MAX_MS, HEADERS_MAX, LEASE_MAX_MS, LEASE_MIN_MS, Limits,
+    NewJob, PAYLOAD_MAX, PRIORITY_MAX,
 };
 use crate::fault::{Code, Fault};
 
 /// Maximum size of a reason or an error message in a request.
 const TEXT_MAX: usize = 8 * 1024;
 
-fn invalid(message: impl Into<String>, hint: &str) -> Fault {
+pub(super) fn invalid(message: impl Into<String>, hint: &str) -> Fault {
     Fault::new(Code::InvalidArgument, message).hint(hint)
 }
 
@@ -19,80 +19,32 @@ fn too_much(what: &str, has: usize, max: usize) -> Fault {
     Fault::new(Code::LimitReached, format!("{what} {has}, the limit is {max}"))
 }
 
-/// Checks a command against the limits that do not depend on the state. A node calls it before it
-/// passes the command to a store. The machine checks again, and answers `Invalid`.
-///
-/// # Errors
-/// `InvalidArgument`, or `LimitReached` if something is too large. The message contains the value.
-pub fn check(command: &Command) -> Result<(), Fault> {
-    match command {
-        Command::Push { jobs } => check_jobs(jobs),
-        Command::Pop { max, lease_ms, .. } => {
-            if *max == 0 {
-                return Err(invalid("a pop cannot ask for 0 jobs", "ask for 1 to 1000"));
-            }
-            check_count("jobs in one pop:", usize::try_from(*max).unwrap_or(usize::MAX))?;
-            check_lease(*lease_ms)
-        }
-        Command::Ack { receipts } | Command::Release { receipts } => {
-            check_count("receipts:", receipts.len())
-        }
-        Command::Nack { receipts, delay_ms, error } => {
-            check_count("receipts:", receipts.len())?;
-            check_delay("the delay", delay_ms.unwrap_or(0))?;
-            check_text("the error", error)
-        }
-        Command::Reject { receipts, error } => {
-            check_count("receipts:", receipts.len())?;
-            check_text("the error", error)
-        }
-        Command::Extend { receipts, lease_ms } => {
-            check_count("receipts:", receipts.len())?;
-            check_lease(*lease_ms)
-        }
-        Command::Pause { reason } => check_text("the reason", reason),
-        Command::Limit { limits } => check_limits(limits),
-        Command::Redrive { ids, max } | Command::PurgeDead { ids, max } => {
-            if *max == 0 {
-                return Err(invalid("the maximum number of dead letters is 0", "use at least 1"));
-            }
-            check_count("dead letters:", usize::try_from(*max).unwrap_or(usize::MAX))?;
-            check_count("ids:", ids.len())
-        }
-        Command::Resume | Command::Purge | Command::Delete | Command::GiveBack { .. } => Ok(()),
-        Command::Once { command, .. } if matches!(**command, Command::Once { .. }) => {
-            Err(invalid("a Once command contains another one", "use only one"))
-        }
-        Command::Once { command, .. } => check(command),
-    }
-}
-
-fn check_count(what: &str, count: usize) -> Result<(), Fault> {
+pub(super) fn check_count(what: &str, count: usize) -> Result<(), Fault> {
     if count > BATCH_MAX { Err(too_much(what, count, BATCH_MAX)) } else { Ok(()) }
 }
 
-fn check_text(what: &str, text: &str) -> Result<(), Fault> {
+pub(super) fn check_text(what: &str, text: &str) -> Result<(), Fault> {
     if text.len() > TEXT_MAX {
         return Err(too_much(&format!("size of {what} in bytes:"), text.len(), TEXT_MAX));
     }
     Ok(())
 }
 
-fn check_lease(lease_ms: u64) -> Result<(), Fault> {
+pub(super) fn check_lease(lease_ms: u64) -> Result<(), Fault> {
     if (LEASE_MIN_MS..=LEASE_MAX_MS).contains(&lease_ms) {
         return Ok(());
     }
     Err(invalid(format!("a lease cannot be {lease_ms} ms long"), "use 100 ms to 24 h"))
 }
 
-fn check_delay(what: &str, ms: u64) -> Result<(), Fault> {
+pub(super) fn check_delay(what: &str, ms: u64) -> Result<(), Fault> {
     if ms <= DELAY_MAX_MS {
         return Ok(());
     }
     Err(invalid(format!("{what} is {ms} ms"), "the limit is 30 days"))
 }
 
-fn check_jobs(jobs: &[NewJob]) -> Result<(), Fault> {
+pub(super) fn check_jobs(jobs: &[NewJob]) -> Result<(), Fault> {
     check_count("jobs in one push:", jobs.len())?;
     let mut bytes = 0;
     for job in jobs {
@@ -150,7 +102,7 @@ fn check_job(job: &NewJob) -> Result<usize, Fault> {
     Ok(job.payload.len() + headers)
 }
 
-fn check_limits(limits: &Limits) -> Result<(), Fault> {
+pub(super) fn check_limits(limits: &Limits) -> Result<(), Fault> {
     check_delay("the dedup window", limits.dedup_ms)?;
     if limits.rate_per_s > 1_000_000 || limits.burst > 1_000_000 {
         return Err(invalid(

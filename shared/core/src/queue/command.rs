@@ -3,60 +3,31 @@
 //!
 //! Append only: the position of a variant is its number on disk and on the wire (golden-byte
 //! tests).
+//!
+//! All that clients and nodes know of a command is in this file. The machine and
+//! `redis/encode.rs` execute it.
 
+mod new_job;
 mod query;
 
-use std::collections::BTreeSet;
-use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::new_job::{Backoff, NewJob};
 pub use self::query::{JobView, Query, QueryResult};
 use super::POP_MEMORY_MS;
+use super::check::{
+    check_count, check_delay, check_jobs, check_lease, check_limits, check_text, invalid,
+};
 use super::id::{JobId, Receipt};
 use super::limits::{DEDUP_MS, Limits};
 use super::reply_cache::SLICE_MS;
+use crate::access::Right;
+use crate::fault::Fault;
 use crate::format::Format;
 use crate::name::Name;
-
-/// A new job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewJob {
-    /// Identifies the job: pushing the same id again within the dedup window does not add a second
-    /// job.
-    pub id: JobId,
-    /// Any data of at most [`PAYLOAD_MAX`](super::PAYLOAD_MAX) bytes.
-    #[serde(with = "super::bytes")]
-    pub payload: Vec<u8>,
-    /// 0 to 9; jobs with 9 are delivered first.
-    pub priority: u8,
-    /// Delay before the first delivery; 0: none.
-    pub delay_ms: u64,
-    /// Maximum number of deliveries, after which the job moves to the dead letters; 0: no limit.
-    pub max_attempts: u32,
-    /// Delays before retries.
-    pub backoff: Backoff,
-    /// Time after the push at which an unfinished job moves to the dead letters; 0: never.
-    pub ttl_ms: u64,
-    /// Headers for the consumer.
-    pub headers: Vec<(String, String)>,
-}
-
-/// Delays before retries: doubled each time, with a jitter of up to a quarter in both directions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Backoff {
-    /// Delay after the first failure; 0: none.
-    pub base_ms: u64,
-    /// Maximum delay.
-    pub max_ms: u64,
-}
-
-impl Default for Backoff {
-    fn default() -> Self {
-        Self { base_ms: 1_000, max_ms: 3_600_000 }
-    }
-}
+use crate::spec::{Idempotency, RequestKind, Spec};
 
 /// Commands that change a queue. After a lost answer they can be repeated for a while: a push has
 /// its ids, a pop its request id, a receipt remembers the last command, and the answers to the others
@@ -166,45 +137,101 @@ pub enum Command {
 #[doc(hidden)]
 pub const WITH_ONCE: Format = Format(2);
 
-impl NewJob {
-    fn fingerprint(&self, part: &mut impl FnMut(&[u8])) {
-        part(self.id.as_str().as_bytes());
-        part(&self.payload);
-        for (name, value) in &self.headers {
-            part(name.as_bytes());
-            part(value.as_bytes());
-        }
-        let Backoff { base_ms, max_ms } = self.backoff;
-        for number in [self.delay_ms, self.ttl_ms, base_ms, max_ms] {
-            part(&number.to_be_bytes());
-        }
-        part(&self.max_attempts.to_be_bytes());
-        part(&[self.priority]);
-    }
+/// The idempotency of commands that nodes wrap in [`Command::Once`].
+const WITHIN_ONCE: Idempotency = Idempotency::for_ms(SLICE_MS);
+
+/// The jobs that a command is about.
+enum Items<'a> {
+    /// New jobs.
+    Jobs(&'a [NewJob]),
+    /// Deliveries that end, or are extended.
+    Receipts(&'a [Receipt]),
+    /// Deliveries whose jobs go back into the queue, unless they move to the dead letters.
+    Returned(&'a [Receipt]),
+    /// At most so many jobs: those with these ids or, without ids, the next ones.
+    UpTo(u32, &'a [JobId]),
+    /// It has no list and no maximum.
+    None,
 }
 
+// A new command needs an arm in each match of this block, and in `check`.
 impl Command {
-    /// Wraps the command in [`Command::Once`] if repeating it would have another result. `request`
-    /// is the request id, which stays the same when the request is forwarded; another command with
-    /// the same id is another request.
-    #[must_use]
+    /// The description of the command.
+    #[inline]
     #[doc(hidden)]
-    pub fn once(self, queue: &Name, request: u128) -> Self {
-        let mut hash = xxhash_rust::xxh3::Xxh3::new();
-        hash.update(&request.to_be_bytes());
-        hash.update(queue.as_str().as_bytes());
-        let needs_a_name = self.fingerprint(|part| {
-            hash.update(&part.len().to_be_bytes());
-            hash.update(part);
-        });
-        if !needs_a_name {
-            return self;
+    pub const fn spec(&self) -> Spec {
+        use Idempotency::{Idempotent, NotIdempotent};
+        use RequestKind::{Manage, Pop, Push, Settle};
+        use Right::{Admin, Writer};
+        const FIRST: Format = Format::FIRST;
+        match self {
+            // Deduplicated by the ids of its jobs, unless the queue has a shorter dedup window.
+            Self::Push { .. } => {
+                Spec::new("queue push", Writer, Push, Idempotency::for_ms(DEDUP_MS), FIRST)
+                    .adds_data()
+            }
+            // With a shorter lease it is forgotten earlier, but then its jobs have returned.
+            Self::Pop { ack: false, .. } => {
+                Spec::new("queue pop", Writer, Pop, Idempotency::for_ms(POP_MEMORY_MS), FIRST)
+            }
+            Self::Pop { ack: true, .. } => Spec::new("queue pop", Writer, Pop, WITHIN_ONCE, FIRST),
+            // These refer to one delivery, and receipts are never reused.
+            Self::Ack { .. } => Spec::new("queue ack", Writer, Settle, Idempotent, FIRST),
+            Self::Nack { .. } => Spec::new("queue nack", Writer, Settle, Idempotent, FIRST),
+            Self::Reject { .. } => Spec::new("queue reject", Writer, Settle, Idempotent, FIRST),
+            Self::Release { .. } => Spec::new("queue release", Writer, Settle, Idempotent, FIRST),
+            Self::Extend { .. } => Spec::new("queue extend", Writer, Settle, Idempotent, FIRST),
+            Self::GiveBack { .. } => {
+                Spec::new("queue give-back", Writer, Settle, Idempotent, FIRST)
+            }
+            Self::Pause { .. } => Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, FIRST),
+            Self::Resume => Spec::new("queue resume", Admin, Manage, WITHIN_ONCE, FIRST),
+            Self::Limit { .. } => Spec::new("queue limit", Admin, Manage, WITHIN_ONCE, FIRST),
+            // These remove or move many jobs, and nodes of format 1 do not deduplicate them.
+            Self::Purge => Spec::new("queue purge", Admin, Manage, NotIdempotent, FIRST),
+            Self::Delete => Spec::new("queue delete", Admin, Manage, NotIdempotent, FIRST),
+            Self::Redrive { .. } => {
+                Spec::new("queue dlq redrive", Writer, Manage, NotIdempotent, FIRST)
+            }
+            Self::PurgeDead { .. } => {
+                Spec::new("queue dlq purge", Admin, Manage, NotIdempotent, FIRST)
+            }
+            // Refused if a client sends it.
+            Self::Once { .. } => {
+                Spec::new("queue once", Admin, Manage, WITHIN_ONCE, WITH_ONCE).unaudited()
+            }
         }
-        Self::Once { key: hash.digest128(), command: Box::new(self) }
+    }
+
+    /// The jobs that it is about, and its text.
+    #[inline]
+    const fn contents(&self) -> (Items<'_>, &str) {
+        match self {
+            Self::Push { jobs } => (Items::Jobs(jobs.as_slice()), ""),
+            Self::Pop { max, .. } => (Items::UpTo(*max, &[]), ""),
+            Self::Ack { receipts } | Self::Extend { receipts, .. } => {
+                (Items::Receipts(receipts.as_slice()), "")
+            }
+            Self::Nack { receipts, error, .. } | Self::Reject { receipts, error } => {
+                (Items::Returned(receipts.as_slice()), error.as_str())
+            }
+            Self::Release { receipts } => (Items::Returned(receipts.as_slice()), ""),
+            Self::Redrive { ids, max } | Self::PurgeDead { ids, max } => {
+                (Items::UpTo(*max, ids.as_slice()), "")
+            }
+            Self::Pause { reason } => (Items::None, reason.as_str()),
+            Self::Resume
+            | Self::Purge
+            | Self::Delete
+            | Self::Limit { .. }
+            | Self::GiveBack { .. } => (Items::None, ""),
+            Self::Once { command, .. } => command.contents(),
+        }
     }
 
     /// Passes the parts that distinguish this command from others with the same request id. Returns
-    /// false if the command can be repeated without [`Command::Once`].
+    /// false if the command can be repeated without [`Command::Once`]; one that is [`WITHIN_ONCE`] or
+    /// not idempotent cannot.
     fn fingerprint(&self, mut part: impl FnMut(&[u8])) -> bool {
         match self {
             Self::Push { jobs } => jobs.iter().for_each(|job| job.fingerprint(&mut part)),
@@ -234,6 +261,75 @@ impl Command {
         }
         true
     }
+}
+
+/// Checks a command against the limits that do not depend on the state. A node calls it before it
+/// passes the command to a store. The machine checks again, and answers `Invalid`.
+///
+/// # Errors
+/// `InvalidArgument`, or `LimitReached` if something is too large. The message contains the value.
+pub fn check(command: &Command) -> Result<(), Fault> {
+    match command {
+        Command::Push { jobs } => check_jobs(jobs),
+        Command::Pop { max, lease_ms, .. } => {
+            if *max == 0 {
+                return Err(invalid("a pop cannot ask for 0 jobs", "ask for 1 to 1000"));
+            }
+            check_count("jobs in one pop:", usize::try_from(*max).unwrap_or(usize::MAX))?;
+            check_lease(*lease_ms)
+        }
+        Command::Ack { receipts } | Command::Release { receipts } => {
+            check_count("receipts:", receipts.len())
+        }
+        Command::Nack { receipts, delay_ms, error } => {
+            check_count("receipts:", receipts.len())?;
+            check_delay("the delay", delay_ms.unwrap_or(0))?;
+            check_text("the error", error)
+        }
+        Command::Reject { receipts, error } => {
+            check_count("receipts:", receipts.len())?;
+            check_text("the error", error)
+        }
+        Command::Extend { receipts, lease_ms } => {
+            check_count("receipts:", receipts.len())?;
+            check_lease(*lease_ms)
+        }
+        Command::Pause { reason } => check_text("the reason", reason),
+        Command::Limit { limits } => check_limits(limits),
+        Command::Redrive { ids, max } | Command::PurgeDead { ids, max } => {
+            if *max == 0 {
+                return Err(invalid("the maximum number of dead letters is 0", "use at least 1"));
+            }
+            check_count("dead letters:", usize::try_from(*max).unwrap_or(usize::MAX))?;
+            check_count("ids:", ids.len())
+        }
+        Command::Resume | Command::Purge | Command::Delete | Command::GiveBack { .. } => Ok(()),
+        Command::Once { command, .. } if matches!(**command, Command::Once { .. }) => {
+            Err(invalid("a Once command contains another one", "use only one"))
+        }
+        Command::Once { command, .. } => check(command),
+    }
+}
+
+impl Command {
+    /// Wraps the command in [`Command::Once`] if repeating it would have another result. `request`
+    /// is the request id, which stays the same when the request is forwarded; another command with
+    /// the same id is another request.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn once(self, queue: &Name, request: u128) -> Self {
+        let mut hash = xxhash_rust::xxh3::Xxh3::new();
+        hash.update(&request.to_be_bytes());
+        hash.update(queue.as_str().as_bytes());
+        let needs_a_name = self.fingerprint(|part| {
+            hash.update(&part.len().to_be_bytes());
+            hash.update(part);
+        });
+        if !needs_a_name {
+            return self;
+        }
+        Self::Once { key: hash.digest128(), command: Box::new(self) }
+    }
 
     /// The command, without [`Command::Once`].
     #[doc(hidden)]
@@ -241,142 +337,52 @@ impl Command {
         if let Self::Once { command, .. } = self { command } else { self }
     }
 
-    /// How long after its execution a repetition has no second effect.
+    /// How long after its execution a node can send it again without a second effect.
     #[doc(hidden)]
     pub const fn known_for(&self) -> Duration {
-        Duration::from_millis(match self {
-            // By the ids of its jobs. A queue can give that up, with a shorter dedup window.
-            Self::Push { .. } => DEDUP_MS,
-            // With a shorter lease it is forgotten earlier, but then its jobs have returned.
-            Self::Pop { ack: false, .. } => POP_MEMORY_MS,
-            Self::Pop { ack: true, .. }
-            | Self::Pause { .. }
-            | Self::Resume
-            | Self::Limit { .. }
-            | Self::Purge
-            | Self::Delete
-            | Self::Redrive { .. }
-            | Self::PurgeDead { .. }
-            | Self::Once { .. } => SLICE_MS,
-            // These refer to one delivery, and receipts are never reused.
-            Self::Ack { .. }
-            | Self::Nack { .. }
-            | Self::Reject { .. }
-            | Self::Release { .. }
-            | Self::Extend { .. }
-            | Self::GiveBack { .. } => return Duration::MAX,
-        })
+        // Clients do not retry these, but nodes do, inside `Once`.
+        if self.may_repeat() { self.spec().idempotency.window() } else { WITHIN_ONCE.window() }
     }
 
-    /// Whether a client may repeat it by itself after a lost answer. Not those that remove or move many
-    /// jobs: nodes of earlier versions ignore their ids.
+    /// Whether a client may repeat it by itself after a lost answer.
     pub const fn may_repeat(&self) -> bool {
-        !matches!(self, Self::Purge | Self::Redrive { .. } | Self::PurgeDead { .. } | Self::Delete)
+        !matches!(self.spec().idempotency, Idempotency::NotIdempotent)
     }
 
     /// The number of jobs or receipts in it; 1 for a command without a list.
     pub const fn items(&self) -> usize {
-        match self {
-            Self::Push { jobs } => jobs.len(),
-            Self::Ack { receipts }
-            | Self::Nack { receipts, .. }
-            | Self::Reject { receipts, .. }
-            | Self::Release { receipts }
-            | Self::Extend { receipts, .. } => receipts.len(),
-            Self::Pop { .. }
-            | Self::Pause { .. }
-            | Self::Resume
-            | Self::Purge
-            | Self::Delete
-            | Self::Limit { .. }
-            | Self::Redrive { .. }
-            | Self::PurgeDead { .. }
-            | Self::GiveBack { .. } => 1,
-            Self::Once { command, .. } => command.items(),
-        }
-    }
-
-    /// For a command that moves dead letters: the command for at most `max` more, without the ids that
-    /// were gone `through`, and with the next key. `None` for other commands, or if no id remains.
-    pub(super) fn rest(&self, through: usize, max: u32) -> Option<Self> {
-        if let Self::Once { key, command } = self {
-            let command = Box::new(command.rest(through, max)?);
-            return Some(Self::Once { key: key.wrapping_add(1), command });
-        }
-        let (Self::Redrive { ids: all, .. } | Self::PurgeDead { ids: all, .. }) = self else {
-            return None;
-        };
-        let gone: BTreeSet<&JobId> = all.iter().take(through).collect();
-        let ids: Vec<JobId> = all.iter().filter(|id| !gone.contains(id)).cloned().collect();
-        // Without ids it would be a command for the oldest.
-        if ids.is_empty() && !all.is_empty() {
-            return None;
-        }
-        let redrives = matches!(self, Self::Redrive { .. });
-        Some(if redrives { Self::Redrive { ids, max } } else { Self::PurgeDead { ids, max } })
-    }
-
-    /// For a command that may move jobs to the dead letters, or that is sent together with one: the
-    /// command for some of its receipts. `None` for other commands, or if there are none.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn part(&self, some: Range<usize>) -> Option<Self> {
-        let left = |all: &[Receipt]| Some(all.get(some)?.to_vec()).filter(|l| !l.is_empty());
-        if let Self::Nack { receipts, delay_ms, error } = self {
-            let (receipts, error) = (left(receipts)?, error.clone());
-            Some(Self::Nack { receipts, delay_ms: *delay_ms, error })
-        } else if let Self::Reject { receipts, error } = self {
-            Some(Self::Reject { receipts: left(receipts)?, error: error.clone() })
-        } else if let Self::Release { receipts } = self {
-            Some(Self::Release { receipts: left(receipts)? })
-        } else if let Self::Extend { receipts, lease_ms } = self {
-            Some(Self::Extend { receipts: left(receipts)?, lease_ms: *lease_ms })
-        } else {
-            None
+        match self.contents().0 {
+            Items::Jobs(jobs) => jobs.len(),
+            Items::Receipts(receipts) | Items::Returned(receipts) => receipts.len(),
+            Items::UpTo(..) | Items::None => 1,
         }
     }
 
     /// Maximum number of jobs that it affects.
     pub fn touches(&self) -> usize {
-        if let Self::Pop { max, .. } | Self::Redrive { max, .. } | Self::PurgeDead { max, .. } =
-            self.plain()
-        {
-            return usize::try_from(*max).unwrap_or(usize::MAX);
-        }
-        self.items()
+        let Items::UpTo(max, _) = self.contents().0 else { return self.items() };
+        usize::try_from(max).unwrap_or(usize::MAX)
     }
 
     /// Approximate size in a log entry.
     pub fn size(&self) -> usize {
-        let receipts = |list: &[Receipt]| list.iter().map(|r| r.id.as_str().len() + 12).sum();
-        let ids = |list: &[JobId]| list.iter().map(|id| id.as_str().len() + 2).sum();
-        let variable: usize = match self {
-            Self::Push { jobs } => jobs.iter().map(NewJob::size).sum(),
-            Self::Pop { consumer, .. } => consumer.as_str().len(),
-            Self::Ack { receipts: list }
-            | Self::Release { receipts: list }
-            | Self::Extend { receipts: list, .. } => receipts(list),
-            Self::Nack { receipts: list, error, .. } | Self::Reject { receipts: list, error } => {
-                let of_list: usize = receipts(list);
-                of_list + error.len()
+        let (items, text) = self.contents();
+        let listed: usize = match items {
+            Items::Jobs(jobs) => jobs.iter().map(NewJob::size).sum(),
+            Items::Receipts(receipts) | Items::Returned(receipts) => {
+                receipts.iter().map(|receipt| receipt.id.as_str().len() + 12).sum()
             }
-            Self::Pause { reason } => reason.len(),
-            Self::Redrive { ids: list, .. } | Self::PurgeDead { ids: list, .. } => ids(list),
-            Self::Resume
-            | Self::Purge
-            | Self::Delete
-            | Self::Limit { .. }
-            | Self::GiveBack { .. } => 0,
-            Self::Once { command, .. } => command.size(),
+            Items::UpTo(_, ids) => ids.iter().map(|id| id.as_str().len() + 2).sum(),
+            Items::None => 0,
         };
-        variable + 64
+        // A name cannot be read in `contents`, which is const.
+        let consumer =
+            if let Self::Pop { consumer, .. } = self.plain() { consumer.as_str() } else { "" };
+        listed + text.len() + consumer.len() + 64
     }
-}
 
-impl NewJob {
-    /// Approximate size in a log entry.
-    pub fn size(&self) -> usize {
-        let headers: usize = self.headers.iter().map(|(n, v)| n.len() + v.len() + 4).sum();
-        self.payload.len() + headers + self.id.as_str().len() + 64
+    /// Whether a receipt that it settles puts the job back into the queue.
+    pub(super) const fn returns_jobs(&self) -> bool {
+        matches!(self.contents().0, Items::Returned(_))
     }
 }

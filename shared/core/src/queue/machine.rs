@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::check::check;
+use super::command::check;
 use super::reply_cache::{ReplyCache, Slice};
 use super::state::{JobNo, Queue};
 use super::{Command, JobEventCounts, NewJob, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX, WITH_ONCE};

@@ -93,7 +93,6 @@ mod state;
 mod view;
 
 pub use audit::Audit;
-pub use check::check;
 pub use command::*;
 pub use id::{ID_MAX, JobId, Receipt};
 pub use limits::{DEDUP_MS, Limits, Overflow};

@@ -4,7 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Command;
 use super::id::Receipt;
+use crate::fault::{Code, Fault};
 
 /// The outcome of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +25,84 @@ pub enum Outcome {
     Invalid(String),
     /// A limit was reached; the text names it. Nothing was changed.
     LimitReached(String),
+}
+
+impl Outcome {
+    /// Turns an outcome without an effect into an error.
+    ///
+    /// # Errors
+    /// `InvalidArgument` or `LimitReached`.
+    #[inline]
+    #[doc(hidden)]
+    pub fn into_result(self) -> Result<Self, Fault> {
+        match self {
+            Self::Invalid(why) => Err(Fault::new(Code::InvalidArgument, why)),
+            Self::LimitReached(why) => Err(Fault::new(Code::LimitReached, why)),
+            Self::Pushed(_) | Self::Popped(_) | Self::Settled(_) | Self::Set | Self::Moved(_) => {
+                Ok(self)
+            }
+        }
+    }
+
+    /// The reason, if it refuses the command or a part of it: the metrics count it under that.
+    #[doc(hidden)]
+    pub fn refusal(&self) -> Option<Code> {
+        match self {
+            Self::Invalid(_) => Some(Code::InvalidArgument),
+            Self::LimitReached(_) => Some(Code::LimitReached),
+            Self::Pushed(jobs) => jobs
+                .iter()
+                .any(|job| matches!(job, Pushed::Refused(_)))
+                .then_some(Code::LimitReached),
+            Self::Settled(all) => all.contains(&Settled::Stale).then_some(Code::Conflict),
+            Self::Popped(_) | Self::Set | Self::Moved(_) => None,
+        }
+    }
+
+    /// Counts what `command` has done to jobs, for the metrics.
+    #[doc(hidden)]
+    pub fn job_counts(&self, command: &Command) -> JobCounts {
+        let mut counts = JobCounts::default();
+        match self {
+            Self::Pushed(jobs) => {
+                for job in jobs {
+                    match job {
+                        Pushed::Created => counts.pushed += 1,
+                        Pushed::Duplicate { .. } => counts.duplicate += 1,
+                        Pushed::Refused(_) => counts.refused += 1,
+                    }
+                }
+            }
+            Self::Popped(popped) => counts.delivered = popped.jobs.len(),
+            Self::Settled(all) => {
+                let count = |what| all.iter().filter(|one| **one == what).count();
+                if command.returns_jobs() {
+                    counts.returned = count(Settled::Done);
+                }
+                counts.stale = count(Settled::Stale);
+            }
+            Self::Set | Self::Moved(_) | Self::Invalid(_) | Self::LimitReached(_) => {}
+        }
+        counts
+    }
+}
+
+/// The job events that an outcome shows. The store reports the others.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct JobCounts {
+    /// Added to the queue.
+    pub pushed: usize,
+    /// Pushed again with the same id.
+    pub duplicate: usize,
+    /// Refused because the queue was full.
+    pub refused: usize,
+    /// Delivered to a consumer.
+    pub delivered: usize,
+    /// Failed or released, and to be delivered again.
+    pub returned: usize,
+    /// Settled after the lease was lost.
+    pub stale: usize,
 }
 
 /// The result of pushing a job.

@@ -3,32 +3,44 @@
 use std::time::Duration;
 
 use dsync_core::access::Right;
-use dsync_core::format::Format;
+use dsync_core::spec::{Idempotency, Spec};
 use futures::future::BoxFuture;
 use tarpc::client::RpcError;
 use tarpc::context::Context;
 
 use super::{Answer, NodeClient, NodeRequest, NodeResponse, RequestHeader};
 
-/// A request of a client. `rights.rs` has them all.
+/// A request of a client. `request_rules.rs` implements it for each service.
 pub trait ServiceRequest: Clone + Send + Sync {
-    /// What it is answered with.
+    /// The type of its reply.
     type Reply: Send;
 
-    /// Who may send it, how long it may wait and how often it may be sent. Each variant is named: a new one
-    /// must be thought of.
-    fn rules(&self) -> Rules;
+    /// Its description: right, idempotency, metric label and format.
+    fn spec(&self) -> Spec;
 
-    /// The line for the audit log after the request was admitted. `None` for requests that take
-    /// nothing away, or that continue one that was already logged.
-    fn audit(&self) -> Option<String>;
+    /// How long it asks the node to wait for something to happen.
+    fn wait(&self) -> Duration;
+
+    /// What follows its name in the audit log.
+    fn audit_subject(&self) -> Option<String>;
 
     /// What it is about, if one node is in charge of that.
     fn affinity(&self) -> Option<Affinity>;
 
-    /// The first format whose nodes can read this request.
-    fn since(&self) -> Format {
-        Format::FIRST
+    /// Who may send it, and how.
+    #[inline]
+    fn rules(&self) -> Rules {
+        let Spec { right, idempotency, is_slow, .. } = self.spec();
+        Rules { needs: right, idempotency, wait: self.wait(), is_slow }
+    }
+
+    /// The line for the audit log after the request was admitted, if it is audited.
+    fn audit(&self) -> Option<String> {
+        let Spec { name, is_audited, .. } = self.spec();
+        is_audited.then(|| {
+            self.audit_subject()
+                .map_or_else(|| name.to_owned(), |subject| format!("{name} {subject}"))
+        })
     }
 
     /// The message that carries it.
@@ -39,8 +51,8 @@ pub trait ServiceRequest: Clone + Send + Sync {
 }
 
 impl NodeClient {
-    /// Sends a request of any service. The generated methods hold it several times, and are compiled in each
-    /// crate that awaits them.
+    /// Sends a request of any service. The futures of the generated methods hold several copies of the
+    /// request, and are compiled again in each crate that awaits them.
     pub(crate) fn call(
         &self,
         context: Context,
@@ -50,7 +62,7 @@ impl NodeClient {
     }
 }
 
-/// What one node is in charge of: whoever answers is worth going to directly next time.
+/// What one node is in charge of. A client remembers which node answered, and asks it first next time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Affinity {
     /// All locks.
@@ -61,85 +73,32 @@ pub enum Affinity {
     Cache,
 }
 
-/// What sending a request again does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Idempotency {
-    /// Nothing, as the first time: it only reads.
-    Read,
-    /// Nothing more, however late: it renews a lease, or names what never comes again.
-    Harmless,
-    /// Nothing more for this long after it was executed: then the cluster has forgotten it.
-    Known(Duration),
-    /// Perhaps the same once more.
-    Harmful,
-}
-
-/// What may be done with a request.
+/// Who may send a request, and how a client sends it: its [`Spec`] and its wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
     /// The least right that its caller needs.
     pub needs: Right,
-    /// What sending it again does.
-    pub repetition: Idempotency,
-    /// It asks the node to wait so long for something to happen.
+    /// Whether it may be retried.
+    pub idempotency: Idempotency,
+    /// How long it asks the node to wait for something to happen.
     pub wait: Duration,
-    /// It may take as long as its caller has time. Else a node that says nothing for a while is given up for
-    /// another one.
+    /// See [`Spec::is_slow`].
     pub is_slow: bool,
 }
 
 impl Rules {
-    const fn new(needs: Right, repetition: Idempotency) -> Self {
-        Self { needs, repetition, wait: Duration::ZERO, is_slow: false }
-    }
-
-    /// It only reads.
-    pub(super) const fn read(needs: Right) -> Self {
-        Self::new(needs, Idempotency::Read)
-    }
-
-    /// It changes something, once, however often it is sent.
-    pub(super) const fn change(needs: Right) -> Self {
-        Self::new(needs, Idempotency::Harmless)
-    }
-
-    /// It changes something, once, as long as the cluster knows it again.
-    pub(super) const fn known(needs: Right, known_for: Duration) -> Self {
-        Self::new(needs, Idempotency::Known(known_for))
-    }
-
-    /// It changes something each time. Nobody else may be asked for that, so the node gets all the time there
-    /// is.
-    pub(super) const fn once(needs: Right) -> Self {
-        Self::new(needs, Idempotency::Harmful).slow()
-    }
-
-    /// It waits for so many milliseconds.
-    pub(super) const fn waits(self, ms: u64) -> Self {
-        Self { wait: Duration::from_millis(ms), ..self }
-    }
-
-    /// It may take its time.
-    pub(super) const fn slow(self) -> Self {
-        Self { is_slow: true, ..self }
-    }
-
-    /// Whether it only reads, so that its effect is never unknown.
+    /// Whether it is read-only, so that its effect is never unknown.
     pub fn is_read(self) -> bool {
-        self.repetition == Idempotency::Read
+        self.idempotency == Idempotency::ReadOnly
     }
 
-    /// How long after its execution a repetition has no second effect.
+    /// How long after its execution a retry has no second effect.
     pub const fn known_for(self) -> Duration {
-        match self.repetition {
-            Idempotency::Read | Idempotency::Harmless => Duration::MAX,
-            Idempotency::Known(known_for) => known_for,
-            Idempotency::Harmful => Duration::ZERO,
-        }
+        self.idempotency.window()
     }
 
-    /// It waits at the node. Such requests have connections of their own: thousands of them must not keep a
-    /// keep-alive waiting.
+    /// Whether it is a long poll. Those have connections of their own, so that thousands of them
+    /// cannot delay a keep-alive.
     pub const fn is_wait(self) -> bool {
         !self.wait.is_zero()
     }

@@ -1,90 +1,80 @@
-//! Every request: who may send it, how long it may wait, and how often it may be sent.
+//! The description of every request: who may send it, how long it waits, and whether it may be
+//! retried. Commands and queries of the state machines describe themselves, in the core.
 
 use std::time::Duration;
 
-use dsync_core::access::Right;
+use dsync_core::access::Right::{self, Admin, Reader, Writer};
 use dsync_core::cache::command::Selector;
 use dsync_core::format::Format;
+use dsync_core::spec::Idempotency::{self, Deduplicated, Idempotent, NotIdempotent, ReadOnly};
+use dsync_core::spec::{RequestKind as Kind, Spec};
 use dsync_core::{lock, queue};
 
-use super::request::{Affinity, Rules, ServiceRequest};
+use super::request::{Affinity, ServiceRequest};
 use super::{
     AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, INVALIDATION_KNOWN, LockReply,
     LockRequest, NodeRequest, NodeResponse, QueueReply, QueueRequest, RequestHeader,
 };
 
+const FIRST: Format = Format::FIRST;
+
+/// A request that every reader may send.
+const fn read(name: &'static str, kind: Kind, since: Format) -> Spec {
+    Spec::new(name, Reader, kind, ReadOnly, since)
+}
+
 impl ServiceRequest for LockRequest {
     type Reply = LockReply;
 
-    /// Commands carry a key that the state machine remembers.
-    fn rules(&self) -> Rules {
+    #[inline]
+    fn spec(&self) -> Spec {
         match self {
-            Self::Do(request) => {
-                let needs = match &request.command {
-                    lock::Command::OpenSession { .. }
-                    | lock::Command::CloseSession
-                    | lock::Command::Acquire { .. }
-                    | lock::Command::Cancel { .. }
-                    | lock::Command::Release { .. }
-                    | lock::Command::Renew { .. }
-                    | lock::Command::Convert { .. }
-                    | lock::Command::Acknowledge { .. }
-                    | lock::Command::Take { .. }
-                    | lock::Command::TakeAndKeep { .. }
-                    | lock::Command::ReleaseLevel { .. }
-                    | lock::Command::RenewLevel { .. }
-                    | lock::Command::CloseLater { .. } => Right::Writer,
-                    lock::Command::ForceRelease { .. } | lock::Command::RaiseToken { .. } => {
-                        Right::Admin
-                    }
-                };
-                match request.key {
-                    // A session refuses a number whose answer it has forgotten.
-                    lock::RequestKey::Session { .. } => Rules::change(needs),
-                    lock::RequestKey::Detached(_) => {
-                        Rules::known(needs, Duration::from_millis(lock::REMEMBER_MS))
-                    }
+            Self::Do(request) => match request.key {
+                // A session refuses a number whose answer it has forgotten.
+                lock::RequestKey::Session { .. } => {
+                    Spec { idempotency: Idempotent, ..request.command.spec() }
                 }
+                lock::RequestKey::Detached(_) => request.command.spec(),
+            },
+            Self::KeepAlive { .. } => {
+                Spec::new("lock keep-alive", Writer, Kind::KeepAlive, Idempotent, FIRST)
             }
-            Self::KeepAlive { .. } => Rules::change(Right::Writer),
-            Self::Await { wait_ms, .. } => Rules::read(Right::Writer).waits(*wait_ms),
-            Self::Events { wait_ms, .. } | Self::Holding { wait_ms, .. } => {
-                Rules::read(Right::Reader).waits(*wait_ms)
-            }
-            Self::Get { .. }
-            | Self::List { .. }
-            | Self::Validate { .. }
-            | Self::WaitGraph
-            | Self::Sessions { .. } => Rules::read(Right::Reader),
+            Self::Await { .. } => Spec::new("lock await", Writer, Kind::Await, ReadOnly, FIRST),
+            Self::Events { .. } => read("lock events", Kind::Events, FIRST),
+            Self::Holding { .. } => read("lock holding", Kind::Events, FIRST),
+            Self::Get { .. } => read("lock get", Kind::Read, FIRST),
+            Self::List { .. } => read("lock list", Kind::Read, FIRST),
+            Self::Validate { .. } => read("lock validate", Kind::Read, FIRST),
+            Self::WaitGraph => read("lock wait-graph", Kind::Read, FIRST),
+            Self::Sessions { .. } => read("lock sessions", Kind::Read, FIRST),
         }
     }
 
-    fn audit(&self) -> Option<String> {
-        let Self::Do(request) = self else { return None };
-        if let lock::Command::RaiseToken { to } = &request.command {
-            return Some(format!("lock raise-token {}", to.0));
-        }
-        let lock::Command::ForceRelease { lock, .. } = &request.command else { return None };
-        Some(format!("force-release {lock}"))
-    }
-
-    fn affinity(&self) -> Option<Affinity> {
-        Some(Affinity::Locks)
-    }
-
-    fn since(&self) -> Format {
+    fn wait(&self) -> Duration {
         match self {
-            Self::Do(request) => request.command.since(),
-            Self::KeepAlive { .. }
-            | Self::Await { .. }
+            Self::Await { wait_ms, .. }
+            | Self::Events { wait_ms, .. }
+            | Self::Holding { wait_ms, .. } => Duration::from_millis(*wait_ms),
+            Self::Do(_)
+            | Self::KeepAlive { .. }
             | Self::Get { .. }
             | Self::List { .. }
             | Self::Validate { .. }
             | Self::WaitGraph
-            | Self::Sessions { .. }
-            | Self::Events { .. }
-            | Self::Holding { .. } => Format::FIRST,
+            | Self::Sessions { .. } => Duration::ZERO,
         }
+    }
+
+    fn audit_subject(&self) -> Option<String> {
+        let Self::Do(request) = self else { return None };
+        if let lock::Command::RaiseToken { to } = &request.command {
+            return Some(to.0.to_string());
+        }
+        Some(request.command.locks()?.join(" "))
+    }
+
+    fn affinity(&self) -> Option<Affinity> {
+        Some(Affinity::Locks)
     }
 
     fn into_message(self, head: RequestHeader) -> NodeRequest {
@@ -99,68 +89,64 @@ impl ServiceRequest for LockRequest {
 impl ServiceRequest for AdminRequest {
     type Reply = AdminReply;
 
-    fn rules(&self) -> Rules {
+    fn spec(&self) -> Spec {
+        const fn spec(
+            name: &'static str,
+            right: Right,
+            idempotency: Idempotency,
+            since: Format,
+        ) -> Spec {
+            Spec::new(name, right, Kind::Admin, idempotency, since)
+        }
         match self {
-            Self::Ping | Self::NodeInfo | Self::Directory | Self::RaftStatus | Self::Formats => {
-                Rules::read(Right::Reader)
+            Self::Ping => read("ping", Kind::Admin, FIRST),
+            Self::NodeInfo => read("node info", Kind::Admin, FIRST),
+            Self::Directory => read("node directory", Kind::Admin, FIRST),
+            Self::RaftStatus => read("raft status", Kind::Admin, FIRST),
+            Self::Formats => read("cluster upgrade", Kind::Admin, Format(2)),
+            // A long poll, so its latency is kept apart from that of the others.
+            Self::Logs { .. } => read("logs", Kind::Events, FIRST),
+            Self::Surroundings { writes: false } => {
+                read("node environment", Kind::Admin, FIRST).slow()
             }
-            Self::Logs { wait_ms, .. } => Rules::read(Right::Reader).waits(*wait_ms),
-            Self::Surroundings { writes: false } => Rules::read(Right::Reader).slow(),
-            // These write something for a moment: a log entry, or a key in Redis.
-            Self::RaftProbe | Self::Surroundings { writes: true } => {
-                Rules::read(Right::Writer).slow()
+            // These write something for a moment: a key in Redis, or a log entry.
+            Self::Surroundings { writes: true } => {
+                spec("node environment", Writer, ReadOnly, FIRST).slow()
             }
-            // The second one makes the node knock wherever the caller wants.
-            Self::SnapshotRead { .. } | Self::DialCheck { .. } => Rules::read(Right::Admin).slow(),
-            Self::FinishUpgrade => Rules::change(Right::Admin).slow(),
-            Self::RaftTransfer { .. } | Self::RaftReplace { .. } | Self::SnapshotWrite { .. } => {
-                Rules::once(Right::Admin)
+            Self::RaftProbe => spec("raft probe", Writer, ReadOnly, FIRST).slow(),
+            // It makes the node connect to any address that the caller names.
+            Self::DialCheck { .. } => spec("dial check", Admin, ReadOnly, FIRST).slow().unaudited(),
+            // Only the first call of a transfer is logged.
+            Self::SnapshotRead { id, .. } => Spec {
+                is_audited: *id == 0,
+                ..spec("raft snapshot save", Admin, ReadOnly, FIRST).slow()
+            },
+            Self::SnapshotWrite { offset, .. } => Spec {
+                is_audited: *offset == 0,
+                ..spec("raft snapshot restore", Admin, NotIdempotent, FIRST)
+            },
+            Self::FinishUpgrade => {
+                spec("cluster upgrade --finish", Admin, Idempotent, Format(2)).slow()
             }
+            Self::RaftTransfer { .. } => spec("raft transfer", Admin, NotIdempotent, FIRST),
+            Self::RaftReplace { .. } => spec("raft replace", Admin, NotIdempotent, FIRST),
         }
     }
 
-    fn audit(&self) -> Option<String> {
-        match self {
-            Self::RaftTransfer { to } => Some(format!("raft transfer {to}")),
-            Self::RaftReplace { node } => Some(format!("raft replace {node}")),
-            // This takes a new snapshot. The following calls use its id, and are not logged.
-            Self::SnapshotRead { id: 0, .. } => Some("raft snapshot save".to_owned()),
-            Self::SnapshotWrite { offset: 0, .. } => Some("raft snapshot restore".to_owned()),
-            Self::FinishUpgrade => Some("cluster upgrade --finish".to_owned()),
-            Self::Ping
-            | Self::NodeInfo
-            | Self::Directory
-            | Self::RaftStatus
-            | Self::RaftProbe
-            | Self::Formats
-            | Self::SnapshotRead { .. }
-            | Self::SnapshotWrite { .. }
-            | Self::DialCheck { .. }
-            | Self::Surroundings { .. }
-            | Self::Logs { .. } => None,
-        }
+    fn wait(&self) -> Duration {
+        let Self::Logs { wait_ms, .. } = self else { return Duration::ZERO };
+        Duration::from_millis(*wait_ms)
+    }
+
+    fn audit_subject(&self) -> Option<String> {
+        let (Self::RaftTransfer { to: node } | Self::RaftReplace { node }) = self else {
+            return None;
+        };
+        Some(node.clone())
     }
 
     fn affinity(&self) -> Option<Affinity> {
         None
-    }
-
-    fn since(&self) -> Format {
-        match self {
-            Self::Formats | Self::FinishUpgrade => Format(2),
-            Self::Ping
-            | Self::NodeInfo
-            | Self::Directory
-            | Self::RaftStatus
-            | Self::RaftProbe
-            | Self::RaftTransfer { .. }
-            | Self::RaftReplace { .. }
-            | Self::SnapshotRead { .. }
-            | Self::SnapshotWrite { .. }
-            | Self::DialCheck { .. }
-            | Self::Surroundings { .. }
-            | Self::Logs { .. } => Format::FIRST,
-        }
     }
 
     fn into_message(self, head: RequestHeader) -> NodeRequest {
@@ -175,61 +161,25 @@ impl ServiceRequest for AdminRequest {
 impl ServiceRequest for QueueRequest {
     type Reply = QueueReply;
 
-    fn rules(&self) -> Rules {
-        let (command, wait_ms) = match self {
-            Self::Do { command, wait_ms, .. } => (command, wait_ms),
-            // It looks at every job.
-            Self::Read(queue::Query::Audit { .. }) => return Rules::read(Right::Reader).slow(),
-            Self::Read(_) | Self::Ring { .. } => return Rules::read(Right::Reader),
-        };
-        let needs = match command {
-            queue::Command::Pop { .. } => {
-                return Rules::known(Right::Writer, command.known_for()).waits(*wait_ms);
-            }
-            queue::Command::Push { .. }
-            | queue::Command::Ack { .. }
-            | queue::Command::Nack { .. }
-            | queue::Command::Reject { .. }
-            | queue::Command::Release { .. }
-            | queue::Command::Extend { .. }
-            | queue::Command::Redrive { .. }
-            | queue::Command::GiveBack { .. } => Right::Writer,
-            queue::Command::Pause { .. }
-            | queue::Command::Resume
-            | queue::Command::Purge
-            | queue::Command::Limit { .. }
-            | queue::Command::PurgeDead { .. }
-            | queue::Command::Delete
-            | queue::Command::Once { .. } => Right::Admin,
-        };
-        match command.known_for() {
-            _ if !command.may_repeat() => Rules::once(needs),
-            Duration::MAX => Rules::change(needs),
-            known_for => Rules::known(needs, known_for),
+    #[inline]
+    fn spec(&self) -> Spec {
+        match self {
+            Self::Do { command, .. } => command.spec(),
+            Self::Read(query) => query.spec(),
+            Self::Ring { .. } => read("queue ring", Kind::Look, FIRST),
         }
     }
 
-    fn audit(&self) -> Option<String> {
-        let Self::Do { queue, command, .. } = self else { return None };
-        let what = match command {
-            queue::Command::Pause { .. } => "pause",
-            queue::Command::Resume => "resume",
-            queue::Command::Purge => "purge",
-            queue::Command::Limit { .. } => "limit",
-            queue::Command::PurgeDead { .. } => "dlq purge",
-            queue::Command::Delete => "delete",
-            queue::Command::Push { .. }
-            | queue::Command::Pop { .. }
-            | queue::Command::Ack { .. }
-            | queue::Command::Nack { .. }
-            | queue::Command::Reject { .. }
-            | queue::Command::Release { .. }
-            | queue::Command::Extend { .. }
-            | queue::Command::Redrive { .. }
-            | queue::Command::GiveBack { .. }
-            | queue::Command::Once { .. } => return None,
+    fn wait(&self) -> Duration {
+        let Self::Do { command: queue::Command::Pop { .. }, wait_ms, .. } = self else {
+            return Duration::ZERO;
         };
-        Some(format!("queue {what} {queue}"))
+        Duration::from_millis(*wait_ms)
+    }
+
+    fn audit_subject(&self) -> Option<String> {
+        let Self::Do { queue, .. } = self else { return None };
+        Some(queue.to_string())
     }
 
     fn affinity(&self) -> Option<Affinity> {
@@ -253,32 +203,40 @@ impl ServiceRequest for QueueRequest {
 impl ServiceRequest for CacheRequest {
     type Reply = CacheReply;
 
-    fn rules(&self) -> Rules {
+    #[inline]
+    fn spec(&self) -> Spec {
         match self {
-            // It may have to wait until the lease of a node that says nothing is over. One that may have been
-            // made is not repeated: another one may have come between.
-            Self::Do { .. } => Rules::once(Right::Writer),
-            // One key is deleted after the other.
-            Self::Invalidate { of } => {
-                let needs = match of {
-                    // All keys.
-                    Selector::Prefix(prefix) if prefix.is_empty() => Right::Admin,
-                    Selector::Prefix(_) | Selector::Tag(_) => Right::Writer,
-                };
-                Rules::known(needs, INVALIDATION_KNOWN).slow()
+            Self::Get { .. } => read("cache get", Kind::Get, FIRST),
+            // A retry could undo a change that another client has made since.
+            Self::Do { .. } => {
+                Spec::new("cache change", Writer, Kind::Change, NotIdempotent, FIRST)
             }
-            Self::Get { .. }
-            | Self::Inspect { .. }
-            | Self::Line { .. }
-            | Self::Keys { .. }
-            | Self::Stats
-            | Self::Lost { .. }
-            | Self::View => Rules::read(Right::Reader),
+            Self::Invalidate { of } => {
+                let (name, right) = match of {
+                    Selector::Prefix(prefix) if prefix.is_empty() => {
+                        ("cache invalidate --all", Admin)
+                    }
+                    Selector::Prefix(_) | Selector::Tag(_) => ("cache invalidate", Writer),
+                };
+                // One key is deleted after the other.
+                Spec::new(name, right, Kind::Invalidate, Deduplicated(INVALIDATION_KNOWN), FIRST)
+                    .slow()
+            }
+            Self::Inspect { .. } => read("cache inspect", Kind::LookAtCache, FIRST),
+            Self::Line { .. } => read("cache line", Kind::LookAtCache, FIRST),
+            Self::Keys { .. } => read("cache keys", Kind::LookAtCache, FIRST),
+            Self::Stats => read("cache stats", Kind::LookAtCache, FIRST),
+            Self::Lost { .. } => read("cache lost", Kind::LookAtCache, FIRST),
+            Self::View => read("cache view", Kind::LookAtCache, FIRST),
         }
     }
 
-    fn audit(&self) -> Option<String> {
-        (self.rules().needs == Right::Admin).then(|| "cache invalidate --all".to_owned())
+    fn wait(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn audit_subject(&self) -> Option<String> {
+        None
     }
 
     /// Every cache node serves every key.

@@ -43,16 +43,9 @@ pub struct PushAllError {
 impl QueueError {
     /// Converts an unsuccessful or unexpected outcome.
     pub(super) fn of(outcome: Outcome) -> Self {
-        Self::Fault(match outcome {
-            Outcome::Invalid(text) => Fault::new(Code::InvalidArgument, text),
-            Outcome::LimitReached(text) => Fault::new(Code::LimitReached, text),
-            other @ (Outcome::Pushed(_)
-            | Outcome::Popped(_)
-            | Outcome::Settled(_)
-            | Outcome::Set
-            | Outcome::Moved(_)) => {
-                Fault::new(Code::Internal, format!("unexpected outcome: {other:?}"))
-            }
+        Self::Fault(match outcome.into_result() {
+            Ok(other) => Fault::new(Code::Internal, format!("unexpected outcome: {other:?}")),
+            Err(fault) => fault,
         })
     }
 

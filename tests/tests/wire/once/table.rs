@@ -1,12 +1,11 @@
 //! Every request of every role, sent twice under one id while others go on: the second one changes
-//! nothing, and gets the first answer. Each row also says how long that holds, and clients must not
-//! repeat the request for longer. The matches name each variant: a new one needs its row.
+//! nothing, and gets the first answer. This holds for as long as the request's `Spec` says, and clients
+//! must not repeat it for longer.
 
 use std::time::Duration;
 
 use dsync::api::{
-    CacheReply, CacheRequest, Idempotency, LockReply, LockRequest, QueueReply, QueueRequest,
-    ServiceRequest,
+    CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest, ServiceRequest,
 };
 use dsync::{CallOptions, Client};
 use dsync_core::cache::command::Selector;
@@ -19,15 +18,15 @@ use dsync_core::queue::{
     Backoff, Batch, Command, JobId, Limits, NewJob, Outcome, Query, QueryResult, QueueMachine,
     Receipt, Request,
 };
+use dsync_core::spec::Idempotency;
 
 use super::{node, redis};
 use crate::{golden, golden_cache, golden_queue};
 
 const HOUR_MS: u64 = 3_600_000;
-const BRIEFLY: Idempotency = Idempotency::Known(Duration::from_millis(8_192));
 
 const fn known(seconds: u64) -> Idempotency {
-    Idempotency::Known(Duration::from_secs(seconds))
+    Idempotency::Deduplicated(Duration::from_secs(seconds))
 }
 
 fn name(text: &str) -> Name {
@@ -133,50 +132,65 @@ impl Queues {
     }
 }
 
-/// The commands of that kind, with what others do before the repetition.
+/// The commands of that kind, each with what others do before the repetition. A command without an arm is sent as
+/// `golden_queue` has it; give it one if it needs real receipts, or if another command would show a second effect.
+#[expect(clippy::wildcard_enum_match_arm, reason = "a new command is tested without an edit here")]
 fn queue_rows(
     kind: &Command,
     (request, receipts): (u128, Vec<Receipt>),
-) -> Vec<(Command, Idempotency, Command)> {
+) -> Vec<(Command, Command)> {
     let (error, pause) = (String::new(), Command::Pause { reason: "why".to_owned() });
     let limit = |max_jobs| Command::Limit { limits: Limits { max_jobs, ..Limits::default() } };
-    let row = |command, repetition| vec![(command, repetition, Command::Resume)];
-    let by_receipt = |command| row(command, Idempotency::Harmless);
-    // The nodes know them for 8 s, but those of earlier versions do not.
-    let by_hand = |command| row(command, Idempotency::Harmful);
+    let row = |command| vec![(command, Command::Resume)];
     match kind {
-        Command::Push { .. } => {
-            vec![(Command::Push { jobs: vec![job(9)] }, known(120), pop(1, true))]
-        }
-        Command::Pop { .. } => [row(pop(1, false), known(60)), row(pop(1, true), BRIEFLY)].concat(),
-        Command::Ack { .. } => by_receipt(Command::Ack { receipts }),
-        Command::Nack { .. } => {
-            by_receipt(Command::Nack { receipts, delay_ms: Some(HOUR_MS), error })
-        }
-        Command::Reject { .. } => by_receipt(Command::Reject { receipts, error }),
-        Command::Release { .. } => by_receipt(Command::Release { receipts }),
-        Command::Extend { .. } => by_receipt(Command::Extend { receipts, lease_ms: HOUR_MS }),
-        Command::GiveBack { .. } => by_receipt(Command::GiveBack { request }),
-        Command::Pause { .. } => row(pause, BRIEFLY),
-        Command::Resume => vec![(Command::Resume, BRIEFLY, pause)],
-        Command::Limit { .. } => vec![(limit(100), BRIEFLY, limit(200))],
-        Command::Purge => by_hand(Command::Purge),
-        Command::Delete => by_hand(Command::Delete),
-        Command::Redrive { .. } => by_hand(Command::Redrive { ids: Vec::new(), max: 1_000 }),
-        Command::PurgeDead { .. } => by_hand(Command::PurgeDead { ids: Vec::new(), max: 1_000 }),
+        Command::Push { .. } => vec![(Command::Push { jobs: vec![job(9)] }, pop(1, true))],
+        Command::Pop { .. } => [row(pop(1, false)), row(pop(1, true))].concat(),
+        Command::Ack { .. } => row(Command::Ack { receipts }),
+        Command::Nack { .. } => row(Command::Nack { receipts, delay_ms: Some(HOUR_MS), error }),
+        Command::Reject { .. } => row(Command::Reject { receipts, error }),
+        Command::Release { .. } => row(Command::Release { receipts }),
+        Command::Extend { .. } => row(Command::Extend { receipts, lease_ms: HOUR_MS }),
+        Command::GiveBack { .. } => row(Command::GiveBack { request }),
+        Command::Resume => vec![(Command::Resume, pause)],
+        Command::Limit { .. } => vec![(limit(100), limit(200))],
+        Command::Redrive { .. } => row(Command::Redrive { ids: Vec::new(), max: 1_000 }),
+        Command::PurgeDead { .. } => row(Command::PurgeDead { ids: Vec::new(), max: 1_000 }),
         // Clients may not send it.
         Command::Once { .. } => Vec::new(),
+        other => row(other.clone()),
     }
 }
 
-#[expect(clippy::cognitive_complexity, reason = "a story of many steps")]
+/// Fails for a command whose operation is missing in the script, or whose reply is decoded as another outcome.
+#[tokio::test]
+async fn the_redis_script_executes_every_queue_command() {
+    let redis = redis().await;
+    let cluster = node(Role::Queue, Some(redis.port())).await;
+    let mut machine = Box::<QueueMachine>::default();
+    machine.set_format(Format::LATEST);
+    let (mut script, mut machine) =
+        (Queues::Node(cluster.client("script")), Queues::Machine(machine, 0));
+    for (number, command) in golden_queue::commands_all().into_iter().enumerate() {
+        if matches!(command, Command::Once { .. }) {
+            continue;
+        }
+        let queue = name(&format!("q{number}"));
+        let mut results = Vec::new();
+        for place in [&mut script, &mut machine] {
+            place.fill(&queue).await;
+            let outcome = place.run(&queue, command.clone(), rand::random()).await;
+            results.push(std::mem::discriminant(&outcome));
+        }
+        assert_eq!(results.first(), results.last(), "{command:?}");
+    }
+}
+
 async fn queues(mut place: Queues) {
     for (number, kind) in golden_queue::commands_all().iter().enumerate() {
         let (queue, taking) = (name(&format!("q{number}")), pop(1, false));
         let Command::Pop { request, .. } = taking else { panic!() };
         let receipts = place.lease(&queue, taking).await;
-        for (command, repetition, meanwhile) in queue_rows(kind, (request, receipts)) {
-            assert_eq!(change(&queue, command.clone()).rules().repetition, repetition, "{kind:?}");
+        for (command, meanwhile) in queue_rows(kind, (request, receipts)) {
             place.fill(&queue).await;
             if let Queues::Machine(_, now) = &mut place {
                 // The answers of the last millisecond of a slice are kept for the shortest time.
@@ -208,10 +222,10 @@ async fn queues(mut place: Queues) {
 async fn lock_change(client: &Client, key: RequestKey, command: lock::Command) -> lock::Outcome {
     let request = LockRequest::Do(lock::Request { key, first_outstanding: 0, command });
     let expected = match key {
-        RequestKey::Session { .. } => Idempotency::Harmless,
+        RequestKey::Session { .. } => Idempotency::Idempotent,
         RequestKey::Detached(_) => known(600),
     };
-    assert_eq!(request.rules().repetition, expected);
+    assert_eq!(request.rules().idempotency, expected);
     let reply = client.lock(request, under(0)).await.unwrap().result.unwrap();
     let LockReply::Outcome(outcome) = reply else { panic!("{reply:?}") };
     outcome
@@ -279,7 +293,7 @@ async fn locks(client: &Client) {
         let expected = match request {
             LockRequest::Do(_) => continue,
             // It renews each time.
-            LockRequest::KeepAlive { .. } => Idempotency::Harmless,
+            LockRequest::KeepAlive { .. } => Idempotency::Idempotent,
             LockRequest::Await { .. }
             | LockRequest::Get { .. }
             | LockRequest::List { .. }
@@ -287,9 +301,9 @@ async fn locks(client: &Client) {
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }
-            | LockRequest::Holding { .. } => Idempotency::Read,
+            | LockRequest::Holding { .. } => Idempotency::ReadOnly,
         };
-        assert_eq!(request.rules().repetition, expected, "{request:?}");
+        assert_eq!(request.rules().idempotency, expected, "{request:?}");
     }
     for (number, kind) in golden::commands_all().iter().enumerate() {
         let lock = name(&format!("lock{number}"));
@@ -318,9 +332,11 @@ fn set() -> Action {
 fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency, bool)> {
     let change = |action: Action| match action {
         // They are known until the next change of the key, which no client can rule out.
-        Action::Set { .. } | Action::Delete { .. } | Action::Increment { .. } => {
-            (CacheRequest::Do { changes: vec![(key.clone(), action)] }, Idempotency::Harmful, false)
-        }
+        Action::Set { .. } | Action::Delete { .. } | Action::Increment { .. } => (
+            CacheRequest::Do { changes: vec![(key.clone(), action)] },
+            Idempotency::NotIdempotent,
+            false,
+        ),
     };
     match kind {
         CacheRequest::Do { .. } => {
@@ -338,7 +354,7 @@ fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency
         | CacheRequest::Stats
         | CacheRequest::Lost { .. }
         | CacheRequest::View => {
-            assert_eq!(kind.rules().repetition, Idempotency::Read, "{kind:?}");
+            assert_eq!(kind.rules().idempotency, Idempotency::ReadOnly, "{kind:?}");
             Vec::new()
         }
     }
@@ -364,7 +380,7 @@ async fn cache(client: &Client) {
     let read = CacheRequest::Get { keys: vec![key.clone()], max_stale_ms: None };
     let kinds = golden_cache::requests_all();
     for (request, repetition, refill) in kinds.iter().flat_map(|kind| cache_rows(kind, &key)) {
-        assert_eq!(request.rules().repetition, repetition, "{request:?}");
+        assert_eq!(request.rules().idempotency, repetition, "{request:?}");
         run(&fill, 0).await;
         let id = rand::random();
         let first = run(&request, id).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dsync::api::{Answer, Durability, QueueReply, QueueRequest, RequestHeader, Ring, RingMember};
 use dsync_core::Fault;
 use dsync_core::config::Store as StoreKind;
+use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::{
     Audit, Command, Outcome, PARTITIONS, Query, QueryResult, Request, WITH_ONCE, partition_of,
@@ -74,7 +75,11 @@ impl RaftQueues {
     ) -> Result<QueueReply, Fault> {
         match request {
             QueueRequest::Do { queue, command, wait_ms, .. } => {
-                if matches!(command, Command::Push { .. }) {
+                let spec = command.spec();
+                if spec.since > Format::FIRST && spec.since > self.engine().format() {
+                    return Err(super::needs_upgrade(command));
+                }
+                if spec.needs_disk_space {
                     self.engine().check_room()?;
                 }
                 let wait = Duration::from_millis(*wait_ms);

@@ -80,14 +80,8 @@ pub(super) fn stores_large_replies(commands: &[Command], gave_jobs: bool) -> boo
 
 /// Average size of the popped jobs, if any.
 pub(super) fn average(outcomes: &[Outcome]) -> Option<usize> {
-    let popped = outcomes.iter().filter_map(|outcome| match outcome {
-        Outcome::Popped(popped) => Some(&popped.jobs),
-        Outcome::Invalid(_)
-        | Outcome::LimitReached(_)
-        | Outcome::Pushed(_)
-        | Outcome::Settled(_)
-        | Outcome::Set
-        | Outcome::Moved(_) => None,
+    let popped = outcomes.iter().filter_map(|outcome| {
+        if let Outcome::Popped(popped) = outcome { Some(&popped.jobs) } else { None }
     });
     let sizes = popped.flatten().map(|job| job.payload.len());
     let (count, bytes) = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));

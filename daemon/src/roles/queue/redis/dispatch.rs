@@ -53,7 +53,7 @@ struct Job {
 impl Job {
     /// Whether it may take hundreds of calls, which other commands shall not wait for.
     fn is_long(&self) -> bool {
-        matches!(self.command.plain(), Command::Redrive { .. } | Command::PurgeDead { .. })
+        dsync_core::queue::redis::is_long(&self.command)
     }
 }
 

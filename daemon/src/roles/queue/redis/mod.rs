@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use dsync::api::{Answer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember};
 use dsync_core::config::Store as StoreKind;
+use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 use dsync_core::queue::redis::{
@@ -290,6 +291,9 @@ impl RedisQueues {
         pending: &PendingCommand,
         until: Instant,
     ) -> Option<Result<QueueReply, Fault>> {
+        if let Err(fault) = self.check_format(&pending.command) {
+            return Some(Err(fault));
+        }
         let wait = pending.wait_until.saturating_duration_since(Instant::now());
         if let (Some(durability), Command::Push { .. }) = (pending.durability, &pending.command) {
             let named = super::serve::named(&pending.queue, &pending.command, self.once(pending));
@@ -297,7 +301,7 @@ impl RedisQueues {
             let done = tokio::time::timeout_at(until, push).await;
             let done = done.unwrap_or_else(|_| Err(self.service.late()));
             let checked = done.and_then(|(outcome, durability)| {
-                let outcome = super::serve::checked(outcome)?;
+                let outcome = outcome.into_result()?;
                 self.service.count_command(&pending.command, &outcome);
                 Ok(QueueReply::Outcome { outcome, durability })
             });
@@ -314,6 +318,19 @@ impl RedisQueues {
             })),
             () = moved, if !wait.is_zero() => None,
         }
+    }
+
+    /// Checks that the format of the store permits a command.
+    fn check_format(&self, command: &Command) -> Result<(), Fault> {
+        let since = command.spec().since;
+        if since == Format::FIRST || since <= self.link.format() {
+            return Ok(());
+        }
+        // A new store raises its format by itself, within moments.
+        if self.link.auto_upgrades() || self.link.cluster().borrow().is_none() {
+            return Err(Fault::unavailable(format!("{} is not ready yet", self.link.name())));
+        }
+        Err(super::needs_upgrade(command))
     }
 
     /// Whether all nodes that use this Redis support commands that are executed once.

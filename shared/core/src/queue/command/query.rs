@@ -2,8 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::Right;
+use crate::format::Format;
 use crate::name::Name;
 use crate::queue::{JobId, State, Stats};
+use crate::spec::{Idempotency, RequestKind, Spec};
 
 /// A query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +51,23 @@ pub enum Query {
 }
 
 impl Query {
+    /// The description of the query.
+    #[inline]
+    #[doc(hidden)]
+    pub const fn spec(&self) -> Spec {
+        const fn read(name: &'static str, since: Format) -> Spec {
+            Spec::new(name, Right::Reader, RequestKind::Look, Idempotency::ReadOnly, since)
+        }
+        match self {
+            Self::Queues { .. } => read("queue list", Format::FIRST),
+            Self::Stats { .. } => read("queue stats", Format::FIRST),
+            Self::Peek { .. } => read("queue peek", Format::FIRST),
+            Self::Job { .. } => read("queue job", Format::FIRST),
+            // It looks at every job.
+            Self::Audit { .. } => read("queue audit", Format::FIRST).slow(),
+        }
+    }
+
     /// The queue that the query is about, if it is only one.
     pub const fn queue(&self) -> Option<&Name> {
         match self {

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use super::decode::{ScriptResult, decode_piece, is_partial};
+use super::decode::{PartialOutcome, ScriptResult, decode_piece, is_partial};
 use super::encode::encode_at;
 use crate::format::Format;
 use crate::name::Name;
 use crate::queue::reply_cache::SLICE_MS;
-use crate::queue::{Command, Outcome, Pushed, Settled};
+use crate::queue::{Command, Outcome};
 use crate::redis::{Call, Reply};
 
 /// Commands in progress: send [`call`](Self::call), and [`read`](Self::read) its reply, as long as
@@ -94,36 +94,6 @@ fn without_jobs(command: &Command, count: usize) -> Command {
         Command::Ack { receipts: receipts.iter().skip(count).cloned().collect() }
     } else {
         command.clone()
-    }
-}
-
-/// The outcomes of the jobs that were already split off the first remaining command.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct PartialOutcome {
-    pushed: Vec<Pushed>,
-    settled: Vec<Settled>,
-    moved: u64,
-}
-
-impl PartialOutcome {
-    /// The outcome of the whole command, from that of the `rest`.
-    fn joined(mut self, rest: &Command, outcome: Outcome) -> Outcome {
-        if self == Self::default() {
-            return outcome;
-        }
-        match outcome {
-            Outcome::Pushed(some) => self.pushed.extend(some),
-            Outcome::Settled(some) => return Outcome::Settled([self.settled, some].concat()),
-            Outcome::Moved(some) => return Outcome::Moved(self.moved + some),
-            // These outcomes would wrongly claim that nothing was changed.
-            Outcome::LimitReached(why) | Outcome::Invalid(why) if !self.pushed.is_empty() => {
-                self.pushed.extend(std::iter::repeat_n(Pushed::Refused(why), rest.items()));
-            }
-            Outcome::LimitReached(_) | Outcome::Invalid(_) | Outcome::Popped(_) | Outcome::Set => {
-                return outcome;
-            }
-        }
-        Outcome::Pushed(self.pushed)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Groups adjacent commands that the script can execute together.
 
+use super::encode::operation;
 use crate::queue::{BATCH_BYTES_MAX, BATCH_MAX, Command, check};
 
 /// Kinds of commands that are executed together, in the best order for the commands of one call:
@@ -57,23 +58,6 @@ pub(super) fn runs(commands: &[Command]) -> Vec<Run> {
 impl Kind {
     /// The kind of a command.
     pub fn of(command: &Command) -> Self {
-        match command.plain() {
-            Command::Push { .. } => Self::Push,
-            Command::Pop { .. } => Self::Pop,
-            Command::Ack { .. } => Self::Ack,
-            Command::Nack { .. }
-            | Command::Reject { .. }
-            | Command::Release { .. }
-            | Command::Extend { .. } => Self::Settle,
-            Command::Pause { .. }
-            | Command::Resume
-            | Command::Purge
-            | Command::Delete
-            | Command::Limit { .. }
-            | Command::Redrive { .. }
-            | Command::PurgeDead { .. }
-            | Command::GiveBack { .. }
-            | Command::Once { .. } => Self::Single,
-        }
+        operation(command).kind
     }
 }

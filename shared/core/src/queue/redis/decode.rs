@@ -169,21 +169,61 @@ fn outcomes_of(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read
         }
         Kind::Single => {
             let count = answer.count()?;
-            Ok(in_run.map(|command| single(command, count)).collect())
+            in_run.map(|command| single(command, count)).collect()
         }
     }
 }
 
-fn single(command: &Command, count: u64) -> Outcome {
-    let moves = matches!(
-        command,
+/// The outcome of a command of [`Kind::Single`], which the script answers with a number.
+fn single(command: &Command, count: u64) -> Read<Outcome> {
+    match command {
+        Command::Pause { .. } | Command::Resume | Command::Limit { .. } => Ok(Outcome::Set),
         Command::Purge
-            | Command::Delete
-            | Command::Redrive { .. }
-            | Command::PurgeDead { .. }
-            | Command::GiveBack { .. }
-    );
-    if moves { Outcome::Moved(count) } else { Outcome::Set }
+        | Command::Delete
+        | Command::Redrive { .. }
+        | Command::PurgeDead { .. }
+        | Command::GiveBack { .. } => Ok(Outcome::Moved(count)),
+        Command::Push { .. }
+        | Command::Pop { .. }
+        | Command::Ack { .. }
+        | Command::Nack { .. }
+        | Command::Reject { .. }
+        | Command::Release { .. }
+        | Command::Extend { .. }
+        | Command::Once { .. } => {
+            Err(format!("the script answered {} with a number", command.spec().name))
+        }
+    }
+}
+
+/// The outcomes of the jobs that were already split off the first remaining command.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct PartialOutcome {
+    pub(super) pushed: Vec<Pushed>,
+    pub(super) settled: Vec<Settled>,
+    pub(super) moved: u64,
+}
+
+impl PartialOutcome {
+    /// The outcome of the whole command, from that of the `rest`.
+    pub(super) fn joined(mut self, rest: &Command, outcome: Outcome) -> Outcome {
+        if self == Self::default() {
+            return outcome;
+        }
+        match outcome {
+            Outcome::Pushed(some) => self.pushed.extend(some),
+            Outcome::Settled(some) => return Outcome::Settled([self.settled, some].concat()),
+            Outcome::Moved(some) => return Outcome::Moved(self.moved + some),
+            // These outcomes would wrongly claim that nothing was changed.
+            Outcome::LimitReached(why) | Outcome::Invalid(why) if !self.pushed.is_empty() => {
+                self.pushed.extend(std::iter::repeat_n(Pushed::Refused(why), rest.items()));
+            }
+            Outcome::LimitReached(_) | Outcome::Invalid(_) | Outcome::Popped(_) | Outcome::Set => {
+                return outcome;
+            }
+        }
+        Outcome::Pushed(self.pushed)
+    }
 }
 
 /// A push that lacks memory is refused as a whole, unless an earlier attempt has added some of its jobs.

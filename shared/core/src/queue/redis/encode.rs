@@ -1,5 +1,8 @@
 //! Encodes commands as arguments of the script.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
 use super::coalesce::{Kind, Run, runs};
 use super::{names_key, partition, queue_key};
 use crate::format::Format;
@@ -7,6 +10,47 @@ use crate::name::Name;
 use crate::queue::{Command, JobId, Limits, NewJob, Overflow, Receipt, WITH_ONCE, kept_error};
 use crate::redis::Call;
 use crate::redis::bytes::{put, put_sized};
+
+/// How the script executes a command.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Operation {
+    /// Its name in the script: `run` in `lua/main.lua` dispatches on it, for most single commands
+    /// through the table at the end of `lua/set.lua`.
+    letter: &'static str,
+    /// The commands with which it can share a run.
+    pub(super) kind: Kind,
+    /// It may take hundreds of calls.
+    is_long: bool,
+}
+
+/// The operation of a command. [`encode_command`] adds its arguments.
+pub(super) fn operation(command: &Command) -> Operation {
+    let batched = |letter, kind| Operation { letter, kind, is_long: false };
+    let single = |letter| batched(letter, Kind::Single);
+    match command {
+        Command::Push { .. } => batched("P", Kind::Push),
+        Command::Pop { .. } => batched("T", Kind::Pop),
+        Command::Ack { .. } => batched("A", Kind::Ack),
+        Command::Nack { .. }
+        | Command::Reject { .. }
+        | Command::Release { .. }
+        | Command::Extend { .. } => batched("S", Kind::Settle),
+        Command::Pause { .. } => single("Z"),
+        Command::Resume => single("R"),
+        Command::Purge => single("U"),
+        Command::Delete => single("W"),
+        Command::Limit { .. } => single("L"),
+        Command::GiveBack { .. } => single("G"),
+        Command::Redrive { .. } => Operation { is_long: true, ..single("D") },
+        Command::PurgeDead { .. } => Operation { is_long: true, ..single("X") },
+        Command::Once { command, .. } => operation(command),
+    }
+}
+
+/// Whether a command may take hundreds of calls, so that others should not wait behind it.
+pub fn is_long(command: &Command) -> bool {
+    operation(command).is_long
+}
 
 /// The call of [`COMMANDS`](super::COMMANDS) that executes commands in order, in one atomic step.
 /// Without commands it only processes expired leases and due jobs. Adjacent commands of the same
@@ -57,12 +101,10 @@ fn encode_run(args: &mut Vec<Vec<u8>>, commands: &[Command], run: &Run) {
         args.extend(["K".into(), of_run().flat_map(key_bytes).collect(), Vec::new()]);
     }
     let head = args.len() + 1;
-    match run.kind {
-        Kind::Push => args.extend(["P".into(), Vec::new()]),
-        Kind::Pop => args.extend(["T".into(), Vec::new()]),
-        Kind::Ack => args.extend(["A".into(), Vec::new()]),
-        Kind::Settle => args.extend(["S".into(), Vec::new()]),
-        Kind::Single => {}
+    args.extend(of_run().next().map(|command| operation(command).letter.into()));
+    if run.kind != Kind::Single {
+        // The number of items, once it is known.
+        args.push(Vec::new());
     }
     let items: usize = of_run().map(|command| encode_command(args, command)).sum();
     if run.kind != Kind::Single
@@ -87,7 +129,7 @@ fn key_bytes(command: &Command) -> Vec<u8> {
     bytes
 }
 
-/// Encodes one command. Returns its number of items in the run.
+/// Encodes the arguments of one command. Returns its number of items in the run.
 fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
     match command {
         Command::Push { jobs } => {
@@ -115,14 +157,14 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         Command::Extend { receipts, lease_ms } => {
             encode_settle(args, "e", Some(*lease_ms), "", receipts);
         }
-        Command::Pause { reason } => args.extend(["Z".into(), reason.as_str().into()]),
-        Command::Resume => args.push("R".into()),
-        Command::Purge => args.push("U".into()),
-        Command::Delete => args.push("W".into()),
-        Command::Limit { limits } => args.extend(["L".into(), limits_bytes(limits)]),
-        Command::Redrive { ids, max } => encode_dead(args, "D", ids, *max),
-        Command::PurgeDead { ids, max } => encode_dead(args, "X", ids, *max),
-        Command::GiveBack { request } => args.extend(["G".into(), request_bytes(*request)]),
+        Command::Pause { reason } => args.push(reason.as_str().into()),
+        Command::Resume | Command::Purge | Command::Delete => {}
+        Command::Limit { limits } => args.push(limits_bytes(limits)),
+        Command::Redrive { ids, max } | Command::PurgeDead { ids, max } => {
+            args.extend([number(*max), number(ids.len())]);
+            args.extend(ids.iter().map(id_bytes));
+        }
+        Command::GiveBack { request } => args.push(request_bytes(*request)),
         Command::Once { command, .. } => return encode_command(args, command),
     }
     1
@@ -166,11 +208,6 @@ fn encode_settle(
     args.extend(receipts.iter().map(receipt_bytes));
 }
 
-fn encode_dead(args: &mut Vec<Vec<u8>>, letter: &str, ids: &[JobId], max: u32) {
-    args.extend([letter.into(), number(max), number(ids.len())]);
-    args.extend(ids.iter().map(id_bytes));
-}
-
 pub(super) fn id_bytes(id: &JobId) -> Vec<u8> {
     id.bits().to_be_bytes().to_vec()
 }
@@ -198,4 +235,59 @@ fn limits_bytes(limits: &Limits) -> Vec<u8> {
     put(&mut bytes, 4, u64::from(limits.burst));
     put(&mut bytes, 8, limits.dedup_ms);
     bytes
+}
+
+// Commands that take several calls are sent in pieces.
+impl Command {
+    /// For a command that moves dead letters: the command for at most `max` more, without the ids that
+    /// were gone `through`, and with the next key. `None` for other commands, or if no id remains.
+    pub(super) fn rest(&self, through: usize, max: u32) -> Option<Self> {
+        if let Self::Once { key, command } = self {
+            let command = Box::new(command.rest(through, max)?);
+            return Some(Self::Once { key: key.wrapping_add(1), command });
+        }
+        let (Self::Redrive { ids: all, .. } | Self::PurgeDead { ids: all, .. }) = self else {
+            return None;
+        };
+        let gone: BTreeSet<&JobId> = all.iter().take(through).collect();
+        let ids: Vec<JobId> = all.iter().filter(|id| !gone.contains(id)).cloned().collect();
+        // Without ids it would be a command for the oldest.
+        if ids.is_empty() && !all.is_empty() {
+            return None;
+        }
+        let redrives = matches!(self, Self::Redrive { .. });
+        Some(if redrives { Self::Redrive { ids, max } } else { Self::PurgeDead { ids, max } })
+    }
+
+    /// For a command of [`Kind::Settle`]: the same for some of its receipts. `None` for other
+    /// commands, or if there are none.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn part(&self, some: Range<usize>) -> Option<Self> {
+        let left = |all: &[Receipt]| Some(all.get(some)?.to_vec()).filter(|l| !l.is_empty());
+        Some(match self {
+            Self::Nack { receipts, delay_ms, error } => {
+                Self::Nack { receipts: left(receipts)?, delay_ms: *delay_ms, error: error.clone() }
+            }
+            Self::Reject { receipts, error } => {
+                Self::Reject { receipts: left(receipts)?, error: error.clone() }
+            }
+            Self::Release { receipts } => Self::Release { receipts: left(receipts)? },
+            Self::Extend { receipts, lease_ms } => {
+                Self::Extend { receipts: left(receipts)?, lease_ms: *lease_ms }
+            }
+            Self::Push { .. }
+            | Self::Pop { .. }
+            | Self::Ack { .. }
+            | Self::Pause { .. }
+            | Self::Resume
+            | Self::Purge
+            | Self::Delete
+            | Self::Limit { .. }
+            | Self::Redrive { .. }
+            | Self::PurgeDead { .. }
+            | Self::GiveBack { .. }
+            | Self::Once { .. } => return None,
+        })
+    }
 }

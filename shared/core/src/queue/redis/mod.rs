@@ -32,7 +32,7 @@ mod record;
 pub use calls::{Calls, StoredAnswers};
 pub use coalesce::Kind;
 pub use decode::{ScriptResult, decode};
-pub use encode::encode;
+pub use encode::{encode, is_long};
 pub use members::{HEARTBEAT_KEYS, MEMBERS, decode_beats, encode_beat};
 pub use query::{decode_query, encode_query, go_on};
 

@@ -1,0 +1,66 @@
+//! A job as it is pushed.
+
+use serde::{Deserialize, Serialize};
+
+use crate::queue::JobId;
+
+/// A new job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewJob {
+    /// Identifies the job: pushing the same id again within the dedup window does not add a second
+    /// job.
+    pub id: JobId,
+    /// Any data of at most [`PAYLOAD_MAX`](crate::queue::PAYLOAD_MAX) bytes.
+    #[serde(with = "crate::queue::bytes")]
+    pub payload: Vec<u8>,
+    /// 0 to 9; jobs with 9 are delivered first.
+    pub priority: u8,
+    /// Delay before the first delivery; 0: none.
+    pub delay_ms: u64,
+    /// Maximum number of deliveries, after which the job moves to the dead letters; 0: no limit.
+    pub max_attempts: u32,
+    /// Delays before retries.
+    pub backoff: Backoff,
+    /// Time after the push at which an unfinished job moves to the dead letters; 0: never.
+    pub ttl_ms: u64,
+    /// Headers for the consumer.
+    pub headers: Vec<(String, String)>,
+}
+
+/// Delays before retries: doubled each time, with a jitter of up to a quarter in both directions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backoff {
+    /// Delay after the first failure; 0: none.
+    pub base_ms: u64,
+    /// Maximum delay.
+    pub max_ms: u64,
+}
+
+impl Default for Backoff {
+    fn default() -> Self {
+        Self { base_ms: 1_000, max_ms: 3_600_000 }
+    }
+}
+
+impl NewJob {
+    /// Approximate size in a log entry.
+    pub fn size(&self) -> usize {
+        let headers: usize = self.headers.iter().map(|(n, v)| n.len() + v.len() + 4).sum();
+        self.payload.len() + headers + self.id.as_str().len() + 64
+    }
+
+    pub(super) fn fingerprint(&self, part: &mut impl FnMut(&[u8])) {
+        part(self.id.as_str().as_bytes());
+        part(&self.payload);
+        for (name, value) in &self.headers {
+            part(name.as_bytes());
+            part(value.as_bytes());
+        }
+        let Backoff { base_ms, max_ms } = self.backoff;
+        for number in [self.delay_ms, self.ttl_ms, base_ms, max_ms] {
+            part(&number.to_be_bytes());
+        }
+        part(&self.max_attempts.to_be_bytes());
+        part(&[self.priority]);
+    }
+}

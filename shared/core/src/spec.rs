@@ -1,0 +1,175 @@
+//! The one description of a request, which clients and nodes consult instead of matching on it: for
+//! access control, retries, the audit log, metrics and upgrades.
+//!
+//! Each type of command or request has a method `spec` that names all of its variants, so a new
+//! variant does not compile without its description.
+
+use std::time::Duration;
+
+use crate::access::Right;
+use crate::format::Format;
+
+/// The description of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Spec {
+    /// Its name in the audit log and in error messages.
+    pub name: &'static str,
+    /// The least right that its caller needs.
+    pub right: Right,
+    /// Its label in the metrics.
+    pub kind: RequestKind,
+    /// Whether a client may send it again after a lost answer.
+    pub idempotency: Idempotency,
+    /// The first format whose nodes can read it. A new request has [`Format::LATEST`], written as a
+    /// number, if that format is not released yet.
+    pub since: Format,
+    /// It leaves a line in the audit log.
+    pub is_audited: bool,
+    /// It may take as long as its caller has time. For other requests, a client tries the next node
+    /// when one stays silent.
+    pub is_slow: bool,
+    /// It is refused while the disks of the cluster are nearly full.
+    pub needs_disk_space: bool,
+}
+
+impl Spec {
+    /// A request is audited if it needs the right of an admin. It is slow if it is not idempotent,
+    /// because no other node can be tried then.
+    #[inline]
+    pub const fn new(
+        name: &'static str,
+        right: Right,
+        kind: RequestKind,
+        idempotency: Idempotency,
+        since: Format,
+    ) -> Self {
+        let is_audited = matches!(right, Right::Admin);
+        let is_slow = matches!(idempotency, Idempotency::NotIdempotent);
+        Self { name, right, kind, idempotency, since, is_audited, is_slow, needs_disk_space: false }
+    }
+
+    /// Sets [`is_slow`](Self::is_slow).
+    #[inline]
+    #[must_use]
+    pub const fn slow(self) -> Self {
+        Self { is_slow: true, ..self }
+    }
+
+    /// Clears [`is_audited`](Self::is_audited).
+    #[inline]
+    #[must_use]
+    pub const fn unaudited(self) -> Self {
+        Self { is_audited: false, ..self }
+    }
+
+    /// Sets [`needs_disk_space`](Self::needs_disk_space).
+    #[inline]
+    #[must_use]
+    pub const fn adds_data(self) -> Self {
+        Self { needs_disk_space: true, ..self }
+    }
+}
+
+/// What happens if a request is sent again under its id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Idempotency {
+    /// It changes nothing.
+    ReadOnly,
+    /// It has no second effect, however late it comes: it renews a lease, or names something that
+    /// is never reused.
+    Idempotent,
+    /// It has no second effect for this long after it was executed. Then the cluster forgets its id.
+    Deduplicated(Duration),
+    /// It may take effect twice, so clients do not retry it.
+    NotIdempotent,
+}
+
+impl Idempotency {
+    /// Deduplicated for so many milliseconds.
+    #[inline]
+    pub const fn for_ms(ms: u64) -> Self {
+        Self::Deduplicated(Duration::from_millis(ms))
+    }
+
+    /// How long after its execution a client can retry the request without a second effect.
+    #[inline]
+    pub const fn window(self) -> Duration {
+        match self {
+            Self::ReadOnly | Self::Idempotent => Duration::MAX,
+            Self::Deduplicated(window) => window,
+            Self::NotIdempotent => Duration::ZERO,
+        }
+    }
+}
+
+macro_rules! request_kinds {
+    ($($(#[$doc:meta])* $variant:ident = $text:literal,)*) => {
+        /// The label `kind` of the metrics of requests. Similar requests share one, which keeps the
+        /// number of time series small.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+        pub enum RequestKind {
+            $($(#[$doc])* $variant,)*
+        }
+
+        impl RequestKind {
+            /// All values.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            /// The label value.
+            pub const fn as_str(self) -> &'static str {
+                match self { $(Self::$variant => $text,)* }
+            }
+        }
+    };
+}
+
+request_kinds! {
+    /// Opens a session.
+    OpenSession = "open_session",
+    /// Ends a session.
+    CloseSession = "close_session",
+    /// Requests locks.
+    Acquire = "acquire",
+    /// Cancels a request.
+    Cancel = "cancel",
+    /// Releases a lock.
+    Release = "release",
+    /// Renews a lease by token.
+    Renew = "renew",
+    /// Converts a lock to another mode.
+    Convert = "convert",
+    /// Takes a lock away by force.
+    ForceRelease = "force_release",
+    /// Acknowledges the answers of a session.
+    Acknowledge = "acknowledge",
+    /// Raises the counter of fencing tokens.
+    RaiseToken = "raise_token",
+    /// Renews the lease of a session.
+    KeepAlive = "keep_alive",
+    /// Waits for the outcome of a queued request.
+    Await = "await",
+    /// Reads locks and sessions.
+    Read = "read",
+    /// Waits for events or log lines.
+    Events = "events",
+    /// All requests about nodes.
+    Admin = "admin",
+    /// Pushes jobs.
+    Push = "push",
+    /// Pops jobs.
+    Pop = "pop",
+    /// Ends or extends the lease of jobs.
+    Settle = "settle",
+    /// Manages a queue, or many of its jobs.
+    Manage = "manage",
+    /// Reads queues.
+    Look = "look",
+    /// Reads cached keys.
+    Get = "get",
+    /// Changes cached keys.
+    Change = "change",
+    /// Deletes many cached keys.
+    Invalidate = "invalidate",
+    /// Reads information about the cache.
+    LookAtCache = "look_at_cache",
+}
