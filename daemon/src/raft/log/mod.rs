@@ -47,7 +47,6 @@ mod committed;
 mod end;
 mod error;
 mod memory;
-mod mutant;
 mod record;
 mod recover;
 mod segment;

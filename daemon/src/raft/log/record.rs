@@ -5,7 +5,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::error::LogError;
-use super::mutant::{self, Mutant};
 
 /// Size of the header of a record: `length u32 | crc32c u32 | kind u8 | format u8 | synced u32`.
 pub(super) const HEADER: usize = 14;
@@ -201,7 +200,7 @@ pub(super) fn read(
     let header = Header::at(bytes, offset).ok_or(RecordError::Short)?;
     let payload = header.payload(bytes, offset).ok_or(RecordError::Short)?;
     let crc = checksum(sequence, offset, header.length, header.rest, payload);
-    if crc != header.crc && !mutant::active(Mutant::BadChecksumTaken) {
+    if crc != header.crc {
         return Err(RecordError::Checksum);
     }
     let [kind, format, ..] = header.rest;

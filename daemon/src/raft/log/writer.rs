@@ -16,7 +16,6 @@ use tokio::time::Instant;
 
 use super::end::{LogEnd, LogEndFile};
 use super::error::{LogError, LogFailure};
-use super::mutant::{self, Mutant};
 use super::record::{self, Kind, SMALL, SegmentHeader};
 use super::recover::SealedSegment;
 use super::segment::{self, Segment};
@@ -211,7 +210,7 @@ impl Writer {
         let mut after = self.state;
         let mut highest = None;
         for change in changes {
-            batch.sync |= needs_sync(&change);
+            batch.sync = true;
             match change {
                 Change::Entries(record, last) => {
                     payloads.push((Kind::Entries, record));
@@ -288,10 +287,7 @@ impl Writer {
     }
 
     /// Syncs a batch and answers its commands.
-    fn complete(&mut self, mut batch: Batch) {
-        if mutant::active(Mutant::AckBeforeSync) {
-            batch.done.drain(..).for_each(|done| done.tell(Ok(())));
-        }
+    fn complete(&mut self, batch: Batch) {
         match self.settle(&batch) {
             Ok(()) => {
                 batch.done.into_iter().for_each(|done| done.tell(Ok(())));
@@ -374,13 +370,6 @@ impl Writer {
         self.put_records(&[(Kind::Committed, record::encode(&committed, SMALL)?)])?;
         self.state.committed = committed;
         self.active.sync()
-    }
-}
-
-fn needs_sync(change: &Change) -> bool {
-    match change {
-        Change::Vote(_) => !mutant::active(Mutant::VoteNotSynced),
-        Change::Entries(..) | Change::Truncate(_) | Change::Purge(_) => true,
     }
 }
 

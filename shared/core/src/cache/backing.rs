@@ -116,9 +116,7 @@ impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
     }
 
     fn pass_over(&mut self, skip: u64) {
-        if !mutant!(NothingPassedOver) {
-            self.versions = self.versions.saturating_add(skip);
-        }
+        self.versions = self.versions.saturating_add(skip);
     }
 
     /// Accepts no writes until the next [`take_over`](Self::take_over), and continues the versions
@@ -165,7 +163,7 @@ impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
             Writer::Home(epoch) => *epoch == self.serving,
             Writer::Holder(node, session) => {
                 let fence = self.fences.get(partition).and_then(|fences| fences.get(node));
-                let epoch = session.epoch == self.serving || mutant!(NoPartitionFence);
+                let epoch = session.epoch == self.serving;
                 epoch && session.generation >= fence.copied().unwrap_or(0)
             }
         }

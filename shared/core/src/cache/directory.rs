@@ -189,7 +189,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
             Holders::Exclusive(owner, holder) => (owner == node).then_some(holder),
         };
         if held.is_some_and(|holder| holder.session == session) {
-            if matches!(self.holders, Holders::Exclusive(..)) && !mutant!(NoFence) {
+            if matches!(self.holders, Holders::Exclusive(..)) {
                 self.unfenced.push((node.clone(), session));
             }
             self.taken(node, false);
@@ -248,7 +248,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         let request = serving.request.id;
         match (&serving.request.by, &serving.request.want) {
             (Some((node, session)), HomeRequest::Line(right)) if live(node) == Some(*session) => {
-                let other = self.given != Some(told) && !mutant!(OldCopiesStay);
+                let other = self.given != Some(told);
                 if other && self.others(node).next().is_some() {
                     // The value has expired, or somebody else has changed it: first revoke the
                     // stale copies.
@@ -345,7 +345,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
                 if owner == node {
                     // The holder may have set a value that has expired since, so the key is not
                     // necessarily unchanged.
-                    self.given = self.given.filter(|(_, present)| *present || mutant!(AbsentAgain));
+                    self.given = self.given.filter(|(_, present)| *present);
                     let left = kept.then(|| (node.clone(), *holder));
                     self.holders = Holders::Shared(left.into_iter().collect());
                 }
@@ -366,8 +366,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         let holder = Holder { session, gid };
         // A request that was sent before the node got the key does not revoke that grant.
         let owns = matches!(&self.holders, Holders::Exclusive(owner, _) if *owner == node);
-        let may = present || owns || mutant!(AbsentAgain);
-        let alone = (may && self.others(&node).next().is_none()) || mutant!(ExclusiveWhileShared);
+        let alone = (present || owns) && self.others(&node).next().is_none();
         if wanted == Right::Exclusive || alone {
             self.holders = Holders::Exclusive(node, holder);
             return Right::Exclusive;
@@ -436,12 +435,6 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
             let id = numbers.revocation();
             serving.waiting.insert(node.clone(), (id, session));
             out.push(HomeEffect::Revoke { from: node, session, id, upto, take });
-        }
-        if mutant!(WriteBeforeAcknowledged) {
-            serving.waiting.clear();
-            for (node, _) in &from {
-                self.taken(node, false);
-            }
         }
         self.advance(out);
     }

@@ -11,7 +11,7 @@
 //! | M | exclusive, dirty | – | – |
 //! | `M_F` | exclusive, dirty | – | the dirty value |
 //!
-//! Three rules are easy to overlook. The model has a mutant for each of them:
+//! Three rules are easy to overlook. `tests/mutants` shows that the model checks each of them:
 //! - A pending miss remembers the highest grant number of all revocations it has seen. A grant with
 //!   that number or a lower one is not kept.
 //! - A reader that arrives after a revocation was acknowledged does not get an older grant's value.
@@ -153,8 +153,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         out.extend(miss.early.into_iter().map(read));
         if keeps {
             let Grant { right, item, gid, session, until, after, .. } = grant;
-            let base =
-                if mutant!(CountedFromItem) { item.version } else { after.max(item.version) };
+            let base = after.max(item.version);
             for &waiter in &miss.late {
                 out.push(Effect::Read { waiter, item: item.clone(), until });
             }
@@ -259,9 +258,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     pub fn evict(&mut self, env: &mut Env<'_>) -> (bool, Effects<V, O>) {
         let mut out = Vec::new();
         self.lapse(env, &mut out);
-        if !mutant!(DirtyDropped) {
-            self.start_flush(env, &mut out);
-        }
+        self.start_flush(env, &mut out);
         let idle = self.miss.is_none() && self.writing.is_none() && self.changes.is_empty();
         if idle {
             self.held = None;
@@ -292,7 +289,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     /// The item that can be read locally now.
     pub fn readable(&self, now: u64, session: Option<Session>) -> Option<(&Item<V>, Right)> {
         let changing = self.writing.as_ref().is_some_and(|one| one.flush.is_none());
-        if changing && self.is_writing(session) && !mutant!(ReadDuringOwnWrite) {
+        if changing && self.is_writing(session) {
             return None;
         }
         self.held(now, session).map(|held| (&held.item, held.right))
@@ -366,8 +363,8 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
             // No miss may start now: its grant could be older than the pending write.
             self.behind.push(waiter);
         } else if let Some(miss) = &mut self.miss {
-            let of_session = env.session == Some(miss.session) || mutant!(ReaderOfOtherSession);
-            let early = of_session && (miss.floor.is_none() || mutant!(LateReaderServed));
+            let of_session = env.session == Some(miss.session);
+            let early = of_session && miss.floor.is_none();
             if early { miss.early.push(waiter) } else { miss.late.push(waiter) }
         } else {
             self.ask(env, Right::Shared, out, Some(waiter));
@@ -466,7 +463,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
             if touched && self.held.as_ref().is_some_and(|held| held.dirty) {
                 self.start_flush(env, out);
             }
-            if self.is_writing(env.session) && !mutant!(AcknowledgeDuringWrite) {
+            if self.is_writing(env.session) {
                 waits.push(revocation);
                 continue;
             }
@@ -479,7 +476,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
                 (RevokeKind::Invalidate, held) if touched => *held = None,
                 (RevokeKind::Downgrade | RevokeKind::Invalidate, _) => {}
             }
-            if let Some(miss) = self.miss.as_mut().filter(|_| !mutant!(NoFloor)) {
+            if let Some(miss) = &mut self.miss {
                 miss.floor = miss.floor.max(Some(revocation.upto));
             }
             out.push(Effect::Acknowledge { id: revocation.id, kept });

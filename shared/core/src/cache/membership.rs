@@ -144,8 +144,7 @@ impl Membership {
             self.seen_at = now;
         }
         if self.current && self.is_member() && !self.leaving {
-            let from = if mutant!(LeaseFromReceipt) { now } else { sent };
-            self.until = self.until.max(from + self.me.lease_ms);
+            self.until = self.until.max(sent + self.me.lease_ms);
         }
         self.change(sent, now, reply, &mut actions);
         self.advance(now, &mut actions);
@@ -288,7 +287,7 @@ impl Membership {
             return;
         }
         let ready = |one: &Member| *one == self.me || self.ready.contains(&one.node);
-        let heard = self.view.silent.is_empty() || mutant!(SilentNotAwaited);
+        let heard = self.view.silent.is_empty();
         let all = heard && self.view.members.iter().all(ready);
         if all || now >= self.all_over() {
             self.asked_at = Some(now);

@@ -16,17 +16,6 @@
 //!
 //! The model checker in `model_tests` runs this same code.
 
-/// True while a known bug is reintroduced; only in unit tests.
-macro_rules! mutant {
-    ($name:ident) => {{
-        #[cfg(test)]
-        let on = $crate::cache::mutants::is_on($crate::cache::mutants::Mutant::$name);
-        #[cfg(not(test))]
-        let on = false;
-        on
-    }};
-}
-
 pub mod backing;
 pub mod command;
 pub mod directory;
@@ -53,5 +42,3 @@ mod line_tests;
 mod membership_tests;
 #[cfg(test)]
 mod model_tests;
-#[cfg(test)]
-mod mutants;

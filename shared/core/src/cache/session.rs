@@ -107,7 +107,7 @@ impl<N: Ord + Clone> HomeSessions<N> {
     /// paused rather than dead, so its lease must expire first.
     pub fn open(&mut self, node: &N, (incarnation, number): (u64, u64), now: u64) -> OpenResult {
         let last = self.asked.get(node).filter(|(run, _)| *run == incarnation);
-        if last.is_some_and(|(_, last)| number <= *last) && !mutant!(OpenLateAccepted) {
+        if last.is_some_and(|(_, last)| number <= *last) {
             return OpenResult::Late;
         }
         let before = self.open.get(node);
@@ -129,7 +129,7 @@ impl<N: Ord + Clone> HomeSessions<N> {
     pub fn renew(&mut self, node: &N, session: Session, now: u64) -> bool {
         let until = now + with_margin(self.lease_ms);
         let Some(open) = self.open.get_mut(node) else {
-            return mutant!(RenewalAfterEnd);
+            return false;
         };
         let live = open.session == session && now < open.until;
         if live {

@@ -201,7 +201,6 @@ fn back(views: &[&View], live: &VecSet<Member>) -> bool {
 /// The next view, with exactly the live nodes. `settled`: all leases of removed nodes have
 /// expired.
 pub fn next_view(now: &View, live: &VecSet<Member>, settled: bool) -> View {
-    let settled = settled || mutant!(SilentDropped);
     let silent: VecSet<Member> = if now.is_anew() && !settled {
         // Unknown leases may still be valid, so the next view inherits this uncertainty.
         [&now.members, &now.silent].into_iter().flatten().chain(live).cloned().collect()
@@ -229,8 +228,7 @@ pub fn view_anew(
     keeps: bool,
 ) -> View {
     let before = [&now.members, &now.silent, &found.members, &found.silent].into_iter().flatten();
-    let unknown = !keeps && !mutant!(NothingWasBefore);
-    let silent: VecSet<Member> = before.chain(live.iter().filter(|_| unknown)).cloned().collect();
+    let silent: VecSet<Member> = before.chain(live.iter().filter(|_| !keeps)).cloned().collect();
     View {
         epoch: now.epoch + 1,
         run: run.to_owned(),

@@ -36,9 +36,6 @@ impl LockMachine {
                 live.saved.raise_floor(request.first_outstanding);
             }
         }
-        if super::mutant!(RetryQueuesTwice) && self.pending.contains_key(&key) {
-            return None;
-        }
         if let Some(ticket) = self.pending.get(&key) {
             return Some(self.queued(*ticket));
         }

@@ -105,7 +105,7 @@ impl LockMachine {
         }
         step.applied.keep_alives =
             batch.keep_alives.iter().map(|s| self.keep_alive_with_levels(*s)).collect();
-        self.end_what_is_due(&mut step, at);
+        self.end_what_is_due(&mut step);
         for request in &batch.requests {
             let outcome = self.request(&mut step, request);
             step.applied.outcomes.push(outcome);
@@ -139,20 +139,15 @@ impl LockMachine {
         state.now_ms = state.now_ms.max(at.t_ms);
         if at.term > state.term {
             state.term = at.term;
-            if !super::mutant!(NoNewTermGrace) {
-                let until = state.now_ms.saturating_add(settings.new_term_grace_ms);
-                state.no_expiry_before_ms = state.no_expiry_before_ms.max(until);
-            }
+            let until = state.now_ms.saturating_add(settings.new_term_grace_ms);
+            state.no_expiry_before_ms = state.no_expiry_before_ms.max(until);
         }
     }
 
     /// First ends everything that has expired, then serves the queues, so that nothing is granted
     /// to an owner that ends now.
-    fn end_what_is_due(&mut self, step: &mut Step, at: LogPosition) {
-        let mut clock = self.state.now_ms;
-        if super::mutant!(ExpiryByLocalClock) {
-            clock = at.t_ms.saturating_add((at.term % 2) * 60 * 60 * 1000);
-        }
+    fn end_what_is_due(&mut self, step: &mut Step) {
+        let clock = self.state.now_ms;
         while let Some(due) = self.deadlines.pop(clock, self.state.no_expiry_before_ms) {
             match due {
                 Deadline::Session(session) if self.closes_later(session) => {
@@ -252,9 +247,6 @@ impl LockMachine {
 
     /// The next fencing token, larger than all earlier ones (L1).
     pub(super) fn new_token(&mut self) -> Token {
-        if super::mutant!(TokenFromClock) {
-            return Token(self.state.now_ms);
-        }
         self.state.last_token = Token(self.state.last_token.0.saturating_add(1));
         self.state.last_token
     }

@@ -114,10 +114,6 @@ mod levels_format2;
 mod machine;
 mod merge;
 mod mode_compatibility;
-#[cfg(test)]
-mod mutant_tests;
-#[cfg(test)]
-mod mutants;
 mod nested_owners;
 mod nested_waiters;
 mod outcome;
@@ -145,15 +141,3 @@ pub use session_replies::SAVED_MAX;
 pub use snapshot::{Frozen, SNAPSHOT_VERSION, Snapshot};
 pub use view::{Counts, HOLDERS_SHOWN_MAX, WAIT_GRAPH_MAX};
 pub use view_age::AdjustAge;
-
-/// True while a known bug is reintroduced; only in unit tests of this crate.
-macro_rules! mutant {
-    ($name:ident) => {{
-        #[cfg(test)]
-        let on = $crate::lock::mutants::is_on($crate::lock::mutants::Mutant::$name);
-        #[cfg(not(test))]
-        let on = false;
-        on
-    }};
-}
-use mutant;

@@ -51,9 +51,6 @@ impl LockMachine {
     pub(super) fn already_waits(&self, session: SessionId, owner: &Name) -> Option<Outcome> {
         let session = self.state.sessions.get(&session)?;
         let other = self.state.tickets.get(session.tickets.get(owner)?)?;
-        if super::mutant!(RetryQueuesTwice) {
-            return None;
-        }
         Some(Outcome::Invalid(format!(
             "{owner} waits already ({}): await or cancel that, or use another owner label",
             key_words(other.key),
@@ -113,9 +110,6 @@ impl LockMachine {
         let ticket = self.state.tickets.remove(&id)?;
         let mut positions = 0;
         for (name, mode, position) in ticket.positions(id) {
-            if super::mutant!(WaiterLeftBehind) {
-                continue;
-            }
             if let Some(lock) = self.state.locks.get_mut(name) {
                 lock.queue.remove(&position);
                 if lock.queue.is_empty() {

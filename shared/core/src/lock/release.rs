@@ -49,9 +49,6 @@ impl LockMachine {
         token: Token,
         owner: Option<&Name>,
     ) -> Option<Token> {
-        if super::mutant!(ReleaseWithoutOwnerCheck) {
-            return self.state.locks.get(lock)?.holders.keys().next().copied();
-        }
         let held = self.held(lock, token)?;
         let own = session_of(key).is_none_or(|session| session == held.session)
             && owner.is_none_or(|owner| *owner == held.owner);

@@ -327,9 +327,6 @@ impl Lock {
     /// True if a new request need not wait: it is compatible with all holders and waiters, as if
     /// these were holders.
     pub(super) fn open_to(&self, mode: Mode) -> bool {
-        if super::mutant!(ReaderOvertakesWriter) && mode == Mode::Shared {
-            return self.occupancy.fits(mode);
-        }
         let whole = self.queue.last_key_value().is_none_or(|(last, _)| self.run.end >= Some(*last));
         whole && self.run.occupancy.fits(mode)
     }

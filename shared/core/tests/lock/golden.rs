@@ -3,15 +3,15 @@
 
 use std::fmt::Write as _;
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
-use crate::api::format::Format;
-use crate::api::lock::{
+use dsync_core::format::Format;
+use dsync_core::lock::{
     Batch, Command, CycleStep, Delay, Event, EventKind, Grant, Holder, LockSpec, LockView, Lookup,
     Mode, Outcome, Policy, Request, RequestKey, SessionId, SessionView, Settings, Snapshot, Token,
     Waiter,
 };
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
 use crate::script::Script;
 use crate::support::history::name;
 

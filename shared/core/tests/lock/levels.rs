@@ -1,12 +1,12 @@
 //! L11, as the commands that share a grant see it: each counts on what it was told, in whichever order
 //! and however late the others renew and release.
 
-use proptest::prelude::*;
-
-use crate::api::lock::{
+use dsync_core::lock::{
     Batch, Command, LockMachine, LockSpec, LogPosition, Mode, Outcome, Policy, Request, RequestKey,
     SELF_RENEWING_LABELS, SessionId, Settings, Token,
 };
+use proptest::prelude::*;
+
 use crate::support::history::name;
 
 /// What a command does; the numbers are seconds.

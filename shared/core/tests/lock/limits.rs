@@ -1,13 +1,13 @@
 //! Limits, growth, and input that no client of ours would send.
 
-use proptest::prelude::*;
-
-use crate::api::lock::{
+use dsync_core::lock::{
     Batch, Command, DAY_MS, GRANTS_MAX, LockMachine, LockSpec, LogPosition, META_MAX, Mode,
     Outcome, Policy, Request, RequestKey, SESSIONS_MAX, SessionId, Settings, Token, WAITERS_MAX,
     check,
 };
-use crate::api::{Code, Fault};
+use dsync_core::{Code, Fault};
+use proptest::prelude::*;
+
 use crate::support::history::name;
 
 /// A machine and the next log index.

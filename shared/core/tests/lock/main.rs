@@ -4,8 +4,6 @@
 #![expect(clippy::panic, reason = "a test fails by panicking")]
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test is about the variants it names")]
 
-use dsync_core as api;
-
 mod golden;
 mod levels;
 mod limits;

@@ -6,12 +6,12 @@
 
 use std::hash::{Hash, Hasher};
 
-use stateright::{Checker, Model, Property};
-
-use crate::api::lock::{
+use dsync_core::lock::{
     Applied, Batch, Command, LockMachine, LockSpec, LogPosition, Lookup, Mode, Outcome, Policy,
     Request, RequestKey, SessionId, Settings, Token,
 };
+use stateright::{Checker, Model, Property};
+
 use crate::support::history::name;
 
 const CLIENTS: usize = 3;

@@ -1,12 +1,12 @@
 //! Replies stay below a frame, however long the names are and however many wait.
 
-use serde::Serialize;
-
-use crate::api::lock::{
+use dsync_core::lock::{
     Command, LockSpec, LockView, META_MAX, Mode, Outcome, PAGE_BYTES, Policy, SessionId, Token,
     Weight,
 };
-use crate::api::name::Name;
+use dsync_core::name::Name;
+use serde::Serialize;
+
 use crate::limits::{Node, key};
 use crate::support::history::name;
 

@@ -1,11 +1,12 @@
 //! What holds beside living clients: sessions of any size, wounds that end, backups that take nothing.
 
-use crate::api::format::Format;
-use crate::api::lock::{
+use dsync_core::format::Format;
+use dsync_core::lock::{
     Applied, Batch, Command, LockMachine, LockSpec, LogPosition, Lookup, Mode, Outcome, Policy,
     Request, RequestKey, SessionId, Settings, Snapshot, Token,
 };
-use crate::api::tunable_limit::draw;
+use dsync_core::tunable_limit::draw;
+
 use crate::support::history::name;
 
 const TTL_MS: u64 = 15_000;

@@ -1,8 +1,10 @@
 //! Random histories against the invariants and the reference model.
 
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
-use proptest::test_runner::{Config, TestRunner};
+use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 use crate::support::{history, suite};
 
@@ -11,6 +13,10 @@ fn config() -> Config {
     let given = Config::default();
     let cases = given.cases.max(400);
     Config { cases, failure_persistence: None, ..given }
+}
+
+fn deterministic_runner() -> TestRunner {
+    TestRunner::new_with_rng(config(), TestRng::deterministic_rng(RngAlgorithm::ChaCha))
 }
 
 #[test]
@@ -38,15 +44,23 @@ fn long_histories_keep_the_invariants() {
         .unwrap();
 }
 
+/// The same histories each time, and the failure names every invariant that one of them breaks: so
+/// `tests/mutants` can require that a known bug is caught by the right one.
+#[test]
+fn fixed_histories_break_no_invariant() {
+    let (mut runner, strategy) = (deterministic_runner(), history::history(120));
+    let broken: BTreeSet<&str> = (0..300)
+        .map(|_| strategy.new_tree(&mut runner).unwrap().current())
+        .filter_map(|events| suite::run(&events, suite::Judge::Invariants).err())
+        .map(|violation| violation.checker)
+        .collect();
+    assert!(broken.is_empty(), "broken: {broken:?}");
+}
+
 /// The histories do what they are for: a suite in which nothing happens proves nothing.
 #[test]
 fn histories_make_everything_happen() {
-    let mut runner = TestRunner::new_with_rng(
-        config(),
-        proptest::test_runner::TestRng::deterministic_rng(
-            proptest::test_runner::RngAlgorithm::ChaCha,
-        ),
-    );
+    let mut runner = deterministic_runner();
     let strategy = history::history(120);
     let mut sum = suite::Coverage::default();
     for _ in 0..100 {

@@ -6,10 +6,11 @@
 
 use std::time::Instant;
 
-use crate::api::lock::{
+use dsync_core::lock::{
     Batch, Command, LockMachine, LockSpec, LogPosition, Mode, Outcome, Policy, Request, RequestKey,
     SessionId,
 };
+
 use crate::support::history::name;
 
 /// A debug build does a twentieth of it.

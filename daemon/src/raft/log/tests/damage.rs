@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use super::super::error::LogError;
-use super::super::mutant::{self, Mutant};
 use super::super::segment;
 use super::rig::{DIR, Op, Rig, State};
 use crate::raft::fs::{Crash, Fs, read_all};
@@ -32,39 +31,30 @@ fn three() -> Rig {
     rig
 }
 
-/// Flips every bit of the first two segments in turn, and counts those that the log opens with.
-pub(super) fn undetected(bug: Option<Mutant>) -> usize {
+#[test]
+fn a_flipped_bit_in_an_older_segment_is_refused() {
     let rig = three();
     let mut undetected = 0;
+    let mut misplaced = Vec::new();
     for sequence in [1, 2] {
         let good = read_all(&rig.fs, &path(sequence)).unwrap();
         for offset in 0..good.len() {
             rig.fs.flip_bit(&path(sequence), offset, 5).unwrap();
-            mutant::set(bug);
-            let opened = rig.open();
-            mutant::set(None);
-            match opened {
+            match rig.open() {
                 Ok(store) => {
                     undetected += 1;
                     rig.crash(Crash::Power);
                     rig.close(store);
                 }
-                Err(_) if bug.is_some() => {}
-                Err(LogError::Damaged { path: named, offset: place, .. }) => {
-                    assert_eq!(named, path(sequence));
-                    assert!(place <= u64::try_from(offset).unwrap(), "{place} for {offset}");
-                }
-                Err(other) => panic!("{other}"),
+                Err(LogError::Damaged { path: named, offset: place, .. })
+                    if named == path(sequence) && place <= u64::try_from(offset).unwrap() => {}
+                Err(other) => misplaced.push(format!("segment {sequence}, byte {offset}: {other}")),
             }
             rig.fs.put(&path(sequence), &good);
         }
     }
-    undetected
-}
-
-#[test]
-fn a_flipped_bit_in_an_older_segment_is_refused() {
-    assert_eq!(undetected(None), 0);
+    assert_eq!(undetected, 0, "the log opens with a flipped bit");
+    assert!(misplaced.is_empty(), "{misplaced:#?}");
 }
 
 #[test]

@@ -5,7 +5,6 @@ mod damage;
 mod end;
 mod faults;
 mod format;
-mod mutants;
 mod power;
 mod random;
 mod rig;

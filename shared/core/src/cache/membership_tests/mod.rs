@@ -5,10 +5,9 @@ mod cases;
 mod sim;
 
 use proptest::prelude::*;
-use proptest::test_runner::{Config, TestError, TestRunner};
+use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner};
 
 use self::sim::{Fault, Kept, Net, Sim};
-use super::mutants::{self, Mutant};
 
 const LEASES: [u64; 3] = [300, 600, 1_200];
 const LONGEST: u64 = 1_200;
@@ -90,45 +89,18 @@ fn run(plan: &Plan) -> Result<u64, String> {
     }
 }
 
-fn search(mutant: Option<Mutant>, cases: u32) -> Option<String> {
-    // Nobody reads how a known bug was found.
-    let max_shrink_iters = if mutant.is_some() { 0 } else { 2_000 };
-    let mut runner = TestRunner::new_with_rng(
-        Config { cases, failure_persistence: None, max_shrink_iters, ..Config::default() },
-        proptest::test_runner::TestRng::deterministic_rng(
-            proptest::test_runner::RngAlgorithm::ChaCha,
-        ),
-    );
-    let found = mutants::with(mutant, || {
-        runner.run(&plans(), |plan| match run(&plan) {
-            Ok(_) => Ok(()),
-            Err(story) => Err(TestCaseError::fail(story)),
-        })
-    });
-    match found {
-        Ok(()) => None,
-        Err(TestError::Fail(why, plan)) => Some(format!("{plan:#?}\n{why}")),
-        Err(TestError::Abort(why)) => Some(format!("aborted: {why}")),
-    }
-}
-
-/// `PROPTEST_CASES` for more of them.
+/// Fewer plans miss `tests/mutants/cache-lost-view-ignored.patch`; `PROPTEST_CASES` for more of them.
 #[test]
 fn rights_of_two_views_never_overlap() {
-    if let Some(story) = search(None, 4 * Config::default().cases) {
-        panic!("{story}");
+    let given = Config::default();
+    let (cases, max_shrink_iters) = (12 * given.cases, given.max_shrink_iters.min(2_000));
+    let mut runner = TestRunner::new_with_rng(
+        Config { cases, failure_persistence: None, max_shrink_iters, ..given },
+        TestRng::deterministic_rng(RngAlgorithm::ChaCha),
+    );
+    match runner.run(&plans(), |plan| run(&plan).map(drop).map_err(TestCaseError::fail)) {
+        Ok(()) => {}
+        Err(TestError::Fail(why, plan)) => panic!("this plan fails: {plan:#?}\n{why}"),
+        Err(TestError::Abort(why)) => panic!("aborted: {why}"),
     }
-}
-
-#[test]
-fn bugs_are_found() {
-    let mutants = [
-        Mutant::LeaseFromReceipt,
-        Mutant::SilentNotAwaited,
-        Mutant::SilentDropped,
-        Mutant::NothingWasBefore,
-    ];
-    let missed: Vec<Mutant> =
-        mutants.into_iter().filter(|mutant| search(Some(*mutant), 3_000).is_none()).collect();
-    assert!(missed.is_empty(), "not found: {missed:?}");
 }

@@ -21,7 +21,6 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 use self::world::{Act, At, Budget, Setup, World, Wrong};
 use super::item::Right;
 use super::line_events::WritePolicy;
-use super::mutants::{self, Mutant};
 
 impl Model for Setup {
     type State = World;
@@ -89,12 +88,10 @@ impl Model for Setup {
     }
 
     fn next_state(&self, last: &World, act: Act) -> Option<World> {
-        mutants::with(self.mutant, || {
-            let mut world = last.clone();
-            self.step(&mut world, act)?;
-            world.prune();
-            (world != *last).then_some(world)
-        })
+        let mut world = last.clone();
+        self.step(&mut world, act)?;
+        world.prune();
+        (world != *last).then_some(world)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -128,10 +125,7 @@ const ALWAYS: [&str; 3] =
 /// What was found, over all orders of events. No time limit: the checker would call a search that it has cut
 /// short complete.
 fn search(setup: &Setup) -> (Vec<&'static str>, String) {
-    let mut checker = setup.clone().checker().threads(2);
-    if setup.mutant.is_some() || setup.wrong.is_some() {
-        checker = checker.finish_when(HasDiscoveries::AnyFailures);
-    }
+    let checker = setup.clone().checker().threads(2).finish_when(HasDiscoveries::AnyFailures);
     let found = checker.spawn_bfs().join();
     let discoveries = found.discoveries();
     let mut broken = Vec::new();
@@ -156,7 +150,7 @@ fn search(setup: &Setup) -> (Vec<&'static str>, String) {
 }
 
 fn setup(nodes: usize, most: Budget) -> Setup {
-    Setup { nodes, policy: WritePolicy::Through, most, mutant: None, wrong: None }
+    Setup { nodes, policy: WritePolicy::Through, most, wrong: None }
 }
 
 fn holds(setup: &Setup) {
@@ -236,39 +230,13 @@ fn two_nodes_that_write_back() {
     holds(&Setup { policy: WritePolicy::Back, ..setup(2, few(2, 4)) });
 }
 
-/// Each known bug is found.
+/// Each wrong assumption about the environment is found. `tests/mutants` has the bugs in the code.
 #[test]
 fn bugs_are_found() {
     let lease = Budget { expiries: 1, ..few(1, 2) };
     let moves = Budget { home_moves: 1, expiries: 1, ..few(1, 2) };
-    let back = few(2, 3);
-    let twice = Budget { expiries: 1, ..few(2, 2) };
     let late = Budget { opens: 4, renewals: 1, expiries: 1, ..few(1, 2) };
-    let through = WritePolicy::Through;
     let mut missed = Vec::new();
-    for (mutant, most, policy) in [
-        (Mutant::NoFence, lease, through),
-        (Mutant::NoPartitionFence, moves, through),
-        (Mutant::NoFloor, few(1, 2), through),
-        (Mutant::LateReaderServed, few(1, 3), through),
-        (Mutant::ReaderOfOtherSession, Budget { expiries: 1, ..few(1, 3) }, through),
-        (Mutant::ReadDuringOwnWrite, few(1, 2), through),
-        (Mutant::AcknowledgeDuringWrite, few(1, 2), through),
-        (Mutant::ExclusiveWhileShared, few(1, 3), through),
-        (Mutant::WriteBeforeAcknowledged, few(1, 2), through),
-        (Mutant::DirtyDropped, back, WritePolicy::Back),
-        (Mutant::NothingPassedOver, twice, WritePolicy::Back),
-        (Mutant::CountedFromItem, twice, WritePolicy::Back),
-        (Mutant::OpenLateAccepted, Budget { opens: 4, ..few(1, 2) }, through),
-        (Mutant::RenewalAfterEnd, late, through),
-    ] {
-        let setup = Setup { policy, mutant: Some(mutant), ..setup(2, most) };
-        let (broken, text) = search(&setup);
-        println!("{mutant:?}: {text}");
-        if broken.is_empty() {
-            missed.push(format!("{mutant:?}"));
-        }
-    }
     for (wrong, most) in [
         (Wrong::NoLease, lease),
         (Wrong::NoWait, moves),

@@ -7,7 +7,6 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use super::two_homes_world::{Act, At, Budget, Message, Said, Setup, World, Wrong, place, rank};
 use crate::cache::item::Right;
-use crate::cache::mutants::{self, Mutant};
 
 impl Setup {
     fn acts_of(&self, world: &World, node: usize, acts: &mut Vec<Act>) {
@@ -119,17 +118,14 @@ impl Model for Setup {
     }
 
     fn next_state(&self, last: &World, act: Act) -> Option<World> {
-        mutants::with(self.mutant, || {
-            let mut world = last.clone();
-            let stale =
-                matches!(act, Act::Direct(_)) && rank(world.backing.item()) < world.current();
-            if stale {
-                world.bad = Some("a stale read of the memory");
-            }
-            self.step(&mut world, act)?;
-            world.prune();
-            (world != *last).then_some(world)
-        })
+        let mut world = last.clone();
+        let stale = matches!(act, Act::Direct(_)) && rank(world.backing.item()) < world.current();
+        if stale {
+            world.bad = Some("a stale read of the memory");
+        }
+        self.step(&mut world, act)?;
+        world.prune();
+        (world != *last).then_some(world)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -211,10 +207,7 @@ impl World {
 
 /// What is broken, with the way to it; and what was never seen.
 fn search(setup: &Setup) -> (String, Vec<&'static str>) {
-    let mut checker = setup.clone().checker().threads(2);
-    if setup.mutant.is_some() || setup.wrong.is_some() {
-        checker = checker.finish_when(HasDiscoveries::AnyFailures);
-    }
+    let checker = setup.clone().checker().threads(2).finish_when(HasDiscoveries::AnyFailures);
     let found = checker.spawn_bfs().join();
     let mut text = String::new();
     let discoveries = found.discoveries();
@@ -234,7 +227,7 @@ fn search(setup: &Setup) -> (String, Vec<&'static str>) {
 }
 
 fn setup(most: Budget) -> Setup {
-    Setup { nodes: 2, most, direct: most.expiries == 0, mutant: None, wrong: None }
+    Setup { nodes: 2, most, direct: most.expiries == 0, wrong: None }
 }
 
 /// Nothing is broken in any order, and each of those is seen.
@@ -280,23 +273,14 @@ fn answers_that_are_lost() {
     holds(&setup(most), &[UNKNOWN, NOT]);
 }
 
-/// Each is found.
+/// Each wrong assumption about the environment is found. `tests/mutants` has the bugs in the code.
 #[test]
 fn bugs_are_found() {
     let views = Budget { views: 1, ..few(1, 2) };
-    let lapse = Budget { lapses: 1, ..few(1, 2) };
     let over = Budget { expiries: 1, ..few(1, 2) };
     let lost = Budget { lost: 1, ..few(1, 2) };
-    let mutant = |mutant, most| Setup { mutant: Some(mutant), ..setup(most) };
     let wrong = |wrong, most, direct| Setup { wrong: Some(wrong), direct, ..setup(most) };
     let setups = [
-        mutant(Mutant::NoFence, lapse),
-        mutant(Mutant::NoPartitionFence, views),
-        mutant(Mutant::NoFloor, views),
-        mutant(Mutant::ReadDuringOwnWrite, views),
-        mutant(Mutant::AcknowledgeDuringWrite, lost),
-        mutant(Mutant::OldCopiesStay, over),
-        mutant(Mutant::AbsentAgain, Budget { expiries: 2, ..few(1, 3) }),
         wrong(Wrong::NoWait, views, true),
         wrong(Wrong::LateCopies, Budget { writes: 2, ..lost }, false),
         wrong(Wrong::DirectOfExpiring, over, true),
@@ -304,9 +288,9 @@ fn bugs_are_found() {
     let mut missed = Vec::new();
     for setup in setups {
         let (broken, _) = search(&setup);
-        println!("{:?} {:?}: {broken}", setup.mutant, setup.wrong);
+        println!("{:?}: {broken}", setup.wrong);
         if broken.is_empty() {
-            missed.push(format!("{:?} {:?}", setup.mutant, setup.wrong));
+            missed.push(format!("{:?}", setup.wrong));
         }
     }
     assert!(missed.is_empty(), "not found: {missed:?}");

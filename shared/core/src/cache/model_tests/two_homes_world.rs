@@ -15,7 +15,6 @@ use super::super::directory::{HomeEffect, HomeRequest, Request, Sequences};
 use super::super::item::{GrantId, Item, Right, Session};
 use super::super::line::{Env, Line};
 use super::super::line_events::{Change, Effect, Grant, Revocation, WritePolicy, WriteResult};
-use super::super::mutants::Mutant;
 use super::world::{Home as Entry, KeyLine, Node, Noted, Touch};
 
 /// A node.
@@ -138,7 +137,6 @@ pub(super) struct Setup {
     pub(super) most: Budget,
     /// Nodes without a session read the backing store.
     pub(super) direct: bool,
-    pub(super) mutant: Option<Mutant>,
     pub(super) wrong: Option<Wrong>,
 }
 

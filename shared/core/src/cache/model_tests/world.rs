@@ -10,7 +10,6 @@ use super::super::line::{Env, Line};
 use super::super::line_events::{
     Change, DirtyJournal, Effect, Grant, Revocation, WritePolicy, WriteResult,
 };
-use super::super::mutants::Mutant;
 use super::super::session::HomeSessions;
 use super::sessions::Lease;
 
@@ -149,7 +148,6 @@ pub(super) struct Setup {
     pub(super) nodes: usize,
     pub(super) policy: WritePolicy,
     pub(super) most: Budget,
-    pub(super) mutant: Option<Mutant>,
     pub(super) wrong: Option<Wrong>,
 }
 

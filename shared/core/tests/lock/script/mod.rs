@@ -8,10 +8,9 @@ mod render;
 
 use std::fmt::Write as _;
 
+use dsync_core::format::Format;
+use dsync_core::lock::{Batch, LockMachine, LogPosition, Settings, Snapshot};
 use parse::{Line, Read};
-
-use crate::api::format::Format;
-use crate::api::lock::{Batch, LockMachine, LogPosition, Settings, Snapshot};
 
 /// A machine under a script.
 #[derive(Debug)]
@@ -144,7 +143,7 @@ impl Script {
                 }
             }
             Read::Sessions => {
-                for view in m.sessions(crate::api::lock::SessionId(0), 100).0 {
+                for view in m.sessions(dsync_core::lock::SessionId(0), 100).0 {
                     writeln!(out, "{}", render::session(&view)).unwrap();
                 }
             }

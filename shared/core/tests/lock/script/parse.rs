@@ -13,11 +13,11 @@
 //! `KEY convert L token= to= [wait=]`, `KEY force L token= reason=`.
 //! A key is `dN` (detached) or `session.seq[/first_outstanding]`.
 
-use crate::api::lock::{
+use dsync_core::lock::{
     Batch, Command, LockSpec, Mode, Policy, Request, RequestKey, SELF_RENEWING_LABELS, SessionId,
     Settings, Token,
 };
-use crate::api::name::Name;
+use dsync_core::name::Name;
 
 /// What a line asks for.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::api::lock::{
+use dsync_core::lock::{
     CycleStep, EventKind, Grant, Holder, LockView, Lookup, Mode, Outcome, RequestKey, SessionView,
 };
 

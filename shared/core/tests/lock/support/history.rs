@@ -1,13 +1,12 @@
 //! Random histories: small numbers that a driver makes into well-formed batches, knowing what was
 //! answered so far.
 
-use proptest::prelude::*;
-
-use super::api::lock::{
+use dsync_core::lock::{
     Applied, Batch, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
     SessionId, Token,
 };
-use super::api::name::Name;
+use dsync_core::name::Name;
+use proptest::prelude::*;
 
 /// One thing that happens. The numbers choose among what there is.
 #[derive(Debug, Clone)]

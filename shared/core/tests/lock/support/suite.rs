@@ -1,9 +1,10 @@
 //! Runs one history over the real machine: the invariants first, then the reference model.
 
-use super::api::lock::{
+use dsync_core::lock::{
     Applied, Batch, EventKind, LockMachine, LogPosition, Outcome, RequestKey, SessionId, Settings,
     Snapshot,
 };
+
 use super::history::{Clients, Event, Op};
 use super::invariants::Checkers;
 use super::reference::Reference;

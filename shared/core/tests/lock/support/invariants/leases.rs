@@ -1,8 +1,9 @@
 //! L7 and its other side: nothing ends before its time, and nothing long after it.
 
-use super::super::api::lock::{
+use dsync_core::lock::{
     Applied, Batch, Command, Event, EventKind, LockMachine, LogPosition, Outcome, SessionId,
 };
+
 use super::super::suite::Violation;
 use super::{Checkers, is_nested, violation};
 

@@ -10,11 +10,12 @@ mod waiting;
 
 use std::collections::BTreeMap;
 
-use super::api::lock::{
+use dsync_core::lock::{
     Applied, Batch, Command, Event, EventKind, Grant, Holder, LockMachine, LockView, LogPosition,
     Mode, Outcome, RequestKey, SessionId, Token,
 };
-use super::api::name::Name;
+use dsync_core::name::Name;
+
 use super::history::{NESTED, name};
 use super::suite::Violation;
 

@@ -1,8 +1,9 @@
 //! L6 and L8: one request, one effect, and none after its end.
 
-use super::super::api::lock::{
+use dsync_core::lock::{
     Applied, Batch, Command, LockMachine, Lookup, Outcome, Request, RequestKey, SessionId,
 };
+
 use super::super::suite::Violation;
 use super::{Checkers, Waiting, violation};
 

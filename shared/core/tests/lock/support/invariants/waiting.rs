@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::super::api::lock::{
+use dsync_core::lock::{
     Applied, Batch, Command, CycleStep, EventKind, Holder, LockView, Mode, Outcome, RequestKey,
     SessionId, Waiter,
 };
-use super::super::api::name::Name;
+use dsync_core::name::Name;
+
 use super::super::suite::Violation;
 use super::{Checkers, Waiting, conflict, fit, is_nested, is_upgrade, violation};
 

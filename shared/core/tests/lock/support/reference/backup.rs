@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::super::api::lock::{Mode, SessionId};
+use dsync_core::lock::{Mode, SessionId};
+
 use super::{HeldGrant, Keeper, Reference, Session, go_together};
 
 impl Reference {

@@ -1,7 +1,8 @@
 //! Commands inside others, and their levels of a grant.
 
-use super::super::api::lock::{EventKind, Grant, LockSpec, Outcome, SessionId, Token};
-use super::super::api::name::Name;
+use dsync_core::lock::{EventKind, Grant, LockSpec, Outcome, SessionId, Token};
+use dsync_core::name::Name;
+
 use super::requests::covers;
 use super::{HeldGrant, Keeper, Reference, Session, Standing, Ticket};
 

@@ -7,11 +7,11 @@ mod requests;
 mod view;
 mod waiting;
 
-use super::api::lock::{
+use dsync_core::lock::{
     Applied, Batch, Event, EventKind, LockSpec, LogPosition, Mode, Outcome, RequestKey, SessionId,
     Settings, Token,
 };
-use super::api::name::Name;
+use dsync_core::name::Name;
 
 #[derive(Debug, Clone)]
 struct Session {

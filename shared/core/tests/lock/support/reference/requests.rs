@@ -1,9 +1,10 @@
 //! Requests of the reference model. Histories are well formed and within the limits.
 
-use super::super::api::lock::{
+use dsync_core::lock::{
     Command, Grant, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId, Token,
 };
-use super::super::api::name::Name;
+use dsync_core::name::Name;
+
 use super::{Keeper, Reference, Session, Standing, Ticket};
 
 pub(super) fn covers(held: Mode, wanted: Mode) -> bool {

@@ -1,7 +1,8 @@
 //! What the reference model shows.
 
-use super::super::api::lock::{Delay, Holder, LockView, Outcome, SessionView, Waiter};
-use super::super::api::name::Name;
+use dsync_core::lock::{Delay, Holder, LockView, Outcome, SessionView, Waiter};
+use dsync_core::name::Name;
+
 use super::{HeldGrant, Reference, Standing, Ticket, conflict};
 
 impl Reference {

@@ -1,9 +1,8 @@
 //! Queues of the reference model.
 
-use super::super::api::lock::{
-    EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token,
-};
-use super::super::api::name::Name;
+use dsync_core::lock::{EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token};
+use dsync_core::name::Name;
+
 use super::{HeldGrant, Reference, Standing, Ticket, conflict, go_together};
 
 impl Ticket {
