@@ -146,12 +146,27 @@ fn crates_point_downwards_only() {
         for dependency in &packages[name] {
             assert!(
                 !ours.contains(dependency.name.as_str())
+                    // That is how a crate turns on a feature for its own tests.
+                    || (dependency.dev && dependency.name == name)
                     || allowed.contains(&dependency.name.as_str()),
                 "{name} depends on {}: the arrows allow {allowed:?}",
                 dependency.name
             );
         }
     }
+}
+
+/// `cargo install` and the image build `-p dsd -p dsctl`.
+#[test]
+fn the_programs_have_no_test_code() {
+    let features = |packages: &[&str]| {
+        let tree = ["tree", "--offline", "--edges=normal", "--prefix=none", "--format={p} [{f}]"];
+        let tree = String::from_utf8(cargo(&[&tree, packages].concat())).unwrap();
+        tree.lines().filter(|line| line.starts_with("ds")).collect::<Vec<_>>().join("\n")
+    };
+    let programs = features(&["-p", "dsd", "-p", "dsctl"]);
+    assert!(!programs.contains("testing]"), "{programs}");
+    assert!(features(&["-p", "dsync-tests"]).contains("testing]"), "the test sees the feature");
 }
 
 #[test]
@@ -357,16 +372,18 @@ struct Dependency {
     dev: bool,
 }
 
+/// What cargo prints.
+fn cargo(args: &[&str]) -> Vec<u8> {
+    let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
+    let output = Command::new(cargo).args(args).current_dir(root()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
+}
+
 /// Direct dependencies of each crate of the workspace.
 fn packages() -> BTreeMap<String, Vec<Dependency>> {
-    let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
-    let output = Command::new(cargo)
-        .args(["metadata", "--format-version", "1", "--no-deps", "--offline"])
-        .current_dir(root())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let metadata = cargo(&["metadata", "--format-version", "1", "--no-deps", "--offline"]);
+    let metadata: Value = serde_json::from_slice(&metadata).unwrap();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     metadata["packages"]
         .as_array()

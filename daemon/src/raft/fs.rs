@@ -1,7 +1,7 @@
 //! The file operations needed by the log, the snapshots and the identity.
 //!
-//! They are in a trait so that a simulation can run the production code on [`SimFs`], which loses
-//! unsynced data, tears writes, runs out of space, and fails an fsync on demand.
+//! They are in a trait so that a simulation can run the production code on `SimFs` (feature
+//! `testing`), which loses unsynced data, tears writes, runs out of space, and fails an fsync on demand.
 //!
 //! Callers rely on these rules:
 //! 1. Written bytes are on disk only after `sync_data` of their file has returned.
@@ -19,8 +19,10 @@ use std::time::Duration;
 
 use dsync_core::raft::disk_space::Space;
 
+#[cfg(any(test, feature = "testing"))]
 mod sim;
 
+#[cfg(any(test, feature = "testing"))]
 pub use sim::{Crash, Image, SimFs};
 
 /// File operations; all of them block.

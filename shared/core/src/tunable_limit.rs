@@ -2,23 +2,25 @@
 //!
 //! Bugs often hide behind limits that a test run never reaches: 1 024 remembered answers, a second
 //! page, a sweep in several steps. So simulations and model tests derive each limit from their
-//! seed, often a tiny one, and reach it within a few hundred steps. Outside of tests, every limit
-//! has its normal value.
+//! seed, often a tiny one, and reach it within a few hundred steps. That needs the feature
+//! `testing`: without it, a limit is a constant.
 
-use std::cell::Cell;
-use std::marker::PhantomData;
+#[cfg(feature = "testing")]
+mod drawn;
+
+#[cfg(feature = "testing")]
+pub use drawn::{LimitOverride, draw};
 
 /// A limit with a normal value.
 #[derive(Debug)]
+#[cfg_attr(
+    not(feature = "testing"),
+    expect(dead_code, reason = "only tests need the name and the minimum")
+)]
 pub struct TunableLimit {
     name: &'static str,
     least: usize,
     usual: usize,
-}
-
-thread_local! {
-    /// The active seed of this thread; 0: none.
-    static SEED: Cell<u64> = const { Cell::new(0) };
 }
 
 impl TunableLimit {
@@ -27,64 +29,10 @@ impl TunableLimit {
         Self { name, least, usual }
     }
 
-    /// The normal value, unless a test has set another one on this thread.
-    pub fn get(&self) -> usize {
-        match SEED.get() {
-            0 => self.usual,
-            seed => self.drawn(seed),
-        }
-    }
-
-    /// Keeps every third limit as it is, and makes the others small: half of them less than 8
-    /// above the minimum.
-    fn drawn(&self, seed: u64) -> usize {
-        let bits = xxhash_rust::xxh3::xxh3_64_with_seed(self.name.as_bytes(), seed);
-        let most = match bits % 6 {
-            0 | 1 => return self.usual,
-            2 => 64,
-            _ => 8,
-        };
-        let above = usize::try_from((bits >> 8) % most).unwrap_or(0);
-        (self.least + above).min(self.usual)
-    }
-}
-
-/// Derives all limits on this thread from a seed, until the returned guard is dropped.
-#[must_use]
-pub fn draw(seed: u64) -> LimitOverride {
-    let before = SEED.replace(seed.max(1));
-    LimitOverride { before, on_this_thread: PhantomData }
-}
-
-/// Keeps the derived limits active; dropping it restores the normal values.
-#[derive(Debug)]
-pub struct LimitOverride {
-    before: u64,
-    on_this_thread: PhantomData<*const ()>,
-}
-
-impl Drop for LimitOverride {
-    fn drop(&mut self) {
-        SEED.set(self.before);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_seed_draws_small_limits_and_gives_them_back() {
-        let bound = TunableLimit::new("test", 2, 1_000);
-        let drawn: Vec<usize> = (1..200)
-            .map(|seed| {
-                let _drawn = draw(seed);
-                bound.get()
-            })
-            .collect();
-        assert!(drawn.iter().all(|value| (2..=1_000).contains(value)));
-        assert!(drawn.iter().filter(|value| **value < 10).count() > 60, "{drawn:?}");
-        assert!(drawn.contains(&1_000) && drawn.contains(&2), "{drawn:?}");
-        assert_eq!(bound.get(), 1_000);
+    /// Its value.
+    #[cfg(not(feature = "testing"))]
+    #[inline]
+    pub const fn get(&self) -> usize {
+        self.usual
     }
 }
