@@ -11,8 +11,12 @@ use super::state::State;
 use super::{Command, Outcome, SessionId, Token};
 use crate::name::Name;
 
-/// What `lock run` and `lock acquire --keepalive` say about their sessions. These keep a lock until
-/// they close them.
+/// The session descriptions of `lock run` and `lock acquire --keepalive`, which renew their sessions
+/// themselves and keep a lock until they close them.
+///
+/// Never change these texts. Format 3 has a command for this, [`Command::TakeAndKeep`], and its rules
+/// do not look at descriptions. But `dsctl` of format 2 sends a plain `Take`, which nodes translate by
+/// its description; and logs and snapshots of format 2 must be applied as that version applies them.
 pub const SELF_RENEWING_LABELS: [&str; 2] = ["dsctl lock run", "dsctl lock acquire --keepalive"];
 
 impl Command {
