@@ -96,7 +96,7 @@ impl Compose {
     pub fn shell(&self, home: &Path, commands: &str) -> Command {
         let mut shell = Command::new("sh");
         shell
-            .args(["-euc", commands])
+            .args(["-euc", &commands.replace("docker compose", program())])
             .current_dir(crate::source::root())
             .env("COMPOSE_PROJECT_NAME", &self.project)
             .env("COMPOSE_FILE", &self.file)
