@@ -53,3 +53,8 @@ pub use client::{CallOptions, Client, ClientConfig, DEFAULT_TIMEOUT};
 pub use connection::{CallError, Connection, NodeConnection, PeerConnection};
 pub use dial::{Class, ConnectError};
 pub use dsync_core::public_api::{ClusterId, Code, Effect, Fault, Name, Role};
+
+/// The programs in the manual compile.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/library.md")]
+struct Manual;

@@ -1,0 +1,103 @@
+//! The tutorial and the references of locks, queues and the cache: their commands print what they
+//! show, and the references have every flag.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeSet;
+
+use super::readme::{quoted, subcommands};
+use super::transcript::{Desk, read, shown};
+
+/// Each noun of `dsctl`, and its reference.
+const REFERENCES: [(&str, &str); 3] =
+    [("lock", "docs/locks.md"), ("queue", "docs/queues.md"), ("cache", "docs/cache.md")];
+
+#[test]
+fn the_tutorial_goes_as_printed() {
+    let mut desk = Desk::new();
+    let mut started = BTreeSet::new();
+    for shown in shown(&(read("docs/tutorial.md") + &read("docs/doctor.md"))) {
+        let command = shown.command.as_str();
+        // The test itself starts what runs in the background, in order to give it free ports.
+        let nodes = if let Some(each) = command.strip_prefix("for n in 1 2 3; do ") {
+            let each = each.strip_suffix(" & done").unwrap();
+            ["1", "2", "3"].map(|n| each.replace("$n", n)).to_vec()
+        } else if command.starts_with("redis-server ") {
+            desk.start_redis();
+            continue;
+        } else if let Some(one) = command.strip_suffix(" &") {
+            vec![one.to_owned()]
+        } else {
+            desk.check(&shown);
+            continue;
+        };
+        for node in nodes {
+            desk.start_node(&node);
+            started.insert(node);
+        }
+    }
+    assert_eq!(started.len(), 9, "three nodes of each role; restarts use the same command");
+}
+
+/// No page touches the data of another, so they share a cluster and run side by side.
+#[test]
+fn the_references_go_as_printed_with_dsd_dev() {
+    let mut desk = Desk::new();
+    desk.start_dev();
+    std::thread::scope(|scope| {
+        for (_, page) in REFERENCES {
+            let (desk, all) = (&desk, shown(&read(page)));
+            assert!(all.len() > 5, "{page} has examples");
+            scope.spawn(move || all.iter().for_each(|shown| desk.check(shown)));
+        }
+    });
+}
+
+/// A command is described in the section whose heading names it.
+#[test]
+fn the_references_have_every_flag_and_no_other() {
+    let desk = Desk::new();
+    let mut seen = 0;
+    for (noun, page) in REFERENCES {
+        let text = read(page);
+        let mut missing: BTreeSet<String> = commands(&desk, noun).into_iter().collect();
+        for section in text.split("\n### ").skip(1) {
+            let section = section.split("\n## ").next().unwrap();
+            let heading = section.lines().next().unwrap();
+            let mut known = BTreeSet::new();
+            for command in quoted(heading) {
+                assert!(missing.remove(command), "{page}: `{command}` is unknown, or twice there");
+                known.extend(flags_in_help(&desk.run(&format!("dsctl {command} --help")).1));
+            }
+            assert_eq!(flags_in_tables(section), known, "{page}: the flags of {heading}");
+            seen += known.len();
+        }
+        assert!(missing.is_empty(), "{page} has no heading for {missing:?}");
+    }
+    assert!(seen > 60, "only {seen} flags were found");
+}
+
+/// All commands that begin with these words.
+fn commands(desk: &Desk, words: &str) -> Vec<String> {
+    let below = subcommands(desk, words);
+    if below.is_empty() {
+        return vec![words.to_owned()];
+    }
+    below.iter().flat_map(|word| commands(desk, &format!("{words} {word}"))).collect()
+}
+
+/// The short and long flags of a command, without the global ones.
+fn flags_in_help(help: &str) -> BTreeSet<String> {
+    let own = help.split("\nGlobal options:").next().unwrap();
+    let declares = |line: &&str| line.starts_with("  -") || line.starts_with("      --");
+    let words = own.lines().filter(declares).flat_map(|line| {
+        line.split([' ', ',']).filter(|word| !word.is_empty()).take_while(|w| w.starts_with('-'))
+    });
+    words.filter(|flag| !matches!(*flag, "-h" | "--help")).map(str::to_owned).collect()
+}
+
+/// The flags in the first column of tables.
+fn flags_in_tables(section: &str) -> BTreeSet<String> {
+    let cells = section.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
+    let words = cells.flat_map(quoted).filter_map(|code| code.split(' ').next());
+    words.filter(|word| word.starts_with('-')).map(str::to_owned).collect()
+}

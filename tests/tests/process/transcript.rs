@@ -1,0 +1,241 @@
+//! Runs the `console` blocks of a page, and compares what the commands print with what the page shows.
+//!
+//! The shipped `.env` files are used as they are; the process environment, which overrides them,
+//! moves the nodes to free ports.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs::{self, File};
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use dsync_tests::process::binaries;
+use dsync_tests::process::ports::Ports;
+use dsync_tests::process::redis::{Redis, RedisPlan};
+use dsync_tests::source::root;
+use tempfile::TempDir;
+
+pub(super) fn read(page: &str) -> String {
+    fs::read_to_string(root().join(page)).unwrap()
+}
+
+/// A command of a console block, and what the page says that it prints.
+#[derive(Debug)]
+pub(super) struct Shown {
+    pub(super) command: String,
+    output: Vec<String>,
+    /// From a `$ echo $?` after the command; else 0.
+    code: i32,
+}
+
+/// Every command of every console block, in order.
+pub(super) fn shown(page: &str) -> Vec<Shown> {
+    let mut all: Vec<Shown> = Vec::new();
+    let (mut inside, mut asks_code) = (false, false);
+    for line in page.lines() {
+        if line.starts_with("```") {
+            inside = line == "```console";
+        } else if inside && line == "$ echo $?" {
+            asks_code = true;
+        } else if let Some(command) = line.strip_prefix("$ ").filter(|_| inside) {
+            all.push(Shown { command: command.to_owned(), output: Vec::new(), code: 0 });
+        } else if inside && asks_code {
+            all.last_mut().unwrap().code = line.parse().unwrap();
+            asks_code = false;
+        } else if inside {
+            all.last_mut().unwrap().output.push(line.to_owned());
+        }
+    }
+    all
+}
+
+/// A line without what differs from run to run: numbers, times, widths of columns.
+fn squeezed(line: &str) -> String {
+    let mut text = String::new();
+    let mut in_number = false;
+    for c in line.split_whitespace().collect::<Vec<_>>().join(" ").chars() {
+        let of_a_duration = matches!(c, '.' | 'm' | 's' | 'h' | 'µ');
+        if c.is_ascii_digit() {
+            if !in_number {
+                text.push('#');
+            }
+            in_number = true;
+        } else if !(in_number && of_a_duration) {
+            in_number = false;
+            text.push(c);
+        }
+    }
+    text
+}
+
+/// Lines squeezed, counts of nodes whole, names of people left out. Which node leads, and so which
+/// row is the leader's, differs: rows have no order.
+fn squeezed_lines(lines: &mut dyn Iterator<Item = &str>) -> Vec<String> {
+    let whole = |line: &str| {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let is_count = |w: &&[&str]| matches!(w, [_, "of", all] if all.parse::<u8>().is_ok());
+        let count = words.windows(3).find(is_count).map(|w| w.join(" ")).unwrap_or_default();
+        let nobody = words.iter().filter(|word| !word.contains('@')).copied();
+        format!("{} {count}", squeezed(&nobody.collect::<Vec<_>>().join(" ")))
+    };
+    let mut lines: Vec<String> = lines.map(whole).collect();
+    lines.sort();
+    lines
+}
+
+/// The column VERSION of a table. For keys of the cache it is what the page says, as they are the first ones.
+fn versions(lines: &mut dyn Iterator<Item = &str>) -> Vec<String> {
+    let lines: Vec<Vec<&str>> = lines.map(|line| line.split_whitespace().collect()).collect();
+    let found = lines.iter().enumerate().find_map(|(row, words)| {
+        let column = words.iter().position(|word| *word == "VERSION")?;
+        Some((row + 1, column))
+    });
+    let Some((first, column)) = found else { return Vec::new() };
+    lines.iter().skip(first).filter_map(|words| Some((*words.get(column)?).to_owned())).collect()
+}
+
+/// The reader's machine: a folder like the top of the repository, and programs on the PATH.
+pub(super) struct Desk {
+    folder: TempDir,
+    listen: [u16; 3],
+    /// Ports of the queue nodes.
+    queues: [u16; 3],
+    /// Ports of the cache nodes.
+    caches: [u16; 3],
+    elsewhere: [u16; 2],
+    nodes: Vec<Child>,
+    redis: Option<Redis>,
+    _ports: Ports,
+}
+
+impl Desk {
+    pub(super) fn new() -> Self {
+        let folder = TempDir::with_prefix("dsync-readme-").unwrap();
+        symlink(root().join("envs"), folder.path().join("envs")).unwrap();
+        let mut ports = Ports::claim();
+        let [listen, queues, caches] = [(); 3].map(|()| [(); 3].map(|()| ports.take()));
+        let [first_queue, ..] = queues;
+        let elsewhere = [first_queue, ports.take()];
+        let (nodes, redis) = (Vec::new(), None);
+        Self { folder, listen, queues, caches, elsewhere, nodes, redis, _ports: ports }
+    }
+
+    pub(super) fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    fn shell(&self, command: &str) -> Command {
+        let endpoints: Vec<String> = self.listen.iter().map(|p| format!("127.0.0.1:{p}")).collect();
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", command])
+            .current_dir(self.folder.path())
+            .env_clear()
+            .env("PATH", binaries::path())
+            .env("HOME", self.folder.path())
+            .env("DSCTL_ENDPOINTS", endpoints.join(","))
+            .stdin(Stdio::null());
+        shell
+    }
+
+    /// Starts a node with the command that the page gives for it.
+    pub(super) fn start_node(&mut self, command: &str) {
+        let is_of = |what: &str, n: usize| command.contains(&format!("{what}_node{n}.env"));
+        let roles = [("lock", self.listen), ("queue", self.queues), ("cache", self.caches)];
+        let mut all = (1..=3).flat_map(|n| roles.map(|(role, ports)| (n, role, ports)));
+        let (place, role, all) = all.find(|(n, role, _)| is_of(role, *n)).unwrap();
+        let own = all.get(place - 1).copied().unwrap();
+        let list = |ports: &mut dyn Iterator<Item = &u16>| {
+            ports.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
+        };
+        let peers = list(&mut all.iter().filter(|port| **port != own));
+        let others = if role == "lock" {
+            list(&mut self.elsewhere.iter())
+        } else {
+            list(&mut self.listen.iter().take(1).chain(self.elsewhere.last()))
+        };
+        let redis = self.redis.as_ref().map_or(1, Redis::port);
+        let mut node = self.shell(&format!("exec env {command}"));
+        node.env("NODE_PORT", own.to_string())
+            .env("PEER_ADDRESSES", peers)
+            .env("CLUSTER_ADDRESSES", others)
+            .env("REDIS_PORT", redis.to_string());
+        self.spawn(node);
+    }
+
+    /// Starts `dsd dev`, and waits until its nodes serve.
+    pub(super) fn start_dev(&mut self) {
+        let [locks, queues, caches] = [self.listen, self.queues, self.caches]
+            .map(|ports| ports.map(|port| port.to_string()).join(","));
+        let ports = format!("--ports {locks} --queue-ports {queues} --cache-ports {caches}");
+        self.spawn(self.shell(&format!("exec dsd dev --data-dir data {ports}")));
+        let (code, said) = self.run("dsctl cluster wait --for nodes=9 --timeout 60s");
+        assert_eq!(code, 0, "{said}");
+    }
+
+    fn spawn(&mut self, mut command: Command) {
+        let path = self.folder.path().join("nodes.log");
+        let log = File::options().create(true).append(true).open(path).unwrap();
+        self.nodes.push(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+    }
+
+    /// The Redis that the page has the reader start.
+    pub(super) fn start_redis(&mut self) {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let plan = RedisPlan {
+            args: ["--appendonly", "yes"].map(str::to_owned).to_vec(),
+            ..RedisPlan::default()
+        };
+        self.redis = Some(runtime.block_on(Redis::start(plan)));
+    }
+
+    /// Runs the command, which must end and print as shown.
+    pub(super) fn check(&self, shown: &Shown) {
+        let (command, (code, said)) = (&shown.command, self.run(&shown.command));
+        assert_eq!(code, shown.code, "`{command}` exits with another code\n{said}");
+        let expected = || shown.output.iter().map(String::as_str);
+        assert_eq!(
+            squeezed_lines(&mut said.lines()),
+            squeezed_lines(&mut expected()),
+            "`{command}` prints something else\n{said}"
+        );
+        assert_eq!(versions(&mut said.lines()), versions(&mut expected()), "`{command}`");
+    }
+
+    /// Runs a command in a shell; returns its exit code and its output.
+    pub(super) fn run(&self, command: &str) -> (i32, String) {
+        let mut command = command.to_owned();
+        for (number, port) in (1..).zip(self.caches) {
+            command =
+                command.replace(&format!("127.0.0.1:700{number}"), &format!("127.0.0.1:{port}"));
+        }
+        let output = self.shell(&command).output().unwrap();
+        let text = [output.stdout, output.stderr].concat();
+        (output.status.code().unwrap_or(-1), String::from_utf8(text).unwrap())
+    }
+}
+
+impl Drop for Desk {
+    #[expect(clippy::print_stderr, reason = "the logs belong to a failed test's output")]
+    fn drop(&mut self) {
+        for node in &mut self.nodes {
+            // One that has ended already is as good.
+            drop(node.kill());
+            drop(node.wait());
+        }
+        if std::thread::panicking() {
+            eprintln!("-- the nodes' logs\n{}", self.run("tail -n +1 *.log data/*.log").1);
+        }
+    }
+}
+
+#[test]
+fn commands_output_and_exit_codes_are_parsed() {
+    let text = "```console\n$ a\nout 1\n$ b\n$ echo $?\n75\n```\n$ no\n";
+    let all = shown(text);
+    assert_eq!(all.len(), 2);
+    assert_eq!((all[0].command.as_str(), all[0].output.len(), all[0].code), ("a", 1, 0));
+    assert_eq!((all[1].command.as_str(), all[1].code), ("b", 75));
+    assert_eq!(squeezed("expires in 9m59s   (token 12, 7.5ms)"), "expires in # (token #, #)");
+    assert_eq!(squeezed("lock-node-3 leads"), "lock-node-# leads");
+}
