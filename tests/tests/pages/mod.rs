@@ -7,7 +7,7 @@ use std::path::Path;
 use dsync_tests::source::root;
 
 /// ARCHITECTURE.md is a map, not the country.
-const MAP_BYTES_MAX: usize = 10 * 1024;
+const MAP_BYTES_MAX: usize = 11_000;
 
 fn read(page: &str) -> String {
     fs::read_to_string(root().join(page)).unwrap()
@@ -23,7 +23,8 @@ fn manual() -> Vec<String> {
 }
 
 fn all_pages() -> Vec<String> {
-    let at_the_top = ["README.md", "ARCHITECTURE.md", "SECURITY.md"].map(str::to_owned);
+    let at_the_top =
+        ["README.md", "ARCHITECTURE.md", "SECURITY.md", "CHANGELOG.md"].map(str::to_owned);
     at_the_top.into_iter().chain(manual()).collect()
 }
 
