@@ -1,15 +1,15 @@
 //! The context of every command: its settings, its output and its clients.
 
-use std::cell::{Cell, OnceCell};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync::api::{
-    AdminReply, AdminRequest, Answer, LockReply, LockRequest, QueueReply, QueueRequest,
-};
+use dsync::api::{AdminReply, AdminRequest, Answer, LockReply, LockRequest};
 use dsync::net::Net;
 use dsync::{CallOptions, Client};
 use dsync_core::node::Role;
 use dsync_core::{Code, Fault};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::connect;
@@ -25,19 +25,19 @@ pub(crate) struct Ctx {
     pub(crate) out: Output,
     /// Request id of this run.
     pub(crate) request_id: u128,
-    until: Cell<Instant>,
-    net: OnceCell<Net>,
-    client: OnceCell<Client>,
+    until: Mutex<Instant>,
+    net: OnceLock<Net>,
+    client: OnceLock<Client>,
     /// True if all endpoints that answered belong to the same cluster.
-    agreed: Cell<bool>,
+    agreed: AtomicBool,
 }
 
 impl Ctx {
     /// A run that starts now.
     pub(crate) fn new(settings: Settings, out: Output) -> Self {
         let request_id = settings.request_id.unwrap_or_else(random_id);
-        let until = Cell::new(Instant::now() + settings.timeout);
-        let (net, client, agreed) = (OnceCell::new(), OnceCell::new(), Cell::new(false));
+        let until = Mutex::new(Instant::now() + settings.timeout);
+        let (net, client, agreed) = (OnceLock::new(), OnceLock::new(), AtomicBool::new(false));
         Self { settings, out, request_id, until, net, client, agreed }
     }
 
@@ -86,17 +86,17 @@ impl Ctx {
 
     /// Extends the time limit by the time that the user wants to wait.
     pub(crate) fn extend(&self, by: Duration) {
-        self.until.set(self.until.get() + by);
+        *self.until.lock() += by;
     }
 
     /// Restarts the time limit, for a command that runs until it is stopped.
     pub(crate) fn renew_time(&self) {
-        self.until.set(Instant::now() + self.settings.timeout);
+        *self.until.lock() = Instant::now() + self.settings.timeout;
     }
 
     /// Time left for the command.
     pub(crate) fn left(&self) -> Duration {
-        self.until.get().saturating_duration_since(Instant::now())
+        self.until.lock().saturating_duration_since(Instant::now())
     }
 
     /// Options of a call that may use at most `within` of the time left.
@@ -121,7 +121,7 @@ impl Ctx {
         let changes = matches!(request, LockRequest::Do(_));
         // A context that knows its cluster accepts no other one anyway.
         let is_known = matches!(self.settings.context, Some((_, Some(_))));
-        if changes && !is_known && !self.agreed.replace(true) {
+        if changes && !is_known && !self.agreed.swap(true, Ordering::Relaxed) {
             self.client().agree().await?;
         }
         let options = self.options(self.settings.timeout + wait, None);
@@ -130,19 +130,6 @@ impl Ctx {
             self.remember_cluster();
         }
         Ok(answer)
-    }
-
-    /// Sends a request that the queue service may answer only after `wait`. `id` is the request id.
-    pub(crate) async fn queue(
-        &self,
-        request: QueueRequest,
-        wait: Duration,
-        id: u128,
-    ) -> Result<Answer<QueueReply>> {
-        let options = self.options(self.settings.timeout + wait, None);
-        let options = CallOptions { request_id: id, ..options };
-        let answer = self.outcome(self.client().queue(request, options).await);
-        answer.map_err(|failure| failure.of_request(id))
     }
 
     /// Sends an admin request. `target` names the node that must answer it.
@@ -168,7 +155,10 @@ impl Ctx {
     }
 
     /// Turns a fault of dsctl or of the node into a failure with the request id.
-    fn outcome<T>(&self, result: std::result::Result<Answer<T>, Fault>) -> Result<Answer<T>> {
+    pub(crate) fn outcome<T>(
+        &self,
+        result: std::result::Result<Answer<T>, Fault>,
+    ) -> Result<Answer<T>> {
         match result {
             Ok(Answer { result: Err(fault), .. }) | Err(fault) => {
                 let other = fault.code == Code::WrongCluster;
@@ -198,6 +188,5 @@ pub(crate) fn random_id() -> u128 {
 
 /// The reply does not match the request, so the node runs another version.
 pub(crate) fn unexpected(served_by: &str) -> Failure {
-    Failure::new(Code::Incompatible, format!("{served_by} sent an unexpected reply"))
-        .hint("`dsctl cluster status` shows the versions of all nodes")
+    dsync_ops::Error::unexpected(served_by).into()
 }

@@ -3,10 +3,11 @@
 use std::num::NonZero;
 
 use dsync_core::{Code, Effect, Fault};
+use dsync_ops::{Error, Reason};
 use serde_json::{Value, json};
 
 use crate::exit::Exit;
-use dsync::documents::ids::hex_id;
+use dsync_ops::documents::ids::hex_id;
 
 /// A failure of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +59,36 @@ impl From<Fault> for Failure {
     }
 }
 
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let error = error.into_details();
+        let name = error.reason.map(Reason::as_str);
+        let failure = Self {
+            request_id: error.request_id.and_then(NonZero::new),
+            part: error.is_partial,
+            busy: error.fault.code == Code::WouldBlock || error.reason == Some(Reason::NotGranted),
+            ..error.fault.into()
+        };
+        match error.reason {
+            // The data is bad, not the usage.
+            Some(Reason::TooLarge) => failure.exit(Exit::Data),
+            Some(Reason::NotANumber | Reason::Overflow) => {
+                Self { name, ..failure }.exit(Exit::Data)
+            }
+            Some(
+                Reason::RequestIdReused
+                | Reason::NotGranted
+                | Reason::QueueFull
+                | Reason::StaleReceipt
+                | Reason::DurabilityNotReached
+                | Reason::ConditionUnmet
+                | Reason::MemoryFull,
+            )
+            | None => Self { name, ..failure },
+        }
+    }
+}
+
 impl Failure {
     /// A failure with this error code.
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
@@ -97,27 +128,10 @@ impl Failure {
         self
     }
 
-    /// Marks that others had the lock.
-    #[must_use]
-    pub(crate) fn busy(mut self) -> Self {
-        self.busy = true;
-        self
-    }
-
     /// Adds the request id.
     #[must_use]
     pub(crate) fn of_request(mut self, id: u128) -> Self {
         self.request_id = NonZero::new(id);
-        self
-    }
-
-    /// Marks that some of several keys were changed.
-    #[must_use]
-    pub(crate) fn after_a_part(mut self) -> Self {
-        self.part = true;
-        if self.fault.effect == Effect::None {
-            self.fault.effect = Effect::Done;
-        }
         self
     }
 

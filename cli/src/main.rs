@@ -12,6 +12,7 @@ mod about;
 mod access;
 mod app;
 mod args;
+mod backend;
 mod bench;
 mod cache;
 mod child;
@@ -30,7 +31,6 @@ mod node;
 mod output;
 #[cfg(test)]
 mod output_snapshots;
-mod parse;
 mod queue;
 mod raft;
 mod run;
@@ -38,6 +38,7 @@ mod settings;
 mod signals;
 mod survey;
 mod top;
+mod verbs;
 mod version;
 mod watch;
 

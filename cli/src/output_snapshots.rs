@@ -1,6 +1,7 @@
 //! Records the output of every command in every format, from fixed data.
 
 use std::path::Path;
+use std::time::Duration;
 
 use dsync::api::Probe;
 use dsync_core::lock::{
@@ -9,6 +10,11 @@ use dsync_core::lock::{
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect, Fault};
+use dsync_ops::lock::{
+    Lock, LockConversion, LockEvent, LockForceRelease, LockGrant, LockList, LockRelease,
+    LockRenewal, LockValidation, LockWaitGraph,
+};
+use dsync_ops::{Answer as _, Long};
 use serde_json::{Value, json};
 
 use crate::about::view as misc;
@@ -18,7 +24,6 @@ use crate::cluster::args::Goal;
 use crate::cluster::view as cluster;
 use crate::context::view as context;
 use crate::error::Failure;
-use crate::lock::view as lock;
 use crate::node::view as node;
 use crate::output::style::Format;
 use crate::output::{View, text_for_test};
@@ -151,31 +156,35 @@ fn steps() -> Vec<CycleStep> {
 #[test]
 fn lock_results() {
     let grant = grant();
+    let (lease, session) = (Duration::from_secs(30), SessionId(9_007_199_254_740_993));
+    let (owner, left) = (name("ci@build7"), Duration::from_millis(29_996));
     record(
         "lock-acquire",
-        &lock::taken(&lock::Taken {
-            grant: &grant,
-            owner: "ci@build7",
-            session: SessionId(9_007_199_254_740_993),
-            ttl_ms: 30_000,
-            expires_in_ms: 29_996,
-            served_by: "node-lock-2",
-        }),
+        &LockGrant::of(&grant, (&owner, session), (lease, left), "node-lock-2").view(),
     );
-    record("lock-release", &lock::released("deploy/prod", Token(4711), 0));
-    record("lock-renew", &lock::renewed("deploy/prod", Token(4711), SessionId(12), 30_000));
-    record("lock-convert", &lock::converted(&grant));
-    record("lock-validate", &lock::valid("pool", &holder("a@x", 5, Mode::Shared)));
-    record("lock-force-release", &lock::forced("deploy/prod", Token(4711), "host is gone"));
-    record("lock-show", &lock::show(&held()));
-    record("lock-show-more", &lock::show(&crowded()));
-    record("lock-list-more", &lock::list(&[crowded()]));
-    record("lock-deadlocks-more", &lock::waits(&steps(), true));
-    record("lock-show-delayed", &lock::show(&delayed()));
-    record("lock-list", &lock::list(&[held(), shared(), delayed()]));
-    record("lock-list-empty", &lock::list(&[]));
-    record("lock-deadlocks", &lock::waits(&steps(), false));
-    record("lock-deadlocks-empty", &lock::waits(&[], false));
+    record("lock-release", &LockRelease::of(&grant.lock, grant.token, 0).view());
+    let (lock, token) = (|| grant.lock.to_string(), Long(4711));
+    let renewal = LockRenewal { name: lock(), token, session: Long(12), expires_in_ms: 30_000 };
+    record("lock-renew", &renewal.view());
+    record("lock-convert", &LockConversion::of(&grant).view());
+    record(
+        "lock-validate",
+        &LockValidation::of(&name("pool"), &holder("a@x", 5, Mode::Shared)).view(),
+    );
+    let reason = "host is gone".to_owned();
+    record(
+        "lock-force-release",
+        &LockForceRelease { name: lock(), released: true, token, reason }.view(),
+    );
+    record("lock-show", &Lock::of(&held()).view());
+    record("lock-show-more", &Lock::of(&crowded()).view());
+    record("lock-list-more", &LockList::of(&[crowded()], false).view());
+    record("lock-deadlocks-more", &LockWaitGraph::of(&steps(), true).view());
+    record("lock-show-delayed", &Lock::of(&delayed()).view());
+    record("lock-list", &LockList::of(&[held(), shared(), delayed()], false).view());
+    record("lock-list-empty", &LockList::of(&[], false).view());
+    record("lock-deadlocks", &LockWaitGraph::of(&steps(), false).view());
+    record("lock-deadlocks-empty", &LockWaitGraph::of(&[], false).view());
 }
 
 #[test]
@@ -200,7 +209,7 @@ fn lock_events() {
     ];
     for (at, kind) in kinds.into_iter().enumerate() {
         let event = Event { index: 10_423, at_ms: 5_000, kind };
-        record(&format!("lock-event-{at}"), &lock::event(&event));
+        record(&format!("lock-event-{at}"), &LockEvent::of(&event).view());
     }
 }
 

@@ -8,14 +8,14 @@ use crate::args::Command;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::{bench, cache, cluster, context, debug, doctor, lock, logs, node, queue, raft, top};
+use crate::{bench, cluster, context, debug, doctor, logs, node, raft, top};
 
 /// Runs a command.
 pub(crate) fn run(command: Command, ctx: &Ctx) -> Result<Exit> {
     match command {
-        Command::Lock(verb) => block_on(lock::run(verb, ctx)),
-        Command::Queue(verb) => block_on(queue::run(verb, ctx)),
-        Command::Cache(verb) => block_on(cache::run(verb, ctx)),
+        Command::Lock(verb) => block_on(verb.run(ctx)),
+        Command::Queue(verb) => block_on(verb.run(ctx)),
+        Command::Cache(verb) => block_on(verb.run(ctx)),
         Command::Raft(verb) => block_on(raft::run(verb, ctx)),
         Command::Cluster(verb) => block_on(cluster::run(verb, ctx)),
         Command::Top(args) => block_on(top::run(&args, ctx)),

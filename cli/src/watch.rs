@@ -2,10 +2,24 @@
 
 use std::time::Duration;
 
+use clap::Args;
+use dsync_ops::parse;
+
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
 use crate::output::View;
+
+/// Flags of a command that can print statistics repeatedly.
+#[derive(Debug, Args)]
+pub(crate) struct WatchArgs {
+    /// Keep running, and print them repeatedly
+    #[arg(long)]
+    pub(crate) watch: bool,
+    /// Time between refreshes, with --watch
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse::positive, requires = "watch", allow_hyphen_values = true)]
+    pub(crate) interval: Duration,
+}
 
 /// Prints what `look` returns, at every interval, until stdout has no reader any more.
 pub(crate) async fn repeat(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use dsync_core::access::Right;
 
-use crate::parse;
+use dsync_ops::parse;
 
 /// Arguments of `init`.
 #[derive(Debug, Args)]

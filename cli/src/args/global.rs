@@ -5,7 +5,7 @@ use clap::Args;
 
 use crate::output::style::{Color, Format};
 
-use crate::parse;
+use dsync_ops::parse;
 
 /// Flags of every command. An empty variable counts as unset (see `settings`).
 #[expect(clippy::struct_excessive_bools, reason = "one per flag that is on or off")]

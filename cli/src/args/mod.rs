@@ -11,17 +11,15 @@ use clap::{Parser, Subcommand};
 use crate::about::args::{Completion, Help, Man};
 use crate::access::args::{Init, Token};
 use crate::bench::args::Bench;
-use crate::cache::args::Cache;
 use crate::cluster::args::Cluster;
 use crate::context::args::Context;
 use crate::doctor::args::Doctor;
-use crate::lock::args::Lock;
 use crate::logs::args::{DebugVerb, Logs, Tail};
 use crate::node::args::Node;
 use crate::output::style::Format;
-use crate::queue::args::Queue;
 use crate::raft::args::Raft;
 use crate::top::args::Top;
+use crate::{cache, lock, queue};
 
 use self::global::Global;
 use self::settings_scope::SettingsScope;
@@ -51,19 +49,19 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Acquire, renew, release and inspect locks
     #[command(subcommand, before_help = "Example:\n  dsctl lock run deploy/prod -- ./deploy.sh")]
-    Lock(Lock),
+    Lock(lock::Verb),
     /// Push, pop and inspect jobs
     #[command(
         subcommand,
         before_help = "Example:\n  dsctl queue push mails hello\n  dsctl queue work mails -- ./send-mail.sh"
     )]
-    Queue(Queue),
+    Queue(queue::Verb),
     /// Read, change and inspect keys of the coherent cache
     #[command(
         subcommand,
         before_help = "Example:\n  dsctl cache set user/17 ada --ttl 10m\n  dsctl cache get user/17"
     )]
-    Cache(Cache),
+    Cache(cache::Verb),
     /// Inspect and manage the Raft groups
     #[command(subcommand, before_help = "Example:\n  dsctl raft leader -o json")]
     Raft(Raft),
@@ -140,7 +138,7 @@ impl Command {
     /// only a grant has a token.
     pub(crate) fn takes(&self, format: Format) -> bool {
         if format == Format::Token {
-            return matches!(self, Self::Lock(Lock::Acquire(_) | Lock::Convert(_)));
+            return matches!(self, Self::Lock(lock::Verb::Acquire(_) | lock::Verb::Convert(_)));
         }
         !format.is_for_monitoring()
             || matches!(

@@ -94,7 +94,9 @@ fn global_flags_stand_before_or_after_the_command() {
 fn what_follows_the_dashes_belongs_to_the_command() {
     let words = ["dsctl", "lock", "run", "a", "b", "--wait", "1s", "--", "sh", "-o", "json", "--"];
     let parsed = Cli::try_parse_from(words).unwrap();
-    let super::Command::Lock(super::Lock::Run(run)) = parsed.command else { panic!("no run") };
+    let super::Command::Lock(crate::lock::Verb::Run(run)) = parsed.command else {
+        panic!("no run")
+    };
     assert_eq!(run.names.len(), 2);
     assert_eq!(run.command, ["sh", "-o", "json", "--"]);
     assert_eq!(parsed.global.output, None);

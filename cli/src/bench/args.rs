@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use crate::parse;
+use dsync_ops::parse;
 
 /// Verbs of `bench`.
 #[derive(Debug, Subcommand)]

@@ -1,49 +1,56 @@
-//! `dsctl cache keys`.
+//! `dsctl cache keys`: all pages, printed as they arrive where the format allows it.
 
-use dsync::cache::{Key, KeyView, Selector};
+use clap::Args;
+use dsync_ops::cache::{self, CacheKeyList};
+use dsync_ops::{Answer as _, parse};
 
+use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
 use crate::output::style::Format;
-
-use super::args::KeyList;
-use super::{Ctx, cache, refusal, view};
+use crate::verbs::Execute;
 
 /// Keys of one page.
 const PAGE: u64 = 1_000;
 
-/// Lists keys. Formats that are read line by line are printed page by page; the others print one
-/// table at the end.
-pub(super) async fn run(args: KeyList, ctx: &Ctx) -> Result<Exit> {
-    let of = match args.tag {
-        Some(tag) => Selector::Tag(tag),
-        None => Selector::Prefix(args.prefix),
-    };
-    let lines = matches!(ctx.settings.output, Format::Jsonl | Format::Plain | Format::Name);
-    let mut left = args.limit.unwrap_or(u64::MAX);
-    let mut after: Option<Key> = None;
-    let mut found: Vec<KeyView> = Vec::new();
-    while left > 0 {
-        // A long list takes time, so each page gets the full timeout.
-        ctx.renew_time();
-        let limit = u32::try_from(left.min(PAGE)).unwrap_or(u32::MAX);
-        let page = cache(ctx).keys(&of, after.as_ref(), limit).await;
-        let page = page.map_err(|error| refusal::of(error, ctx))?;
-        left -= left.min(u64::try_from(page.items.len()).unwrap_or(u64::MAX));
-        let last = page.items.last().map(|one| one.key.clone());
-        let done = !page.more || last.is_none();
-        after = last;
-        if lines {
-            ctx.out.show(&view::keys(&page.items))?;
-        } else {
-            found.extend(page.items);
+/// List keys, sorted by name
+///
+/// With -o jsonl, plain and name, keys are printed as they arrive.
+#[derive(Debug, Args)]
+#[command(before_help = "Example:\n  dsctl cache keys --prefix user/ --limit 100")]
+#[group(skip)]
+pub(crate) struct Keys {
+    #[command(flatten)]
+    verb: cache::Keys,
+    /// Maximum number of keys [default: all]
+    #[arg(long, short = 'n', value_name = "N", value_parser = parse::some, allow_negative_numbers = true)]
+    limit: Option<u64>,
+}
+
+impl Execute for Keys {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        let is_stream = matches!(ctx.settings.output, Format::Jsonl | Format::Plain | Format::Name);
+        let (mut verb, mut left) = (self.verb, self.limit.unwrap_or(u64::MAX));
+        let mut found = Vec::new();
+        let more = loop {
+            // A long list takes time, so each page gets the full timeout.
+            ctx.renew_time();
+            verb.page_size = u32::try_from(left.min(PAGE)).unwrap_or(u32::MAX);
+            let (keys, more) = verb.page(ctx).await?;
+            left = left.saturating_sub(u64::try_from(keys.len()).unwrap_or(u64::MAX));
+            verb.after = keys.last().map(|one| one.key.clone());
+            if is_stream {
+                ctx.out.show(&CacheKeyList::of(&keys, more).view())?;
+            } else {
+                found.extend(keys);
+            }
+            if !more || verb.after.is_none() || left == 0 || ctx.out.reader_gone() {
+                break more;
+            }
+        };
+        if !is_stream {
+            ctx.out.show(&CacheKeyList::of(&found, more).view())?;
         }
-        if done || ctx.out.reader_gone() {
-            break;
-        }
+        Ok(Exit::Done)
     }
-    if !lines {
-        ctx.out.show(&view::keys(&found))?;
-    }
-    Ok(Exit::Done)
 }

@@ -1,44 +1,41 @@
-//! `dsctl cache stats`.
+//! `dsctl cache stats`: once, or repeatedly with rates.
 
 use std::collections::BTreeMap;
 
-use dsync::api::{CacheReply, CacheRequest};
+use clap::Args;
 use dsync::cache::CacheStats;
+use dsync_ops::Answer as _;
+use dsync_ops::cache::{self, CacheStatsList, Rate, Rates};
 use tokio::time::Instant;
 
+use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
 use crate::survey::NodeReply;
-use crate::watch::repeat;
+use crate::verbs::Execute;
+use crate::watch::{WatchArgs, repeat};
 
-use super::args::CacheStatsArgs;
-use super::nodes_view::{self, Rate, Rates};
-use super::{Ctx, nodes};
-
-/// Prints the statistics of every cache node; with --watch repeatedly. Exit code 69 if no node
-/// answers.
-pub(super) async fn run(args: CacheStatsArgs, ctx: &Ctx) -> Result<Exit> {
-    if !args.watch {
-        let said = look(ctx).await?;
-        ctx.out.show(&nodes_view::stats(&said, None))?;
-        let any = said.iter().any(|one| one.answer.is_ok());
-        return Ok(if any { Exit::Done } else { Exit::Unavailable });
-    }
-    let mut before = PreviousSample::default();
-    repeat(ctx, args.interval, async || {
-        let said = look(ctx).await?;
-        Ok(nodes_view::stats(&said, Some(&before.rates(&said, Instant::now()))))
-    })
-    .await
+/// Show the statistics of every cache node
+#[derive(Debug, Args)]
+#[command(before_help = "Example:\n  dsctl cache stats --watch")]
+#[group(skip)]
+pub(crate) struct Stats {
+    #[command(flatten)]
+    watch: WatchArgs,
 }
 
-/// The statistics of every cache node.
-pub(crate) async fn look(ctx: &Ctx) -> Result<Vec<NodeReply<CacheStats>>> {
-    let of = |reply| match reply {
-        CacheReply::Stats(stats) => Some(*stats),
-        _ => None,
-    };
-    nodes::ask(ctx, CacheRequest::Stats, of).await
+impl Execute for Stats {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        if !self.watch.watch {
+            return cache::Stats.execute(ctx).await;
+        }
+        let mut previous = PreviousSample::default();
+        repeat(ctx, self.watch.interval, async || {
+            let replies = cache::Stats::fetch(ctx).await?;
+            Ok(CacheStatsList::of(&replies, Some(&previous.rates(&replies, Instant::now()))).view())
+        })
+        .await
+    }
 }
 
 /// The previous sample.

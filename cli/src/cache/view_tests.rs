@@ -3,21 +3,23 @@
 use std::time::Duration;
 
 use dsync::cache::{
-    Bytes, CacheStats, Changed, IncrementResult, Inspected, Key, KeyView, LineView, LostKey, Read,
-    Selector, Source, Tag, ViewMember, ViewReport,
+    Bytes, CacheStats, Inspected, Key, KeyView, LineView, LostKey, Read, Selector, Source, Tag,
+    ViewMember, ViewReport,
 };
 use dsync_core::Fault;
 use dsync_core::cache::command::Size;
 use dsync_core::node::Role;
+use dsync_ops::cache::{
+    CacheDeletionList, CacheInspection, CacheInvalidation, CacheKeyList, CacheLostList, CacheSet,
+    CacheSetList, CacheStatsList, CacheSum, CacheValue, CacheValueList, CacheView, KeyResult, Rate,
+    Rates,
+};
+use dsync_ops::{Answer as _, Long};
 
 use crate::output::style::Format;
 use crate::output::text_for_test;
 use crate::output_snapshots::record;
 use crate::survey::{NodeRef, NodeReply};
-
-use super::nodes_view::{Rate, Rates};
-use super::view::KeyOutcome;
-use super::{nodes_view as caches, view as cache};
 
 /// Above 2^53.
 const LARGE: u64 = 9_007_199_254_740_993;
@@ -53,9 +55,12 @@ fn refused<T>(number: u16) -> NodeReply<T> {
 
 #[test]
 fn values() {
-    record("cache-get", &cache::read(&key("user/17"), &read(Some(b"ada"), Source::Shared)));
+    record(
+        "cache-get",
+        &CacheValue::of(&key("user/17"), &read(Some(b"ada"), Source::Shared)).view(),
+    );
     let binary = read(Some(&[0, 255]), Source::Stale(1_500));
-    record("cache-get-stale", &cache::read(&key("logo"), &binary));
+    record("cache-get-stale", &CacheValue::of(&key("logo"), &binary).view());
     let keys = [key("user/17"), key("user/18"), key("logo"), key("long")];
     let long = "é".repeat(61);
     let all = [
@@ -64,31 +69,38 @@ fn values() {
         binary,
         Read { ttl: None, ..read(Some(long.as_bytes()), Source::Exclusive) },
     ];
-    record("cache-mget", &cache::read_many(&keys, &all));
+    record("cache-mget", &CacheValueList::of(&keys, &all).view());
 }
 
 #[test]
 fn changes() {
     let served_by = || "cache-node-2".to_owned();
-    let changed = Changed { version: LARGE, served_by: served_by() };
-    record("cache-set", &cache::set(&key("user/17"), &changed));
-    let sum = IncrementResult { number: i64::MIN, version: 3, served_by: served_by() };
-    record("cache-incr", &cache::sum(&key("visits"), &sum));
-    let (a, b, c) = (key("a"), key("b"), key("c"));
-    let fate = |result, version| KeyOutcome { result, version, error: None };
-    let set = [(&a, fate("set", Some(1))), (&b, fate("set", Some(LARGE)))];
-    record("cache-mset", &cache::fates("CacheSetList", "CacheSet", &set));
+    let set = CacheSet { key: "user/17".to_owned(), version: Long(LARGE), served_by: served_by() };
+    record("cache-set", &set.view());
+    let (key, number) = ("visits".to_owned(), i64::MIN.to_string());
+    record(
+        "cache-incr",
+        &CacheSum { key, number, version: Long(3), served_by: served_by() }.view(),
+    );
+    let of = |key: &str, result, version: Option<u64>| KeyResult {
+        key: key.to_owned(),
+        result,
+        version: version.map(Long),
+        error: None,
+    };
+    let results = vec![of("a", "set", Some(1)), of("b", "set", Some(LARGE))].into();
+    record("cache-mset", &CacheSetList { results }.view());
     let full =
-        KeyOutcome { error: Some("b: the memory is full".to_owned()), ..fate("failed", None) };
-    let some = [(&a, fate("set", Some(1))), (&b, full), (&c, fate("not-tried", None))];
-    record("cache-mset-some", &cache::fates("CacheSetList", "CacheSet", &some));
-    let deleted = [(&a, fate("deleted", None)), (&b, fate("missing", None))];
-    record("cache-del", &cache::fates("CacheDeletionList", "CacheDeletion", &deleted));
+        KeyResult { error: Some("b: the memory is full".to_owned()), ..of("b", "failed", None) };
+    let results = vec![of("a", "set", Some(1)), full, of("c", "not-tried", None)].into();
+    record("cache-mset-some", &CacheSetList { results }.view());
+    let results = vec![of("a", "deleted", None), of("b", "missing", None)].into();
+    record("cache-del", &CacheDeletionList { results }.view());
     let prefix = |text: &str| Selector::Prefix(text.to_owned());
-    record("cache-invalidate", &cache::invalidated(&prefix("user/"), 17));
-    record("cache-invalidate-all", &cache::invalidated(&prefix(""), 0));
+    record("cache-invalidate", &CacheInvalidation::of(prefix("user/"), 17).view());
+    record("cache-invalidate-all", &CacheInvalidation::of(prefix(""), 0).view());
     let tag = Selector::Tag(Tag::parse("tag", "users").unwrap());
-    record("cache-invalidate-tag", &cache::invalidated(&tag, 2));
+    record("cache-invalidate-tag", &CacheInvalidation::of(tag, 2).view());
 }
 
 #[test]
@@ -107,8 +119,8 @@ fn lists_of_keys() {
         one("user/18", &[], None),
         one("user/19", &[single], None),
     ];
-    record("cache-keys", &cache::keys(&keys));
-    record("cache-keys-none", &cache::keys(&[]));
+    record("cache-keys", &CacheKeyList::of(&keys, false).view());
+    record("cache-keys-none", &CacheKeyList::of(&[], false).view());
 }
 
 fn line(state: &str, version: Option<u64>, lapsed: bool) -> LineView {
@@ -137,7 +149,7 @@ fn seen() -> Inspected {
 
 #[test]
 fn where_a_key_is() {
-    record("cache-inspect", &caches::inspected(&key("user/17"), &seen()));
+    record("cache-inspect", &CacheInspection::of(&key("user/17"), seen()).view());
     let nowhere = Inspected {
         home: None,
         directory: "unknown".to_owned(),
@@ -149,7 +161,7 @@ fn where_a_key_is() {
         lines: Vec::new(),
         ..seen()
     };
-    record("cache-inspect-nowhere", &caches::inspected(&key("user/17"), &nowhere));
+    record("cache-inspect-nowhere", &CacheInspection::of(&key("user/17"), nowhere).view());
 }
 
 fn stats(number: u16) -> CacheStats {
@@ -182,10 +194,10 @@ fn stats(number: u16) -> CacheStats {
 fn figures_of_nodes() {
     let idle = CacheStats { hits: 0, misses: 0, stale: 0, memory: None, ..stats(2) };
     let all = [said(1, Ok(stats(1))), said(2, Ok(idle)), refused(3)];
-    record("cache-stats", &caches::stats(&all, None));
+    record("cache-stats", &CacheStatsList::of(&all, None).view());
     let rate = Rate { reads: 12.34, writes: 0.0 };
     let rates: Rates = [("cache-node-1".to_owned(), rate)].into_iter().collect();
-    record("cache-stats-watch", &caches::stats(&all, Some(&rates)));
+    record("cache-stats-watch", &CacheStatsList::of(&all, Some(&rates)).view());
 }
 
 #[test]
@@ -201,8 +213,8 @@ fn what_was_lost() {
         (one("user/17", 1_795_580_340_000, true), one("user/18", 1_795_580_330_000, false));
     let less = LostKey { version: 7, certain: false, ..a.clone() };
     let all = [said(1, Ok(vec![a.clone()])), said(2, Ok(vec![less, a, b])), refused(3)];
-    record("cache-lost", &caches::lost(&all, 1_795_580_345_000));
-    record("cache-lost-none", &caches::lost(&[said(1, Ok(Vec::new()))], 0));
+    record("cache-lost", &CacheLostList::of(&all, 1_795_580_345_000).view());
+    record("cache-lost-none", &CacheLostList::of(&[said(1, Ok(Vec::new()))], 0).view());
 }
 
 #[test]
@@ -222,7 +234,7 @@ fn who_takes_part() {
         serving: true,
         lease_ms: Some(1_400),
     };
-    record("cache-view", &caches::members(&view));
+    record("cache-view", &CacheView::of(view.clone()).view());
     let none = ViewReport {
         epoch: 0,
         members: Vec::new(),
@@ -231,15 +243,15 @@ fn who_takes_part() {
         serving: false,
         lease_ms: None,
     };
-    record("cache-view-none", &caches::members(&none));
-    record("cache-view-waits", &caches::members(&ViewReport { serving: false, ..view }));
+    record("cache-view-none", &CacheView::of(none).view());
+    record("cache-view-waits", &CacheView::of(ViewReport { serving: false, ..view }).view());
 }
 
 #[test]
 fn a_value_cannot_drive_the_terminal() {
     let evil = read(Some(b"\x1b[2J\x07"), Source::Shared);
-    let one = cache::read(&key("k"), &evil);
-    for view in [one, cache::read_many(&[key("k")], std::slice::from_ref(&evil))] {
+    let one = CacheValue::of(&key("k"), &evil).view();
+    for view in [one, CacheValueList::of(&[key("k")], std::slice::from_ref(&evil)).view()] {
         let text = text_for_test(&view, Format::Table);
         assert!(!text.contains('\u{1b}') && !text.contains('\u{7}'), "{text:?}");
     }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use dsync::documents::cluster as document;
 use dsync_core::format::{Format, Member, Upgrade};
 use dsync_core::node::Role;
+use dsync_ops::documents::cluster as document;
 use serde_json::{Value, json};
 
 use crate::output::view::Severity;

@@ -1,7 +1,7 @@
 //! Results about all nodes.
 
 use dsync::api::NodeInfo;
-use dsync::documents::cluster::{self as document, Part};
+use dsync_ops::documents::cluster::{self as document, Part};
 
 use crate::output::view::Severity;
 use crate::output::{Cell, Table, View};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use crate::parse;
+use dsync_ops::parse;
 
 /// Verbs of `context`.
 #[derive(Debug, Subcommand)]

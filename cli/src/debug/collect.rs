@@ -6,11 +6,14 @@ use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, CacheStats, LogLevel, NodeInfo, QueueReply,
     QueueRequest,
 };
-use dsync::documents::logs::{Kind, Logged};
-use dsync::documents::{self, Document};
 use dsync_core::node::Role;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
+use dsync_ops::Answer as _;
+use dsync_ops::cache::{CacheStatsList, CacheView};
+use dsync_ops::documents::logs::{Kind, Logged};
+use dsync_ops::documents::{self, Document};
+use dsync_ops::queue::{QueueList, QueueRing};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -177,17 +180,17 @@ async fn services(ctx: &Ctx, met: &[(NodeRef, NodeInfo)], to: &mut Collected) {
             join_all(nodes.map(|(known, _)| cache_stats(ctx, known)))
         );
         to.answer("cache.json", view, |document| document.whole());
-        to.document("cache-stats.json", documents::cache::stats(&stats, None).whole());
+        to.document("cache-stats.json", CacheStatsList::of(&stats, None).document().whole());
     }
 }
 
 async fn queue(ctx: &Ctx, request: QueueRequest) -> Answer<Document> {
     let answer = ctx.client().queue(request, ctx.options(EACH, None)).await?;
     match answer.result? {
-        QueueReply::Seen { seen: QueryResult::Queues { items, .. }, .. } => {
-            Ok(documents::queue::list(&items, None))
+        QueueReply::Seen { seen: QueryResult::Queues { items, more }, .. } => {
+            Ok(QueueList::of(&items, more, None).document())
         }
-        QueueReply::Ring(ring) => Ok(documents::queue::ring(&ring, None)),
+        QueueReply::Ring(ring) => Ok(QueueRing::of(ring, None).document()),
         _ => Err(unexpected(&answer.served_by).fault),
     }
 }
@@ -195,7 +198,7 @@ async fn queue(ctx: &Ctx, request: QueueRequest) -> Answer<Document> {
 async fn cache_view(ctx: &Ctx) -> Answer<Document> {
     let answer = ctx.client().cache(CacheRequest::View, ctx.options(EACH, None)).await?;
     match answer.result? {
-        CacheReply::View(view) => Ok(documents::cache::view(&view)),
+        CacheReply::View(view) => Ok(CacheView::of(view).document()),
         _ => Err(unexpected(&answer.served_by).fault),
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::parse;
+use dsync_ops::parse;
 
 /// Verbs of `doctor`.
 #[derive(Debug, Subcommand)]

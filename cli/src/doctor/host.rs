@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, ToSocketAddrs as _};
 use std::path::Path;
 
-use dsync::documents::doctor;
 use dsync_core::doctor::{Dial, DialClass, HostObservation, Occupied};
+use dsync_ops::documents::doctor;
 use futures::future::join_all;
 use rustix::process::{Resource, getrlimit};
 

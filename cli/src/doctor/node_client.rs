@@ -6,12 +6,12 @@ use std::time::Duration;
 use dsync::api::{
     AdminReply, AdminRequest, NodeEnvironment, NodeInfo, QueueReply, QueueRequest, RaftStatus,
 };
-use dsync::documents::doctor as seen;
 use dsync::{CallOptions, Client};
 use dsync_core::doctor::Dial;
 use dsync_core::node::DirectoryEntry;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
+use dsync_ops::documents::doctor as seen;
 
 use crate::connect;
 use crate::ctx::{Ctx, unexpected};

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
-use dsync::documents::doctor as seen;
 use dsync::preamble::{ClientHello, Plane};
 use dsync_core::doctor::{
     self, AddressSource, Dial, DialClass, DialResult, ForwardedWrite, NodeObservation,
@@ -16,6 +15,7 @@ use dsync_core::doctor::{
 };
 use dsync_core::node::Role;
 use dsync_core::{Code, Fault};
+use dsync_ops::documents::doctor as seen;
 use futures::future::join_all;
 use tokio::time::Instant;
 

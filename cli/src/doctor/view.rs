@@ -1,7 +1,7 @@
 //! The output of the doctor.
 
-use dsync::documents::doctor as document;
 use dsync_core::doctor::{Entry, Report, Status, Verdict};
+use dsync_ops::documents::doctor as document;
 
 use crate::error::Result;
 use crate::output::style::Format;

@@ -2,41 +2,40 @@
 
 use std::time::Duration;
 
-use dsync::oneshot_acquire::{AcquireRequest, WAITING};
-use dsync_core::lock::LockSpec;
+use dsync::oneshot_acquire::AcquireRequest;
 use dsync_core::{Code, Effect};
+use dsync_ops::Answer as _;
+use dsync_ops::lock::LockGrant;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::output::human;
 use crate::signals::Signals;
+use crate::verbs::Execute;
 
 use super::args::Acquire;
 use super::lease::renewer::LeaseRenewer;
 use super::lease::take::{AcquireOptions, Acquired, give_back, take};
-use super::view::{Taken, taken};
 use super::{BY_KEEPALIVE, Ctx, owner};
 
 /// Maximum time for the release at the end.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
+impl Execute for Acquire {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        run(self, ctx).await
+    }
+}
+
 /// Acquires a lock and prints the grant; with --keepalive holds it until interrupted.
-pub(super) async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
-    let wait = if args.no_wait { Duration::ZERO } else { args.wait.unwrap_or_default() };
-    ctx.extend(wait);
+async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
+    let meta = if args.keepalive { BY_KEEPALIVE } else { "dsctl" }.to_owned();
+    let mut ask = args.verb.options.request(ctx, vec![args.verb.name], meta)?;
+    ctx.extend(ask.wait);
     let (around, id) = (&ctx.settings.lock_ids, args.common.id.as_ref());
-    let is_alone = around.is_empty() && id.is_none();
-    let ask = AcquireRequest {
-        wants: vec![LockSpec { lock: args.name, mode: args.share.mode() }],
-        owner: ctx.settings.owner(args.owner.as_ref())?,
-        meta: if args.keepalive { BY_KEEPALIVE } else { "dsctl" }.to_owned(),
-        ttl: args.ttl,
-        waiting: args.ttl.min(WAITING),
-        wait,
-        policy: args.policy.into(),
-        line: if is_alone { Vec::new() } else { owner::line(around, id, ctx.request_id) },
-        self_renewing: args.keepalive,
-    };
+    if !around.is_empty() || id.is_some() {
+        ask.line = owner::line(around, id, ctx.request_id);
+    }
+    ask.self_renewing = args.keepalive;
     let options = AcquireOptions { ask, id: ctx.request_id, once: false };
     let mut signals = Signals::ending()?;
     let held = match (take(ctx, &options, &mut signals).await, args.common.skip_exit_code) {
@@ -62,14 +61,13 @@ fn print(ctx: &Ctx, ask: &AcquireRequest, held: &Acquired) -> Result<()> {
     }
     let left = (held.lease.confirmed + held.lease.ttl).saturating_sub(now);
     for grant in &held.grants {
-        ctx.out.deliver(&taken(&Taken {
+        let grant = LockGrant::of(
             grant,
-            owner: ask.owner.as_str(),
-            session: held.session,
-            ttl_ms: human::millis(held.lease.ttl),
-            expires_in_ms: human::millis(left),
-            served_by: &held.served_by,
-        }))?;
+            (&ask.owner, held.session),
+            (held.lease.ttl, left),
+            &held.served_by,
+        );
+        ctx.out.deliver(&grant.view())?;
     }
     Ok(())
 }

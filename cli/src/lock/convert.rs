@@ -1,56 +1,52 @@
-//! `dsctl lock convert`.
+//! `dsctl lock convert`: keeps the grant alive while it waits.
 
 use std::time::Duration;
 
+use clap::Args;
 use dsync::oneshot_acquire;
 use dsync_core::lock::{Command, Lease, Outcome, RequestKey};
+use dsync_ops::lock;
+use dsync_ops::lock::service::{decided, execute, find};
 
 use crate::error::Result;
 use crate::exit::Exit;
-use crate::output::{human, progress};
+use crate::output::progress;
 use crate::signals::{Signals, interrupted};
 
-use super::args::Convert;
+use super::Ctx;
 use super::lease::renewer::LeaseRenewer;
 use super::lease::take::await_decision;
-use super::view::converted;
-use super::{Ctx, change, get, known, refusal};
+use crate::verbs::{Execute, print};
 
-/// Converts a grant to another mode.
-pub(super) async fn run(args: Convert, ctx: &Ctx) -> Result<Exit> {
-    ctx.extend(args.wait);
-    let key = RequestKey::Detached(ctx.request_id);
-    let command = Command::Convert {
-        lock: args.name.clone(),
-        token: args.token,
-        to: args.to.into(),
-        wait_ms: human::millis(args.wait),
-    };
-    let outcome = match change(ctx, command).await? {
-        Outcome::Queued { .. } => wait(ctx, &args, key).await?,
-        decided => decided,
-    };
-    match outcome {
-        Outcome::Converted(grant) if grant.lock == args.name => {
-            ctx.out.show(&converted(&grant))?;
-            Ok(Exit::Done)
-        }
-        other if refusal::still_held(&other, args.token).is_some() => {
-            Err(refusal::level_is_over(&args.name, args.token, None))
-        }
-        other => Err(refusal::of(&other, args.name.as_str()).of_request(ctx.request_id)),
+#[derive(Debug, Args)]
+#[group(skip)]
+pub(crate) struct Convert {
+    #[command(flatten)]
+    verb: lock::Convert,
+}
+
+impl Execute for Convert {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        let verb = self.verb;
+        ctx.extend(verb.wait);
+        let outcome = match execute(ctx, verb.command()).await? {
+            Outcome::Queued { .. } => {
+                wait(ctx, &verb, RequestKey::Detached(ctx.request_id)).await?
+            }
+            decided => decided,
+        };
+        print(ctx, &verb.answer(&outcome, ctx.request_id)?)
     }
 }
 
 /// Waits for the decision and keeps the grant's session alive. A signal withdraws the request.
-async fn wait(ctx: &Ctx, args: &Convert, key: RequestKey) -> Result<Outcome> {
+async fn wait(ctx: &Ctx, args: &lock::Convert, key: RequestKey) -> Result<Outcome> {
     let mut signals = Signals::ending()?;
     let sent = ctx.net().boot_time();
-    let holders = get(ctx, &args.name).await?.map(|lock| lock.holders).unwrap_or_default();
+    let holders = find(ctx, &args.name).await?.map(|lock| lock.holders).unwrap_or_default();
     let Some(own) = holders.iter().find(|holder| holder.token == args.token) else {
         // It may have been decided meanwhile, which gives the lock another token.
-        let decided = known(ctx, key).await?;
-        return Ok(decided.unwrap_or(Outcome::NotHolder { current: holders }));
+        return Ok(decided(ctx, key).await?.unwrap_or(Outcome::NotHolder { current: holders }));
     };
     let lease = Lease { confirmed: sent, ttl: Duration::from_millis(own.shortest_lease_ms()) };
     let mut renewer = LeaseRenewer::start(ctx.client(), ctx.net(), own.session, lease, &[]);

@@ -1,83 +1,14 @@
-//! Turns outcomes of lock requests into failures with an exit code and a hint.
+//! The failures of requests for locks.
 
-use dsync_core::Code;
-use dsync_core::lock::{Delay, Holder, Outcome, SessionId, Token};
+use dsync_core::lock::Outcome;
 use dsync_core::name::Name;
+use dsync_ops::lock::refusal;
 
 use crate::error::Failure;
-use crate::output::human;
-
-use super::view::cycle;
 
 /// The failure for an unsuccessful outcome; `what` is the lock, or the locks.
 pub(crate) fn of(outcome: &Outcome, what: &str) -> Failure {
-    match outcome {
-        Outcome::WouldBlock { holders, delay } => would_block(what, holders, delay.as_ref()),
-        Outcome::Timeout => Failure::new(Code::Timeout, format!("{what} was not granted in time"))
-            .hint("`dsctl lock show NAME` shows who holds it and who waits")
-            .busy(),
-        Outcome::Deadlock(steps) => Failure::new(
-            Code::Deadlock,
-            format!("waiting for {what} would cause a deadlock: {}", cycle(steps)),
-        )
-        .hint("release what you hold and try again, or always take locks in the same order"),
-        Outcome::Wounded { lock, by } => {
-            Failure::new(Code::Wounded, format!("{lock} goes to an older request from {by}"))
-                .hint("release what you hold and try again")
-        }
-        Outcome::NotHolder { current } => stale_token(what, current),
-        Outcome::SessionExpired => Failure::new(
-            Code::SessionExpired,
-            format!("{what}: the session has ended, and its locks were released"),
-        )
-        .hint("acquire the lock again"),
-        Outcome::LimitReached(why) => Failure::new(Code::LimitReached, why.clone()),
-        Outcome::Invalid(why) => Failure::new(Code::InvalidArgument, why.clone()),
-        Outcome::Cancelled => {
-            Failure::new(Code::Conflict, format!("the request for {what} was cancelled"))
-        }
-        Outcome::StaleSeq => {
-            Failure::new(Code::Conflict, format!("the request for {what} was abandoned earlier"))
-        }
-        Outcome::SessionOpened { .. }
-        | Outcome::SessionClosed
-        | Outcome::Granted(_)
-        | Outcome::Queued { .. }
-        | Outcome::Released { .. }
-        | Outcome::Renewed { .. }
-        | Outcome::Converted(_)
-        | Outcome::Acknowledged
-        | Outcome::TokenRaised { .. }
-        | Outcome::Taken { .. }
-        | Outcome::Waits { .. } => other_request(what),
-    }
-}
-
-/// Name of the failure "the request id was used twice".
-pub(crate) const REUSED: &str = "request_id_reused";
-
-/// The stored answer belongs to another request with the same id.
-pub(crate) fn other_request(what: &str) -> Failure {
-    Failure::new(
-        Code::Conflict,
-        format!("{what}: this request id was already used for another request"),
-    )
-    .hint("use a request id again only to repeat the same command")
-    .named(REUSED)
-}
-
-fn would_block(what: &str, holders: &[Holder], delay: Option<&Delay>) -> Failure {
-    let message = match (holders, delay) {
-        // Not "free": the one who converts a lock holds it.
-        ([], Some(delay)) => format!(
-            "{what} cannot be granted for another {}: {}",
-            human::ms(delay.remaining_ms),
-            delay.reason
-        ),
-        ([], None) => format!("others are already waiting for {what}"),
-        (some, _) => format!("{what} is held by {}", holder_list(some)),
-    };
-    Failure::new(Code::WouldBlock, message).hint("wait for it with --wait 30s").busy()
+    refusal::of(outcome, what).into()
 }
 
 /// The same for a request of this owner. If it holds the lock itself, it may expect to get it again.
@@ -93,52 +24,9 @@ pub(crate) fn of_owner(outcome: &Outcome, what: &str, owner: &Name) -> Failure {
     )
 }
 
-fn stale_token(what: &str, current: &[Holder]) -> Failure {
-    let now = match current {
-        [] => "nobody holds it".to_owned(),
-        some => format!("it is held by {}", holder_list(some)),
-    };
-    Failure::new(Code::Conflict, format!("that token does not hold {what}: {now}"))
-        .hint("the lease expired, or the lock was taken away; acquire it again")
-}
-
-/// The grant of a token, if a request with it was refused although it holds the lock.
-pub(super) fn still_held(outcome: &Outcome, token: Token) -> Option<&Holder> {
-    let Outcome::NotHolder { current } = outcome else { return None };
-    current.iter().find(|holder| holder.token == token)
-}
-
-/// Several commands have shared a grant, and the level that a request was for has ended.
-pub(super) fn level_is_over(name: &Name, token: Token, session: Option<SessionId>) -> Failure {
-    let what = match session {
-        Some(session) => format!("session {} has no level of {name}", session.0),
-        None => format!("the lease of a level of {name} has ended"),
-    };
-    let text = format!("{what}; other commands still hold it with token {}", token.0);
-    Failure::new(Code::Conflict, text).hint(
-        "each command that acquires the lock has a lease of its own: give it a longer --ttl, or \
-         renew it; --session names the level that is meant",
-    )
-}
-
-/// The holders, at most three by name.
-pub(crate) fn holder_list(holders: &[Holder]) -> String {
-    let mut parts: Vec<_> = holders
-        .iter()
-        .take(3)
-        .map(|h| {
-            format!("{} (token {}, expires in {})", h.owner, h.token.0, human::ms(h.expires_in_ms))
-        })
-        .collect();
-    if let Some(more @ 1..) = holders.len().checked_sub(3) {
-        parts.push(format!("{more} more"));
-    }
-    parts.join(", ")
-}
-
 #[cfg(test)]
 mod tests {
-    use dsync_core::lock::{CycleStep, Grant, Mode};
+    use dsync_core::lock::{CycleStep, Delay, Grant, Holder, Mode, SessionId, Token};
 
     use super::*;
 
@@ -158,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_in_his_own_way_learns_of_ids() {
+    fn an_owner_that_blocks_itself_is_told_about_ids() {
         let outcome = Outcome::WouldBlock { holders: vec![holder(4711)], delay: None };
         let hint = |owner| of_owner(&outcome, "deploy", &name(owner)).fault.hint.unwrap();
         assert!(hint("ci@build7").contains("the same --id"));

@@ -1,84 +1,73 @@
-//! `dsctl lock release`.
+//! `dsctl lock release`: without a token, what this owner holds.
 
-use dsync::api::{LockReply, LockRequest};
+use clap::Args;
 use dsync_core::Code;
-use dsync_core::lock::{Command, Holder, Outcome, RequestKey, SessionId, Token};
+use dsync_core::lock::{Holder, RequestKey, Token};
 use dsync_core::name::Name;
+use dsync_ops::lock::service::{decided, find};
+use dsync_ops::lock::{self, refusal};
+use dsync_ops::parse;
 
-use crate::ctx::unexpected;
+use super::BY_HOLD;
+use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::human;
+use crate::verbs::{Execute, print};
 
-use super::args::Release;
-use super::view::released;
-use super::{BY_HOLD, BY_KEEPALIVE, BY_RUN, Ctx, change, get, known, refusal};
-
-/// Releases a grant.
-pub(super) async fn run(args: Release, ctx: &Ctx) -> Result<Exit> {
-    // The lock may be free by now, or have another holder.
-    if let Some(id) = ctx.settings.request_id
-        && let Some(outcome) = known(ctx, RequestKey::Detached(id)).await?
-    {
-        return told(&outcome, &args, ctx).await;
-    }
-    let token = match args.token {
-        Some(token) => token,
-        None => own_token(&args, ctx).await?,
-    };
-    let lock = args.name.clone();
-    let command = match args.session {
-        Some(session) => Command::ReleaseLevel { lock, token, session },
-        None => Command::Release { lock, token: Some(token), owner: None, all: false },
-    };
-    let args = Release { token: Some(token), ..args };
-    told(&change(ctx, command).await?, &args, ctx).await
+/// Release a lock
+///
+/// Without --token, releases what this owner holds; if that is more than one grant, lists their
+/// tokens. What a `dsctl` process holds, such as `lock run`, needs --token.
+///
+/// Commands with one --id, or inside `lock run`, share a token, and each has a level of the lock.
+/// --session names one; otherwise the level that ends first is released. If its lease has ended,
+/// the exit code is 73, and the other levels keep the lock.
+#[derive(Debug, Args)]
+#[command(before_help = "Example:\n  dsctl lock release deploy/prod --token 4711")]
+#[group(skip)]
+pub(crate) struct Release {
+    #[command(flatten)]
+    verb: lock::Release,
+    /// Owner that holds the lock
+    #[arg(
+        long,
+        value_name = "ID",
+        value_parser = parse::name,
+        conflicts_with = "token",
+        help = "Owner that holds the lock [env: DSCTL_OWNER] [default: user@host]"
+    )]
+    owner: Option<Name>,
 }
 
-/// The token of what this owner holds.
-async fn own_token(args: &Release, ctx: &Ctx) -> Result<Token> {
-    let owner = ctx.settings.owner(args.owner.as_ref())?;
-    let holders = get(ctx, &args.name).await?.map(|lock| lock.holders).unwrap_or_default();
-    let grant = only_grant(&args.name, &owner, &holders)?;
-    // Inside `lock run`, a lock that was entered once more is left once.
-    let entered = grant.count > 1 && !ctx.settings.lock_ids.is_empty();
-    if !entered && let Some(renewer) = keeper_of(ctx, grant.session).await? {
-        return Err(kept(&args.name, grant, renewer));
+impl Execute for Release {
+    async fn execute(mut self, ctx: &Ctx) -> Result<Exit> {
+        // The lock may be free by now, or have another holder.
+        if let Some(id) = ctx.settings.request_id
+            && let Some(outcome) = decided(ctx, RequestKey::Detached(id)).await?
+        {
+            return print(ctx, &self.verb.answer(ctx, &outcome).await?);
+        }
+        if self.verb.token.is_none() {
+            self.verb.token = Some(self.own_token(ctx).await?);
+        }
+        self.verb.execute(ctx).await
     }
-    Ok(grant.token)
 }
 
-async fn told(outcome: &Outcome, args: &Release, ctx: &Ctx) -> Result<Exit> {
-    // With another token it is the outcome of another request under the same id, unless the grant of
-    // the session was converted.
-    if let Outcome::Released { token, remaining } = outcome
-        && args.token.is_none_or(|asked| asked == *token || args.session.is_some())
-    {
-        ctx.out.show(&released(args.name.as_str(), *token, *remaining))?;
-        return Ok(Exit::Done);
+impl Release {
+    /// The token of what this owner holds.
+    async fn own_token(&self, ctx: &Ctx) -> Result<Token> {
+        let (name, owner) = (&self.verb.name, ctx.settings.owner(self.owner.as_ref())?);
+        let holders = find(ctx, name).await?.map(|lock| lock.holders).unwrap_or_default();
+        let grant = only_grant(name, &owner, &holders)?;
+        // Inside `lock run`, a lock that was entered once more is left once.
+        let entered = grant.count > 1 && !ctx.settings.lock_ids.is_empty();
+        if !entered && let Some(command) = lock::Release::dsctl_command(ctx, grant.session).await? {
+            return Err(kept(name, grant, command));
+        }
+        Ok(grant.token)
     }
-    let Some(grant) = args.token.and_then(|token| refusal::still_held(outcome, token)) else {
-        return Err(refusal::of(outcome, args.name.as_str()).of_request(ctx.request_id));
-    };
-    let (name, count) = (&args.name, grant.count);
-    if args.session.is_none() && count > 1 && keeper_of(ctx, grant.session).await?.is_some() {
-        let text = format!("{name} is held by {count} commands of dsctl, until they end");
-        return Err(Failure::new(Code::Conflict, text)
-            .hint("end these commands; a level whose lease has ended needs no release"));
-    }
-    Err(refusal::level_is_over(name, grant.token, args.session))
-}
-
-/// The `dsctl` command that keeps a session alive, or has left it to the cluster, if there is one.
-async fn keeper_of(ctx: &Ctx, session: SessionId) -> Result<Option<&'static str>> {
-    let request = LockRequest::Sessions { after: SessionId(session.0.saturating_sub(1)), limit: 1 };
-    let answer = ctx.lock(request).await?;
-    let Ok(LockReply::Sessions { items, .. }) = answer.result else {
-        return Err(unexpected(&answer.served_by));
-    };
-    let found = items.iter().find(|view| view.session == session);
-    let keepers = [BY_RUN, BY_KEEPALIVE, BY_HOLD];
-    Ok(found.and_then(|view| keepers.into_iter().find(|by| *by == view.meta)))
 }
 
 /// The lock may have gone on to another command of the same user, after the lease of the caller
@@ -122,7 +111,7 @@ fn only_grant<'a>(name: &Name, owner: &Name, holders: &'a [Holder]) -> Result<&'
 
 #[cfg(test)]
 mod tests {
-    use dsync_core::lock::Mode;
+    use dsync_core::lock::{Mode, SessionId};
 
     use super::*;
 

@@ -15,6 +15,7 @@ use crate::exit::Exit;
 use crate::output::{human, ids};
 use crate::settings::LOCK_IDS;
 use crate::signals::{Signals, interrupted};
+use crate::verbs::Execute;
 
 use super::args::Run;
 use super::lease::deadline::{self, Phase};
@@ -35,8 +36,14 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the locks are requested again after a loss.
 const AGAIN: Duration = Duration::from_secs(1);
 
+impl Execute for Run {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        run(self, ctx).await
+    }
+}
+
 /// Holds locks while a command runs, and returns its exit code.
-pub(super) async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
+async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
     let mut signals = Signals::forwarded(args.foreground)?;
     if ctx.settings.request_id.is_some() {
         ctx.out.note("`lock run` does not use the request id: each time it runs its command");
@@ -386,7 +393,7 @@ mod tests {
     fn asked(words: &[&str]) -> Result<AcquireOptions> {
         use clap::Parser as _;
         let parsed = crate::args::Cli::try_parse_from(words).unwrap();
-        let crate::args::Command::Lock(crate::lock::args::Lock::Run(args)) = parsed.command else {
+        let crate::args::Command::Lock(crate::lock::Verb::Run(args)) = parsed.command else {
             panic!("not lock run")
         };
         let way = crate::args::settings_scope::SettingsScope::Cluster;

@@ -1,33 +1,42 @@
-//! `dsctl lock show`.
+//! `dsctl lock show`: once, or followed by events.
 
 use std::collections::BTreeSet;
 
-use dsync_core::Code;
+use clap::Args;
 use dsync_core::lock::{Event, EventKind, LockView, SessionId};
 use dsync_core::name::Name;
+use dsync_ops::Answer as _;
+use dsync_ops::lock::service::find;
+use dsync_ops::lock::{self, Lock};
 
-use crate::error::{Failure, Result};
-use crate::exit::Exit;
-
-use super::args::Show;
-use super::view::show;
 use super::watch::{EventFilter, events_from_now, follow};
-use super::{Ctx, get};
+use crate::ctx::Ctx;
+use crate::error::Result;
+use crate::exit::Exit;
+use crate::verbs::Execute;
 
-/// Shows one lock. Exit code 66 if nobody holds it or waits for it.
-pub(super) async fn run(args: Show, ctx: &Ctx) -> Result<Exit> {
-    if !args.watch {
-        let lock = get(ctx, &args.name).await?.ok_or_else(|| {
-            Failure::new(Code::NotFound, format!("{} is free: nobody holds it or waits", args.name))
-        })?;
-        ctx.out.show(&show(&lock))?;
-        return Ok(Exit::Done);
+#[derive(Debug, Args)]
+#[group(skip)]
+pub(crate) struct Show {
+    #[command(flatten)]
+    verb: lock::Show,
+    /// Keep running, and print events as they happen
+    #[arg(long)]
+    watch: bool,
+}
+
+impl Execute for Show {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        if self.watch { watch(self.verb.name, ctx).await } else { self.verb.execute(ctx).await }
     }
+}
+
+async fn watch(name: Name, ctx: &Ctx) -> Result<Exit> {
     let mut next = events_from_now(ctx).await?;
-    let mut concerned = LockWithSessions { name: args.name, sessions: BTreeSet::new() };
+    let mut concerned = LockWithSessions { name, sessions: BTreeSet::new() };
     loop {
-        if let Some(lock) = get(ctx, &concerned.name).await? {
-            ctx.out.show_next(&show(&lock))?;
+        if let Some(lock) = find(ctx, &concerned.name).await? {
+            ctx.out.show_next(&Lock::of(&lock).view())?;
         }
         match follow(ctx, next, &mut concerned).await? {
             Some(anew) => next = anew,
@@ -67,7 +76,7 @@ impl EventFilter for LockWithSessions {
 
     /// There is no event for a new waiter, so the lock is read again.
     async fn refresh(&mut self, ctx: &Ctx) -> Result<()> {
-        self.see(get(ctx, &self.name).await?.as_ref());
+        self.see(find(ctx, &self.name).await?.as_ref());
         Ok(())
     }
 }

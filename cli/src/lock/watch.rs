@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::Event;
+use dsync_ops::Answer as _;
+use dsync_ops::lock::LockEvent;
 
 use crate::error::Result;
 use crate::output::human;
 
-use super::view::event;
 use super::{Ctx, unexpected};
 
 /// Maximum wait of one long poll.
@@ -62,7 +63,7 @@ pub(super) async fn follow(
         }
         for one in &page.items {
             if filter.wants(one) {
-                ctx.out.show_next(&event(one))?;
+                ctx.out.show_next(&LockEvent::of(one).view())?;
             }
         }
         next = page.next;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::parse;
+use dsync_ops::parse;
 
 /// Arguments of `logs`.
 #[derive(Debug, Args)]

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, LOGS_MAX, LogLevel, LogPage};
-use dsync::documents::doctor::ahead;
 use dsync_core::Fault;
+use dsync_ops::documents::doctor::ahead;
 
 use crate::ctx::{Ctx, unexpected};
 use crate::error::Result;

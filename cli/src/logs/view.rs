@@ -2,7 +2,7 @@
 
 #[cfg(test)]
 use dsync::api::{LogLevel, LogLine};
-use dsync::documents::logs as document;
+use dsync_ops::documents::logs as document;
 
 use crate::output::{Cell, View, human};
 

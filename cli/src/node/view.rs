@@ -1,7 +1,7 @@
 //! Results about one node.
 
 use dsync::api::NodeInfo;
-use dsync::documents::node as document;
+use dsync_ops::documents::node as document;
 
 use crate::output::{Cell, Table, View, human};
 

@@ -1,16 +1,15 @@
 //! The only module that prints. Data goes to stdout, everything else to stderr.
 
-pub(crate) mod human;
 pub(crate) mod progress;
 pub(crate) mod render;
 pub(crate) mod style;
-pub(crate) mod view;
 mod yaml;
 
-use std::cell::Cell as Flag;
 use std::fs;
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync_core::Code;
@@ -21,8 +20,9 @@ use crate::error::{Failure, Result};
 
 use self::style::{Color, Format, Style, Verbosity};
 
-pub(crate) use dsync::documents::ids;
-pub(crate) use view::{Cell, Table, View};
+pub(crate) use dsync_ops::documents::ids;
+pub(crate) use dsync_ops::human;
+pub(crate) use dsync_ops::view::{self, Cell, Table, View};
 
 /// Where results are printed, and in which style.
 #[derive(Debug, Clone)]
@@ -32,7 +32,7 @@ pub(crate) struct Output {
     color_err: bool,
     verbosity: Verbosity,
     progress: bool,
-    closed: Flag<bool>,
+    closed: Arc<AtomicBool>,
 }
 
 impl Output {
@@ -50,7 +50,7 @@ impl Output {
             color_err: color(err_tty),
             verbosity: style.verbosity,
             progress: err_tty && !style.no_progress && style.verbosity != Verbosity::Quiet,
-            closed: Flag::new(false),
+            closed: Arc::default(),
         }
     }
 
@@ -73,9 +73,9 @@ impl Output {
         let [asked] = asked;
         let gone = PollFlags::ERR | PollFlags::HUP;
         if looked.is_ok() && asked.revents().intersects(gone) {
-            self.closed.set(true);
+            self.closed.store(true, Ordering::Relaxed);
         }
-        self.closed.get()
+        self.closed.load(Ordering::Relaxed)
     }
 
     /// Waits until stdout has no reader any more: while nothing is printed, no write fails and shows it.
@@ -105,7 +105,7 @@ impl Output {
 
     /// Fails if stdout had no reader for what was printed.
     pub(crate) fn delivered(&self) -> Result<()> {
-        if self.closed.get() {
+        if self.closed.load(Ordering::Relaxed) {
             return Err(Failure::new(Code::Internal, "nobody reads stdout any more").on_stderr());
         }
         Ok(())
@@ -229,18 +229,18 @@ impl Output {
     }
 
     fn write_bytes(&self, bytes: &[u8]) -> Result<()> {
-        if self.closed.get() {
+        if self.closed.load(Ordering::Relaxed) {
             return Ok(());
         }
         let mut out = io::stdout().lock();
         match out.write_all(bytes).and_then(|()| out.flush()) {
             Ok(()) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
-                self.closed.set(true);
+                self.closed.store(true, Ordering::Relaxed);
                 Ok(())
             }
             Err(error) => {
-                self.closed.set(true);
+                self.closed.store(true, Ordering::Relaxed);
                 let text = format!("cannot write to stdout: {error}");
                 Err(Failure::new(Code::Internal, text).on_stderr())
             }

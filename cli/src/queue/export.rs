@@ -5,26 +5,64 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use dsync_core::Code;
+use dsync_core::name::Name;
 use dsync_core::queue::{JobId, JobView, State};
+use dsync_ops::parse;
+use dsync_ops::queue::service::get;
+use dsync_ops::queue::{Peek, is_truncated};
+use serde_json::json;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::input::bad_data;
-use crate::output;
+use crate::output::{self, View};
 use crate::signals::{Signals, interrupted};
 
-use super::args::Export;
+use super::jsonl;
 use super::pages::Pages;
-use super::peek::page;
-use super::stats_view::exported;
-use super::view::is_cut;
-use super::{Ctx, get, jsonl};
+use crate::ctx::Ctx;
+use crate::verbs::Execute;
 
 /// Jobs of one page.
 const PAGE: u32 = 100;
 /// Maximum number of skipped jobs that the message names.
 const NAMED: usize = 3;
+
+/// Write jobs as JSON lines, without removing them
+///
+/// The output can be read by `queue push --jsonl`, but has no backoff, ttl or attempts. Leased
+/// jobs are skipped, because a consumer works on them. Jobs with a payload of more than 4 KiB
+/// are skipped too, and the exit code is then 65. If consumers are running, pause the queue
+/// first.
+#[derive(Debug, Args)]
+#[command(before_help = "Example:\n  dsctl queue export mails mails.jsonl")]
+#[group(skip)]
+pub(crate) struct Export {
+    /// Name of the queue
+    #[arg(value_parser = parse::name)]
+    queue: Name,
+    /// File to write; - or nothing: stdout
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Include dead letters; when imported, they are new jobs
+    #[arg(long)]
+    dead: bool,
+}
+
+impl Execute for Export {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        run(self, ctx).await
+    }
+}
+
+/// The result of an export to a file.
+pub(super) fn exported(queue: &Name, file: &str, jobs: u64) -> View {
+    View::document("QueueExport", json!({"queue": queue, "file": file, "jobs": jobs}))
+        .columns("QUEUE:queue,FILE:file,JOBS:jobs")
+        .named("file")
+}
 
 /// Where the lines are written.
 enum Sink {
@@ -34,7 +72,7 @@ enum Sink {
 }
 
 /// Writes all jobs that are not leased, without removing them.
-pub(super) async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
+async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
     get(ctx, &args.queue).await?;
     let mut signals = Signals::ending()?;
     let mut sink = Sink::open(args.file.as_deref())?;
@@ -78,10 +116,10 @@ async fn copy(args: &Export, ctx: &Ctx, sink: &mut Sink) -> Result<(u64, Vec<Job
         pages.begin();
         loop {
             ctx.renew_time();
-            let (items, more) = page(ctx, &args.queue, state, pages.skip, PAGE).await?;
+            let (items, more) = Peek::page(ctx, &args.queue, state, pages.skip, PAGE).await?;
             let Some(new) = pages.read(items, more) else { continue };
             for job in new {
-                if is_cut(&job) {
+                if is_truncated(&job) {
                     cut.push(job.id.clone());
                 } else {
                     sink.write(ctx, &job)?;

@@ -4,11 +4,12 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use std::collections::BTreeMap;
 
-use dsync::documents::queue::{self as document, headers};
 use dsync_core::Fault;
 use dsync_core::queue::{
     Command, DELAY_MAX_MS, JobId, JobView, NewJob, PAYLOAD_MAX, PRIORITY_MAX, State, check,
 };
+use dsync_ops::documents::text_or_base64;
+use dsync_ops::queue::headers;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -159,15 +160,17 @@ pub(super) fn write(job: &JobView) -> String {
     let mut fields = Map::new();
     let mut add = |name: &str, value: Value| fields.insert(name.to_owned(), value);
     add("id", job.id.as_str().into());
-    let (name, payload) = document::payload(&job.payload, false);
-    add(name, payload.into());
+    match text_or_base64(&job.payload, false) {
+        Ok(text) => add("payload", text.into()),
+        Err(base64) => add("payload_base64", base64.into()),
+    };
     add("priority", job.priority.into());
     if job.state == State::Delayed {
         add("delay_ms", job.time_ms.into());
     }
     add("max_attempts", job.max_attempts.into());
     if !job.headers.is_empty() {
-        add("headers", headers(&job.headers));
+        add("headers", headers(&job.headers).into());
     }
     format!("{}\n", Value::Object(fields))
 }

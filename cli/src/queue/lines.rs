@@ -9,20 +9,22 @@ use dsync::queue::Batcher;
 use dsync_core::Effect;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, NewJob, Outcome, Pushed};
+use dsync_ops::Call;
+use dsync_ops::queue::service::execute_as;
+use dsync_ops::queue::{JobFields, durability_not_reached, queue_full};
 use indicatif::ProgressBar;
+use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::input::{bad_data, unreadable};
 use crate::output::ids::hex_id;
-use crate::output::progress;
+use crate::output::{View, progress};
 use crate::signals::{INTERRUPTED, Signals, interrupted};
 
-use super::args::JobFields;
-use super::push::{as_safe_as, delay, so_far};
-use super::view::{Count, pushed_many};
-use super::{Ctx, How, change_how, full, jsonl, refused};
+use super::jsonl;
+use crate::ctx::Ctx;
 
 /// Maximum length of a line: the longest payload with every byte escaped, and the other fields.
 const LINE_MAX: usize = 4 * 1024 * 1024;
@@ -44,11 +46,7 @@ pub(super) async fn push_lines(
     let mut stream = Stream {
         ctx,
         queue,
-        how: How {
-            id: ctx.request_id,
-            wait: Duration::ZERO,
-            durability: fields.durability.map(Into::into),
-        },
+        durability: fields.durability.map(Into::into),
         fields,
         batcher: Batcher::new(),
         numbers: VecDeque::new(),
@@ -70,10 +68,53 @@ pub(super) async fn push_lines(
         return Err(failure.after_pushing(count.all(), ctx.request_id));
     }
     ctx.out.show(&pushed_many(queue, &count))?;
-    if let Some(reached) = count.durability {
-        as_safe_as(stream.how.durability, reached, "the jobs are", ctx.request_id)?;
+    let shortfall = |reached| {
+        durability_not_reached(stream.durability, reached, "the jobs are", ctx.request_id)
+    };
+    // Stdout has the result.
+    count
+        .durability
+        .and_then(shortfall)
+        .map_or(Ok(Exit::Done), |error| Err(Failure::from(error).on_stderr()))
+}
+
+/// How many jobs were pushed.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Count {
+    pub(super) created: u64,
+    pub(super) duplicates: u64,
+    /// The weakest durability of all batches.
+    pub(super) durability: Option<Durability>,
+}
+
+impl Count {
+    /// All that need not be pushed again.
+    const fn all(&self) -> u64 {
+        self.created + self.duplicates
     }
-    Ok(Exit::Done)
+}
+
+/// The result of pushing many jobs.
+pub(super) fn pushed_many(queue: &Name, count: &Count) -> View {
+    let fields = json!({
+        "queue": queue,
+        "pushed": count.all(),
+        "created": count.created,
+        "duplicates": count.duplicates,
+        "durability": count.durability.map(Durability::as_str),
+    });
+    View::document("QueuePushSummary", fields)
+        .columns("QUEUE:queue,CREATED:created,DUPLICATES:duplicates,DURABILITY:durability")
+        .named("queue")
+}
+
+/// The queue's name for a message, with the number of jobs pushed so far.
+fn so_far(queue: &Name, jobs: u64) -> String {
+    match jobs {
+        0 => format!("nothing was pushed to {queue}"),
+        1 => format!("the job before it was pushed to {queue}"),
+        some => format!("the {some} jobs before it were pushed to {queue}"),
+    }
 }
 
 /// A line, or the error that ended the input.
@@ -107,7 +148,7 @@ fn read_in_background(from: Box<dyn Read + Send>) -> mpsc::Receiver<LineResult> 
 struct Stream<'a> {
     ctx: &'a Ctx,
     queue: &'a Name,
-    how: How,
+    durability: Option<Durability>,
     fields: &'a JobFields,
     batcher: Batcher,
     /// The line numbers of the jobs in the batcher.
@@ -170,7 +211,7 @@ impl Stream<'_> {
         let hash = xxhash_rust::xxh3::xxh3_64(line.trim_ascii());
         let place = u128::from(number) << 64 | u128::from(hash);
         let bits = self.ctx.request_id.wrapping_add(place);
-        let template = NewJob { delay_ms: delay(self.fields), ..template.clone() };
+        let template = NewJob { delay_ms: self.fields.schedule.delay_ms(), ..template.clone() };
         jsonl::read(line, &template, bits)
     }
 
@@ -194,18 +235,18 @@ impl Stream<'_> {
         self.under_way = true;
         // Equal batches are different requests: the ids in them may be free again.
         let first = numbers.first().copied().map_or(0, u128::from);
-        let how = How { id: self.how.id.wrapping_add(first).max(1), ..self.how };
-        let pushed = change_how(self.ctx, self.queue, Command::Push { jobs }, how).await;
+        let call = Call::with_id(self.ctx.request_id.wrapping_add(first).max(1));
+        let pushed =
+            execute_as(self.ctx, self.queue, Command::Push { jobs }, call, self.durability).await;
         self.under_way = false;
-        let done = pushed.map_err(|mut failure| {
+        let done = pushed.map_err(|mut error| {
             // The id of the whole run is the one to repeat it with.
-            let (batch, run) = (hex_id(how.id), hex_id(self.how.id));
-            failure.fault.message = failure.fault.message.replace(&batch, &run);
-            self.stopped_at(&numbers, failure)
+            let (batch, run) = (hex_id(call.id), hex_id(self.ctx.request_id));
+            error.fault.message = error.fault.message.replace(&batch, &run);
+            self.stopped_at(&numbers, error.into())
         })?;
         let Outcome::Pushed(states) = &done.outcome else {
-            let failure = refused(&done.outcome, &done.served_by);
-            return Err(self.stopped_at(&numbers, failure));
+            return Err(self.stopped_at(&numbers, done.unexpected().into()));
         };
         self.count.durability = Some(weaker(self.count.durability, done.durability));
         let mut no_room = None;
@@ -222,7 +263,7 @@ impl Stream<'_> {
         match no_room {
             None => Ok(()),
             Some((number, limit, lines)) => {
-                let mut failure = full(self.queue, &limit);
+                let mut failure = Failure::from(queue_full(self.queue, &limit));
                 let (message, pushed) = (&failure.fault.message, self.count.all());
                 let pushed = match pushed {
                     1 => "1 job was pushed".to_owned(),

@@ -1,19 +1,23 @@
-//! `dsctl queue pop`.
+//! `dsctl queue pop`: waits with as many requests as that takes.
 
 use std::time::Duration;
 
+use clap::Args;
 use dsync::api::{ACK_WAIT, POP_WAIT_MAX_MS};
-use dsync_core::queue::{Command, Outcome, POP_MEMORY_MS, Popped, Receipt};
+use dsync_core::queue::{Command, POP_MEMORY_MS, Receipt};
 use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
+use dsync_ops::queue::service::execute;
+use dsync_ops::queue::{self, QueueJobList};
+use dsync_ops::{Answer as _, Operation as _};
 use tokio::time::Instant;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{human, progress};
 
-use super::args::Pop;
-use super::{Ctx, How, change, change_how, refused, view};
+use crate::ctx::Ctx;
+use crate::verbs::Execute;
 
 /// Pause after an answer that arrived before the requested wait was over, for example from a paused
 /// queue.
@@ -22,19 +26,31 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// Maximum wait of one request.
 const LONGEST: Duration = Duration::from_millis(POP_WAIT_MAX_MS);
 
+#[derive(Debug, Args)]
+#[group(skip)]
+pub(crate) struct Pop {
+    #[command(flatten)]
+    verb: queue::Pop,
+}
+
+impl Execute for Pop {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        run(self.verb, ctx).await
+    }
+}
+
 /// Pops jobs and prints them. Exit code 66 if there is none.
-pub(super) async fn run(args: Pop, ctx: &Ctx) -> Result<Exit> {
+async fn run(args: queue::Pop, ctx: &Ctx) -> Result<Exit> {
     ctx.extend(args.wait);
     let bar = progress::spinner(&ctx.out, format!("waiting for a job of {}", args.queue));
     let popped = wait(&args, ctx).await;
     bar.finish_and_clear();
     let popped = popped?;
-    if popped.jobs.is_empty() {
+    if popped.receipts.is_empty() {
         return Err(empty(&args, &popped));
     }
-    if let Err(mut failure) = ctx.out.deliver(&view::popped(&args.queue, &popped.jobs)) {
-        let receipts: Vec<_> = popped.jobs.into_iter().map(|job| job.receipt).collect();
-        if !args.ack && give_back(&args, ctx, receipts).await {
+    if let Err(mut failure) = ctx.out.deliver(&popped.view()) {
+        if !args.ack && give_back(&args, ctx, popped.receipts).await {
             failure.fault.message.push_str("; the jobs were returned to the queue");
         }
         return Err(failure.on_stderr());
@@ -43,7 +59,7 @@ pub(super) async fn run(args: Pop, ctx: &Ctx) -> Result<Exit> {
 }
 
 /// Waits with several requests. They have one id, for an empty answer is not kept.
-async fn wait(args: &Pop, ctx: &Ctx) -> Result<Popped> {
+async fn wait(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
     let start = Instant::now();
     let until = start + args.wait;
     let certain = || UnknownOutcome::new(Duration::from_millis(POP_MEMORY_MS));
@@ -52,7 +68,11 @@ async fn wait(args: &Pop, ctx: &Ctx) -> Result<Popped> {
         let left = until.saturating_duration_since(Instant::now());
         let slice = left.min(if args.ack { ACK_WAIT } else { LONGEST });
         let begun = Instant::now();
-        let popped = match pop(args, ctx, slice).await {
+        let popped = match (queue::Pop { wait: slice, ..args.clone() })
+            .run(ctx)
+            .await
+            .map_err(Failure::from)
+        {
             Ok(popped) => popped,
             Err(failure) => {
                 doubt.add(begun - start, &failure.fault);
@@ -69,7 +89,7 @@ async fn wait(args: &Pop, ctx: &Ctx) -> Result<Popped> {
         };
         (doubt, heard) = (certain(), Some(Instant::now()));
         let left = until.saturating_duration_since(Instant::now());
-        if !popped.jobs.is_empty() || left.is_zero() {
+        if !popped.receipts.is_empty() || left.is_zero() {
             return Ok(popped);
         }
         if begun.elapsed() < slice / 2 {
@@ -80,37 +100,19 @@ async fn wait(args: &Pop, ctx: &Ctx) -> Result<Popped> {
 
 /// Whether to continue waiting after a failure: a node answered not long ago, and repeating the
 /// request has no second effect.
-fn goes_on(args: &Pop, ctx: &Ctx, failure: &Failure, heard: Option<Instant>) -> bool {
+fn goes_on(args: &queue::Pop, ctx: &Ctx, failure: &Failure, heard: Option<Instant>) -> bool {
     let twice = args.ack && failure.fault.effect == Effect::Unknown;
     let lately = heard.is_some_and(|at: Instant| at.elapsed() < ctx.settings.timeout + LONGEST);
     failure.fault.retryable && lately && !twice
 }
 
-/// One request.
-async fn pop(args: &Pop, ctx: &Ctx, slice: Duration) -> Result<Popped> {
-    let id = ctx.request_id;
-    let command = Command::Pop {
-        request: id,
-        max: args.max,
-        lease_ms: human::millis(args.lease),
-        ack: args.ack,
-        consumer: ctx.settings.owner(None)?,
-    };
-    let how = How { id, wait: slice, durability: None };
-    let done = change_how(ctx, &args.queue, command, how).await?;
-    match done.outcome {
-        Outcome::Popped(popped) => Ok(popped),
-        other => Err(refused(&other, &done.served_by).of_request(id)),
-    }
-}
-
 /// Returns jobs to the queue whose receipts were not printed.
-async fn give_back(args: &Pop, ctx: &Ctx, receipts: Vec<Receipt>) -> bool {
+async fn give_back(args: &queue::Pop, ctx: &Ctx, receipts: Vec<Receipt>) -> bool {
     ctx.renew_time();
-    change(ctx, &args.queue, Command::Release { receipts }).await.is_ok()
+    execute(ctx, &args.queue, Command::Release { receipts }).await.is_ok()
 }
 
-fn empty(args: &Pop, popped: &Popped) -> Failure {
+fn empty(args: &queue::Pop, popped: &QueueJobList) -> Failure {
     let queue = &args.queue;
     if let Some(reason) = &popped.paused {
         let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };

@@ -1,61 +1,57 @@
-//! `dsctl queue stats`.
+//! `dsctl queue stats`: one queue or all, once or repeatedly.
 
 use std::collections::BTreeMap;
 
+use clap::Args;
 use dsync_core::name::Name;
-use dsync_core::queue::{Stats, Totals};
+use dsync_core::queue::{self as core, Totals};
+use dsync_ops::queue::service::get;
+use dsync_ops::queue::{List, QueueList, QueueStats, Rate, Rates};
+use dsync_ops::{Answer as _, parse};
 use tokio::time::Instant;
 
+use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
 use crate::output::View;
-use crate::watch::repeat;
+use crate::verbs::Execute;
+use crate::watch::{WatchArgs, repeat};
 
-use super::args::QueueStats;
-use super::stats_view::{self, Rate, Rates, Seen};
-use super::{Ctx, all, get};
-
-/// Prints the counts of one queue or of all; with --watch repeatedly.
-pub(super) async fn run(args: QueueStats, ctx: &Ctx) -> Result<Exit> {
-    if !args.watch {
-        ctx.out.show(&look(&args, ctx).await?.view(None))?;
-        return Ok(Exit::Done);
-    }
-    let mut before = PreviousSample::default();
-    repeat(ctx, args.interval, async || {
-        let looked = look(&args, ctx).await?;
-        Ok(looked.view(Some(&before.rates(looked.all(), Instant::now()))))
-    })
-    .await
+/// Count the jobs of a queue, or of all
+#[derive(Debug, Args)]
+#[command(before_help = "Example:\n  dsctl queue stats mails --watch")]
+#[group(skip)]
+pub(crate) struct Stats {
+    /// Name of the queue [default: all queues]
+    #[arg(value_parser = parse::name)]
+    queue: Option<Name>,
+    #[command(flatten)]
+    watch: WatchArgs,
 }
 
-/// The counts of one queue, or of all.
-enum Looked {
-    One(Box<Seen>),
-    All(Vec<Stats>),
-}
-
-impl Looked {
-    fn all(&self) -> &[Stats] {
-        match self {
-            Self::One(seen) => std::slice::from_ref(&seen.stats),
-            Self::All(all) => all,
+impl Execute for Stats {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        if !self.watch.watch {
+            ctx.out.show(&self.view(ctx, None).await?)?;
+            return Ok(Exit::Done);
         }
-    }
-
-    fn view(&self, rates: Option<&Rates>) -> View {
-        match self {
-            Self::One(seen) => stats_view::stats(seen, rates),
-            Self::All(all) => stats_view::list(all, rates),
-        }
+        let mut previous = PreviousSample::default();
+        repeat(ctx, self.watch.interval, async || self.view(ctx, Some(&mut previous)).await).await
     }
 }
 
-async fn look(args: &QueueStats, ctx: &Ctx) -> Result<Looked> {
-    Ok(match &args.queue {
-        Some(queue) => Looked::One(Box::new(get(ctx, queue).await?)),
-        None => Looked::All(all(ctx, "").await?),
-    })
+impl Stats {
+    /// The counts; with rates if there is a previous sample to compare them with.
+    async fn view(&self, ctx: &Ctx, previous: Option<&mut PreviousSample>) -> Result<View> {
+        let rates =
+            |now: &[core::Stats]| previous.map(|previous| previous.rates(now, Instant::now()));
+        let Some(queue) = &self.queue else {
+            let (all, more) = List::default().fetch(ctx).await?;
+            return Ok(QueueList::of(&all, more, rates(&all).as_ref()).view());
+        };
+        let one = get(ctx, queue).await?;
+        Ok(QueueStats::of(&one, rates(std::slice::from_ref(&one.found)).as_ref()).view())
+    }
 }
 
 /// The previous sample.
@@ -67,7 +63,7 @@ pub(crate) struct PreviousSample {
 
 impl PreviousSample {
     /// The rates per second since the previous sample; then stores this one. Pure.
-    pub(crate) fn rates(&mut self, now: &[Stats], at: Instant) -> Rates {
+    pub(crate) fn rates(&mut self, now: &[core::Stats], at: Instant) -> Rates {
         let passed = self.at.map_or(0.0, |before| at.duration_since(before).as_secs_f64());
         let rates = now.iter().filter_map(|stats| {
             let before = self.totals.get(&stats.queue)?;
@@ -97,8 +93,8 @@ mod tests {
 
     use super::*;
 
-    fn stats(queue: &str, pushed: u64, acked: u64) -> Stats {
-        Stats {
+    fn stats(queue: &str, pushed: u64, acked: u64) -> core::Stats {
+        core::Stats {
             queue: Name::parse("queue", queue).unwrap(),
             ready: 0,
             delayed: 0,

@@ -3,16 +3,23 @@
 use dsync::api::{Durability, Ring, RingMember};
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    Delivery, JobId, JobView, Limits, Overflow, Pushed, Receipt, Settled, State, Stats, Totals,
+    Delivery, JobId, JobView, Limits, Overflow, Popped, Pushed, Receipt, Settled, State, Stats,
+    Totals,
+};
+use dsync_ops::Answer as _;
+use dsync_ops::dlq::QueueDeadLetterList;
+use dsync_ops::queue::service::QueryReply;
+use dsync_ops::queue::{
+    Queue, QueueAudit, QueueChange, QueueJobList, QueueJobView, QueueJobViewList, QueueLimits,
+    QueueList, QueuePause, QueuePush, QueueReceiptList, QueueRing, QueueStats, Rate, Rates,
 };
 
 use crate::output::style::Format;
-use crate::output::text_for_test;
+use crate::output::{View, text_for_test};
 use crate::output_snapshots::record;
 
-use super::stats_view::Seen;
-use super::view::Count;
-use super::{stats_view as queues, view as queue};
+use super::export::exported;
+use super::lines::{Count, pushed_many};
 
 fn mails() -> Name {
     Name::parse("queue", "mails").unwrap()
@@ -54,7 +61,7 @@ fn job(id: &str, state: State) -> JobView {
     }
 }
 
-fn seen() -> Seen {
+fn seen() -> QueryReply<Stats> {
     let stats = Stats {
         queue: mails(),
         ready: 12,
@@ -73,26 +80,43 @@ fn seen() -> Seen {
         },
         totals: Totals { pushed: 40, delivered: 25, acked: 22, failed: 2, ..Totals::default() },
     };
-    Seen { stats, owner: Some("node-queue-1".to_owned()), store: "raft".to_owned() }
+    QueryReply { found: stats, owner: Some("node-queue-1".to_owned()), store: "raft".to_owned() }
+}
+
+fn popped(jobs: &[Delivery]) -> View {
+    QueueJobList::of(&mails(), &Popped { jobs: jobs.to_vec(), paused: None, next_ms: None }).view()
+}
+
+fn paused(reason: Option<&str>) -> View {
+    let (paused, reason) = (reason.is_some(), reason.map(str::to_owned));
+    QueuePause { queue: mails().into(), paused, reason }.view()
 }
 
 #[test]
 fn pushes() {
     let duplicate = Pushed::Duplicate { state: State::Leased };
-    record("queue-push", &queue::pushed(&mails(), "a", &Pushed::Created, Durability::Quorum));
-    record("queue-push-again", &queue::pushed(&mails(), "a", &duplicate, Durability::Memory));
+    record(
+        "queue-push",
+        &QueuePush::of(&mails(), &JobId::parse("a").unwrap(), &Pushed::Created, Durability::Quorum)
+            .view(),
+    );
+    record(
+        "queue-push-again",
+        &QueuePush::of(&mails(), &JobId::parse("a").unwrap(), &duplicate, Durability::Memory)
+            .view(),
+    );
     let count = Count { created: 998, duplicates: 2, durability: Some(Durability::Quorum) };
-    record("queue-push-many", &queue::pushed_many(&mails(), &count));
-    record("queue-push-none", &queue::pushed_many(&mails(), &Count::default()));
+    record("queue-push-many", &pushed_many(&mails(), &count));
+    record("queue-push-none", &pushed_many(&mails(), &Count::default()));
 }
 
 #[test]
 fn deliveries_and_what_became_of_them() {
     let jobs = [delivery("order-17", "héllo\nada".as_bytes()), delivery("b", &[0, 255])];
-    record("queue-pop", &queue::popped(&mails(), &jobs));
+    record("queue-pop", &popped(&jobs));
     let (one, two) = (receipt("order-17", 4_711), receipt("b", 4_712));
     let done = [(&one, Settled::Done), (&two, Settled::Dead)];
-    record("queue-nack", &queue::settled(&mails(), "nack", &done));
+    record("queue-nack", &QueueReceiptList::of(&mails(), "nack", &done).view());
 }
 
 #[test]
@@ -105,32 +129,38 @@ fn jobs_that_are_looked_at() {
     jobs[1].payload_bytes = 500_000;
     jobs[2].payload = vec![0xff; 3];
     jobs[2].payload_bytes = 3;
-    record("queue-peek", &queue::peeked(&mails(), &jobs));
-    record("queue-peek-none", &queue::peeked(&mails(), &[]));
-    record("queue-dlq-list", &queue::dead(&mails(), &jobs[3..]));
-    record("queue-job", &queue::job(&mails(), &jobs[3]));
-    record("queue-job-delayed", &queue::job(&mails(), &jobs[1]));
+    record("queue-peek", &QueueJobViewList::of(&mails(), &jobs, false).view());
+    record("queue-peek-none", &QueueJobViewList::of(&mails(), &[], false).view());
+    record(
+        "queue-dlq-list",
+        &QueueDeadLetterList { jobs: QueueJobViewList::of(&mails(), &jobs[3..], false) }.view(),
+    );
+    record("queue-job", &QueueJobView::of(&mails(), &jobs[3]).view());
+    record("queue-job-delayed", &QueueJobView::of(&mails(), &jobs[1]).view());
 }
 
 #[test]
 fn queues_and_their_limits() {
-    let mut open = seen().stats;
+    let mut open = seen().found;
     (open.paused, open.oldest_ms) = (None, None);
-    record("queue-list", &queues::list(&[seen().stats, open], None));
-    record("queue-stats", &queues::stats(&seen(), None));
-    let rate = queues::Rate { pushed: 12.34, acked: 0.0 };
+    record("queue-list", &QueueList::of(&[seen().found, open], false, None).view());
+    record("queue-stats", &QueueStats::of(&seen(), None).view());
+    let rate = Rate { pushed: 12.34, acked: 0.0 };
     let rates = [(mails(), rate)].into_iter().collect();
-    record("queue-stats-watch", &queues::stats(&seen(), Some(&rates)));
-    let first = queues::Rates::new();
-    record("queue-list-watch", &queues::list(&[seen().stats], Some(&first)));
-    record("queue-show", &queues::show(&seen()));
-    record("queue-limit", &queues::limits(&mails(), &Limits::default()));
-    record("queue-pause", &queues::paused(&mails(), Some("maintenance")));
-    record("queue-resume", &queues::paused(&mails(), None));
-    record("queue-purge", &queues::moved(&mails(), "purged", 17));
-    record("queue-export", &queues::exported(&mails(), "mails.jsonl", 17));
-    record("queue-audit", &queues::audit(&mails(), &[]));
-    record("queue-audit-findings", &queues::audit(&mails(), &["bytes: 1, not 2".to_owned()]));
+    record("queue-stats-watch", &QueueStats::of(&seen(), Some(&rates)).view());
+    let first = Rates::new();
+    record("queue-list-watch", &QueueList::of(&[seen().found], false, Some(&first)).view());
+    record("queue-show", &Queue { stats: QueueStats::of(&seen(), None) }.view());
+    record("queue-limit", &QueueLimits::of(&mails(), &Limits::default()).view());
+    record("queue-pause", &paused(Some("maintenance")));
+    record("queue-resume", &paused(None));
+    record("queue-purge", &QueueChange::of(&mails(), "purged", 17).view());
+    record("queue-export", &exported(&mails(), "mails.jsonl", 17));
+    record("queue-audit", &QueueAudit::of(&mails(), vec![]).view());
+    record(
+        "queue-audit-findings",
+        &QueueAudit::of(&mails(), vec!["bytes: 1, not 2".to_owned()]).view(),
+    );
 }
 
 #[test]
@@ -147,14 +177,13 @@ fn rings() {
         partition: None,
         owner: None,
     };
-    record("queue-ring", &queues::ring(&ring, None));
+    record("queue-ring", &QueueRing::of(ring.clone(), None).view());
     (ring.partition, ring.owner) = (Some(85), Some("node-queue-2".to_owned()));
-    record("queue-ring-key", &queues::ring(&ring, Some(&mails())));
+    record("queue-ring-key", &QueueRing::of(ring, Some(mails())).view());
 }
 
 #[test]
 fn a_payload_cannot_drive_the_terminal() {
-    let text =
-        text_for_test(&queue::popped(&mails(), &[delivery("a", b"\x1b[2J\x07")]), Format::Table);
+    let text = text_for_test(&popped(&[delivery("a", b"\x1b[2J\x07")]), Format::Table);
     assert!(!text.contains('\u{1b}') && !text.contains('\u{7}'), "{text:?}");
 }

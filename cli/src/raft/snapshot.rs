@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest};
 use dsync::backup;
-use dsync::documents::raft::{self as document, Restored};
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
+use dsync_ops::documents::raft::{self as document, Restored};
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use dsync::api::RaftStatus;
-use dsync::documents::raft as document;
 use dsync_core::node::Role;
+use dsync_ops::documents::raft as document;
 use serde_json::Value;
 
 use crate::output::view::Severity;

@@ -8,7 +8,7 @@ use dsync_core::node::Role;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::parse;
+use dsync_ops::parse;
 
 use super::node_file;
 

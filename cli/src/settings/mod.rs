@@ -17,7 +17,7 @@ use crate::args::global::Global;
 use crate::args::settings_scope::SettingsScope;
 use crate::error::{Failure, Result};
 use crate::output::style::{Color, Format, Style, Verbosity};
-use crate::parse;
+use dsync_ops::parse;
 
 use self::access::Access;
 use self::context::Contexts;

@@ -11,14 +11,14 @@ use crate::error::Result;
 
 use self::route::NodeRoute;
 
-pub(crate) use dsync::documents::node::{NodeRef, NodeReply};
+pub(crate) use dsync_ops::documents::node::{NodeRef, NodeReply};
 
 pub(crate) mod raft;
 pub(crate) mod route;
 pub(crate) mod upgrade;
 
 /// Maximum time for one node.
-const EACH: Duration = Duration::from_secs(1);
+pub(crate) const EACH: Duration = Duration::from_secs(1);
 /// How often nodes that others name are asked in turn.
 const ROUNDS: usize = 3;
 

@@ -3,9 +3,10 @@
 use dsync::Client;
 use dsync::api::{AdminReply, AdminRequest};
 
+use crate::connect;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
-use crate::{connect, parse};
+use dsync_ops::parse;
 
 use super::NodeRef;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::parse;
+use dsync_ops::parse;
 
 /// Minimum time between two refreshes, because each one asks every node.
 const FASTEST: Duration = Duration::from_millis(100);

@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dsync::api::Ring;
+use dsync::api::{CacheReply, CacheRequest, Ring};
 use dsync::cache::ViewReport;
 use dsync_core::lock::LockView;
 use dsync_core::name::Name;
 use dsync_core::queue::{Assignment, Stats, partition_of};
 
-use dsync::api::{CacheReply, CacheRequest};
+use dsync_ops::lock::waiter_count;
+use dsync_ops::queue::service::QueryReply;
+use dsync_ops::{cache, lock, queue};
 
 use crate::ctx::Ctx;
 use crate::error::Result;
-use crate::lock::view::waiters_of;
 use crate::survey::{self, NodeRef, NodeReply};
-use crate::{cache, lock, queue};
 
 use super::{Caches, Cluster, Fetched, Locks, Queues};
 
@@ -48,9 +48,9 @@ pub(super) async fn cluster(ctx: &Ctx, before: &[NodeRef]) -> Result<Cluster> {
 
 /// The first page of all locks. If there are more, also the locks with waiters.
 pub(super) async fn locks(ctx: &Ctx) -> Result<Locks> {
-    let (mut items, more) = lock::list::page(ctx, "", false, None).await?;
+    let (mut items, more) = lock::List::default().page(ctx).await?;
     if more {
-        items.extend(lock::list::page(ctx, "", true, None).await?.0);
+        items.extend(lock::List { waiting: true, ..lock::List::default() }.page(ctx).await?.0);
     }
     Ok(Locks { items: by_waiters(items), more })
 }
@@ -58,7 +58,7 @@ pub(super) async fn locks(ctx: &Ctx) -> Result<Locks> {
 /// Each lock once, those with the most waiters first.
 fn by_waiters(mut locks: Vec<LockView>) -> Vec<LockView> {
     locks.sort_by(|a, b| {
-        let order = waiters_of(b).cmp(&waiters_of(a));
+        let order = waiter_count(b).cmp(&waiter_count(a));
         order.then_with(|| a.name.cmp(&b.name))
     });
     let mut seen = BTreeSet::new();
@@ -68,10 +68,11 @@ fn by_waiters(mut locks: Vec<LockView>) -> Vec<LockView> {
 
 /// The first page of all queues, and which nodes are in charge of them.
 pub(super) async fn queues(ctx: &Ctx) -> Result<Queues> {
-    let queue::Page { items, more, owner, store } = queue::page(ctx, "", None).await?;
+    let QueryReply { found: (items, more), owner, store } =
+        queue::List::default().page(ctx).await?;
     let owners = match owner {
         Some(owner) => items.iter().map(|one| (one.queue.clone(), owner.clone())).collect(),
-        None => owners(&items, &queue::ring::ask(ctx, None).await?),
+        None => owners(&items, &queue::Ring::default().fetch(ctx).await?),
     };
     Ok(Queues { items, more, owners, store, rates: BTreeMap::new() })
 }
@@ -91,8 +92,10 @@ pub(super) async fn caches(ctx: &Ctx) -> Result<Caches> {
         CacheReply::View(view) => Some(view),
         _ => None,
     };
-    let (nodes, views) =
-        tokio::join!(cache::stats::look(ctx), cache::nodes::ask(ctx, CacheRequest::View, view));
+    let (nodes, views) = tokio::join!(
+        cache::Stats::fetch(ctx),
+        cache::service::survey(ctx, CacheRequest::View, view)
+    );
     Ok(Caches { nodes: nodes?, views: answered(views?), rates: BTreeMap::new() })
 }
 

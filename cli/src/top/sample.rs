@@ -9,12 +9,12 @@ use dsync_core::lock::LockView;
 use dsync_core::name::Name;
 use dsync_core::queue::Stats;
 
-use crate::cache::nodes_view as caches;
 use crate::error::Result;
 use crate::output::human;
-use crate::queue::stats_view as queues;
 use crate::survey::NodeReply;
 use crate::survey::raft::Group;
+use dsync_ops::cache as caches;
+use dsync_ops::queue as queues;
 
 use super::args::Tab;
 

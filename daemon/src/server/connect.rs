@@ -68,7 +68,7 @@ async fn visit<N: NodeHandler, P>(
         connection,
         open: OnceLock::new(),
     };
-    let door = http::Door {
+    let door = http::HttpState {
         authenticator: Arc::new(authenticator),
         node: Arc::clone(&shared.identity),
         limits: shared.limits,

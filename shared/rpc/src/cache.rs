@@ -53,6 +53,8 @@ pub use crate::api::{CacheStats, Inspected, LineView, LostKey, Source, ViewMembe
 /// The former name of [`IncrementResult`].
 pub use answer::IncrementResult as Sum;
 pub use answer::{Changed, Deleted, IncrementResult, Page, Read};
+#[doc(hidden)]
+pub use batch::{ChangeResult, change_all};
 pub use client::CacheClient;
 pub use dsync_core::public_api::cache::{
     Bytes, Key, KeyView, Selector, Size, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX,

@@ -177,7 +177,7 @@ const WORDS: [(&str, Class); 15] = [
 ];
 
 /// The class of a failure with these details; `None`: they do not show it.
-pub(crate) fn class_of(detail: &str) -> Option<Class> {
+pub fn class_of(detail: &str) -> Option<Class> {
     WORDS.into_iter().find(|(words, _)| detail.contains(words)).map(|(_, class)| class)
 }
 

@@ -33,8 +33,6 @@ pub mod connection;
 #[doc(hidden)]
 pub mod dial;
 #[doc(hidden)]
-pub mod documents;
-#[doc(hidden)]
 pub mod greet;
 #[doc(hidden)]
 pub mod lease;

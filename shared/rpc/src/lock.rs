@@ -56,6 +56,8 @@ pub use dsync_core::public_api::lock::{
     CycleStep, Delay, Grant, Holder, Mode, Policy, SessionId, Token,
 };
 pub use error::LockError;
+#[doc(hidden)]
+pub use error::describe_cycle;
 pub use fencing::{FencingGuard, StaleToken};
 pub use guard::{LockGuard, Loss};
 pub use session::{Acquire, Session, SessionOptions};

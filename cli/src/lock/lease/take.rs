@@ -10,6 +10,9 @@ use dsync_core::lock::{Grant, Holder, Lease, Lookup, Outcome, RequestKey, Sessio
 use dsync_core::{Code, Effect};
 use futures::FutureExt as _;
 
+use dsync_ops::Reason;
+use dsync_ops::lock::refusal::id_reused;
+
 use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
 use crate::lock::refusal;
@@ -67,7 +70,7 @@ pub(crate) async fn take(
     let unknown = failure.fault.effect == Effect::Unknown;
     // If the outcome is unknown, the same request id can find it out. If the id belongs to another
     // request, the session belongs to that one.
-    if (unknown && !options.once) || failure.name == Some(refusal::REUSED) {
+    if (unknown && !options.once) || failure.name == Some(Reason::RequestIdReused.as_str()) {
         return result;
     }
     // Another signal does not cancel this: nobody would get the lock until the lease ends.
@@ -150,7 +153,7 @@ async fn acquire(
         }
     };
     if !grants.iter().map(|grant| &grant.lock).eq(ask.wants.iter().map(|want| &want.lock)) {
-        return Err(refusal::other_request(&what));
+        return Err(id_reused(&what).into());
     }
     let repeated = ctx.settings.request_id == Some(options.id);
     let short = lease.ttl < ask.ttl;

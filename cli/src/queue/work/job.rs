@@ -10,13 +10,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStderr, ChildStdin};
 use tokio::sync::watch;
 
+use super::args::Work;
 use crate::child::{self, Child, SpawnOptions};
+use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{self, human};
-use crate::queue::Ctx;
-use crate::queue::args::Work;
-use crate::queue::view::headers;
+use dsync_ops::queue::headers;
 
 use super::Stage;
 use super::tail::{Tail, error_text};
@@ -169,7 +169,7 @@ fn variables(job: &Delivered) -> Vec<(&'static str, String)> {
         ("DSYNC_MAX_ATTEMPTS", job.max_attempts().to_string()),
         ("DSYNC_PRIORITY", job.priority().to_string()),
         ("DSYNC_LEASE_MS", human::millis(job.lease()).to_string()),
-        ("DSYNC_HEADERS", headers(job.headers()).to_string()),
+        ("DSYNC_HEADERS", serde_json::Value::from(headers(job.headers())).to_string()),
     ]
 }
 

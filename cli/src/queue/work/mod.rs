@@ -1,5 +1,6 @@
 //! `dsctl queue work`.
 
+pub(super) mod args;
 mod job;
 mod tail;
 
@@ -20,8 +21,10 @@ use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::signals::{Signals, exit_of};
 
-use super::args::Work;
-use super::{Ctx, find};
+use self::args::Work;
+use crate::ctx::Ctx;
+use crate::verbs::Execute;
+use dsync_ops::queue::service::find;
 use job::{Ended, work_on};
 
 /// Pause before the next pop from a queue whose limits hold back its jobs.
@@ -72,8 +75,14 @@ struct Worker<'a> {
     dry: bool,
 }
 
+impl Execute for Work {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        run(self, ctx).await
+    }
+}
+
 /// Runs a command for each job, until it is stopped or no job is left.
-pub(super) async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
+async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     if ctx.settings.request_id.is_some() {
         ctx.out.note("`queue work` does not use the request id: each time it takes jobs");
     }
@@ -167,7 +176,7 @@ impl Worker<'_> {
                 return false;
             }
         };
-        let Some(stats) = found.map(|seen| seen.stats).filter(|stats| stats.ready > 0) else {
+        let Some(stats) = found.map(|seen| seen.found).filter(|stats| stats.ready > 0) else {
             return true;
         };
         if let Some(why) = stats.paused {

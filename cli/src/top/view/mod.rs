@@ -2,22 +2,22 @@
 
 use dsync::api::NodeInfo;
 use dsync::cache::CacheStats;
-use dsync::documents::{self, Document, joined};
 use dsync_core::lock::LockView;
 use dsync_core::queue::Stats;
+use dsync_ops::documents::{self, Document, joined};
 use serde_json::{Value, json};
 
-use crate::cache::nodes_view as caches;
 use crate::cluster::view as cluster;
-use crate::lock::view as lock;
 use crate::output::ids::long;
 use crate::output::view::Severity;
 use crate::output::{Cell, Table, View, human};
-use crate::queue::stats_view as queues;
 use crate::raft::verdict::led;
 use crate::raft::view as raft;
 use crate::survey::NodeReply;
 use crate::survey::raft::Group;
+use dsync_ops::cache as caches;
+use dsync_ops::queue as queues;
+use dsync_ops::{Answer as _, lock};
 
 use super::args::Tab;
 use super::{Caches, Cluster, Fetched, Locks, Queues, Sample};
@@ -196,8 +196,8 @@ fn nodes_document(found: &Cluster) -> Document {
 
 fn locks_shown(found: &Locks, columns: &'static str) -> ViewContent {
     let table = Table::of(locks_document(found).records(), columns)
-        .fill("MODE", found.items.iter().map(|one| lock::mode_cell(one.mode)))
-        .fill("OWNER", found.items.iter().map(|one| Cell::text(lock::owners(one))));
+        .fill("MODE", found.items.iter().map(lock::mode_cell))
+        .fill("OWNER", found.items.iter().map(lock::owners_cell));
     ViewContent { table, notes: more(found.more, "lock") }
 }
 
@@ -214,19 +214,19 @@ fn locks_document(found: &Locks) -> Document {
             "expires_in_ms": first.map(|holder| holder.expires_in_ms),
         })
     });
-    with(documents::lock::list(&found.items), more).and(json!({"more": found.more}))
+    with(lock::LockList::of(&found.items, found.more).document(), more)
 }
 
 fn queues_shown(found: &Queues, columns: &'static str) -> ViewContent {
     let table = Table::of(queues_document(found).records(), columns)
-        .fill("STATE", found.items.iter().map(queues::state));
+        .fill("STATE", found.items.iter().map(|one| queues::state_cell(one.paused.as_deref())));
     ViewContent { table, notes: more(found.more, "queue") }
 }
 
 fn queues_document(found: &Queues) -> Document {
     let owner = |one: &Stats| json!({"owner": found.owners.get(&one.queue)});
-    let list = documents::queue::list(&found.items, Some(&found.rates));
-    with(list, found.items.iter().map(owner)).and(json!({"more": found.more, "store": found.store}))
+    let list = queues::QueueList::of(&found.items, found.more, Some(&found.rates)).document();
+    with(list, found.items.iter().map(owner)).and(json!({"store": found.store}))
 }
 
 fn caches_shown(found: &Caches, columns: &'static str) -> ViewContent {
@@ -238,9 +238,10 @@ fn caches_shown(found: &Caches, columns: &'static str) -> ViewContent {
     };
     let table = Table::of(caches_document(found).records(), columns)
         .fill("NODE", found.nodes.iter().map(|one| Cell::text(one.known.label())))
-        .fill("STATE", found.nodes.iter().map(caches::up))
+        .fill("STATE", found.nodes.iter().map(|one| caches::up_cell(one.answer.is_ok())))
         .fill("LINES", found.nodes.iter().map(lines));
-    let silent = caches::silent(&found.nodes).map(|(node, why)| format!("{node}: {why}"));
+    let silent =
+        caches::service::unreachable(&found.nodes).map(|(node, why)| format!("{node}: {why}"));
     ViewContent { table, notes: silent.collect() }
 }
 
@@ -252,5 +253,5 @@ fn caches_document(found: &Caches) -> Document {
             "epoch": view.map(|view| long(view.epoch)),
         })
     });
-    with(documents::cache::stats(&found.nodes, Some(&found.rates)), more)
+    with(caches::CacheStatsList::of(&found.nodes, Some(&found.rates)).document(), more)
 }

@@ -11,13 +11,13 @@ use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::queue::{Limits, Stats, Totals};
 
-use crate::cache::nodes_view as caches;
 use crate::cluster::view as cluster;
 use crate::error::{Failure, Result};
-use crate::queue::stats_view as queues;
 use crate::raft::view as raft;
 use crate::survey::NodeRef;
 use crate::survey::raft::Group;
+use dsync_ops::cache as caches;
+use dsync_ops::queue as queues;
 
 use super::{Caches, Cluster, Fetched, Locks, NodeReply, Queues, Sample};
 

@@ -1,26 +1,48 @@
 //! What a node says of itself to whoever has only its address.
 
 use dsync_core::Code;
+use dsync_ops::{Error, Result, Route};
 use http::{HeaderMap, header};
 
-use super::Door;
+use super::HttpState;
 use super::openapi;
-use super::problem::{Problem, Result};
 use super::reply::Reply;
-use super::route::Route;
+use super::route::Endpoint;
 
-/// The routes.
-pub(super) const ROUTES: &[Route] = &[
-    Route::public("/", |door, headers| Ok(welcome(door, headers))),
-    Route::public("/v1/openapi.json", |_, _| Ok(openapi::show())),
-    Route::public("/v1/node/ca", authorities),
-    Route::public("/livez", |_, _| Ok(Reply::text("ok\n"))),
-];
+/// The routes that need no token.
+pub(super) fn endpoints() -> [Endpoint; 4] {
+    [
+        Endpoint::public(
+            Route::get("/").id("welcome"),
+            "Show what this is, and how to begin",
+            |to| to.text(),
+            |state, headers| Ok(welcome(state, headers)),
+        ),
+        Endpoint::public(
+            Route::get("/v1/openapi.json").id("openapi"),
+            "Describe all routes, as an OpenAPI document",
+            |to| to.any_object(),
+            |_, _| Ok(openapi::show()),
+        ),
+        Endpoint::public(
+            Route::get("/v1/node/ca"),
+            "Get the certificates by which clients verify the nodes",
+            |to| to.text(),
+            authorities,
+        ),
+        Endpoint::public(
+            Route::get("/livez"),
+            "Check that the process runs",
+            |to| to.text(),
+            |_, _| Ok(Reply::text("ok\n")),
+        ),
+    ]
+}
 
 /// For people who open the address in a browser, or with curl.
-fn welcome(door: &Door, headers: &HeaderMap) -> Reply {
+fn welcome(state: &HttpState, headers: &HeaderMap) -> Reply {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-    let scheme = if door.authenticator.is_open() { "http" } else { "https" };
+    let scheme = if state.authenticator.is_open() { "http" } else { "https" };
     let node = format!("{scheme}://{}", host.unwrap_or("HOST:PORT"));
     Reply::text(format!(
         "This is a dsync node: locks, job queues and a cache.\n\n  \
@@ -31,14 +53,14 @@ fn welcome(door: &Door, headers: &HeaderMap) -> Reply {
 }
 
 /// What clients need to verify the nodes of this cluster.
-fn authorities(door: &Door, _: &HeaderMap) -> Result<Reply> {
-    let authorities = door.authenticator.authorities().ok_or_else(|| {
-        let why = if door.authenticator.is_open() {
+fn authorities(state: &HttpState, _: &HeaderMap) -> Result<Reply> {
+    let authorities = state.authenticator.authorities().ok_or_else(|| {
+        let why = if state.authenticator.is_open() {
             "this node has no secret, so that there is nothing to verify: use http"
         } else {
             "the nodes of this cluster have certificates of another authority: see their TLS_CA"
         };
-        Problem::new(Code::NotFound, why)
+        Error::new(Code::NotFound, why)
     })?;
     Ok(Reply::text(authorities))
 }

@@ -1,23 +1,23 @@
 //! HTTP and JSON, on the port that all nodes have.
 //!
-//! The route is the command line of `dsctl`, the answer is what `dsctl -o json` prints. Rules:
+//! The verbs are those of `dsync_ops`; this module only translates. Rules:
 //! - A request is answered by whichever node it reaches, within 10 s beside the time that it wants to wait.
-//! - A parameter that is not known is an error: a lock with `tll=30s` would be held for another time.
-//! - What a caller was given and did not hear of is taken back: [`undo`].
-//! - No web page may use a node in the name of whoever looks at it: [`origin`].
+//! - What a caller was given is taken back if it disconnects before the response: [`rollback`].
+//! - No web page may use a node in the name of its visitor: [`origin`].
 //!
 //! ```text
-//! connection ── pace ──▶ request: origin, route, token, body, parameters ──▶ lock, queue, cache, … ──▶ reply
+//! connection ── slow_client ──▶ request: origin, route, token, body ──▶ verb, over [`backend`] ──▶ reply
 //! ```
 
+mod backend;
 mod cache;
 mod cluster;
 mod context;
 mod index;
 mod lock;
+mod node;
 mod openapi;
 mod origin;
-mod parameters;
 mod problem;
 mod queue;
 mod reply;
@@ -47,7 +47,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use self::problem::Problem;
-use self::slow_client::{Paced, Progress};
+use self::slow_client::{Progress, TimeoutStream};
 use crate::server::{Authenticator, Identity, Limits, MessageBudget};
 
 /// Maximum size of the first line and the headers of a request.
@@ -56,7 +56,7 @@ pub(crate) const HEAD_MAX: usize = 16 * 1024;
 const HEADERS_MAX: usize = 64;
 
 /// What the requests on one connection need.
-pub(crate) struct Door {
+pub(crate) struct HttpState {
     /// Lets callers in.
     pub(crate) authenticator: Arc<dyn Authenticator>,
     /// The node.
@@ -76,18 +76,18 @@ pub(crate) struct Door {
 ///
 /// # Errors
 /// Those of the connection; `TimedOut` if the client was idle or too slow.
-pub(crate) async fn serve(stream: Stream, head: BytesMut, door: Door) -> io::Result<()> {
+pub(crate) async fn serve(stream: Stream, head: BytesMut, state: HttpState) -> io::Result<()> {
     let progress = Progress::new();
-    let paced = Paced::new(stream, head, &door.limits, Arc::clone(&progress));
-    let (stop, drain) = (door.stop.clone(), door.limits.drain);
-    let (door, of_requests) = (Arc::new(door), Arc::clone(&progress));
+    let stream = TimeoutStream::new(stream, head, &state.limits, Arc::clone(&progress));
+    let (stop, drain) = (state.stop.clone(), state.limits.drain);
+    let (state, of_requests) = (Arc::new(state), Arc::clone(&progress));
     let service = service_fn(move |request: Request<Incoming>| {
-        let (door, progress) = (Arc::clone(&door), Arc::clone(&of_requests));
-        async move { Ok::<_, Infallible>(request::serve(&door, &progress, request).await) }
+        let (state, progress) = (Arc::clone(&state), Arc::clone(&of_requests));
+        async move { Ok::<_, Infallible>(request::serve(&state, &progress, request).await) }
     });
     let mut http = http1::Builder::new();
     http.max_headers(HEADERS_MAX).max_header_size(HEAD_MAX).header_read_timeout(None);
-    let mut connection = pin!(http.serve_connection(TokioIo::new(paced), service));
+    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         () = stop.cancelled() => {
@@ -99,7 +99,7 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, door: Door) -> io::Res
     ended.map_err(|error| progress.why(&error))
 }
 
-/// The answer to a client that is not served. `busy`: there may be room soon, but a closed door stays closed.
+/// The answer to a client that is not served. `busy`: there may be room soon, but a denied caller stays denied.
 pub(crate) fn refuse(refusal: &Refusal, busy: bool) -> Vec<u8> {
     let problem = if busy {
         Problem::new(Code::Unavailable, &*refusal.text).retryable()

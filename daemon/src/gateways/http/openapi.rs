@@ -1,65 +1,255 @@
-//! The contract: an `OpenAPI` document that is held to the routes.
+//! `openapi.json`, made from the table of routes and the types of their parameters and answers.
 
+use std::sync::LazyLock;
+
+use dsync_ops::documents::{API_VERSION, joined};
+use dsync_ops::parameters::{Location, Shape, Spec, object_schema};
+use dsync_ops::{Answer, Method};
 use http::HeaderValue;
+use schemars::generate::SchemaSettings;
+use schemars::{Schema, SchemaGenerator};
+use serde_json::{Map, Value, json};
 
+use super::problem::ProblemDocument;
 use super::reply::Reply;
+use super::route::{self, Endpoint, Handler};
 
-/// The document.
-const DOCUMENT: &str = include_str!("openapi.json");
+const DESCRIPTION: &str = "Locks, job queues and a cache. Any node answers any request. Parameters \
+    are in the query or, unless the body is a payload, in a JSON object as the body.";
+const IDEMPOTENCY_KEY: &str = "Names the request: a retry has no second effect and gets the first \
+    answer, as long as that is kept (8 s to 10 minutes; see Errors and retries in the manual).";
+const SCHEMAS: &str = "/components/schemas";
 
-/// Shows the document.
+/// The reply with the document.
 pub(super) fn show() -> Reply {
-    Reply::bytes(HeaderValue::from_static("application/json"), DOCUMENT)
+    static TEXT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
+    Reply::bytes(HeaderValue::from_static("application/json"), TEXT.as_str())
+}
+
+fn document() -> Value {
+    let settings = SchemaSettings::draft2020_12().for_serialize();
+    let mut generator = settings.with(|to| to.definitions_path = SCHEMAS.into()).into_generator();
+    let (mut paths, mut kinds) = (Map::new(), Map::new());
+    for endpoint in route::all() {
+        let mut responses =
+            Responses { generator: &mut generator, kinds: &mut kinds, all: Map::new() };
+        (endpoint.responses)(&mut responses);
+        let method = endpoint.route.method.as_str().to_lowercase();
+        let methods = paths.entry(endpoint.route.path).or_insert_with(|| json!({}));
+        *methods = joined(methods.take(), json!({ method: operation(endpoint, responses.all) }));
+    }
+    let problem = generator.subschema_for::<ProblemDocument<'_>>();
+    // A part with the name of a kind would replace that kind: a test looks for that.
+    kinds.extend(generator.take_definitions(true));
+    json!({
+        "openapi": "3.1.0",
+        "info": {"title": "dsync", "version": "1", "description": DESCRIPTION},
+        "security": [{}, {"token": []}],
+        "paths": paths,
+        "components": {
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
+            "responses": {"Problem": {
+                "description": "It failed.",
+                "content": {"application/problem+json": {"schema": problem}},
+            }},
+            "schemas": kinds,
+        },
+    })
+}
+
+/// Collects the successful responses of a route.
+pub(super) struct Responses<'a> {
+    generator: &'a mut SchemaGenerator,
+    /// The schemas of all kinds of documents.
+    kinds: &'a mut Map<String, Value>,
+    all: Map<String, Value>,
+}
+
+impl Responses<'_> {
+    /// A document with this status, or with `field` one of its fields as text.
+    pub(super) fn document<A: Answer>(&mut self, status: u16) {
+        let schema = self.reference(A::schemas);
+        self.add(status, "application/json", &schema);
+        self.add(status, "text/plain", &json!({"type": "string"}));
+    }
+
+    /// Server-sent events, each with such a document as its data.
+    pub(super) fn events<A: Answer>(&mut self) {
+        let about = format!("Events whose data is a {}.", A::KIND);
+        drop(self.reference(A::schemas));
+        self.add(200, "text/event-stream", &json!({"type": "string", "description": about}));
+    }
+
+    /// Any bytes.
+    pub(super) fn bytes(&mut self) {
+        self.add(200, "application/octet-stream", &json!({"type": "string", "format": "binary"}));
+    }
+
+    /// Plain text.
+    pub(super) fn text(&mut self) {
+        self.add(200, "text/plain", &json!({"type": "string"}));
+    }
+
+    /// A JSON object that has no schema here.
+    pub(super) fn any_object(&mut self) {
+        self.add(200, "application/json", &json!({"type": "object"}));
+    }
+
+    /// A status without a body.
+    pub(super) fn empty(&mut self, status: u16) {
+        self.response(status);
+    }
+
+    fn response(&mut self, status: u16) -> &mut Value {
+        let reason =
+            http::StatusCode::from_u16(status).ok().and_then(|code| code.canonical_reason());
+        self.all.entry(status.to_string()).or_insert_with(|| json!({"description": reason}))
+    }
+
+    fn add(&mut self, status: u16, media_type: &str, schema: &Value) {
+        let Value::Object(response) = self.response(status) else { return };
+        let content = response.entry("content").or_insert_with(|| json!({}));
+        *content = joined(content.take(), json!({ media_type: {"schema": schema} }));
+    }
+
+    /// Registers the kinds of an answer, and returns the schema that refers to them.
+    fn reference(&mut self, schemas: fn(&mut SchemaGenerator) -> dsync_ops::Schemas) -> Value {
+        let mut references = Vec::new();
+        for (kind, schema) in schemas(self.generator) {
+            self.kinds.insert(kind.to_owned(), with_envelope(kind, schema));
+            references.push(json!({"$ref": format!("#{SCHEMAS}/{kind}")}));
+        }
+        match <[Value; 1]>::try_from(references) {
+            Ok([only]) => only,
+            Err(several) => json!({"oneOf": several}),
+        }
+    }
+}
+
+/// Adds the two fields with which every document begins.
+fn with_envelope(kind: &str, mut schema: Schema) -> Value {
+    let constant = |value| json!({"type": "string", "const": value});
+    let envelope = json!({"apiVersion": constant(API_VERSION), "kind": constant(kind)});
+    let properties = joined(envelope, schema.remove("properties").unwrap_or_default());
+    let mut required = vec![json!("apiVersion"), json!("kind")];
+    if let Some(Value::Array(more)) = schema.remove("required") {
+        required.extend(more);
+    }
+    joined(schema.into(), json!({"properties": properties, "required": required}))
+}
+
+fn operation(endpoint: &Endpoint, responses: Map<String, Value>) -> Value {
+    let route = endpoint.route;
+    let words = route.path.trim_start_matches("/v1").trim_end_matches("{name}").trim_matches('/');
+    let id = route.id.map_or_else(|| words.replace(['/', '-'], "_"), str::to_owned);
+    let tag = words.split_once('/').map_or("node", |(noun, _)| noun);
+    let body = request_body(endpoint);
+    let has_document =
+        responses.values().any(|one| one.pointer("/content/application~1json").is_some());
+    let problem = json!({"default": {"$ref": "#/components/responses/Problem"}});
+    let mut operation = json!({
+        "operationId": id,
+        "summary": endpoint.about,
+        "tags": [tag],
+        "parameters": parameters(endpoint, has_document),
+        "responses": joined(responses.into(), problem),
+    });
+    if let Some(alias) = route.alias {
+        operation = joined(operation, json!({"description": format!("Also at `{alias}`.")}));
+    }
+    joined(operation, body.map_or(Value::Null, |body| json!({"requestBody": body})))
+}
+
+/// A route is described with a JSON body if it takes a list, which may be too long for a query.
+fn has_json_body(endpoint: &Endpoint) -> bool {
+    let specs = || endpoint.specs.iter();
+    endpoint.route.method == Method::Post
+        && specs().all(|spec| spec.location != Location::Body)
+        && specs().any(|spec| matches!(spec.shape, Shape::List | Shape::Objects))
+}
+
+fn request_body(endpoint: &Endpoint) -> Option<Value> {
+    if let Some(spec) = endpoint.specs.iter().find(|spec| spec.location == Location::Body) {
+        let content = json!({"application/octet-stream": {"schema": spec.schema()}});
+        return Some(json!({"description": spec.about, "required": true, "content": content}));
+    }
+    has_json_body(endpoint).then(|| {
+        let content = json!({"application/json": {"schema": object_schema(endpoint.specs)}});
+        json!({"description": "The parameters, in place of the query", "content": content})
+    })
+}
+
+fn parameters(endpoint: &Endpoint, has_document: bool) -> Vec<Value> {
+    let text = |name: &str, location: &str, about: &str| json!({"name": name, "in": location, "description": about, "schema": {"type": "string"}});
+    let may_be_in_body = has_json_body(endpoint);
+    let mut all: Vec<_> =
+        endpoint.specs.iter().filter_map(|spec| parameter(spec, may_be_in_body)).collect();
+    if has_document && matches!(endpoint.handler, Handler::Private(_)) {
+        all.push(text("field", "query", "Return only this field of the document, as text"));
+    }
+    all.extend(endpoint.headers.iter().map(|(name, about)| text(name, "header", about)));
+    match (endpoint.route.method, endpoint.route.takes_idempotency_key) {
+        (Method::Get, _) => {}
+        (_, true) => all.push(text("Idempotency-Key", "header", IDEMPOTENCY_KEY)),
+        (_, false) => {
+            let refused = text("Idempotency-Key", "header", "This route refuses it");
+            all.push(joined(refused, json!({"deprecated": true})));
+        }
+    }
+    all
+}
+
+fn parameter(spec: &Spec, may_be_in_body: bool) -> Option<Value> {
+    let (name, location, is_required) = match spec.location {
+        Location::Body => return None,
+        Location::Path => ("name", "path", true),
+        Location::Query => (spec.name, "query", spec.is_required && !may_be_in_body),
+    };
+    let (about, schema) = match spec.shape {
+        Shape::Objects => (format!("{}, as JSON text", spec.about), json!({"type": "string"})),
+        Shape::Pairs => (format!("{} [as NAME=VALUE]", spec.about), spec.schema()),
+        Shape::Scalar | Shape::Duration | Shape::List => (spec.description(), spec.schema()),
+    };
+    Some(
+        json!({"name": name, "in": location, "required": is_required, "description": about, "schema": schema}),
+    )
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeSet;
 
-    use serde_json::Value;
-
-    use super::super::parameters::Takes;
-    use super::super::route;
     use super::*;
 
-    type Operations = BTreeMap<(String, String), BTreeSet<String>>;
+    #[test]
+    fn references_lead_somewhere() {
+        let document = document();
+        let text = document.to_string();
+        let targets: Vec<_> = text.split("\"$ref\":\"#").skip(1).collect();
+        assert!(targets.len() > 100, "only {} references were found", targets.len());
+        for to in targets.iter().map(|rest| rest.split('"').next().unwrap()) {
+            assert!(document.pointer(to).is_some(), "{to}");
+        }
+    }
 
-    /// Methods, paths, and the parameters of each.
-    fn promised(document: &Value) -> Operations {
-        let mut all = Operations::new();
-        for (path, methods) in document["paths"].as_object().unwrap() {
-            for (method, operation) in methods.as_object().unwrap() {
-                let given = operation["parameters"].as_array().into_iter().flatten();
-                let given = given.filter(|one| one["in"] == "query");
-                let names = given.map(|one| one["name"].as_str().unwrap().to_owned());
-                all.insert((method.to_uppercase(), path.clone()), names.collect());
+    #[test]
+    fn every_operation_has_its_own_id_and_describes_its_parameters_and_documents() {
+        let (document, mut ids) = (document(), BTreeSet::new());
+        let paths = document["paths"].as_object().unwrap().values();
+        for operation in paths.flat_map(|methods| methods.as_object().unwrap().values()) {
+            let id = operation["operationId"].as_str().unwrap();
+            assert!(ids.insert(id), "{id} names two operations");
+            assert_ne!(operation["summary"], "", "{id}");
+            for parameter in operation["parameters"].as_array().unwrap() {
+                assert_ne!(parameter["description"], "", "{id}: {parameter}");
+            }
+            for response in operation["responses"].as_object().unwrap().values() {
+                let to = response.pointer("/content/application~1json/schema/$ref");
+                let Some(to) = to.and_then(Value::as_str) else { continue };
+                let kind = &document.pointer(&to[1..]).unwrap()["properties"]["kind"]["const"];
+                let hint = "give the type of a part another name, with #[schemars(rename)]";
+                assert_eq!(kind.as_str(), to.rsplit('/').next(), "{id}: {hint}");
             }
         }
-        all
-    }
-
-    fn names(takes: Takes) -> BTreeSet<String> {
-        takes.iter().map(|(name, _)| (*name).to_owned()).collect()
-    }
-
-    #[test]
-    fn the_contract_has_every_route_with_its_parameters() {
-        let document: Value = serde_json::from_str(DOCUMENT).unwrap();
-        let routes: Operations = route::all()
-            .map(|one| ((one.method.to_owned(), one.path.to_owned()), names(one.takes)))
-            .collect();
-        assert_eq!(promised(&document), routes);
-    }
-
-    #[test]
-    fn references_in_the_contract_lead_somewhere() {
-        let document: Value = serde_json::from_str(DOCUMENT).unwrap();
-        let mut seen = 0;
-        for rest in DOCUMENT.split("\"$ref\": \"#").skip(1) {
-            let to = rest.split('"').next().unwrap();
-            assert!(document.pointer(to).is_some(), "{to}");
-            seen += 1;
-        }
-        assert!(seen > 50, "only {seen} references were found");
     }
 }

@@ -12,7 +12,7 @@ const PRIVATE: [&str; 8] =
 
 /// Why a request is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Stranger {
+pub(super) enum OriginError {
     /// It comes from a page of another site.
     Page(String),
     /// It is for a name that is not known to be this node's.
@@ -27,12 +27,12 @@ pub(super) fn check<'a>(
     host: Option<&str>,
     origin: Option<&str>,
     own: impl IntoIterator<Item = &'a str>,
-) -> Result<(), Stranger> {
+) -> Result<(), OriginError> {
     // Browsers always send it.
     if let Some(host) = host
         && !is_ours(name_of(host), own)
     {
-        return Err(Stranger::Name(host.to_owned()));
+        return Err(OriginError::Name(host.to_owned()));
     }
     check_page(host, origin)
 }
@@ -41,13 +41,13 @@ pub(super) fn check<'a>(
 ///
 /// # Errors
 /// The header that is not right.
-pub(super) fn check_page(host: Option<&str>, origin: Option<&str>) -> Result<(), Stranger> {
+pub(super) fn check_page(host: Option<&str>, origin: Option<&str>) -> Result<(), OriginError> {
     let Some(origin) = origin else { return Ok(()) };
     let site = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
     if site.is_some_and(|site| host.is_some_and(|host| host.eq_ignore_ascii_case(site))) {
         return Ok(());
     }
-    Err(Stranger::Page(origin.to_owned()))
+    Err(OriginError::Page(origin.to_owned()))
 }
 
 /// The name in `name:port`.
@@ -97,7 +97,7 @@ mod tests {
             "dsync.default",
         ] {
             let refused = check(Some(host), None, own);
-            assert_eq!(refused, Err(Stranger::Name(host.to_owned())), "{host}");
+            assert_eq!(refused, Err(OriginError::Name(host.to_owned())), "{host}");
         }
         assert_eq!(check(None, None, own), Ok(()), "no browser sends that");
     }
@@ -115,7 +115,7 @@ mod tests {
             "",
             "file://",
         ] {
-            assert_eq!(from(origin), Err(Stranger::Page(origin.to_owned())), "{origin}");
+            assert_eq!(from(origin), Err(OriginError::Page(origin.to_owned())), "{origin}");
         }
         assert!(check_page(None, Some("http://a")).is_err());
         assert_eq!(check_page(Some("anything.example"), None), Ok(()));

@@ -2,12 +2,13 @@
 
 use std::ops::{Deref, DerefMut};
 
-use dsync::documents::ids::{hex_id, long, mode};
-use dsync::documents::joined;
-use dsync_core::lock::Holder;
 use dsync_core::{Code, Effect, Fault};
+use dsync_ops::documents::ids::hex_id;
+use dsync_ops::{Error, Reason};
 use http::StatusCode;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
 
 /// Why a request failed. In a box: most requests succeed.
 #[derive(Debug)]
@@ -21,7 +22,7 @@ pub(super) struct Details {
     pub(super) code: &'static str,
     pub(super) fault: Fault,
     /// Further fields.
-    more: Value,
+    more: Map<String, Value>,
     /// The methods that the path has, if the request had another one.
     pub(super) allow: Option<String>,
 }
@@ -43,20 +44,64 @@ impl DerefMut for Problem {
 /// The result of a request.
 pub(super) type Result<T> = std::result::Result<T, Problem>;
 
-impl AsRef<Fault> for Problem {
-    fn as_ref(&self) -> &Fault {
-        &self.fault
-    }
-}
-
 impl From<Fault> for Problem {
     fn from(fault: Fault) -> Self {
         let (status, code) = named(fault.code);
         // Nobody knows whether it took effect: that is more than that a node is not available.
         let lost = fault.effect == Effect::Unknown && status == StatusCode::SERVICE_UNAVAILABLE;
         let status = if lost { StatusCode::GATEWAY_TIMEOUT } else { status };
-        Self(Box::new(Details { status, code, fault, more: Value::Null, allow: None }))
+        Self(Box::new(Details { status, code, fault, more: Map::new(), allow: None }))
     }
+}
+
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        let error = error.into_details();
+        let mut problem = Self::from(error.fault);
+        problem.more = error.fields;
+        if let Some(hint) = error.http_hint {
+            problem = problem.hint(hint);
+        }
+        let Some(reason) = error.reason else { return problem };
+        let status = match reason {
+            Reason::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Reason::NotGranted => StatusCode::LOCKED,
+            Reason::ConditionUnmet => StatusCode::PRECONDITION_FAILED,
+            Reason::RequestIdReused
+            | Reason::QueueFull
+            | Reason::StaleReceipt
+            | Reason::DurabilityNotReached
+            | Reason::NotANumber
+            | Reason::Overflow
+            | Reason::MemoryFull => problem.status,
+        };
+        problem.named(status, reason.as_str())
+    }
+}
+
+/// Why a request failed (RFC 9457). Some have more fields: `holders` of a lock, the `cycle` of a deadlock, or the
+/// `version` of a key.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Problem")]
+pub(super) struct ProblemDocument<'a> {
+    r#type: String,
+    title: String,
+    /// The status of the response.
+    status: u16,
+    /// What went wrong, for people.
+    detail: &'a str,
+    /// The name of the error, for programs.
+    code: &'a str,
+    /// What the caller can do.
+    hint: Option<&'a str>,
+    /// The same request may succeed later.
+    retryable: bool,
+    /// Whether it had an effect: `none`, `done` or `unknown`.
+    outcome: &'a str,
+    /// Id of the request, as in the logs of nodes.
+    request_id: String,
+    #[serde(flatten)]
+    more: &'a Map<String, Value>,
 }
 
 /// The status and the name of an error.
@@ -92,11 +137,6 @@ impl Problem {
         Self::new(Code::InvalidArgument, message)
     }
 
-    /// A node answered what does not belong to the request.
-    pub(super) fn unexpected(served_by: &str) -> Self {
-        Self::new(Code::Incompatible, format!("{served_by} sent an unexpected reply"))
-    }
-
     /// Replaces status and name, which otherwise follow from the kind.
     #[must_use]
     pub(super) fn named(mut self, status: StatusCode, code: &'static str) -> Self {
@@ -125,43 +165,6 @@ impl Problem {
         self
     }
 
-    /// Adds fields.
-    #[must_use]
-    pub(super) fn with(mut self, more: Value) -> Self {
-        let before = std::mem::take(&mut self.more);
-        self.more = if before.is_null() { more } else { joined(before, more) };
-        self
-    }
-
-    /// The failure of a request that the nodes know, and that has a name: unless it was refused, it goes on.
-    #[must_use]
-    pub(super) fn goes_on(self) -> Self {
-        if self.fault.code != Code::Unavailable || self.fault.effect != Effect::None {
-            return self;
-        }
-        let fault = Fault { effect: Effect::Unknown, ..self.into_fault() };
-        Self::from(fault).hint("ask again with the same Idempotency-Key: the request goes on")
-    }
-
-    /// Adds who holds the lock.
-    #[must_use]
-    pub(super) fn held_by(self, holders: &[Holder]) -> Self {
-        let holder = |holder: &Holder| {
-            json!({
-                "owner": holder.owner,
-                "token": long(holder.token.0),
-                "mode": mode(holder.mode),
-                "expires_in_ms": holder.expires_in_ms,
-            })
-        };
-        self.with(json!({"holders": holders.iter().map(holder).collect::<Value>()}))
-    }
-
-    /// The error, for answers that tell of several nodes.
-    pub(super) fn into_fault(self) -> Fault {
-        self.0.fault
-    }
-
     /// The document.
     pub(super) fn document(&self, request_id: u128) -> Value {
         let fault = &self.fault;
@@ -170,17 +173,17 @@ impl Problem {
             Effect::Done => "done",
             Effect::Unknown => "unknown",
         };
-        let fields = json!({
-            "type": format!("urn:dsync:problem:{}", self.code),
-            "title": self.code.replace('_', " "),
-            "status": self.status.as_u16(),
-            "detail": fault.message,
-            "code": self.code,
-            "hint": fault.hint,
-            "retryable": fault.retryable,
-            "outcome": outcome,
-            "request_id": hex_id(request_id),
-        });
-        joined(fields, self.more.clone())
+        json!(ProblemDocument {
+            r#type: format!("urn:dsync:problem:{}", self.code),
+            title: self.code.replace('_', " "),
+            status: self.status.as_u16(),
+            detail: &fault.message,
+            code: self.code,
+            hint: fault.hint.as_deref(),
+            retryable: fault.retryable,
+            outcome,
+            request_id: hex_id(request_id),
+            more: &self.more,
+        })
     }
 }

@@ -3,15 +3,15 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use dsync::documents::Document;
-use dsync::documents::ids::hex_id;
+use dsync_ops::documents::Document;
+use dsync_ops::documents::ids::hex_id;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Empty, Full};
 use serde_json::Value;
 
 use super::problem::{Problem, Result};
-use super::rollback::Undo;
+use super::rollback::Rollback;
 
 /// Content types.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -39,7 +39,7 @@ pub(super) struct Reply {
     served_by: Option<String>,
     headers: Vec<(HeaderName, HeaderValue)>,
     /// What must be done if the caller does not get it.
-    pub(super) undo: Option<Undo>,
+    pub(super) rollback: Option<Rollback>,
 }
 
 /// A response on its way.
@@ -47,7 +47,7 @@ pub(super) struct Reply {
 pub(super) struct Sent {
     pub(super) response: Response<Body>,
     /// What must be done if it does not arrive.
-    pub(super) undo: Option<Undo>,
+    pub(super) rollback: Option<Rollback>,
     /// It has no end, and the client has nothing more to say.
     pub(super) endless: bool,
 }
@@ -62,7 +62,7 @@ enum Content {
 
 impl Reply {
     fn new(status: StatusCode, content: Content) -> Self {
-        Self { status, content, served_by: None, headers: Vec::new(), undo: None }
+        Self { status, content, served_by: None, headers: Vec::new(), rollback: None }
     }
 
     /// Answers with a document of that node.
@@ -118,8 +118,8 @@ impl Reply {
 
     /// With what must be done if the caller does not get it.
     #[must_use]
-    pub(super) fn unless_heard(mut self, undo: Option<Undo>) -> Self {
-        self.undo = undo;
+    pub(super) fn with_rollback(mut self, rollback: Option<Rollback>) -> Self {
+        self.rollback = rollback;
         self
     }
 
@@ -128,7 +128,7 @@ impl Reply {
     /// # Errors
     /// The document has no such field. Then nobody hears of the answer.
     pub(super) fn respond(self, field: Option<&str>, request_id: u128) -> Result<Sent> {
-        let Self { status, content, served_by, headers, undo } = self;
+        let Self { status, content, served_by, headers, rollback } = self;
         let endless = matches!(content, Content::Events(_));
         let (of, body) = match (content, field) {
             (Content::Document(document), None) => (JSON, line(&document.whole())),
@@ -146,7 +146,7 @@ impl Reply {
         if endless {
             into.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        Ok(Sent { response, undo, endless })
+        Ok(Sent { response, rollback, endless })
     }
 }
 

@@ -9,22 +9,23 @@ use bytes::{Bytes, BytesMut};
 use dsync::codec::LONG;
 use dsync::transport::InboundBudget;
 use dsync_core::{Code, Effect, Fault};
+use dsync_ops::Method;
+use dsync_ops::parameters::Given;
 use futures::FutureExt as _;
-use http::request::Parts;
 use http::{HeaderMap, HeaderName, Request, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use ring::digest;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Instant;
 
-use super::Door;
-use super::context::{Asked, Node, PATIENCE};
-use super::origin::{self, Stranger};
-use super::parameters::Parameters;
+use super::HttpState;
+use super::backend::NodeBackend;
+use super::context::Context;
+use super::node::Node;
+use super::origin::{self, OriginError};
 use super::problem::{Problem, Result};
-use super::reply::{Body, Reply, Sent, failed};
-use super::route::{self, Act, Holds};
+use super::reply::{Body, Sent, failed};
+use super::route::{self, Endpoint, Handler};
 use super::slow_client::Progress;
 use crate::server::NodeAccess;
 
@@ -37,7 +38,7 @@ const KEY_MAX: usize = 255;
 
 /// Answers one request. What was given in it is taken back if the answer does not arrive.
 pub(super) async fn serve(
-    door: &Door,
+    state: &HttpState,
     progress: &Progress,
     request: Request<Incoming>,
 ) -> Response<Body> {
@@ -47,7 +48,7 @@ pub(super) async fn serve(
         progress.has_begun();
     }
     let mut id = rand::random::<u128>().max(1);
-    let answered = AssertUnwindSafe(answer(door, progress, request, &mut id)).catch_unwind().await;
+    let answered = AssertUnwindSafe(answer(state, progress, request, &mut id)).catch_unwind().await;
     let response = answered.unwrap_or_else(|_| {
         tracing::error!(request = format!("{id:032x}"), "answering an HTTP request panicked");
         let fault = Fault::new(Code::Internal, "the node failed while answering the request");
@@ -55,8 +56,8 @@ pub(super) async fn serve(
     });
     match response {
         Ok(Sent { response, endless: true, .. }) => response,
-        Ok(Sent { response, undo, .. }) => {
-            progress.is_answered(undo);
+        Ok(Sent { response, rollback, .. }) => {
+            progress.is_answered(rollback);
             response
         }
         Err(problem) => {
@@ -67,43 +68,37 @@ pub(super) async fn serve(
 }
 
 async fn answer(
-    door: &Door,
+    state: &HttpState,
     progress: &Progress,
     request: Request<Incoming>,
     id: &mut u128,
 ) -> Result<Sent> {
     let (head, body) = request.into_parts();
-    check_origin(door, &head.headers)?;
-    let (route, name) = route::find(&head.method, head.uri.path())?;
-    let act = match route.act {
-        Act::Node(act) => act,
-        Act::Public(say) => return say(door, &head.headers)?.respond(None, *id),
+    check_origin(state, &head.headers)?;
+    let (endpoint, name) = route::find(&head.method, head.uri.path())?;
+    let handler = match endpoint.handler {
+        Handler::Private(handler) => handler,
+        Handler::Public(handler) => return handler(state, &head.headers)?.respond(None, *id),
     };
     let token = token(&head.headers);
-    let access = admit(door, token.as_deref())?;
-    let (authenticator, stop) = (Arc::clone(&door.authenticator), door.stop.clone());
+    let access = admit(state, token.as_deref())?;
+    let (authenticator, stop) = (Arc::clone(&state.authenticator), state.stop.clone());
     let node = Node { access, authenticator, token: token.map(Arc::from), stop };
     let key = key(&head.headers)?;
-    let arrivals = door.intake.of(node.access.caller().admission.right);
+    let arrivals = state.intake.of(node.access.caller().admission.right);
     let (body, _space) = receive(&arrivals, &head.headers, body).await?;
     progress.is_whole();
     let query = head.uri.query().unwrap_or_default();
-    let (parameters, body) = match route.body {
-        Holds::Parameters => (Parameters::read(query, Some(&body), route.takes)?, Bytes::new()),
-        Holds::Payload => (Parameters::read(query, None, route.takes)?, body),
-    };
-    let field = parameters.text("field")?;
-    let Parts { headers, .. } = head;
-    let (waits, until) = (Arc::clone(&door.waits), Instant::now() + PATIENCE);
-    let mut asked =
-        Asked { node, name, parameters, headers, body, id: *id, named: false, until, waits };
+    let given = Given::of_request(endpoint.specs, name, query, &body)?;
+    let (field, backend) = (given.field()?, NodeBackend::new(node, *id));
+    let mut context =
+        Context { backend, given, headers: head.headers, waits: Arc::clone(&state.waits) };
     if let Some(key) = key {
-        let has_owner = route.takes.iter().any(|(name, _)| *name == "owner");
-        (asked.id, asked.named) = (id_of(&key, &asked, has_owner)?, true);
-        *id = asked.id;
+        *id = id_of(&key, &context, endpoint)?;
+        (context.backend.id, context.backend.has_key) = (*id, true);
     }
-    let reply: Reply = act(asked).await?;
-    let stays = route.method != "GET" && reply.undo.is_none();
+    let reply = handler(context).await?;
+    let stays = endpoint.route.method != Method::Get && reply.rollback.is_none();
     reply.respond(field.as_deref(), *id).map_err(|mut problem| {
         if stays {
             problem.fault.effect = Effect::Done;
@@ -113,21 +108,21 @@ async fn answer(
 }
 
 /// Refuses what a web page of another site may have sent.
-fn check_origin(door: &Door, headers: &HeaderMap) -> Result<()> {
+fn check_origin(state: &HttpState, headers: &HeaderMap) -> Result<()> {
     let header = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let (host, origin) = (header(header::HOST), header(header::ORIGIN));
-    let checked = if door.authenticator.is_open() {
-        let own = std::iter::once(&door.node.address).chain(&door.node.names);
+    let checked = if state.authenticator.is_open() {
+        let own = std::iter::once(&state.node.address).chain(&state.node.names);
         origin::check(host, origin, own.map(String::as_str))
     } else {
         origin::check_page(host, origin)
     };
     checked.map_err(|stranger| match stranger {
-        Stranger::Page(page) => {
+        OriginError::Page(page) => {
             Problem::new(Code::Denied, format!("web pages of {page} may not use this node"))
                 .hint("let the server of that page ask the node")
         }
-        Stranger::Name(name) => {
+        OriginError::Name(name) => {
             Problem::new(Code::Denied, format!("{name} is not known to be a name of this node"))
                 .named(StatusCode::MISDIRECTED_REQUEST, "misdirected")
                 .hint("use its address, or a name in NODE_ADVERTISE or TLS_NAMES")
@@ -136,9 +131,9 @@ fn check_origin(door: &Door, headers: &HeaderMap) -> Result<()> {
 }
 
 /// Lets the caller in by its token.
-fn admit(door: &Door, token: Option<&str>) -> Result<Arc<dyn NodeAccess>> {
-    door.authenticator.admit(token).map_err(|refusal| {
-        door.authenticator.turned_away(&refusal);
+fn admit(state: &HttpState, token: Option<&str>) -> Result<Arc<dyn NodeAccess>> {
+    state.authenticator.admit(token).map_err(|refusal| {
+        state.authenticator.turned_away(&refusal);
         Problem::new(Code::Denied, refusal.text)
             .named(StatusCode::UNAUTHORIZED, "denied")
             .hint("send Authorization: Bearer TOKEN; `dsctl token create` makes tokens")
@@ -168,13 +163,18 @@ fn key(headers: &HeaderMap) -> Result<Option<String>> {
     })
 }
 
-/// The id that follows from the caller's name for a request. Callers with other tokens or owners have other ids,
-/// so that two hosts with one key never share a grant. Where nothing has an owner, a repetition may come from another
-/// address.
-fn id_of(key: &str, asked: &Asked, has_owner: bool) -> Result<u128> {
-    let owner = asked.parameters.text("owner").ok().flatten();
-    let owner = owner.or_else(|| has_owner.then(|| asked.caller())).unwrap_or_default();
-    let who = &asked.node.access.caller().admission.who;
+/// The request id that follows from an `Idempotency-Key`. Callers with other tokens or owners have other ids, so
+/// that two hosts with one key never share a grant. Where nothing has an owner, a retry may come from another address.
+fn id_of(key: &str, context: &Context, endpoint: &Endpoint) -> Result<u128> {
+    if !endpoint.route.takes_idempotency_key {
+        let text =
+            "a repetition would take what has come since: no Idempotency-Key is possible here";
+        return Err(Problem::usage(text).hint("nothing was changed"));
+    }
+    let has_owner = endpoint.specs.iter().any(|spec| spec.name == "owner");
+    let owner = context.given.text("owner").ok().flatten();
+    let owner = owner.or_else(|| has_owner.then(|| context.backend.caller())).unwrap_or_default();
+    let who = &context.backend.node.access.caller().admission.who;
     let text = format!("{}:{who}{}:{owner}{key}", who.len(), owner.len());
     let hash = digest::digest(&digest::SHA256, text.as_bytes());
     let first = hash.as_ref().first_chunk::<16>();

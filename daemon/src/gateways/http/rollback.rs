@@ -1,33 +1,32 @@
-//! Takes back what a caller was given, if it went away before it heard of it.
+//! Takes back what a caller was given, if it disconnects before it has the response.
 
 use std::fmt;
 
 use futures::future::BoxFuture;
 use tracing::Instrument as _;
 
-/// What has to be done if the caller does not hear of the answer. Dropping it does that, in a task of its
-/// own; [`Undo::heard`] ends the need.
-pub(super) struct Undo(Option<BoxFuture<'static, ()>>);
+/// Work that runs in a task of its own when this is dropped, unless [`Rollback::disarm`] was called.
+pub(super) struct Rollback(Option<BoxFuture<'static, ()>>);
 
-impl fmt::Debug for Undo {
+impl fmt::Debug for Rollback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Undo").field(&self.0.is_some()).finish()
+        f.debug_tuple("Rollback").field(&self.0.is_some()).finish()
     }
 }
 
-impl Undo {
-    /// Does this unless the caller has heard.
+impl Rollback {
+    /// Arms this work.
     pub(super) fn by(undoing: impl Future<Output = ()> + Send + 'static) -> Self {
         Self(Some(Box::pin(undoing)))
     }
 
-    /// The caller has heard of the answer, or will ask again.
-    pub(super) fn heard(mut self) {
+    /// The caller has the response, or will retry.
+    pub(super) fn disarm(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Undo {
+impl Drop for Rollback {
     fn drop(&mut self) {
         // Without a runtime the node has stopped, and leases end by themselves.
         if let (Some(undoing), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current())
@@ -46,17 +45,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_nobody_heard_of_is_undone() {
+    async fn it_runs_when_it_is_dropped_unless_it_was_disarmed() {
         let undone = Arc::new(Notify::new());
-        let undo = || {
+        let rollback = || {
             let undone = Arc::clone(&undone);
-            Undo::by(async move { undone.notify_one() })
+            Rollback::by(async move { undone.notify_one() })
         };
-        drop(undo());
+        drop(rollback());
         undone.notified().await;
-        undo().heard();
-        drop(undo());
+        rollback().disarm();
+        drop(rollback());
         undone.notified().await;
-        assert_eq!(Arc::strong_count(&undone), 1, "the one that was heard of is gone");
+        assert_eq!(Arc::strong_count(&undone), 1, "the disarmed one is gone");
     }
 }

@@ -1,121 +1,153 @@
-//! The routes. Pure: a method and a path in, what to do out.
+//! The table of routes, made from the tables of verbs in `dsync_ops`.
 
 use std::fmt;
+use std::sync::LazyLock;
 
 use dsync_core::Code;
+use dsync_ops::parameters::Spec;
+use dsync_ops::{Operation, Parameters, Route};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::percent_decode_str;
 
-use super::Door;
-use super::context::Asked;
-use super::parameters::Takes;
+use super::context::Context;
+use super::openapi::Responses;
 use super::problem::{Problem, Result};
 use super::reply::Reply;
-use super::{cache, cluster, index, lock, queue};
+use super::{HttpState, cache, cluster, index};
 
-/// Answers a request.
-pub(super) type Answer = fn(Asked) -> BoxFuture<'static, Result<Reply>>;
+/// Answers a caller that the node has let in.
+pub(super) type PrivateHandler = fn(Context) -> BoxFuture<'static, dsync_ops::Result<Reply>>;
 
-/// Answers a request that everybody may make, by its headers.
-pub(super) type Say = fn(&Door, &HeaderMap) -> Result<Reply>;
+/// Answers everybody. The answer says nothing of the cluster.
+pub(super) type PublicHandler = fn(&HttpState, &HeaderMap) -> dsync_ops::Result<Reply>;
 
-/// Who may ask, and what answers.
+/// What answers a route.
 #[derive(Clone, Copy)]
-pub(super) enum Act {
-    /// Callers that the node lets in.
-    Node(Answer),
-    /// Everybody: the answer says nothing of the cluster.
-    Public(Say),
+pub(super) enum Handler {
+    Private(PrivateHandler),
+    Public(PublicHandler),
 }
 
-/// What the body of a request is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Holds {
-    /// A JSON object with parameters.
-    Parameters,
-    /// The payload, whatever its type.
-    Payload,
+/// A route with its handler, and all that `openapi.json` says of it.
+pub(super) struct Endpoint {
+    pub(super) route: Route,
+    pub(super) about: &'static str,
+    pub(super) specs: &'static [Spec],
+    /// The headers that it reads, with their meaning.
+    pub(super) headers: &'static [(&'static str, &'static str)],
+    pub(super) responses: fn(&mut Responses<'_>),
+    pub(super) handler: Handler,
 }
 
-/// A way to ask for something.
-#[derive(Clone, Copy)]
-pub(super) struct Route {
-    pub(super) method: &'static str,
-    /// `{name}` at the end stands for the rest of the path, with its slashes.
-    pub(super) path: &'static str,
-    pub(super) takes: Takes,
-    pub(super) body: Holds,
-    pub(super) act: Act,
+/// A verb whose route adds something of its own, such as headers or a rollback.
+pub(super) trait OwnEndpoint {
+    fn endpoint() -> Endpoint;
 }
 
-impl fmt::Debug for Route {
+impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.method, self.path)
+        write!(f, "{} {}", self.route.method.as_str(), self.route.path)
     }
 }
 
-impl Route {
-    /// For requests that only read.
-    pub(super) const fn get(path: &'static str, takes: Takes, answer: Answer) -> Self {
-        Self { method: "GET", path, takes, body: Holds::Parameters, act: Act::Node(answer) }
+impl Endpoint {
+    /// The route of a verb that needs nothing but its parameters, and returns its document.
+    pub(super) fn derived<O: Operation>() -> Self {
+        Self::new::<O>(
+            O::ROUTE,
+            |to| to.document::<O::Answer>(200),
+            |context| {
+                Box::pin(async move {
+                    let answer = context.parameters::<O>()?.run(&context.backend).await?;
+                    Ok(context.reply(&answer))
+                })
+            },
+        )
     }
 
-    /// For all others.
-    pub(super) const fn post(path: &'static str, takes: Takes, answer: Answer) -> Self {
-        Self { method: "POST", ..Self::get(path, takes, answer) }
+    /// A route with these parameters.
+    pub(super) fn new<P: Parameters>(
+        route: Route,
+        responses: fn(&mut Responses<'_>),
+        handler: PrivateHandler,
+    ) -> Self {
+        let (about, specs, handler) = (P::ABOUT, P::specs(), Handler::Private(handler));
+        Self { route, about, specs, headers: &[], responses, handler }
     }
 
-    /// Sets what the path names.
-    pub(super) const fn put(path: &'static str, takes: Takes, answer: Answer) -> Self {
-        Self { method: "PUT", ..Self::get(path, takes, answer) }
-    }
-
-    /// Removes what the path names.
-    pub(super) const fn delete(path: &'static str, takes: Takes, answer: Answer) -> Self {
-        Self { method: "DELETE", ..Self::get(path, takes, answer) }
-    }
-
-    /// The body is a payload.
-    pub(super) const fn payload(self) -> Self {
-        Self { body: Holds::Payload, ..self }
-    }
-
-    /// For everybody.
-    pub(super) const fn public(path: &'static str, answer: Say) -> Self {
-        let (method, body, act) = ("GET", Holds::Parameters, Act::Public(answer));
-        Self { method, path, takes: &[], body, act }
-    }
-
-    /// The name in a path of this route, still encoded: an empty one if the route has none.
-    fn name_in<'a>(&self, path: &'a str) -> Option<&'a str> {
-        match self.path.strip_suffix("{name}") {
-            Some(begin) => path.strip_prefix(begin).filter(|name| !name.is_empty()),
-            None => (path == self.path).then_some(""),
+    /// A route for everybody, without parameters.
+    pub(super) fn public(
+        route: Route,
+        about: &'static str,
+        responses: fn(&mut Responses<'_>),
+        handler: PublicHandler,
+    ) -> Self {
+        Self {
+            route,
+            about,
+            specs: &[],
+            headers: &[],
+            responses,
+            handler: Handler::Public(handler),
         }
     }
+
+    fn paths(&self) -> impl Iterator<Item = &'static str> {
+        std::iter::once(self.route.path).chain(self.route.alias)
+    }
+
+    /// The name in a path of this route, still encoded; an empty one if the route has none.
+    fn name_in<'a>(&self, path: &'a str) -> Option<&'a str> {
+        self.paths().find_map(|own| match own.strip_suffix("{name}") {
+            Some(begin) => path.strip_prefix(begin).filter(|name| !name.is_empty()),
+            None => (path == own).then_some(""),
+        })
+    }
+}
+
+/// The endpoints of a noun, from its table of verbs. One that is `own` must implement [`OwnEndpoint`].
+macro_rules! endpoints {
+    (@derived $verb:ty) => { Some(Endpoint::derived::<$verb>()) };
+    (@own $verb:ty) => { Some(<$verb as OwnEndpoint>::endpoint()) };
+    (@none $verb:ty) => { None };
+    ($noun:ident: $($verb:ident $cli:ident $http:ident;)*) => {
+        vec![$(endpoints!(@$http dsync_ops::$noun::$verb)),*]
+    };
 }
 
 /// All routes.
-pub(super) fn all() -> impl Iterator<Item = &'static Route> {
-    [index::ROUTES, lock::ROUTES, queue::ROUTES, cache::ROUTES, cluster::ROUTES]
-        .into_iter()
-        .flatten()
+pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
+    static ALL: LazyLock<Vec<Endpoint>> = LazyLock::new(|| {
+        let verbs = [
+            dsync_ops::lock_verbs!(endpoints),
+            dsync_ops::queue_verbs!(endpoints),
+            dsync_ops::dlq_verbs!(endpoints),
+            dsync_ops::cache_verbs!(endpoints),
+        ];
+        let verbs = verbs.into_iter().flatten().flatten();
+        verbs
+            .chain(cache::key_endpoints())
+            .chain(cluster::endpoints())
+            .chain(index::endpoints())
+            .collect()
+    });
+    ALL.iter()
 }
 
 /// Finds the route of a request, and the name in its path.
 ///
 /// # Errors
 /// There is no such path, or none with that method.
-pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Route, String)> {
-    let asked = if method == Method::HEAD { "GET" } else { method.as_str() };
+pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Endpoint, String)> {
+    let wanted = if method == Method::HEAD { "GET" } else { method.as_str() };
     let mut others = Vec::new();
-    for route in all() {
-        let Some(name) = route.name_in(path) else { continue };
-        if route.method == asked {
-            return Ok((route, decoded(name)?));
+    for endpoint in all() {
+        let Some(name) = endpoint.name_in(path) else { continue };
+        if endpoint.route.method.as_str() == wanted {
+            return Ok((endpoint, decoded(name)?));
         }
-        others.push(route.method);
+        others.push(endpoint.route.method.as_str());
     }
     if others.is_empty() {
         let shown: String = path.chars().take(100).collect();
@@ -140,7 +172,7 @@ mod tests {
 
     fn name(method: &Method, path: &str) -> std::result::Result<(String, String), u16> {
         find(method, path)
-            .map(|(route, name)| (route.path.to_owned(), name))
+            .map(|(endpoint, name)| (endpoint.route.path.to_owned(), name))
             .map_err(|problem| problem.status.as_u16())
     }
 
@@ -173,12 +205,16 @@ mod tests {
         }
         assert_eq!(name(&Method::GET, "/v1/lock/acquire/a"), Err(405));
         assert_eq!(name(&Method::POST, "/v1/lock/list"), Err(405));
+        let by_alias = name(&Method::GET, "/v1/queue/dlq/list/q");
+        assert_eq!(by_alias, Ok(("/v1/queue/dlq-list/{name}".to_owned(), "q".to_owned())));
         assert!(name(&Method::HEAD, "/v1/lock/list").is_ok());
     }
 
     #[test]
     fn no_two_routes_are_one() {
-        let mut known: Vec<_> = all().map(|route| (route.path, route.method)).collect();
+        let mut known: Vec<_> = all()
+            .flat_map(|one| one.paths().map(|path| (path, one.route.method.as_str())))
+            .collect();
         let count = known.len();
         known.sort_unstable();
         known.dedup();

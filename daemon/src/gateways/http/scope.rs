@@ -7,7 +7,7 @@ use dsync_core::queue::Query;
 
 /// The names that a request reads or changes.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum About<'a> {
+pub(super) enum NameScope<'a> {
     /// None.
     Nothing,
     /// These.
@@ -16,7 +16,7 @@ pub(super) enum About<'a> {
     All(&'a str),
 }
 
-impl About<'_> {
+impl NameScope<'_> {
     /// Whether each of the names begins with one of these texts.
     pub(super) fn is_within(&self, prefixes: &[String]) -> bool {
         let is_in = |name: &str| prefixes.iter().any(|prefix| name.starts_with(prefix));
@@ -28,56 +28,58 @@ impl About<'_> {
     }
 }
 
-/// Of the lock service. Sessions have no names: whoever goes on with one has to show that it is his.
-pub(super) fn of_lock(request: &LockRequest) -> About<'_> {
+/// Of the lock service. Sessions have no names: a caller that continues one must show that it is its own.
+pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
     match request {
-        LockRequest::Do(request) => request.command.locks().map_or(About::All(""), About::Names),
+        LockRequest::Do(request) => request.command.locks().map_or(NameScope::All(""), NameScope::Names),
         LockRequest::KeepAlive { .. }
         | LockRequest::Await { .. }
-        | LockRequest::Sessions { .. } => About::Nothing,
+        | LockRequest::Sessions { .. } => NameScope::Nothing,
         LockRequest::Get { lock }
         | LockRequest::Validate { lock, .. }
-        | LockRequest::Holding { lock, .. } => About::Names(vec![lock.as_str()]),
-        LockRequest::List { prefix, .. } => About::All(prefix),
-        LockRequest::WaitGraph | LockRequest::Events { .. } => About::All(""),
+        | LockRequest::Holding { lock, .. } => NameScope::Names(vec![lock.as_str()]),
+        LockRequest::List { prefix, .. } => NameScope::All(prefix),
+        LockRequest::WaitGraph | LockRequest::Events { .. } => NameScope::All(""),
     }
 }
 
 /// Of the queue service.
-pub(super) fn of_queue(request: &QueueRequest) -> About<'_> {
+pub(super) fn of_queue(request: &QueueRequest) -> NameScope<'_> {
     match request {
-        QueueRequest::Do { queue, .. } => About::Names(vec![queue.as_str()]),
-        QueueRequest::Read(Query::Queues { prefix, .. }) => About::All(prefix),
+        QueueRequest::Do { queue, .. } => NameScope::Names(vec![queue.as_str()]),
+        QueueRequest::Read(Query::Queues { prefix, .. }) => NameScope::All(prefix),
         QueueRequest::Read(query) => {
-            query.queue().map_or(About::All(""), |queue| About::Names(vec![queue.as_str()]))
+            query.queue().map_or(NameScope::All(""), |queue| NameScope::Names(vec![queue.as_str()]))
         }
-        QueueRequest::Ring { .. } => About::Nothing,
+        QueueRequest::Ring { .. } => NameScope::Nothing,
     }
 }
 
 /// Of the cache.
-pub(super) fn of_cache(request: &CacheRequest) -> About<'_> {
+pub(super) fn of_cache(request: &CacheRequest) -> NameScope<'_> {
     match request {
-        CacheRequest::Get { keys, .. } => About::Names(keys.iter().map(AsRef::as_ref).collect()),
+        CacheRequest::Get { keys, .. } => {
+            NameScope::Names(keys.iter().map(AsRef::as_ref).collect())
+        }
         CacheRequest::Do { changes } => {
-            About::Names(changes.iter().map(|(key, _)| key.as_str()).collect())
+            NameScope::Names(changes.iter().map(|(key, _)| key.as_str()).collect())
         }
         CacheRequest::Invalidate { of } | CacheRequest::Keys { of, .. } => match of {
-            Selector::Prefix(prefix) => About::All(prefix),
+            Selector::Prefix(prefix) => NameScope::All(prefix),
             // Keys of any name may have it.
-            Selector::Tag(_) => About::All(""),
+            Selector::Tag(_) => NameScope::All(""),
         },
         CacheRequest::Inspect { key } | CacheRequest::Line { key } => {
-            About::Names(vec![key.as_str()])
+            NameScope::Names(vec![key.as_str()])
         }
-        CacheRequest::Lost { .. } => About::All(""),
-        CacheRequest::Stats | CacheRequest::View => About::Nothing,
+        CacheRequest::Lost { .. } => NameScope::All(""),
+        CacheRequest::Stats | CacheRequest::View => NameScope::Nothing,
     }
 }
 
 /// Of nodes: those have roles, and no names of users.
-pub(super) const fn of_nodes(_: &AdminRequest) -> About<'_> {
-    About::Nothing
+pub(super) const fn of_nodes(_: &AdminRequest) -> NameScope<'_> {
+    NameScope::Nothing
 }
 
 #[cfg(test)]
@@ -88,12 +90,12 @@ mod tests {
     fn every_name_must_be_within_the_limits() {
         let limits = ["deploy/".to_owned(), "mails".to_owned()];
         for (about, is) in [
-            (About::Nothing, true),
-            (About::Names(vec!["deploy/prod", "mails-2"]), true),
-            (About::Names(vec!["deploy/prod", "deploy"]), false),
-            (About::All("deploy/p"), true),
-            (About::All("deploy"), false),
-            (About::All(""), false),
+            (NameScope::Nothing, true),
+            (NameScope::Names(vec!["deploy/prod", "mails-2"]), true),
+            (NameScope::Names(vec!["deploy/prod", "deploy"]), false),
+            (NameScope::All("deploy/p"), true),
+            (NameScope::All("deploy"), false),
+            (NameScope::All(""), false),
         ] {
             assert_eq!(about.is_within(&limits), is, "{about:?}");
         }

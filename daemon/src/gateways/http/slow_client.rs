@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::rollback::Undo;
+use super::rollback::Rollback;
 use crate::server::Limits;
 
 /// Maximum time between the first and the last byte of a request, as in dsync's own protocol.
@@ -46,7 +46,7 @@ pub(super) struct Progress {
     /// The phase, and the number of phases so far.
     phase: Mutex<(Phase, u64)>,
     /// What must be undone if the answers so far cannot be sent.
-    unheard: Mutex<Vec<Undo>>,
+    unheard: Mutex<Vec<Rollback>>,
     /// A time limit has ended the connection.
     overdue: AtomicBool,
     /// A request was answered before all of it was read.
@@ -82,19 +82,19 @@ impl Progress {
         self.enter(Phase::Working);
     }
 
-    /// An answer was made; `undo` if it cannot be sent.
-    pub(super) fn is_answered(&self, undo: Option<Undo>) {
+    /// An answer was made; `rollback` if it cannot be sent.
+    pub(super) fn is_answered(&self, rollback: Option<Rollback>) {
         if self.phase() == Phase::Body {
             self.early.store(true, Ordering::Relaxed);
         }
-        self.unheard.lock().extend(undo);
+        self.unheard.lock().extend(rollback);
         self.enter(Phase::Sending);
     }
 
     /// Everything was sent. What the client does with it is its own matter: many end a connection in ways that
     /// look like a failure once they have what they want.
     fn is_sent(&self) {
-        std::mem::take(&mut *self.unheard.lock()).into_iter().for_each(Undo::heard);
+        std::mem::take(&mut *self.unheard.lock()).into_iter().for_each(Rollback::disarm);
         if self.phase() == Phase::Sending {
             self.enter(Phase::Idle);
         }
@@ -116,7 +116,7 @@ impl Progress {
 }
 
 /// The stream of a connection.
-pub(super) struct Paced {
+pub(super) struct TimeoutStream {
     stream: Stream,
     /// What was read before.
     head: BytesMut,
@@ -133,7 +133,7 @@ pub(super) struct Paced {
     shut: bool,
 }
 
-impl Paced {
+impl TimeoutStream {
     pub(super) fn new(
         stream: Stream,
         head: BytesMut,
@@ -212,7 +212,7 @@ impl Paced {
     }
 }
 
-impl AsyncRead for Paced {
+impl AsyncRead for TimeoutStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -237,7 +237,7 @@ impl AsyncRead for Paced {
     }
 }
 
-impl AsyncWrite for Paced {
+impl AsyncWrite for TimeoutStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

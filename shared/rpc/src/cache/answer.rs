@@ -69,7 +69,8 @@ impl Read {
         self.value.as_ref().map(Bytes::as_slice)
     }
 
-    pub(super) fn of(got: GetResult, served_by: &str) -> Self {
+    #[doc(hidden)]
+    pub fn of(got: GetResult, served_by: &str) -> Self {
         let GetResult { value, version, from, ttl_ms } = got;
         let (value, tags) = match value {
             Some(value) => (Some(value.bytes), value.tags.to_vec()),

@@ -1,8 +1,10 @@
-//! Splits many changes into requests that a node accepts. Pure.
+//! Splits many changes into requests that a node accepts, and collects their results.
 
 use dsync_core::cache::op::{Action, Key};
 
-use crate::api::KEYS_MAX;
+use super::client::misplaced;
+use super::error::CacheError;
+use crate::api::{CacheReply, CacheRequest, Changed, KEYS_MAX};
 use crate::codec::FRAME_MAX_CLIENT;
 
 /// Maximum size of the changes in one request; the frame also has a header.
@@ -10,8 +12,60 @@ const WIRE_MAX: usize = FRAME_MAX_CLIENT - 64 * 1024;
 /// Overhead of a change besides its texts: lengths, condition, time to live.
 const FRAMING: usize = 64;
 
+/// The result of one change, and the node that executed it.
+pub type ChangeResult = Result<(Changed, String), CacheError>;
+
+/// Sends checked changes through `send`, which takes a request with its id. Returns one result per change; after
+/// a request in which one failed, the others are not sent.
+pub async fn change_all<F: Future<Output = Result<(CacheReply, String), CacheError>>>(
+    mut id: u128,
+    changes: Vec<(Key, Action)>,
+    send: impl Fn(u128, CacheRequest) -> F,
+) -> Vec<ChangeResult> {
+    let mut all = Vec::with_capacity(changes.len());
+    let mut failed = false;
+    for changes in cut(changes) {
+        let keys: Vec<_> = changes.iter().map(|(key, _)| key.clone()).collect();
+        let mut results = Vec::new();
+        if !failed {
+            results = results_of(id, keys.len(), send(id, CacheRequest::Do { changes }).await);
+        }
+        failed |= results.len() < keys.len() || results.iter().any(Result::is_err);
+        // A node derives the ids of the changes from the id of the request.
+        id = keys.iter().fold(id, |id, _| id.wrapping_add(1));
+        let untried = keys.into_iter().skip(results.len());
+        all.extend(results);
+        all.extend(untried.map(|key| Err(CacheError::NotTried { key })));
+    }
+    all
+}
+
+/// The results of those of the `count` changes of a request that were executed.
+fn results_of(
+    id: u128,
+    count: usize,
+    answer: Result<(CacheReply, String), CacheError>,
+) -> Vec<ChangeResult> {
+    let ids = std::iter::successors(Some(id), |id| Some(id.wrapping_add(1))).take(count);
+    match answer {
+        Ok((CacheReply::Done(done), served_by)) => {
+            let result = |(one, id)| match one {
+                Ok(changed) => Ok((changed, served_by.clone())),
+                Err(fault) => Err(CacheError::of_change(fault, id)),
+            };
+            done.into_iter().zip(ids).map(result).collect()
+        }
+        Ok((_, served_by)) => vec![Err(misplaced(&served_by))],
+        // The error of the whole request is that of each change.
+        Err(CacheError::Fault(fault) | CacheError::Unavailable(fault)) => {
+            ids.map(|id| Err(CacheError::of_change(fault.clone(), id))).collect()
+        }
+        Err(unsent) => vec![Err(unsent)],
+    }
+}
+
 /// The changes in order, with as many per request as fit.
-pub(super) fn cut(changes: Vec<(Key, Action)>) -> Vec<Vec<(Key, Action)>> {
+fn cut(changes: Vec<(Key, Action)>) -> Vec<Vec<(Key, Action)>> {
     let mut all: Vec<Vec<(Key, Action)>> = Vec::new();
     let mut bytes = 0;
     for change in changes {

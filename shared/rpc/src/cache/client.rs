@@ -7,7 +7,7 @@ use dsync_core::cache::op::{Action, Condition, Key, Outcome, Tag, check};
 use dsync_core::{Code, Fault};
 
 use super::answer::{Changed, Deleted, IncrementResult, Read};
-use super::batch::cut;
+use super::batch::{ChangeResult, change_all};
 use super::error::CacheError;
 use super::set::Set;
 use crate::api::{self, CacheReply, CacheRequest, KEYS_MAX};
@@ -28,9 +28,6 @@ pub struct CacheClient {
     client: Client,
     options: CallOptions,
 }
-
-/// The result of one change, and the node that executed it.
-type ChangeResult = Result<(api::Changed, String), CacheError>;
 
 impl CacheClient {
     /// A client for all keys.
@@ -257,50 +254,21 @@ impl CacheClient {
 
     /// Sends checked changes. Returns one result per change.
     async fn change_all(&self, changes: Vec<(Key, Action)>) -> Vec<ChangeResult> {
-        let mut id = match self.options.request_id {
+        let id = match self.options.request_id {
             0 => rand::random(),
             some => some,
         };
-        let mut all: Vec<ChangeResult> = Vec::with_capacity(changes.len());
-        let mut failed = false;
-        for changes in cut(changes) {
-            let keys: Vec<_> = changes.iter().map(|(key, _)| key.clone()).collect();
-            let mut ended = if failed { Vec::new() } else { self.send(id, changes).await };
-            failed |= ended.len() < keys.len() || ended.iter().any(Result::is_err);
-            ended.truncate(keys.len());
-            let untried = keys.iter().skip(ended.len()).cloned();
-            let untried: Vec<_> = untried.map(|key| Err(CacheError::NotTried { key })).collect();
-            // A node derives the ids of the changes from the id of the request.
-            id = keys.iter().fold(id, |id, _| id.wrapping_add(1));
-            all.extend(ended);
-            all.extend(untried);
-        }
-        all
+        change_all(id, changes, |id, request| self.send(id, request)).await
     }
 
-    /// Sends changes in one request; returns the results of those that were executed.
-    async fn send(&self, id: u128, changes: Vec<(Key, Action)>) -> Vec<ChangeResult> {
+    async fn send(
+        &self,
+        id: u128,
+        request: CacheRequest,
+    ) -> Result<(CacheReply, String), CacheError> {
         let options = CallOptions { request_id: id, ..self.options.clone() };
-        let count = changes.len();
-        let answer = match self.client.cache(CacheRequest::Do { changes }, options).await {
-            Ok(answer) => answer,
-            Err(fault) if fault.code == Code::LimitReached => {
-                return vec![Err(CacheError::TooLarge(fault))];
-            }
-            Err(fault) => return all_of(count, id, &fault),
-        };
-        match answer.result {
-            Ok(CacheReply::Done(done)) => {
-                let ids = std::iter::successors(Some(id), |id| Some(id.wrapping_add(1)));
-                let ended = |(one, id): (Result<_, Fault>, u128)| match one {
-                    Ok(changed) => Ok((changed, answer.served_by.clone())),
-                    Err(fault) => Err(CacheError::of_change(fault, id)),
-                };
-                done.into_iter().zip(ids).map(ended).collect()
-            }
-            Ok(_) => vec![Err(misplaced(&answer.served_by))],
-            Err(fault) => all_of(count, id, &fault),
-        }
+        let answer = self.client.cache(request, options).await.map_err(CacheError::unsent)?;
+        Ok((answer.result?, answer.served_by))
     }
 
     /// Deletes all keys with a prefix; an empty one matches all keys. Returns the number of deleted
@@ -341,12 +309,6 @@ impl CacheClient {
         let answer = self.client.cache(request, self.options.clone()).await?;
         Ok((answer.result?, answer.served_by))
     }
-}
-
-/// The error of a whole request, for each of its changes. The outcome of each is unknown.
-fn all_of(count: usize, id: u128, fault: &Fault) -> Vec<ChangeResult> {
-    let ids = std::iter::successors(Some(id), |id| Some(id.wrapping_add(1)));
-    ids.take(count).map(|id| Err(CacheError::of_change(fault.clone(), id))).collect()
 }
 
 fn was_set(key: Key, changed: api::Changed, served_by: String) -> Result<Changed, CacheError> {

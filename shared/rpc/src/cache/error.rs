@@ -95,7 +95,8 @@ impl CacheError {
     }
 
     /// Converts an unsuccessful or unexpected outcome.
-    pub(super) fn of(key: Key, outcome: Outcome) -> Self {
+    #[doc(hidden)]
+    pub fn of(key: Key, outcome: Outcome) -> Self {
         match outcome {
             Outcome::Unmet(version) => Self::Unmet { key, version },
             Outcome::NotANumber => Self::NotANumber { key },

@@ -4,8 +4,6 @@ use dsync_core::lock::{CycleStep, Delay, Holder, Outcome};
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
 
-use crate::documents::lock::cycle;
-
 /// Why a request for a lock failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LockError {
@@ -25,7 +23,7 @@ pub enum LockError {
     #[error("not granted in time")]
     Timeout,
     /// Waiting would cause a deadlock: this cycle of waiters.
-    #[error("deadlock: {}", cycle(.0))]
+    #[error("deadlock: {}", describe_cycle(.0))]
     Deadlock(Vec<CycleStep>),
     /// An older request holds the lock, or gets it next.
     #[error("{lock} goes to an older request from {by}")]
@@ -83,4 +81,22 @@ impl LockError {
             | Outcome::Waits { .. }) => odd(format!("unexpected outcome: {other:?}")),
         }
     }
+}
+
+/// A cycle in one line: `a waits for x behind b, b waits for y behind a`. Waiters of one name, such as
+/// the commands of one user, have their sessions with them.
+#[doc(hidden)]
+pub fn describe_cycle(steps: &[CycleStep]) -> String {
+    let shares_name = |one: &CycleStep| {
+        steps.iter().any(|step| step.waiter == one.waiter && step.session != one.session)
+    };
+    let words = |step: &CycleStep| {
+        let session = if shares_name(step) {
+            format!(" (session {})", step.session.0)
+        } else {
+            String::new()
+        };
+        format!("{}{session} waits for {} behind {}", step.waiter, step.lock, step.holder)
+    };
+    steps.iter().map(words).collect::<Vec<_>>().join(", ")
 }

@@ -1,60 +1,107 @@
-//! The cache.
+//! What the routes of the cache add to their verbs: a key is a resource, with its version as its `ETag`.
 
-mod change;
 mod conditions;
-mod inspect;
-mod read;
 
-use dsync::api::{CacheReply, CacheRequest};
-use dsync::cache::Key;
+use dsync::cache::Source;
+use dsync_ops::cache::{CacheDeletion, CacheSet, CacheValue, DeleteKey, Get, Set};
+use dsync_ops::{Answer as _, Method, Operation as _, Result, Route};
+use http::{HeaderName, HeaderValue, StatusCode, header};
 
-use super::context::{Asked, Said};
-use super::parameters::{Kind, Takes};
-use super::problem::{Problem, Result};
-use super::route::Route;
+use self::conditions::{conditions, has, tag};
+use super::context::Context;
+use super::openapi::Responses;
+use super::reply::Reply;
+use super::route::{Endpoint, OwnEndpoint};
 
-const KEYS: Takes = &[("keys", Kind::Texts)];
-
-/// The routes.
-pub(super) const ROUTES: &[Route] = &[
-    Route::get("/v1/cache/key/{name}", &[("max_stale", Kind::Duration)], |asked| {
-        Box::pin(read::one(asked))
-    }),
-    Route::put("/v1/cache/key/{name}", change::SET, |asked| Box::pin(change::set(asked))).payload(),
-    Route::delete("/v1/cache/key/{name}", &[("if_version", Kind::Number)], |asked| {
-        Box::pin(change::delete(asked))
-    }),
-    Route::post("/v1/cache/incr/{name}", &[("by", Kind::Number)], |asked| {
-        Box::pin(change::increment(asked))
-    }),
-    Route::post("/v1/cache/mget", KEYS, |asked| Box::pin(read::many(asked))),
-    Route::post("/v1/cache/mset", &[("items", Kind::Objects)], |asked| {
-        Box::pin(change::set_many(asked))
-    }),
-    Route::post("/v1/cache/del", KEYS, |asked| Box::pin(change::delete_many(asked))),
-    Route::post(
-        "/v1/cache/invalidate",
-        &[("prefix", Kind::Text), ("tag", Kind::Text), ("all", Kind::Flag)],
-        |asked| Box::pin(inspect::invalidate(asked)),
-    ),
-    Route::get("/v1/cache/keys", inspect::KEYS, |asked| Box::pin(inspect::keys(asked))),
-    Route::get("/v1/cache/inspect/{name}", &[], |asked| Box::pin(inspect::inspect(asked))),
-    Route::get("/v1/cache/view", &[], |asked| Box::pin(inspect::view(asked))),
-    Route::get("/v1/cache/stats", &[], |asked| Box::pin(inspect::stats(asked))),
-    Route::get("/v1/cache/lost", &[], |asked| Box::pin(inspect::lost(asked))),
+const KEY: &str = "/v1/cache/key/{name}";
+const BYTES: HeaderValue = HeaderValue::from_static("application/octet-stream");
+/// Where the value came from.
+const STATE: HeaderName = HeaderName::from_static("dsync-state");
+/// Time until the key expires.
+const TTL: HeaderName = HeaderName::from_static("dsync-ttl-ms");
+/// How long ago a stale value was last known to be current.
+const STALE: HeaderName = HeaderName::from_static("dsync-stale-ms");
+/// The headers of a change.
+const CONDITIONS: &[(&str, &str)] = &[
+    ("If-Match", "Only if the key has this ETag, or with * if it exists"),
+    ("If-None-Match", "With *: only if the key does not exist"),
 ];
 
-async fn ask(asked: &Asked, request: CacheRequest) -> Result<(CacheReply, String)> {
-    let Said { reply, by } = asked.ask(request).await?;
-    Ok((reply, by))
+/// `GET` and `PUT` of a key.
+pub(super) fn key_endpoints() -> [Endpoint; 2] {
+    let responses = |to: &mut Responses<'_>| {
+        to.bytes();
+        to.document::<CacheValue>(200);
+        to.empty(304);
+    };
+    let route = Route::get(KEY).id("cache_get");
+    let get = Endpoint {
+        about: "Read a key; the body is its value, unless only JSON is accepted",
+        headers: &[("If-None-Match", "Answer 304 if the key still has this ETag")],
+        ..Endpoint::new::<Get>(route, responses, |context| Box::pin(get(context)))
+    };
+    [get, Endpoint { route: Route::new(Method::Put, KEY).id("cache_set"), ..Set::endpoint() }]
 }
 
-fn keys(asked: &Asked) -> Result<Vec<Key>> {
-    let keys = asked.parameters.texts("keys")?;
-    if keys.is_empty() || keys.len() > dsync::api::KEYS_MAX {
-        let text = format!("{} keys are given: 1 to {}", keys.len(), dsync::api::KEYS_MAX);
-        return Err(Problem::usage(text));
+async fn get(context: Context) -> Result<Reply> {
+    let verb: Get = context.parameters()?;
+    let read = verb.fetch(&context.backend).await?;
+    let accept = context.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
+    let reply = if has(&context.headers, read.version) {
+        Reply::nothing(StatusCode::NOT_MODIFIED)
+    } else if accept.is_some_and(is_only_json) || context.given.field()?.is_some() {
+        Reply::of(CacheValue::of(&verb.key, &read).document(), "")
+    } else {
+        Reply::bytes(BYTES, read.as_bytes().unwrap_or_default().to_vec())
+    };
+    let mut reply = reply
+        .by(read.served_by)
+        .header(header::ETAG, &tag(read.version))
+        .header(STATE, read.source.as_str());
+    if let Some(ttl) = read.ttl {
+        reply = reply.header(TTL, &ttl.as_millis().to_string());
     }
-    let keys = keys.iter().map(|key| Key::parse("key", key));
-    Ok(keys.collect::<std::result::Result<_, _>>()?)
+    if let Source::Stale(ms) = read.source {
+        reply = reply.header(STALE, &ms.to_string());
+    }
+    Ok(reply)
+}
+
+/// Whether a client accepts JSON and nothing else. Many accept anything, and name JSON first.
+fn is_only_json(accept: &str) -> bool {
+    let kinds = accept.split(',').map(|kind| kind.split(';').next().unwrap_or_default().trim());
+    // That is the type of errors.
+    let mut kinds = kinds.filter(|kind| *kind != "application/problem+json").peekable();
+    kinds.peek().is_some() && kinds.all(|kind| kind == "application/json")
+}
+
+impl OwnEndpoint for Set {
+    fn endpoint() -> Endpoint {
+        let responses = |to: &mut Responses<'_>| to.document::<CacheSet>(200);
+        let endpoint =
+            Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(set(context)));
+        Endpoint { headers: CONDITIONS, ..endpoint }
+    }
+}
+
+async fn set(context: Context) -> Result<Reply> {
+    let mut verb: Set = context.parameters()?;
+    verb.condition.others = conditions(&context.headers)?;
+    let answer = verb.run(&context.backend).await?;
+    Ok(context.reply(&answer).header(header::ETAG, &tag(answer.version.0)))
+}
+
+impl OwnEndpoint for DeleteKey {
+    fn endpoint() -> Endpoint {
+        let responses = |to: &mut Responses<'_>| to.document::<CacheDeletion>(200);
+        let endpoint =
+            Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(delete(context)));
+        Endpoint { headers: CONDITIONS, ..endpoint }
+    }
+}
+
+async fn delete(context: Context) -> Result<Reply> {
+    let mut verb: DeleteKey = context.parameters()?;
+    verb.conditions = conditions(&context.headers)?;
+    Ok(context.reply(&verb.run(&context.backend).await?))
 }

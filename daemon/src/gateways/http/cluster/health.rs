@@ -4,8 +4,6 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest};
-use dsync::documents::doctor as document;
-use dsync::documents::node::{NodeRef, NodeReply};
 use dsync_core::doctor::{
     AddressSource, Dial, DialClass, DialResult, NodeObservation, Observations, QueuesObservation,
     Scope, Unanswered, diagnose,
@@ -14,13 +12,16 @@ use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::vec_map::VecSet;
+use dsync_ops::documents::doctor as document;
+use dsync_ops::documents::node::{NodeRef, NodeReply};
+use dsync_ops::{Backend as _, Result};
 use tokio::time::Instant;
 
 use super::node_info;
-use crate::gateways::http::context::Asked;
-use crate::gateways::http::problem::Result;
+use crate::gateways::http::backend::NodeBackend;
+use crate::gateways::http::context::Context;
 use crate::gateways::http::reply::Reply;
-use crate::gateways::http::survey::{ask_one, directory, of_each};
+use crate::gateways::http::survey::of_each;
 use crate::task::join_few;
 
 /// Maximum time for what a node has to ask another one for.
@@ -31,19 +32,20 @@ const BETWEEN: Duration = Duration::from_millis(1_500);
 const QUEUES: u32 = 100;
 
 /// Looks, and tells what is wrong.
-pub(super) async fn health(asked: Asked) -> Result<Reply> {
-    let (known, by) = directory(&asked).await?;
-    let mut said = of_each(&asked, known, &AdminRequest::NodeInfo, node_info).await;
-    let unmet = unmet(&said);
-    said.extend(of_each(&asked, unmet, &AdminRequest::NodeInfo, node_info).await);
+pub(super) async fn health(context: Context) -> Result<Reply> {
+    let backend = &context.backend;
+    let (known, by) = (backend.nodes().await?, backend.served_by());
+    let mut served = of_each(backend, known, &AdminRequest::NodeInfo, node_info).await;
+    let unmet = unmet(&served);
+    served.extend(of_each(backend, unmet, &AdminRequest::NodeInfo, node_info).await);
     let begun = Instant::now();
-    let met = met(&said, &by);
-    let views = join_few(met.iter().map(|(known, info)| view(&asked, known, info)));
+    let met = met(&served, &by);
+    let views = join_few(met.iter().map(|(known, info)| view(backend, known, info)));
     let (reach, mut nodes, queues, upgrades) = tokio::join!(
-        join_few(said.iter().map(|one| reach(&asked, one, &by))),
+        join_few(served.iter().map(|one| reach(backend, one, &by))),
         views,
-        queues(&asked),
-        upgrades(&asked, &met),
+        queues(backend),
+        upgrades(backend, &met),
     );
     let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
     for (node, info) in nodes.iter_mut().zip(&infos) {
@@ -51,7 +53,7 @@ pub(super) async fn health(asked: Asked) -> Result<Reply> {
     }
     if nodes.iter().any(NodeObservation::needs_second_sample) {
         tokio::time::sleep_until(begun + BETWEEN).await;
-        let again = join_few(met.iter().map(|(known, _)| raft(&asked, known))).await;
+        let again = join_few(met.iter().map(|(known, _)| raft(backend, known))).await;
         for (node, status) in nodes.iter_mut().zip(again) {
             node.raft.extend(status);
         }
@@ -61,24 +63,24 @@ pub(super) async fn health(asked: Asked) -> Result<Reply> {
 }
 
 /// Addresses in the lists of nodes at which none was met: the directory has only one node of each name.
-fn unmet(said: &[NodeReply<NodeInfo>]) -> Vec<NodeRef> {
-    let infos = said.iter().filter_map(|one| one.answer.as_ref().ok());
+fn unmet(served: &[NodeReply<NodeInfo>]) -> Vec<NodeRef> {
+    let infos = served.iter().filter_map(|one| one.answer.as_ref().ok());
     let listed: VecSet<&String> =
         infos.flat_map(|info| &info.peers).map(|peer| &peer.address).collect();
     let is_it = |one: &NodeReply<NodeInfo>, address: &String| match &one.answer {
         Ok(info) => info.address == *address,
         Err(_) => one.known.address == *address,
     };
-    let is_known = |address: &String| said.iter().any(|one| is_it(one, address));
+    let is_known = |address: &String| served.iter().any(|one| is_it(one, address));
     let unmet = listed.into_iter().filter(|address| !is_known(address));
     unmet.map(|address| NodeRef { node: None, role: None, address: address.clone() }).collect()
 }
 
 /// The nodes that answered, each once, beginning with this one. Those that only greeted the cluster
 /// are left out.
-fn met<'a>(said: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a NodeInfo)> {
+fn met<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a NodeInfo)> {
     let run = |info: &NodeInfo| (info.node.clone(), info.incarnation, info.pid);
-    let answers = said.iter().filter_map(|one| Some((&one.known, one.answer.as_ref().ok()?)));
+    let answers = served.iter().filter_map(|one| Some((&one.known, one.answer.as_ref().ok()?)));
     let (first, others): (Vec<_>, Vec<_>) = answers.partition(|(_, info)| info.node == by);
     let mut met: Vec<(&NodeRef, &NodeInfo)> = Vec::new();
     for (known, info) in first.into_iter().chain(others) {
@@ -92,14 +94,14 @@ fn met<'a>(said: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a N
 }
 
 /// What a node answers within its time.
-async fn ask(asked: &Asked, known: &NodeRef, request: AdminRequest) -> Option<AdminReply> {
+async fn ask(backend: &NodeBackend, known: &NodeRef, request: AdminRequest) -> Option<AdminReply> {
     let target = Some(known.label().to_owned());
-    let said = ask_one(asked, target, request, Instant::now() + EACH).await;
-    Some(said.ok()?.reply)
+    let served = backend.send_to(target, request, Instant::now() + EACH).await;
+    Some(served.ok()?.reply)
 }
 
 /// How a node is reached from this one.
-async fn reach(asked: &Asked, one: &NodeReply<NodeInfo>, by: &str) -> DialResult {
+async fn reach(backend: &NodeBackend, one: &NodeReply<NodeInfo>, by: &str) -> DialResult {
     let NodeRef { node, role, address } = one.known.clone();
     let dial = match &one.answer {
         Ok(info) => {
@@ -107,8 +109,8 @@ async fn reach(asked: &Asked, one: &NodeReply<NodeInfo>, by: &str) -> DialResult
         }
         Err(fault) => {
             let request = AdminRequest::DialCheck { address: address.clone() };
-            let said = ask_one(asked, None, request, Instant::now() + EACH).await;
-            let dial = match said.map(|said| said.reply) {
+            let served = backend.send_to(None, request, Instant::now() + EACH).await;
+            let dial = match served.map(|served| served.reply) {
                 Ok(AdminReply::Dial(report)) => document::dial(report),
                 // Only admins may have addresses dialed.
                 _ => None,
@@ -125,19 +127,22 @@ async fn reach(asked: &Asked, one: &NodeReply<NodeInfo>, by: &str) -> DialResult
     DialResult { address, listed: AddressSource::Told, node, role, dial, silence }
 }
 
-async fn raft(asked: &Asked, known: &NodeRef) -> Option<dsync_core::doctor::RaftObservation> {
-    let reply = ask(asked, known, AdminRequest::RaftStatus).await?;
+async fn raft(
+    backend: &NodeBackend,
+    known: &NodeRef,
+) -> Option<dsync_core::doctor::RaftObservation> {
+    let reply = ask(backend, known, AdminRequest::RaftStatus).await?;
     if let AdminReply::Raft(status) = reply { Some(document::raft(*status)) } else { None }
 }
 
 /// All that one node sees.
-async fn view(asked: &Asked, known: &NodeRef, info: &NodeInfo) -> NodeObservation {
+async fn view(backend: &NodeBackend, known: &NodeRef, info: &NodeInfo) -> NodeObservation {
     let mut node = document::node(&known.address, info);
     let dial = |address: &String| {
         let address = address.clone();
         async move {
             let request = AdminRequest::DialCheck { address: address.clone() };
-            let reply = ask(asked, known, request).await?;
+            let reply = ask(backend, known, request).await?;
             let AdminReply::Dial(report) = reply else { return None };
             Some((address, document::dial(report)?))
         }
@@ -146,10 +151,10 @@ async fn view(asked: &Asked, known: &NodeRef, info: &NodeInfo) -> NodeObservatio
     let sent = wall_ms();
     let around = async {
         let request = AdminRequest::Surroundings { writes: false };
-        (ask(asked, known, request).await, wall_ms())
+        (ask(backend, known, request).await, wall_ms())
     };
     let (dials, raft, (around, answered)) =
-        tokio::join!(join_few(addresses.iter().map(dial)), raft(asked, known), around);
+        tokio::join!(join_few(addresses.iter().map(dial)), raft(backend, known), around);
     node.dials = dials.into_iter().flatten().collect();
     node.raft.extend(raft);
     if let Some(AdminReply::Surroundings(around)) = around {
@@ -163,12 +168,12 @@ fn wall_ms() -> u64 {
 }
 
 /// Counts the jobs of the first queues.
-async fn queues(asked: &Asked) -> Option<QueuesObservation> {
+async fn queues(backend: &NodeBackend) -> Option<QueuesObservation> {
     let until = Instant::now() + EACH;
-    let head = dsync::api::RequestHeader { request_id: asked.id, hops: 0, target: None };
+    let head = dsync::api::RequestHeader { request_id: backend.id, hops: 0, target: None };
     let look = async |query: Query| {
-        let said = asked.node.ask(QueueRequest::Read(query), &head, until).await;
-        match said.ok()?.reply {
+        let served = backend.node.ask(QueueRequest::Read(query), &head, until).await;
+        match served.ok()?.reply {
             QueueReply::Seen { seen, .. } => Some(seen),
             QueueReply::Outcome { .. } | QueueReply::Ring(_) => None,
         }
@@ -191,11 +196,11 @@ async fn queues(asked: &Asked) -> Option<QueuesObservation> {
 }
 
 /// How far each role is with an upgrade.
-async fn upgrades(asked: &Asked, met: &[(&NodeRef, &NodeInfo)]) -> Vec<Upgrade> {
+async fn upgrades(backend: &NodeBackend, met: &[(&NodeRef, &NodeInfo)]) -> Vec<Upgrade> {
     let of_role = async |role| {
         for (known, _) in met.iter().filter(|(_, info)| info.role == role) {
             if let Some(AdminReply::Formats(upgrade)) =
-                ask(asked, known, AdminRequest::Formats).await
+                ask(backend, known, AdminRequest::Formats).await
             {
                 return Some(*upgrade);
             }

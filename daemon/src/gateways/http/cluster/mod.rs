@@ -3,27 +3,73 @@
 mod health;
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, RaftStatus};
-use dsync::documents::{cluster, node, raft};
 use dsync_core::Code;
 use dsync_core::node::Role;
+use dsync_ops::documents::{cluster, node, raft};
+use dsync_ops::{Backend as _, Error, Parameters, Result, Route};
 
-use super::context::Asked;
-use super::parameters::{Kind, Takes};
-use super::problem::{Problem, Result};
+use super::context::Context;
 use super::reply::Reply;
-use super::route::Route;
-use super::survey::{ask_one, directory, of_each};
+use super::route::Endpoint;
+use super::survey::of_each;
 
-const NODE: Takes = &[("node", Kind::Text)];
+/// Show every node, including unreachable ones
+#[derive(Parameters)]
+struct Status;
+
+/// Find out what is wrong with the cluster, and how to fix it
+#[derive(Parameters)]
+struct Health;
+
+/// Show the state of a node
+#[derive(Parameters)]
+struct Info {
+    /// NODE_ID [default: the node that answers]
+    node: Option<String>,
+}
+
+/// Show the voters and learners of a Raft group
+#[derive(Parameters)]
+struct Peers {
+    /// lock, queue or cache
+    #[param(default = "lock")]
+    role: String,
+}
+
+/// Check that this node serves requests
+#[derive(Parameters)]
+struct Ready;
 
 /// The routes.
-pub(super) const ROUTES: &[Route] = &[
-    Route::get("/v1/cluster/status", &[], |asked| Box::pin(status(asked))),
-    Route::get("/v1/doctor/cluster/health", &[], |asked| Box::pin(health::health(asked))),
-    Route::get("/v1/node/info", NODE, |asked| Box::pin(info(asked))),
-    Route::get("/v1/raft/peers", &[("role", Kind::Text)], |asked| Box::pin(peers(asked))),
-    Route::get("/readyz", &[], |asked| Box::pin(readiness(asked))),
-];
+pub(super) fn endpoints() -> [Endpoint; 5] {
+    [
+        Endpoint::new::<Status>(
+            Route::get("/v1/cluster/status"),
+            |to| to.any_object(),
+            |context| Box::pin(status(context)),
+        ),
+        Endpoint::new::<Health>(
+            Route::get("/v1/doctor/cluster/health"),
+            |to| to.any_object(),
+            |context| Box::pin(health::health(context)),
+        ),
+        Endpoint::new::<Info>(
+            Route::get("/v1/node/info"),
+            |to| to.any_object(),
+            |context| Box::pin(info(context)),
+        ),
+        Endpoint::new::<Peers>(
+            Route::get("/v1/raft/peers"),
+            |to| to.any_object(),
+            |context| Box::pin(peers(context)),
+        ),
+        Endpoint::new::<Ready>(
+            Route::get("/readyz"),
+            |to| to.text(),
+            |context| Box::pin(readiness(context)),
+        ),
+    ]
+}
 
 fn node_info(reply: AdminReply) -> Option<NodeInfo> {
     if let AdminReply::Node(info) = reply { Some(*info) } else { None }
@@ -34,47 +80,50 @@ fn raft_status(reply: AdminReply) -> Option<RaftStatus> {
 }
 
 /// Every node with its state.
-async fn status(asked: Asked) -> Result<Reply> {
-    let (known, by) = directory(&asked).await?;
-    let mut said = of_each(&asked, known, &AdminRequest::NodeInfo, node_info).await;
-    said.sort_by_key(|one| (one.known.role, one.known.label().to_owned()));
-    Ok(Reply::of(cluster::status(&said), by))
+async fn status(context: Context) -> Result<Reply> {
+    let backend = &context.backend;
+    let (known, by) = (backend.nodes().await?, backend.served_by());
+    let mut served = of_each(backend, known, &AdminRequest::NodeInfo, node_info).await;
+    served.sort_by_key(|one| (one.known.role, one.known.label().to_owned()));
+    Ok(Reply::of(cluster::status(&served), by))
 }
 
 /// One node: that which answers, or the one that is named.
-async fn info(asked: Asked) -> Result<Reply> {
-    let target = asked.parameters.text("node")?;
-    let said = ask_one(&asked, target, AdminRequest::NodeInfo, asked.until).await?;
-    let info = node_info(said.reply).ok_or_else(|| Problem::unexpected(&said.by))?;
-    Ok(Reply::of(node::info(&info), said.by))
+async fn info(context: Context) -> Result<Reply> {
+    let backend = &context.backend;
+    let target = context.parameters::<Info>()?.node;
+    let served = backend.send_to(target, AdminRequest::NodeInfo, backend.until).await?;
+    let info = node_info(served.reply).ok_or_else(|| Error::unexpected(&served.by))?;
+    Ok(Reply::of(node::info(&info), served.by))
 }
 
 /// The Raft group of a role.
-async fn peers(asked: Asked) -> Result<Reply> {
-    let roles = [Role::Lock, Role::Queue, Role::Cache];
-    let role = asked.parameters.word("role", &roles.map(|role| (role.as_str(), role)))?;
-    let role = role.unwrap_or(Role::Lock);
-    let (known, by) = directory(&asked).await?;
+async fn peers(context: Context) -> Result<Reply> {
+    let backend = &context.backend;
+    let role = Role::parse(&context.parameters::<Peers>()?.role);
+    let role = role.ok_or_else(|| Error::usage("role is not one of lock, queue, cache"))?;
+    let (known, by) = (backend.nodes().await?, backend.served_by());
     let known: Vec<_> = known.into_iter().filter(|one| one.role == Some(role)).collect();
-    let mut said = of_each(&asked, known, &AdminRequest::RaftStatus, raft_status).await;
-    said.sort_by_key(|one| one.known.label().to_owned());
+    let mut served = of_each(backend, known, &AdminRequest::RaftStatus, raft_status).await;
+    served.sort_by_key(|one| one.known.label().to_owned());
     let has_none = |one: &node::NodeReply<RaftStatus>| {
         one.answer.as_ref().is_err_and(|fault| fault.code == Code::WrongRole)
     };
-    if said.iter().any(has_none) {
+    if served.iter().any(has_none) {
         let text = format!("the {role} nodes have no Raft: their state is in Redis");
-        return Err(Problem::new(Code::NotFound, text));
+        return Err(Error::new(Code::NotFound, text));
     }
-    Ok(Reply::of(raft::peers(&raft::peers_of(role, &said)), by))
+    Ok(Reply::of(raft::peers(&raft::peers_of(role, &served)), by))
 }
 
 /// Whether this node serves requests, for load balancers.
-async fn readiness(asked: Asked) -> Result<Reply> {
-    let said = ask_one(&asked, None, AdminRequest::NodeInfo, asked.until).await?;
-    let info = node_info(said.reply).ok_or_else(|| Problem::unexpected(&said.by))?;
+async fn readiness(context: Context) -> Result<Reply> {
+    let backend = &context.backend;
+    let served = backend.send_to(None, AdminRequest::NodeInfo, backend.until).await?;
+    let info = node_info(served.reply).ok_or_else(|| Error::unexpected(&served.by))?;
     if info.state == "serving" {
-        return Ok(Reply::text("ok\n").by(said.by));
+        return Ok(Reply::text("ok\n").by(served.by));
     }
     let text = format!("{} is {}", info.node, info.state);
-    Err(Problem::new(Code::Unavailable, text).retryable())
+    Err(Error::new(Code::Unavailable, text).retryable())
 }

@@ -1,90 +1,79 @@
-//! Converts a grant to another mode.
+//! Converts a grant to another mode; an upgrade may wait for the other holders.
 
 use std::time::Duration;
 
-use dsync::api::{LockReply, LockRequest};
-use dsync::documents::lock::converted;
 use dsync::oneshot_acquire::withdraw;
-use dsync_core::lock::{Command, Mode, Outcome, RequestKey, Token};
-use dsync_core::name::Name;
+use dsync_core::lock::{Outcome, RequestKey, Token};
+use dsync_ops::lock::service::{Locks, decided, execute};
+use dsync_ops::lock::{Convert, LockConversion, Validate};
+use dsync_ops::{Error, Result, Route};
 use tokio::time::Instant;
 
-use super::acquire::{Session, millis};
+use super::acquire::Session;
 use super::refusal;
-use super::service::Locks;
-use super::waiting::{Lease, Wait, decided, wait};
-use crate::gateways::http::context::{Asked, PATIENCE, WAIT_MAX, reused};
-use crate::gateways::http::parameters::{Kind, Takes};
-use crate::gateways::http::problem::{Problem, Result};
+use super::waiting::{Lease, Wait, wait};
+use crate::gateways::http::backend::NodeBackend;
+use crate::gateways::http::context::{Context, WAIT_MAX};
+use crate::gateways::http::node::ANSWER_TIMEOUT;
 use crate::gateways::http::reply::Reply;
-use crate::gateways::http::rollback::Undo;
+use crate::gateways::http::rollback::Rollback;
+use crate::gateways::http::route::{Endpoint, OwnEndpoint};
 
-/// The parameters.
-pub(super) const TAKES: Takes =
-    &[("token", Kind::Number), ("to", Kind::Text), ("wait", Kind::Duration)];
+impl OwnEndpoint for Convert {
+    fn endpoint() -> Endpoint {
+        Endpoint::new::<Self>(
+            Route::post("/v1/lock/convert/{name}"),
+            |to| to.document::<LockConversion>(200),
+            |context| Box::pin(convert(context)),
+        )
+    }
+}
 
-/// Converts a grant; an upgrade may wait for the other holders.
-pub(super) async fn convert(mut asked: Asked) -> Result<Reply> {
-    let (lock, token) = (asked.name_of("lock")?, super::token(&asked)?);
-    let words = [("shared", Mode::Shared), ("exclusive", Mode::Exclusive)];
-    let to = asked.parameters.word("to", &words)?;
-    let to = to.ok_or_else(|| Problem::usage("to is missing: shared or exclusive"))?;
-    let time = asked.parameters.duration("wait")?.unwrap_or_default();
-    if time > WAIT_MAX {
-        return Err(Problem::usage("wait is longer than 20s, the longest wait for a conversion"));
+async fn convert(mut context: Context) -> Result<Reply> {
+    let verb: Convert = context.parameters()?;
+    if verb.wait > WAIT_MAX {
+        return Err(Error::usage("wait is longer than 20s, the longest wait for a conversion"));
     }
-    let _place = asked.wait(time)?;
-    let key = RequestKey::Detached(asked.id);
-    let command = Command::Convert { lock: lock.clone(), token, to, wait_ms: millis(time) };
-    let (outcome, by) = super::change(&asked, command).await?;
-    let (outcome, by) = if let Outcome::Queued { position, .. } = outcome {
-        let (locks, id) = (Locks::of(&asked), asked.id);
-        // Whoever has named the request may ask again.
-        let undo =
-            (!asked.named).then(|| Undo::by(async move { drop(withdraw(&locks.now(), id).await) }));
-        let waited = wait_for(&asked, (&lock, token), key, position, time).await;
-        let waited = waited.map_err(|why| if asked.named { why.goes_on() } else { why })?;
-        undo.into_iter().for_each(Undo::heard);
-        waited
-    } else {
-        (outcome, by)
-    };
-    let Outcome::Converted(grant) = outcome else {
-        return Err(refusal::of(&outcome, lock.as_str()));
-    };
-    if grant.lock != lock {
-        return Err(reused(lock.as_str()));
+    let _permit = context.wait(verb.wait)?;
+    let backend = &context.backend;
+    let mut outcome = execute(backend, verb.command()).await?;
+    if let Outcome::Queued { position, .. } = outcome {
+        // A caller with a key may retry.
+        let rollback = (!backend.has_key).then(|| Rollback::by(give_up(backend.clone())));
+        let waited = wait_for(backend, &verb, position).await;
+        outcome =
+            waited.map_err(|why| if backend.has_key { refusal::still_queued(why) } else { why })?;
+        rollback.into_iter().for_each(Rollback::disarm);
     }
-    if asked.named {
-        // An answer that is remembered says nothing about the grant.
-        let request = LockRequest::Validate { lock: lock.clone(), token: grant.token };
-        if matches!(asked.ask(request).await?.reply, LockReply::Valid(None)) {
-            return Err(refusal::expired(lock.as_str()));
-        }
+    let answer = verb.answer(&outcome, backend.id)?;
+    // An answer that is remembered says nothing about the grant.
+    let validate = Validate { name: verb.name, token: Token(answer.token.0) };
+    if backend.has_key && validate.holder(backend).await?.is_none() {
+        return Err(refusal::expired(validate.name.as_str()));
     }
-    Ok(Reply::of(converted(&grant), by))
+    Ok(context.reply(&answer))
+}
+
+async fn give_up(backend: NodeBackend) {
+    let backend = backend.renewed();
+    drop(withdraw(&Locks(&backend), backend.id).await);
 }
 
 /// Waits for the decision, and keeps the session of the grant alive.
-async fn wait_for(
-    asked: &Asked,
-    (lock, token): (&Name, Token),
-    key: RequestKey,
-    position: u32,
-    time: Duration,
-) -> Result<(Outcome, String)> {
-    let confirmed = Instant::now();
-    let said = asked.ask(LockRequest::Validate { lock: lock.clone(), token }).await?;
-    let LockReply::Valid(own) = said.reply else { return Err(Problem::unexpected(&said.by)) };
-    let Some(own) = own else {
+async fn wait_for(backend: &NodeBackend, verb: &Convert, position: u32) -> Result<Outcome> {
+    let (key, confirmed) = (RequestKey::Detached(backend.id), Instant::now());
+    let validate = Validate { name: verb.name.clone(), token: verb.token };
+    let Some(own) = validate.holder(backend).await? else {
         // It was decided meanwhile, and an upgrade has a new token.
-        let not_held = (Outcome::NotHolder { current: Vec::new() }, said.by);
-        return Ok(decided(asked, key).await?.unwrap_or(not_held));
+        return Ok(decided(backend, key)
+            .await?
+            .unwrap_or(Outcome::NotHolder { current: Vec::new() }));
     };
     let lease = Lease { confirmed, ttl: Duration::from_millis(own.shortest_lease_ms()) };
-    let mut session = Session { id: own.session, owner: own.owner.clone(), lease, single: true };
-    match wait(asked, key, &mut session, position, confirmed + time + PATIENCE / 2).await? {
-        Wait::Decided(outcome, by) => Ok((outcome, by)),
-        Wait::Pending(_) => Ok((Outcome::Timeout, said.by)),
+    let mut session = Session { id: own.session, owner: own.owner, lease, single: true };
+    let until = confirmed + verb.wait + ANSWER_TIMEOUT / 2;
+    match wait(backend, key, &mut session, position, until).await? {
+        Wait::Decided(outcome) => Ok(outcome),
+        Wait::Pending(_) => Ok(Outcome::Timeout),
     }
 }

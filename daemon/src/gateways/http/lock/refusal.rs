@@ -1,134 +1,46 @@
-//! Turns outcomes of lock requests into problems.
+//! Errors of requests that wait.
 
-use dsync::documents::lock::waits;
-use dsync_core::Code;
-use dsync_core::lock::{CycleStep, Delay, Holder, Outcome, Token};
-use http::StatusCode;
-use serde_json::json;
+use dsync_core::lock::Outcome;
+use dsync_core::{Code, Effect};
+use dsync_ops::Error;
+pub(super) use dsync_ops::lock::refusal::{id_reused, of};
 
-use crate::gateways::http::context::reused;
-use crate::gateways::http::problem::Problem;
-
-/// Maximum number of holders that the text names. The field `holders` has all of them.
-const NAMED: usize = 3;
-
-/// The problem for an unsuccessful outcome; `what` is the lock, or the locks.
-pub(super) fn of(outcome: &Outcome, what: &str) -> Problem {
-    match outcome {
-        Outcome::WouldBlock { holders, delay } => would_block(what, holders, delay.as_ref()),
-        Outcome::Timeout => {
-            Problem::new(Code::WouldBlock, format!("{what} was not granted in time"))
-                .named(StatusCode::LOCKED, "timeout")
-                .hint("GET /v1/lock/show/NAME tells who holds it and who waits")
-        }
-        Outcome::Deadlock(steps) => deadlock(what, steps),
-        Outcome::Wounded { lock, by } => {
-            Problem::new(Code::Wounded, format!("{lock} goes to an older request from {by}"))
-                .hint("release what you hold and try again")
-        }
-        Outcome::NotHolder { current } => {
-            let now = match current.as_slice() {
-                [] => "nobody holds it".to_owned(),
-                some => format!("it is held by {}", list(some)),
-            };
-            Problem::new(Code::Conflict, format!("that token does not hold {what}: {now}"))
-                .hint("the lease expired, or the lock was taken away; acquire it again")
-                .held_by(current)
-        }
-        Outcome::SessionExpired => expired(what),
-        Outcome::LimitReached(why) => Problem::new(Code::LimitReached, why.clone()),
-        Outcome::Invalid(why) => Problem::usage(why.clone()),
-        Outcome::Cancelled => {
-            Problem::new(Code::Conflict, format!("the request for {what} was cancelled"))
-        }
-        Outcome::StaleSeq => {
-            Problem::new(Code::Conflict, format!("the request for {what} was abandoned earlier"))
-        }
-        Outcome::SessionOpened { .. }
-        | Outcome::SessionClosed
-        | Outcome::Granted(_)
-        | Outcome::Queued { .. }
-        | Outcome::Released { .. }
-        | Outcome::Renewed { .. }
-        | Outcome::Converted(_)
-        | Outcome::Acknowledged
-        | Outcome::TokenRaised { .. }
-        | Outcome::Taken { .. }
-        | Outcome::Waits { .. } => reused(what),
-    }
-}
-
-/// The same for a release or renewal by token, which commands of `dsctl` may share.
-pub(super) fn of_token(outcome: &Outcome, what: &str, token: Token) -> Problem {
-    if let Outcome::NotHolder { current } = outcome
-        && current.iter().any(|holder| holder.token == token)
-    {
-        let text = format!("{what} stays held by other commands with this token");
-        return Problem::new(Code::Conflict, text)
-            .hint("the lease of this level has ended, or all levels are those of running commands")
-            .held_by(current);
-    }
-    of(outcome, what)
-}
-
-/// How a wait ended, for a token that may not know other names.
+/// How a wait ended, for a token that may not learn other names.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a new outcome may have names")]
-pub(super) fn without_names(outcome: &Outcome, what: &str) -> Option<Problem> {
+pub(super) fn without_names(outcome: &Outcome, what: &str) -> Option<Error> {
     match outcome {
         Outcome::Timeout => Some(of(outcome, what)),
-        Outcome::Deadlock(_) => Some(deadlock(what, &[])),
+        Outcome::Deadlock(_) => Some(of(&Outcome::Deadlock(Vec::new()), what)),
         Outcome::Wounded { .. } => {
             let text = format!("the lock of {what} goes to an older request");
-            let hint = "release what you hold and try again";
-            Some(Problem::new(Code::Wounded, text).hint(hint))
+            Some(Error::new(Code::Wounded, text).hint("release what you hold and try again"))
         }
         _ => None,
     }
 }
 
 /// The lease of a grant or of a request has ended.
-pub(super) fn expired(what: &str) -> Problem {
+pub(super) fn expired(what: &str) -> Error {
     let text = format!("{what}: the lease has ended, and nothing is held or waited for any more");
-    Problem::new(Code::SessionExpired, text).hint("acquire the lock again")
+    Error::new(Code::SessionExpired, text).hint("acquire the lock again")
 }
 
-fn would_block(what: &str, holders: &[Holder], delay: Option<&Delay>) -> Problem {
-    let message = match (holders, delay) {
-        ([], Some(delay)) => format!(
-            "{what} cannot be granted for another {} ms: {}",
-            delay.remaining_ms, delay.reason
-        ),
-        ([], None) => format!("others are already waiting for {what}"),
-        (some, _) => format!("{what} is held by {}", list(some)),
-    };
-    Problem::new(Code::WouldBlock, message).hint("wait for it with wait=20s").held_by(holders)
-}
-
-fn deadlock(what: &str, steps: &[CycleStep]) -> Problem {
-    let text = format!("waiting for {what} would cause a deadlock");
-    Problem::new(Code::Deadlock, text)
-        .hint("release what you hold and try again, or always take locks in the same order")
-        .with(json!({"cycle": waits(steps, false).records()}))
-}
-
-fn list(holders: &[Holder]) -> String {
-    let one = |holder: &Holder| {
-        let (owner, token, ms) = (&holder.owner, holder.token.0, holder.expires_in_ms);
-        format!("{owner} (token {token}, expires in {} s)", ms.div_ceil(1_000))
-    };
-    let mut parts: Vec<String> = holders.iter().take(NAMED).map(one).collect();
-    if let Some(more @ 1..) = holders.len().checked_sub(NAMED) {
-        parts.push(format!("{more} more"));
+/// The error of a request with an `Idempotency-Key` that the cluster has queued: unless it was refused, it goes on.
+pub(super) fn still_queued(mut error: Error) -> Error {
+    if error.fault.code != Code::Unavailable || error.fault.effect != Effect::None {
+        return error;
     }
-    parts.join(", ")
+    error.fault.effect = Effect::Unknown;
+    error.hint("ask again with the same Idempotency-Key: the request goes on")
 }
 
 #[cfg(test)]
 mod tests {
-    use dsync_core::lock::{Mode, SessionId, Token};
+    use dsync_core::lock::{CycleStep, Delay, Holder, Mode, SessionId, Token};
     use dsync_core::name::Name;
 
     use super::*;
+    use crate::gateways::http::problem::Problem;
 
     #[test]
     fn a_limited_token_learns_how_its_wait_ended_and_no_names() {
@@ -140,7 +52,7 @@ mod tests {
         for (outcome, status) in
             [(Outcome::Timeout, 423), (Outcome::Deadlock(vec![step]), 409), (wounded, 409)]
         {
-            let problem = without_names(&outcome, "ticket 7").unwrap();
+            let problem = Problem::from(without_names(&outcome, "ticket 7").unwrap());
             assert_eq!(problem.status.as_u16(), status, "{outcome:?}");
             assert!(!format!("{problem:?}").contains("secret"), "{problem:?}");
         }
@@ -165,7 +77,7 @@ mod tests {
                 Outcome::WouldBlock { holders: held.clone(), delay: None },
                 423,
                 "would_block",
-                "deploy is held by ci@build7 (token 4711, expires in 20 s)",
+                "deploy is held by ci@build7 (token 4711, expires in 20s)",
             ),
             (
                 Outcome::WouldBlock { holders: (1..=5).map(holder).collect(), delay: None },
@@ -177,7 +89,7 @@ mod tests {
                 Outcome::WouldBlock { holders: Vec::new(), delay: Some(delay) },
                 423,
                 "would_block",
-                "for another 800 ms: lease of a@x expired",
+                "for another 800ms: lease of a@x expired",
             ),
             (Outcome::Timeout, 423, "timeout", "not granted in time"),
             (Outcome::Deadlock(Vec::new()), 409, "deadlock", "deadlock"),
@@ -186,9 +98,9 @@ mod tests {
             (Outcome::SessionExpired, 410, "session_expired", "has ended"),
             (Outcome::LimitReached("1024 waiters".to_owned()), 429, "limit_reached", "1024"),
             (Outcome::Invalid("ttl is 1 ms".to_owned()), 400, "invalid_argument", "ttl is 1 ms"),
-            (Outcome::Granted(Vec::new()), 409, "request_id_reused", "Idempotency-Key"),
+            (Outcome::Granted(Vec::new()), 409, "request_id_reused", "another request"),
         ] {
-            let problem = of(&outcome, "deploy");
+            let problem = Problem::from(of(&outcome, "deploy"));
             assert_eq!((problem.status.as_u16(), problem.code), (status, code), "{outcome:?}");
             assert!(problem.fault.message.contains(words), "{}", problem.fault.message);
         }

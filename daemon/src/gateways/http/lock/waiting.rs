@@ -5,13 +5,13 @@ use std::time::Duration;
 use dsync::api::{LockReply, LockRequest};
 use dsync::oneshot_acquire::keep_alive;
 use dsync_core::lock::{Lookup, Outcome, RequestKey, SessionId};
+use dsync_ops::human::millis;
+use dsync_ops::lock::service::{Locks, decided};
+use dsync_ops::{Backend, Error, Result};
 use tokio::time::Instant;
 
-use super::acquire::{Session, millis};
+use super::acquire::Session;
 use super::refusal;
-use super::service::Locks;
-use crate::gateways::http::context::Asked;
-use crate::gateways::http::problem::{Problem, Result};
 
 /// Maximum wait of one request to a node.
 const SLICE: Duration = Duration::from_secs(5);
@@ -39,12 +39,12 @@ impl Lease {
     /// 410: it has ended.
     pub(super) async fn renew(
         &mut self,
-        asked: &Asked,
+        backend: &dyn Backend,
         session: SessionId,
         what: &str,
     ) -> Result<()> {
         let confirmed = Instant::now();
-        let ttl = keep_alive(&Locks::of(asked), session).await?;
+        let ttl = keep_alive(&Locks(backend), session).await?;
         *self = Self { confirmed, ttl: ttl.ok_or_else(|| refusal::expired(what))? };
         Ok(())
     }
@@ -53,22 +53,15 @@ impl Lease {
 /// The state of a request after a wait.
 #[derive(Debug)]
 pub(super) enum Wait {
-    /// It has an outcome, by that node.
-    Decided(Outcome, String),
+    /// It has an outcome.
+    Decided(Outcome),
     /// It waits at that position.
     Pending(u32),
 }
 
-/// What a request was decided to, if it was, and by whom.
-pub(super) async fn decided(asked: &Asked, key: RequestKey) -> Result<Option<(Outcome, String)>> {
-    let said = asked.ask(LockRequest::Await { key, wait_ms: 0 }).await?;
-    let LockReply::Lookup(Lookup::Done(outcome)) = said.reply else { return Ok(None) };
-    Ok(Some((outcome, said.by)))
-}
-
 /// Waits for the decision until that time, and renews the session's lease by then.
 pub(super) async fn wait(
-    asked: &Asked,
+    backend: &dyn Backend,
     key: RequestKey,
     session: &mut Session,
     mut position: u32,
@@ -80,12 +73,12 @@ pub(super) async fn wait(
     loop {
         let left = until.saturating_duration_since(Instant::now());
         let slice = left.min(SLICE).min(pace).min(session.lease.ttl / 3);
-        let said = asked.ask(LockRequest::Await { key, wait_ms: millis(slice) }).await?;
-        let LockReply::Lookup(found) = said.reply else {
-            return Err(Problem::unexpected(&said.by));
+        let served = backend.lock(LockRequest::Await { key, wait_ms: millis(slice) }).await?;
+        let LockReply::Lookup(found) = served.reply else {
+            return Err(Error::unexpected(&served.by));
         };
         match found {
-            Lookup::Done(outcome) => return Ok(Wait::Decided(outcome, said.by)),
+            Lookup::Done(outcome) => return Ok(Wait::Decided(outcome)),
             Lookup::Pending { position: now } => position = now,
             Lookup::Unknown if unknown == UNKNOWN_MAX => {
                 return Err(refusal::expired("the request"));
@@ -97,11 +90,11 @@ pub(super) async fn wait(
         }
         let is_over = left.is_zero();
         if (is_over || session.lease.confirmed.elapsed() > pace.min(session.lease.ttl / 3))
-            && let Err(problem) = session.lease.renew(asked, session.id, "the request").await
+            && let Err(error) = session.lease.renew(backend, session.id, "the request").await
         {
             // With its only request, a session is over too.
-            let outcome = decided(asked, key).await?;
-            return outcome.map(|(outcome, by)| Wait::Decided(outcome, by)).ok_or(problem);
+            let outcome = decided(backend, key).await?;
+            return outcome.map(Wait::Decided).ok_or(error);
         }
         if is_over {
             return Ok(Wait::Pending(position));

@@ -1,0 +1,90 @@
+//! The cluster, as the verbs reach it from `dsctl`: through a client.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use dsync::CallOptions;
+use dsync::api::{
+    Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest,
+    ServiceRequest as _,
+};
+use dsync_core::name::Name;
+use dsync_ops::{Backend, Call, Error, Result, Served};
+
+use crate::ctx::Ctx;
+use crate::error::Failure;
+use crate::survey::route::NodeRoute;
+use crate::survey::{self, EACH, NodeRef};
+
+/// An error offers its request id for a retry only if the nodes remember it for this long.
+const RETRY_BY_HAND: Duration = Duration::from_secs(60);
+
+#[async_trait]
+impl Backend for Ctx {
+    async fn lock(&self, request: LockRequest) -> Result<Served<LockReply>> {
+        served(self.lock_waiting(request, Duration::ZERO).await)
+    }
+
+    async fn queue(&self, request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
+        let is_remembered = request.rules().known_for() >= RETRY_BY_HAND;
+        let options = self.options(self.settings.timeout + call.wait, None);
+        let answer = self.client().queue(request, CallOptions { request_id: call.id, ..options });
+        served(self.outcome(answer.await).map_err(|failure| {
+            let failure = failure.of_request(call.id);
+            if is_remembered { failure } else { failure.once_only() }
+        }))
+    }
+
+    async fn cache(&self, request: CacheRequest, call: Call) -> Result<Served<CacheReply>> {
+        let options = CallOptions { request_id: call.id, ..self.options(self.left(), None) };
+        served(self.outcome(self.client().cache(request, options).await))
+    }
+
+    async fn cache_at(&self, node: &NodeRef, request: CacheRequest) -> Result<Served<CacheReply>> {
+        let route = NodeRoute::of(node, self);
+        served(Ok(route.client.cache(request, self.options(EACH, route.target)).await?))
+    }
+
+    async fn nodes(&self) -> Result<Vec<NodeRef>> {
+        survey::directory(self).await.map_err(error)
+    }
+
+    fn request_id(&self) -> u128 {
+        self.request_id
+    }
+
+    fn has_chosen_id(&self) -> bool {
+        self.settings.request_id.is_some()
+    }
+
+    fn default_owner(&self) -> Result<Name> {
+        self.settings.owner(None).map_err(error)
+    }
+
+    fn is_paged(&self) -> bool {
+        false
+    }
+
+    fn spell(&self, parameter: &str) -> String {
+        format!("--{}", parameter.replace('_', "-"))
+    }
+
+    fn note(&self, text: &str) {
+        self.out.note(text);
+    }
+
+    fn renew_time(&self) {
+        Self::renew_time(self);
+    }
+}
+
+fn served<T>(answer: crate::error::Result<Answer<T>>) -> Result<Served<T>> {
+    let answer = answer.map_err(error)?;
+    Ok(Served { reply: answer.result?, by: answer.served_by })
+}
+
+fn error(failure: Failure) -> Error {
+    let mut error = Error::from(failure.fault);
+    error.request_id = failure.request_id.map(Into::into);
+    error
+}

@@ -1,0 +1,70 @@
+//! `dsctl cache set` and `mset`: values come from arguments, a file or stdin.
+
+use clap::Args;
+use dsync::cache::{Key, VALUE_MAX};
+use dsync_ops::cache::{self, ValueFields};
+use dsync_ops::parse;
+
+use crate::ctx::Ctx;
+use crate::error::{Failure, Result};
+use crate::exit::Exit;
+use crate::input;
+use crate::verbs::Execute;
+
+/// Hint for a value that is too large.
+const ELSEWHERE: &str = "store it elsewhere, and a reference to it here";
+
+/// Set a key
+///
+/// The value is the argument, stdin (-) or a file (@FILE). Text from others belongs on stdin: as
+/// an argument that begins with @, it would name a file. The tags and the time to live of the key
+/// are replaced too. Exit code 73 if the condition of --nx, --xx or --if-version is not met; then
+/// nothing was changed.
+#[derive(Debug, Args)]
+#[command(
+    before_help = "Example:\n  dsctl cache set user/17 ada --ttl 10m --tag users\n  dsctl cache set user/17 @ada.json --if-version 3"
+)]
+#[group(skip)]
+pub(crate) struct Set {
+    #[command(flatten)]
+    verb: cache::Set,
+    /// The value; @FILE reads a file, - or nothing reads stdin
+    #[arg(value_name = "VALUE", allow_negative_numbers = true)]
+    value: Option<String>,
+}
+
+impl Execute for Set {
+    async fn execute(mut self, ctx: &Ctx) -> Result<Exit> {
+        self.verb.value = input::bytes(self.value.as_deref(), "value", (VALUE_MAX, ELSEWHERE))?;
+        // Typing the value may have taken the user some time.
+        ctx.renew_time();
+        self.verb.execute(ctx).await
+    }
+}
+
+/// Set several keys, one by one
+///
+/// This is not atomic: others can see some keys changed and others not yet, and if one fails,
+/// the earlier ones stay changed. The result of each key is listed.
+#[derive(Debug, Args)]
+#[command(before_help = "Example:\n  dsctl cache mset user/17=ada user/18=bob --ttl 10m")]
+#[group(skip)]
+pub(crate) struct Mset {
+    /// Keys and values; the first = ends the key
+    #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse::key_value)]
+    pairs: Vec<(Key, String)>,
+    #[command(flatten)]
+    fields: ValueFields,
+}
+
+impl Execute for Mset {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        let mut keys: Vec<_> = self.pairs.iter().map(|(key, _)| key).collect();
+        keys.sort();
+        if let Some((twice, _)) = keys.iter().zip(keys.iter().skip(1)).find(|(a, b)| a == b) {
+            return Err(Failure::usage(format!("{twice} is given twice"))
+                .hint("give each key one value; nothing was set"));
+        }
+        cache::Mset::of(self.pairs, &self.fields).execute(ctx).await
+    }
+}

@@ -1,0 +1,139 @@
+//! The cluster, as the verbs reach it from a node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use dsync::api::{
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, RequestHeader,
+};
+use dsync_core::name::Name;
+use dsync_ops::documents::node::NodeRef;
+use dsync_ops::{Backend, Call, Error, Result, Served};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::node::{ANSWER_TIMEOUT, Dispatch, Node};
+
+/// Maximum time for one node, when all are asked.
+pub(super) const EACH: Duration = Duration::from_secs(1);
+
+/// The backend of one HTTP request.
+#[derive(Clone)]
+pub(super) struct NodeBackend {
+    pub(super) node: Node,
+    /// Id of the request.
+    pub(super) id: u128,
+    /// The id follows from the caller's `Idempotency-Key`, so the caller may retry.
+    pub(super) has_key: bool,
+    /// When the response is due.
+    pub(super) until: Instant,
+    /// NODE_ID of the node that sent the latest reply.
+    served_by: Arc<Mutex<String>>,
+}
+
+impl NodeBackend {
+    pub(super) fn new(node: Node, id: u128) -> Self {
+        let until = Instant::now() + ANSWER_TIMEOUT;
+        Self { node, id, has_key: false, until, served_by: Arc::default() }
+    }
+
+    /// The same with a new time limit, for a rollback.
+    pub(super) fn renewed(self) -> Self {
+        Self { until: Instant::now() + ANSWER_TIMEOUT, ..self }
+    }
+
+    /// NODE_ID of the node that sent the latest reply.
+    pub(super) fn served_by(&self) -> String {
+        self.served_by.lock().clone()
+    }
+
+    /// The caller's name, for others to read: that of its token, and its address.
+    pub(super) fn caller(&self) -> String {
+        let caller = self.node.access.caller();
+        let token = caller.admission.who.strip_prefix("token ").unwrap_or(&caller.id);
+        format!("{token}@{}", caller.address.ip())
+    }
+
+    /// True if the caller's token is only for some names.
+    pub(super) fn is_limited(&self) -> bool {
+        self.node.access.caller().admission.prefixes.is_some()
+    }
+
+    /// Sends a request to whichever node is in charge.
+    pub(super) async fn send<R: Dispatch>(&self, request: R, id: u128) -> Result<Served<R::Reply>> {
+        let header = RequestHeader { request_id: id, hops: 0, target: None };
+        let served = self.node.ask(request, &header, self.until).await?;
+        self.served_by.lock().clone_from(&served.by);
+        Ok(served)
+    }
+
+    /// Sends a request to one node: the target, or this one.
+    pub(super) async fn send_to<R: Dispatch>(
+        &self,
+        target: Option<String>,
+        request: R,
+        until: Instant,
+    ) -> Result<Served<R::Reply>> {
+        let header = RequestHeader { request_id: self.id, hops: 0, target };
+        Ok(self.node.ask(request, &header, until).await?)
+    }
+}
+
+#[async_trait]
+impl Backend for NodeBackend {
+    async fn lock(&self, request: LockRequest) -> Result<Served<LockReply>> {
+        self.send(request, self.id).await
+    }
+
+    /// The route of a verb that waits has added that time to the limit.
+    async fn queue(&self, request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
+        self.send(request, call.id).await
+    }
+
+    async fn cache(&self, request: CacheRequest, call: Call) -> Result<Served<CacheReply>> {
+        self.send(request, call.id).await
+    }
+
+    async fn cache_at(&self, node: &NodeRef, request: CacheRequest) -> Result<Served<CacheReply>> {
+        let until = self.until.min(Instant::now() + EACH);
+        self.send_to(Some(node.label().to_owned()), request, until).await
+    }
+
+    async fn nodes(&self) -> Result<Vec<NodeRef>> {
+        let Served { reply, by } = self.send(AdminRequest::Directory, self.id).await?;
+        let AdminReply::Directory(entries) = reply else { return Err(Error::unexpected(&by)) };
+        let nodes = entries.into_iter().map(|entry| NodeRef {
+            node: Some(entry.node.to_string()),
+            role: Some(entry.role),
+            address: entry.address,
+        });
+        Ok(nodes.collect())
+    }
+
+    fn request_id(&self) -> u128 {
+        self.id
+    }
+
+    fn has_chosen_id(&self) -> bool {
+        self.has_key
+    }
+
+    fn default_owner(&self) -> Result<Name> {
+        Ok(Name::parse("owner", &self.caller())?)
+    }
+
+    fn is_paged(&self) -> bool {
+        true
+    }
+
+    fn spell(&self, parameter: &str) -> String {
+        parameter.to_owned()
+    }
+
+    fn note(&self, _: &str) {}
+
+    /// A response is due within a fixed time.
+    fn renew_time(&self) {}
+}

@@ -1,0 +1,135 @@
+//! The node, with the rights of one caller: sends requests, and retries them while that is safe.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync::api::{
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, RequestHeader, ServiceRequest,
+};
+use dsync_core::unknown_outcome::UnknownOutcome;
+use dsync_core::{Code, Effect, Fault};
+use dsync_ops::Served;
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::scope::{self, NameScope};
+use crate::server::{Authenticator, NodeAccess};
+
+/// Maximum time for an answer, beside the time that a request wants to wait.
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause before a request is made again.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Minimum time for an attempt.
+const LAST_ATTEMPT: Duration = Duration::from_millis(200);
+
+/// A request that the node answers for this gateway.
+pub(super) trait Dispatch: ServiceRequest {
+    /// The names that it is about.
+    fn scope(&self) -> NameScope<'_>;
+
+    /// Asks the node.
+    fn ask(
+        self,
+        node: &dyn NodeAccess,
+        until: Instant,
+        head: RequestHeader,
+    ) -> BoxFuture<'_, Answer<Self::Reply>>;
+}
+
+macro_rules! dispatch {
+    ($($request:ty, $reply:ty, $method:ident, $scope:path;)+) => {$(
+        impl Dispatch for $request {
+            fn scope(&self) -> NameScope<'_> {
+                $scope(self)
+            }
+
+            fn ask(
+                self,
+                node: &dyn NodeAccess,
+                until: Instant,
+                head: RequestHeader,
+            ) -> BoxFuture<'_, Answer<$reply>> {
+                node.$method(until, head, self)
+            }
+        }
+    )+};
+}
+
+dispatch! {
+    LockRequest, LockReply, lock, scope::of_lock;
+    QueueRequest, QueueReply, queue, scope::of_queue;
+    CacheRequest, CacheReply, cache, scope::of_cache;
+    AdminRequest, AdminReply, admin, scope::of_nodes;
+}
+
+/// The node, as its caller may use it.
+#[derive(Clone)]
+pub(super) struct Node {
+    pub(super) access: Arc<dyn NodeAccess>,
+    pub(super) authenticator: Arc<dyn Authenticator>,
+    pub(super) token: Option<Arc<str>>,
+    /// Cancelled when the node stops.
+    pub(super) stop: CancellationToken,
+}
+
+impl Node {
+    /// Whether the caller would still be let in: its token may have been revoked.
+    pub(super) fn is_authorized(&self) -> bool {
+        self.authenticator.admit(self.token.as_deref()).is_ok()
+    }
+
+    /// Checks that the caller's token is for these names.
+    pub(super) fn permit(&self, scope: &NameScope<'_>) -> Result<(), Fault> {
+        match &self.access.caller().admission.prefixes {
+            Some(prefixes) if !scope.is_within(prefixes) => {
+                self.authenticator.denied();
+                let names = prefixes.join(", ");
+                let text = format!("this token is only for names that begin with {names}");
+                Err(Fault::new(Code::Denied, text))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Asks the node, if the caller may.
+    pub(super) async fn ask<R: Dispatch>(
+        &self,
+        request: R,
+        head: &RequestHeader,
+        until: Instant,
+    ) -> Result<Served<R::Reply>, Fault> {
+        self.permit(&request.scope())?;
+        self.send(request, head, until).await
+    }
+
+    /// Asks the node, and asks again while it is not available and that does no harm. The caller has permission.
+    pub(super) async fn send<R: Dispatch>(
+        &self,
+        request: R,
+        head: &RequestHeader,
+        mut until: Instant,
+    ) -> Result<Served<R::Reply>, Fault> {
+        let (begun, mut doubt) = (Instant::now(), UnknownOutcome::new(request.rules().known_for()));
+        loop {
+            let sent = begun.elapsed();
+            let answer = request.clone().ask(&*self.access, until, head.clone()).await;
+            let mut fault = match answer.result {
+                Ok(reply) => return Ok(Served { reply, by: answer.served_by }),
+                Err(fault) => fault,
+            };
+            doubt.add(sent, &fault);
+            until = begun + doubt.deadline(until.saturating_duration_since(begun));
+            let again = fault.retryable && fault.effect != Effect::Done;
+            let is_late = Instant::now() + PAUSE + LAST_ATTEMPT > until;
+            if !again || is_late || self.stop.is_cancelled() {
+                if doubt.is_there() && fault.effect == Effect::None {
+                    fault.effect = Effect::Unknown;
+                }
+                return Err(fault);
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! What the routes of queues add to their verbs: the status of a push, and the rollback of a pop.
+
+use std::time::Duration;
+
+use dsync_core::Effect;
+use dsync_core::name::Name;
+use dsync_core::queue::Command;
+use dsync_ops::queue::service::execute;
+use dsync_ops::queue::{Pop, Push, QueueJobList, QueuePush};
+use dsync_ops::{Error, Operation as _, Result};
+use http::StatusCode;
+
+use super::backend::NodeBackend;
+use super::context::{Context, WAIT_MAX};
+use super::openapi::Responses;
+use super::reply::Reply;
+use super::rollback::Rollback;
+use super::route::{Endpoint, OwnEndpoint};
+
+/// After this time a pop whose caller is gone has been executed.
+const POP_IN_FLIGHT: Duration = Duration::from_secs(1);
+
+impl OwnEndpoint for Push {
+    fn endpoint() -> Endpoint {
+        let responses = |to: &mut Responses<'_>| {
+            to.document::<QueuePush>(200);
+            to.document::<QueuePush>(201);
+        };
+        Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(push(context)))
+    }
+}
+
+async fn push(context: Context) -> Result<Reply> {
+    let answer = context.parameters::<Push>()?.run(&context.backend).await?;
+    let status = if answer.status == "created" { StatusCode::CREATED } else { StatusCode::OK };
+    Ok(context.reply(&answer).status(status))
+}
+
+impl OwnEndpoint for Pop {
+    fn endpoint() -> Endpoint {
+        let responses = |to: &mut Responses<'_>| to.document::<QueueJobList>(200);
+        Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(pop(context)))
+    }
+}
+
+async fn pop(mut context: Context) -> Result<Reply> {
+    let pop: Pop = context.parameters()?;
+    if pop.wait > WAIT_MAX {
+        return Err(Error::usage("wait is at most 20s").hint("ask again to wait longer"));
+    }
+    if pop.ack && context.given.field()?.is_some_and(|field| field != "items") {
+        return Err(Error::usage("with ack, field can only be items: nobody would have the jobs"));
+    }
+    let _permit = context.wait(pop.wait)?;
+    let backend = &context.backend;
+    // A caller with a key may retry, and then gets the same jobs.
+    let mut rollback = (!pop.ack && !backend.has_key)
+        .then(|| Rollback::by(give_back(backend.clone(), pop.queue.clone())));
+    let popped = pop.run(backend).await;
+    let took_none = match &popped {
+        Ok(answer) => answer.receipts.is_empty(),
+        Err(error) => error.fault.effect == Effect::None,
+    };
+    if took_none && let Some(rollback) = rollback.take() {
+        rollback.disarm();
+    }
+    Ok(context.reply(&popped?).with_rollback(rollback))
+}
+
+/// Returns the jobs of a pop whose response did not arrive.
+async fn give_back(backend: NodeBackend, queue: Name) {
+    let backend = backend.renewed();
+    for pause in [Duration::ZERO, POP_IN_FLIGHT] {
+        tokio::time::sleep(pause).await;
+        let reply = execute(&backend, &queue, Command::GiveBack { request: backend.id }).await;
+        match reply.and_then(|reply| reply.moved()) {
+            // The pop may still have been on its way.
+            Ok(0) => {}
+            Ok(_) => return,
+            Err(error) => {
+                tracing::debug!("jobs that nobody received were not returned: {}", error.fault);
+            }
+        }
+    }
+}

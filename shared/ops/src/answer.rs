@@ -1,0 +1,123 @@
+//! What a verb returns: one type for the JSON document, its schema, and the table for people.
+//!
+//! The names of the fields, their order and their types are a promise to users.
+
+use std::borrow::Cow;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Serialize, Serializer};
+
+use crate::Error;
+use crate::documents::Document;
+use crate::view::View;
+
+/// The kinds of documents that an answer can be, each with the schema of its fields.
+pub type Schemas = Vec<(&'static str, Schema)>;
+
+/// The answer of a verb. The doc comments of its fields are their descriptions in `openapi.json`.
+pub trait Answer: Serialize + JsonSchema + Send {
+    /// The `kind` of the document.
+    const KIND: &'static str;
+
+    /// For a list, which has the field `items`: the `kind` of each item, as `-o jsonl` prints it.
+    const ITEM_KIND: Option<&'static str> = None;
+
+    /// What `dsctl` prints. It begins with [`Self::document`].
+    fn view(&self) -> View;
+
+    /// Whether all went well. HTTP callers read that from the fields; `dsctl` needs an exit code.
+    fn verdict(&self) -> Verdict {
+        Verdict::Done
+    }
+
+    /// The JSON document.
+    fn document(&self) -> Document {
+        // Serializing fails only for maps whose keys are not strings, and answers have none.
+        let fields = serde_json::to_value(self).unwrap_or_default();
+        Document { kind: Self::KIND, item_kind: Self::ITEM_KIND, fields }
+    }
+
+    /// Its schemas.
+    fn schemas(generator: &mut SchemaGenerator) -> Schemas {
+        vec![(Self::KIND, Self::json_schema(generator))]
+    }
+}
+
+/// How `dsctl` ends after an answer.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Verdict {
+    /// It prints the answer, and succeeds.
+    #[default]
+    Done,
+    /// It prints the answer, which lists something that is wrong.
+    Findings,
+    /// It prints the answer, which lacks what some nodes know.
+    Incomplete,
+    /// It prints the answer, and then the error.
+    Partly(Error),
+    /// It prints only the error.
+    Failed(Error),
+}
+
+/// The answer of a verb that has two kinds of documents.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum Either<A, B> {
+    /// The usual one.
+    First(A),
+    /// The other one.
+    Second(B),
+}
+
+impl<A: Answer, B: Answer> Answer for Either<A, B> {
+    const KIND: &'static str = A::KIND;
+
+    fn view(&self) -> View {
+        match self {
+            Self::First(answer) => answer.view(),
+            Self::Second(answer) => answer.view(),
+        }
+    }
+
+    fn verdict(&self) -> Verdict {
+        match self {
+            Self::First(answer) => answer.verdict(),
+            Self::Second(answer) => answer.verdict(),
+        }
+    }
+
+    fn document(&self) -> Document {
+        match self {
+            Self::First(answer) => answer.document(),
+            Self::Second(answer) => answer.document(),
+        }
+    }
+
+    fn schemas(generator: &mut SchemaGenerator) -> Schemas {
+        [A::schemas(generator), B::schemas(generator)].concat()
+    }
+}
+
+/// A 64-bit number. It is a string in JSON, because many readers keep only 53 bits of a number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Long(pub u64);
+
+impl Serialize for Long {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&self.0)
+    }
+}
+
+impl JsonSchema for Long {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "Long".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({"type": "string", "pattern": "^[0-9]+$"})
+    }
+}

@@ -1,0 +1,165 @@
+//! `cache inspect`.
+
+use clap::Args;
+use dsync::api::{CacheReply, CacheRequest};
+use dsync::cache::{Inspected, Key, LineView};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::request;
+use crate::view::{Cell, Severity, Table, View, listed};
+use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
+
+/// Show where a key is: its home node, the directory entry there, and the copy at every node
+///
+/// Nodes are asked one after the other, so this is not a consistent snapshot. `-o name` prints
+/// the home.
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl cache inspect user/17")]
+pub struct Inspect {
+    /// The key
+    #[arg(value_parser = parse::name)]
+    #[param(path)]
+    pub key: Key,
+}
+
+impl Operation for Inspect {
+    const ROUTE: Route = Route::get("/v1/cache/inspect/{name}");
+    type Answer = CacheInspection;
+
+    async fn run(self, backend: &dyn Backend) -> Result<CacheInspection> {
+        let read =
+            |reply| if let CacheReply::Inspected(found) = reply { Some(found) } else { None };
+        let found = request(backend, CacheRequest::Inspect { key: self.key.clone() }, read).await?;
+        Ok(CacheInspection::of(&self.key, found.reply))
+    }
+}
+
+/// Where a key is. One that does not exist has a home node too.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct CacheInspection {
+    key: String,
+    /// Its version in the backing store.
+    version: Option<Long>,
+    /// Size of its value there.
+    bytes: Option<u64>,
+    /// Time until it expires.
+    ttl_ms: Option<u64>,
+    tags: Vec<String>,
+    /// The node that knows who has a copy.
+    home: Option<String>,
+    partition: u16,
+    /// Number of the current set of cache nodes.
+    epoch: Long,
+    /// The state of the key at its home.
+    directory: String,
+    /// The nodes that have a copy.
+    holders: Vec<String>,
+    /// Number of requests that wait for the key at its home.
+    waiting: u32,
+    lines: Vec<CacheLine>,
+}
+
+/// The copy at one node.
+#[derive(Debug, Serialize, JsonSchema)]
+struct CacheLine {
+    node: String,
+    /// `S`: shared, `E`: exclusive, `M`: modified, `I`: no copy.
+    state: Option<String>,
+    version: Option<Long>,
+    /// Time for which the node may still answer from it.
+    lease_ms: Option<u64>,
+    /// Its lease has expired.
+    lapsed: Option<bool>,
+    /// Why the node did not answer.
+    error: Option<String>,
+}
+
+impl CacheLine {
+    fn of((node, line): (String, std::result::Result<LineView, String>)) -> Self {
+        let (error, line) = (line.as_ref().err().cloned(), line.ok());
+        Self {
+            node,
+            version: line.as_ref().and_then(|line| line.version).map(Long),
+            lease_ms: line.as_ref().and_then(|line| line.lease_ms),
+            lapsed: line.as_ref().map(|line| line.lapsed),
+            state: line.map(|line| line.state),
+            error,
+        }
+    }
+
+    fn state_cell(&self) -> Cell {
+        match (&self.error, self.lapsed, self.state.as_deref().unwrap_or_default()) {
+            (Some(why), ..) => Cell::State(format!("down: {why}"), Severity::Bad),
+            (None, Some(true), state) => Cell::State(format!("{state}, expired"), Severity::Bad),
+            (None, _, state @ ("S" | "E" | "M")) => Cell::State(state.to_owned(), Severity::Good),
+            (None, _, state) => Cell::text(state),
+        }
+    }
+}
+
+impl CacheInspection {
+    /// The document of what the nodes report.
+    pub fn of(key: &Key, found: Inspected) -> Self {
+        Self {
+            key: key.to_string(),
+            version: found.memory.map(|(version, _)| Long(version)),
+            bytes: found.memory.map(|(_, bytes)| bytes),
+            ttl_ms: found.ttl_ms,
+            tags: found.tags,
+            home: found.home,
+            partition: found.partition,
+            epoch: Long(found.epoch),
+            directory: found.directory,
+            holders: found.holders,
+            waiting: found.waiting,
+            lines: found.lines.into_iter().map(CacheLine::of).collect(),
+        }
+    }
+
+    fn in_store(&self) -> String {
+        let key = &self.key;
+        let Some((Long(version), bytes)) = self.version.zip(self.bytes) else {
+            return format!("{key} does not exist");
+        };
+        let ttl =
+            self.ttl_ms.map(|ms| format!(", expires in {}", human::ms(ms))).unwrap_or_default();
+        let tags = match self.tags.as_slice() {
+            [] => String::new(),
+            tags => format!(", tags {}", listed(tags.iter().map(String::as_str))),
+        };
+        format!("{key}: version {version}, {}{ttl}{tags}", human::bytes(bytes))
+    }
+
+    fn at_home(&self) -> String {
+        let place = format!("partition {}, epoch {}", self.partition, self.epoch.0);
+        let Some(home) = &self.home else { return format!("no node is its home ({place})") };
+        let holders = match self.holders.as_slice() {
+            [] => String::new(),
+            holders => format!(" at {}", holders.join(",")),
+        };
+        let waiting = match self.waiting {
+            0 => String::new(),
+            1 => ", 1 waiting request".to_owned(),
+            some => format!(", {some} waiting requests"),
+        };
+        format!("home {home} ({place}), directory: {}{holders}{waiting}", self.directory)
+    }
+}
+
+impl Answer for CacheInspection {
+    const KIND: &'static str = "CacheInspection";
+
+    fn view(&self) -> View {
+        let part = |line: &CacheLine| {
+            if self.home.as_ref() == Some(&line.node) { Cell::text("home") } else { Cell::None }
+        };
+        let document = self.document();
+        let columns = "NODE:node,PART,STATE,VERSION:version,LEASE:lease_ms";
+        let table = Table::of(document.each("lines"), columns)
+            .fill("PART", self.lines.iter().map(part))
+            .fill("STATE", self.lines.iter().map(CacheLine::state_cell));
+        let view = View::from(document).note(self.in_store()).note(self.at_home());
+        view.table(table).names(self.home.clone())
+    }
+}

@@ -1,0 +1,124 @@
+//! `cache invalidate`.
+
+use clap::Args;
+use dsync::api::{CacheReply, CacheRequest};
+use dsync::cache::{Selector, Tag};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::request;
+use crate::view::{Cell, Table, View};
+use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, parse};
+
+/// Delete all keys with a prefix or a tag
+///
+/// A key that is created meanwhile may remain. Keys are deleted one by one: for many keys,
+/// raise --timeout.
+#[derive(Debug, Args, Parameters)]
+#[command(
+    before_help = "Example:\n  dsctl cache invalidate --prefix user/\n  dsctl cache invalidate --tag users"
+)]
+#[group(required = true, multiple = true)]
+pub struct Invalidate {
+    /// Keys that begin with this text
+    #[arg(long, value_name = "TEXT", conflicts_with = "tag")]
+    prefix: Option<String>,
+    /// Keys that have this tag
+    #[arg(long, value_name = "TAG", value_parser = parse::name)]
+    tag: Option<Tag>,
+    /// All keys
+    #[arg(long, conflicts_with = "tag")]
+    all: bool,
+}
+
+impl Invalidate {
+    /// An empty prefix, for example from an unset variable in a script, must not delete everything.
+    fn selector(self, spell: impl Fn(&str) -> String) -> Result<Selector> {
+        let (prefix, tag, all) = (spell("prefix"), spell("tag"), spell("all"));
+        match (self.prefix.as_deref(), self.tag, self.all) {
+            (None, Some(tag), false) => Ok(Selector::Tag(tag)),
+            (None | Some(""), None, true) => Ok(Selector::Prefix(String::new())),
+            (Some(""), None, false) => Err(Error::usage("an empty prefix matches every key")
+                .hint(format!("add {all} if you mean that; nothing was deleted"))),
+            (Some(text), None, false) => Ok(Selector::Prefix(text.to_owned())),
+            (Some(text), None, true) => {
+                Err(Error::usage(format!("{all} and {prefix} {text:?} contradict each other"))
+                    .hint("use one of them; nothing was deleted"))
+            }
+            _ => Err(Error::usage(format!("give exactly one of {prefix}, {tag} and {all}"))
+                .hint("nothing was deleted")),
+        }
+    }
+}
+
+impl Operation for Invalidate {
+    const ROUTE: Route = Route::post("/v1/cache/invalidate");
+    type Answer = CacheInvalidation;
+
+    async fn run(self, backend: &dyn Backend) -> Result<CacheInvalidation> {
+        let of = self.selector(|name| backend.spell(name))?;
+        let read =
+            |reply| if let CacheReply::Invalidated(count) = reply { Some(count) } else { None };
+        let deleted = request(backend, CacheRequest::Invalidate { of: of.clone() }, read).await?;
+        Ok(CacheInvalidation::of(of, deleted.reply))
+    }
+}
+
+/// How many keys were deleted.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct CacheInvalidation {
+    /// The prefix that selected them; an empty one for all keys.
+    prefix: Option<String>,
+    /// The tag that selected them.
+    tag: Option<String>,
+    /// Number of keys.
+    deleted: u64,
+}
+
+impl CacheInvalidation {
+    /// The document of this many keys.
+    pub fn of(selector: Selector, deleted: u64) -> Self {
+        match selector {
+            Selector::Prefix(prefix) => Self { prefix: Some(prefix), tag: None, deleted },
+            Selector::Tag(tag) => Self { prefix: None, tag: Some(tag.into()), deleted },
+        }
+    }
+}
+
+impl Answer for CacheInvalidation {
+    const KIND: &'static str = "CacheInvalidation";
+
+    fn view(&self) -> View {
+        let keys = match (&self.tag, self.prefix.as_deref()) {
+            (Some(tag), _) => format!("tag {tag}"),
+            (None, None | Some("")) => "all".to_owned(),
+            (None, Some(prefix)) => format!("prefix {prefix}"),
+        };
+        let document = self.document();
+        let table =
+            Table::of(document.records(), "KEYS,DELETED:deleted").fill("KEYS", [Cell::text(keys)]);
+        View::from(document).table(table).names([self.deleted.to_string()])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dsync_core::Code;
+
+    use super::*;
+
+    #[test]
+    fn everything_is_deleted_only_with_all() {
+        let of = |prefix: Option<&str>, all| {
+            let verb = Invalidate { prefix: prefix.map(str::to_owned), tag: None, all };
+            verb.selector(str::to_owned).map_err(|error| error.fault.code)
+        };
+        let prefix = |text: &str| Ok(Selector::Prefix(text.to_owned()));
+        assert_eq!(of(Some("user/"), false), prefix("user/"));
+        assert_eq!(of(None, true), prefix(""));
+        assert_eq!(of(Some(""), true), prefix(""));
+        for (prefix, all) in [(Some(""), false), (Some("user/"), true), (None, false)] {
+            assert_eq!(of(prefix, all), Err(Code::InvalidArgument), "{prefix:?} {all}");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! `cache keys`.
+
+use clap::Args;
+use dsync::api::{CacheReply, CacheRequest};
+use dsync::cache::{Key, KeyView, Selector, Tag};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::request;
+use crate::view::View;
+use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, parse};
+
+/// List keys, sorted by name
+#[derive(Debug, Clone, Args, Parameters)]
+pub struct Keys {
+    /// Only keys that begin with this text
+    #[arg(
+        long,
+        value_name = "TEXT",
+        default_value = "",
+        hide_default_value = true,
+        conflicts_with = "tag"
+    )]
+    prefix: String,
+    /// Only keys that have this tag
+    #[arg(long, value_name = "TAG", value_parser = parse::name)]
+    tag: Option<Tag>,
+    /// Only keys after this one: the last key of the previous page
+    #[arg(skip)]
+    pub after: Option<Key>,
+    /// Maximum number of keys; a page may have fewer although more follow
+    #[arg(skip)]
+    #[param(name = "limit", default = "100")]
+    pub page_size: u32,
+}
+
+impl Keys {
+    /// One page, and whether more follow.
+    pub async fn page(&self, backend: &dyn Backend) -> Result<(Vec<KeyView>, bool)> {
+        let of = match &self.tag {
+            None => Selector::Prefix(self.prefix.clone()),
+            Some(tag) if self.prefix.is_empty() => Selector::Tag(tag.clone()),
+            Some(_) => return Err(Error::usage("give prefix or tag, not both")),
+        };
+        let page = CacheRequest::Keys { of, after: self.after.clone(), limit: self.page_size };
+        let read = |reply| {
+            if let CacheReply::Keys { items, more } = reply { Some((items, more)) } else { None }
+        };
+        Ok(request(backend, page, read).await?.reply)
+    }
+}
+
+impl Operation for Keys {
+    const ROUTE: Route = Route::get("/v1/cache/keys");
+    type Answer = CacheKeyList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<CacheKeyList> {
+        let (keys, more) = self.page(backend).await?;
+        Ok(CacheKeyList::of(&keys, more))
+    }
+}
+
+/// Keys without their values, sorted by name.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct CacheKeyList {
+    items: Vec<CacheKey>,
+    /// More keys follow: ask again with `after`.
+    more: bool,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct CacheKey {
+    key: String,
+    version: Long,
+    /// Size of the value.
+    bytes: u64,
+    /// Time until the key expires.
+    ttl_ms: Option<u64>,
+    tags: Vec<String>,
+}
+
+impl CacheKeyList {
+    /// The document of these keys.
+    pub fn of(keys: &[KeyView], more: bool) -> Self {
+        let item = |one: &KeyView| CacheKey {
+            key: one.key.to_string(),
+            version: Long(one.version),
+            bytes: one.bytes,
+            ttl_ms: one.ttl_ms,
+            tags: one.tags.iter().map(ToString::to_string).collect(),
+        };
+        Self { items: keys.iter().map(item).collect(), more }
+    }
+}
+
+impl Answer for CacheKeyList {
+    const KIND: &'static str = "CacheKeyList";
+    const ITEM_KIND: Option<&'static str> = Some("CacheKey");
+
+    fn view(&self) -> View {
+        View::from(self.document())
+            .columns("KEY:key,VERSION:version,BYTES:bytes,TTL:ttl_ms,TAGS:tags")
+            .named("key")
+    }
+}

@@ -1,0 +1,139 @@
+//! `cache lost`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use dsync::api::{CacheReply, CacheRequest, LostKey};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::{request_at, survey, unreachable};
+use crate::documents::node::{NodeRef, NodeReply};
+use crate::view::{Cell, Table, View};
+use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, Verdict, human};
+
+/// List acknowledged changes that are lost or may be lost
+///
+/// With write-through, the default, there are none. Exit code 69 if a node did not answer: the
+/// list may then be incomplete.
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl cache lost")]
+pub struct Lost;
+
+/// A page, and whether more follow.
+type Page = (Vec<LostKey>, bool);
+
+fn page(reply: CacheReply) -> Option<Page> {
+    if let CacheReply::Lost { items, more } = reply { Some((items, more)) } else { None }
+}
+
+/// Adds the remaining pages of a node's list to its first one.
+async fn rest(backend: &dyn Backend, node: &NodeRef, first: Page) -> Result<Vec<LostKey>> {
+    let (mut all, mut more) = first;
+    while more {
+        let from = u64::try_from(all.len()).unwrap_or(u64::MAX);
+        let items;
+        (items, more) = request_at(backend, node, CacheRequest::Lost { from }, page).await?;
+        all.extend(items);
+    }
+    Ok(all)
+}
+
+impl Operation for Lost {
+    const ROUTE: Route = Route::get("/v1/cache/lost");
+    type Answer = CacheLostList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<CacheLostList> {
+        let first = survey(backend, CacheRequest::Lost { from: 0 }, page).await?;
+        let mut replies = Vec::new();
+        for NodeReply { known, answer } in first {
+            let answer = match answer {
+                Ok(first) => rest(backend, &known, first).await.map_err(Error::into_fault),
+                Err(fault) => Err(fault),
+            };
+            replies.push(NodeReply { known, answer });
+        }
+        Ok(CacheLostList::of(&replies, human::millis(human::since_1970())))
+    }
+}
+
+/// Changes that were acknowledged and did not reach the backing store, oldest first.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct CacheLostList {
+    items: Vec<CacheLost>,
+    /// The nodes that did not answer. They may know of more.
+    unreachable: Vec<UnreachableNode>,
+    #[serde(skip)]
+    now_ms: u64,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct CacheLost {
+    key: String,
+    version: Long,
+    /// The node that had the change.
+    node: String,
+    /// When the loss was noticed, since 1970.
+    at_ms: u64,
+    /// False if the change may have reached the store after all.
+    certain: bool,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct UnreachableNode {
+    node: String,
+    error: String,
+}
+
+impl CacheLostList {
+    /// The document of these replies; `now_ms` is the time since 1970.
+    pub fn of(replies: &[NodeReply<Vec<LostKey>>], now_ms: u64) -> Self {
+        let item = |one: &LostKey| CacheLost {
+            key: one.key.to_string(),
+            version: Long(one.version),
+            node: one.node.clone(),
+            at_ms: one.at_ms,
+            certain: one.certain,
+        };
+        let node = |(node, error): (&str, String)| UnreachableNode { node: node.to_owned(), error };
+        let items = merged(replies).into_iter().map(item).collect();
+        Self { items, unreachable: unreachable(replies).map(node).collect(), now_ms }
+    }
+}
+
+/// What the nodes know, each change once and in order of time.
+fn merged(replies: &[NodeReply<Vec<LostKey>>]) -> Vec<&LostKey> {
+    let answers = replies.iter().filter_map(|one| one.answer.as_ref().ok());
+    let mut all: Vec<&LostKey> = answers.flatten().collect();
+    all.sort_by(|a, b| (a.at_ms, &a.key, a.version).cmp(&(b.at_ms, &b.key, b.version)));
+    // Several nodes may know of the same one.
+    let mut seen = BTreeSet::new();
+    all.retain(|one| seen.insert((&one.key, one.version, &one.node, one.certain)));
+    // A certain loss replaces the possible ones up to its version.
+    let mut lost: BTreeMap<_, u64> = BTreeMap::new();
+    for one in all.iter().filter(|one| one.certain) {
+        let version = lost.entry((&one.key, &one.node)).or_default();
+        *version = one.version.max(*version);
+    }
+    let known = |one: &LostKey| lost.get(&(&one.key, &one.node)).is_some_and(|v| *v >= one.version);
+    all.retain(|one| one.certain || !known(one));
+    all
+}
+
+impl Answer for CacheLostList {
+    const KIND: &'static str = "CacheLostList";
+    const ITEM_KIND: Option<&'static str> = Some("CacheLost");
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let ago = self.items.iter().map(|one| Cell::Ms(self.now_ms.saturating_sub(one.at_ms)));
+        let columns = "KEY:key,VERSION:version,NODE:node,CERTAIN:certain,AGO";
+        let table = Table::of(document.records(), columns).fill("AGO", ago);
+        let notes = self.unreachable.iter().map(|one| format!("{}: {}", one.node, one.error));
+        notes.fold(View::from(document).table(table).named("key"), View::note)
+    }
+
+    fn verdict(&self) -> Verdict {
+        if self.unreachable.is_empty() { Verdict::Done } else { Verdict::Incomplete }
+    }
+}

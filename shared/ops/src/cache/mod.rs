@@ -1,0 +1,49 @@
+//! The verbs of the cache.
+
+mod delete;
+mod get;
+mod increment;
+mod inspect;
+mod invalidate;
+mod keys;
+mod lost;
+mod results;
+pub mod service;
+mod set;
+mod stats;
+mod view;
+
+pub use delete::{CacheDeletion, CacheDeletionList, Del, DeleteKey};
+pub use get::{CacheValue, CacheValueList, Get, Mget};
+pub use increment::{CacheSum, Incr};
+pub use inspect::{CacheInspection, Inspect};
+pub use invalidate::{CacheInvalidation, Invalidate};
+pub use keys::{CacheKeyList, Keys};
+pub use lost::{CacheLostList, Lost};
+pub use results::{KeyResult, KeyResults};
+pub use set::{CacheSet, CacheSetList, Mset, Set, SetCondition, ValueFields};
+pub use stats::{CacheStatsList, Rate, Rates, Stats, up_cell};
+pub use view::{CacheView, View};
+
+/// The verbs of `cache`, in the order of `--help`: see the [crate's documentation](crate).
+#[macro_export]
+macro_rules! cache_verbs {
+    ($then:ident) => {
+        $then! { cache:
+            // verb    dsctl    HTTP
+            Get        own      derived;
+            Set        own      own;
+            Del        derived  derived;
+            DeleteKey  none     own;
+            Incr       derived  derived;
+            Mget       derived  derived;
+            Mset       own      derived;
+            Invalidate derived  derived;
+            Inspect    derived  derived;
+            Stats      own      derived;
+            Keys       own      derived;
+            Lost       derived  derived;
+            View       derived  derived;
+        }
+    };
+}

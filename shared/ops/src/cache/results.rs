@@ -1,0 +1,123 @@
+//! The results of a verb that changes several keys.
+
+use dsync::cache::{CacheError, ChangeResult, Key};
+use dsync_core::cache::op::{Action, Condition, Outcome};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::{change, error};
+use crate::documents::Document;
+use crate::view::{Cell, Severity, Table, View};
+use crate::{Backend, Long, Result, Verdict};
+
+/// The result for one key.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct KeyResult {
+    /// The key.
+    pub key: String,
+    /// `set`, `deleted`, `missing`, `failed`, `unknown` or `not-tried`.
+    pub result: &'static str,
+    /// If it was set: its new version.
+    pub version: Option<Long>,
+    /// Why it failed.
+    pub error: Option<String>,
+}
+
+impl KeyResult {
+    /// A key that was deleted, or did not exist.
+    pub(super) fn deleted(key: &Key, existed: bool) -> Self {
+        let result = if existed { "deleted" } else { "missing" };
+        Self { key: key.to_string(), result, version: None, error: None }
+    }
+
+    /// The result, and the error if it is one.
+    fn of(key: Key, change: ChangeResult) -> (Self, Option<CacheError>) {
+        let name = key.to_string();
+        let why = match change {
+            Ok((changed, _)) if matches!(changed.outcome, Outcome::Set) => {
+                let version = Some(Long(changed.version));
+                return (Self { key: name, result: "set", version, error: None }, None);
+            }
+            Ok((changed, _)) => {
+                if let Outcome::Deleted(existed) = changed.outcome {
+                    return (Self::deleted(&key, existed), None);
+                }
+                CacheError::of(key, changed.outcome)
+            }
+            Err(why) => why,
+        };
+        let (result, error) = if let CacheError::NotTried { .. } = why {
+            ("not-tried", None)
+        } else if let CacheError::Unknown { .. } = why {
+            ("unknown", Some(why.to_string()))
+        } else {
+            ("failed", Some(why.to_string()))
+        };
+        (Self { key: name, result, version: None, error }, Some(why))
+    }
+
+    fn severity(&self) -> Severity {
+        match self.result {
+            "set" | "deleted" => Severity::Good,
+            "missing" => Severity::Plain,
+            _ => Severity::Bad,
+        }
+    }
+}
+
+/// The results for several keys, in their order.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+pub struct KeyResults {
+    items: Vec<KeyResult>,
+    #[serde(skip)]
+    pub(super) verdict: Verdict,
+}
+
+impl From<Vec<KeyResult>> for KeyResults {
+    fn from(items: Vec<KeyResult>) -> Self {
+        Self { items, verdict: Verdict::Done }
+    }
+}
+
+impl KeyResults {
+    /// Makes these changes. `done` says in a message what they do to a key.
+    pub(super) async fn change(
+        backend: &dyn Backend,
+        changes: Vec<(Key, Action)>,
+        done: &str,
+    ) -> Result<Self> {
+        let keys: Vec<Key> = changes.iter().map(|(key, _)| key.clone()).collect();
+        let results = keys.into_iter().zip(change(backend, changes).await?);
+        let (items, errors): (Vec<_>, Vec<_>) =
+            results.map(|(key, change)| KeyResult::of(key, change)).unzip();
+        let (failed, all) = (errors.iter().flatten().count(), items.len());
+        let mut causes = errors.into_iter().flatten();
+        let first = causes.find(|why| !matches!(why, CacheError::NotTried { .. }));
+        let verdict = match first.map(|why| error(why, Condition::Always, backend.request_id())) {
+            None => Verdict::Done,
+            Some(error) if failed == all => Verdict::Failed(error),
+            Some(mut error) => {
+                let why = &error.fault.message;
+                error.fault.message = format!("{failed} of {all} keys were not {done}: {why}");
+                error.is_partial = true;
+                Verdict::Partly(error.done())
+            }
+        };
+        Ok(Self { items, verdict })
+    }
+
+    pub(super) fn view(&self, document: Document) -> View {
+        let items = || self.items.iter();
+        let has_versions = items().any(|one| one.version.is_some());
+        let columns = match (has_versions, items().any(|one| one.error.is_some())) {
+            (false, false) => "KEY:key,RESULT",
+            (true, false) => "KEY:key,RESULT,VERSION:version",
+            (false, true) => "KEY:key,RESULT,ERROR:error",
+            (true, true) => "KEY:key,RESULT,VERSION:version,ERROR:error",
+        };
+        let results = items().map(|one| Cell::State(one.result.to_owned(), one.severity()));
+        let table = Table::of(document.records(), columns).fill("RESULT", results);
+        let done = items().filter(|one| one.severity() != Severity::Bad);
+        View::from(document).table(table).names(done.map(|one| one.key.clone()))
+    }
+}

@@ -1,0 +1,190 @@
+//! The requests that the verbs of the cache send, and their errors.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use dsync::api::{CacheReply, CacheRequest, KEYS_MAX};
+use dsync::cache::{CacheError, ChangeResult, Key, change_all};
+use dsync_core::Code;
+use dsync_core::cache::op::{Action, Condition, Outcome, check, no_room};
+use dsync_core::node::Role;
+use futures::future::join_all;
+
+use crate::documents::node::{NodeRef, NodeReply};
+use crate::{Backend, Call, Error, Reason, Result, Served};
+
+/// Sends a request under the request id of this run. `read` picks the reply that belongs to it.
+pub(super) async fn request<T>(
+    backend: &dyn Backend,
+    request: CacheRequest,
+    read: fn(CacheReply) -> Option<T>,
+) -> Result<Served<T>> {
+    let Served { reply, by } = backend.cache(request, Call::of(backend)).await?;
+    let reply = read(reply).ok_or_else(|| Error::unexpected(&by))?;
+    Ok(Served { reply, by })
+}
+
+/// Checks the number of keys of one request.
+pub(super) fn check_count(backend: &dyn Backend, count: usize) -> Result<()> {
+    if backend.is_paged() && count > KEYS_MAX {
+        return Err(Error::usage(format!("{count} keys are given: 1 to {KEYS_MAX}")));
+    }
+    Ok(())
+}
+
+/// Changes keys, one by one. It is an error only if no node answered, or nothing was sent.
+pub(super) async fn change(
+    backend: &dyn Backend,
+    changes: Vec<(Key, Action)>,
+) -> Result<Vec<ChangeResult>> {
+    check_count(backend, changes.len())?;
+    changes.iter().try_for_each(|(_, action)| check(action)).map_err(Error::unsent)?;
+    let was_answered = &AtomicBool::new(false);
+    let send = |id, request| async move {
+        let served = backend.cache(request, Call::with_id(id)).await;
+        let Served { reply, by } = served.map_err(|error| CacheError::Fault(error.into_fault()))?;
+        was_answered.store(true, Ordering::Relaxed);
+        Ok((reply, by))
+    };
+    let results = change_all(backend.request_id(), changes, send).await;
+    match results.first() {
+        Some(Err(first)) if !was_answered.load(Ordering::Relaxed) => {
+            Err(error(first.clone(), Condition::Always, backend.request_id()))
+        }
+        Some(_) | None => Ok(results),
+    }
+}
+
+/// Changes one key. `read` picks the outcome that means success.
+pub(super) async fn change_one<T>(
+    backend: &dyn Backend,
+    key: &Key,
+    action: Action,
+    read: fn(&Outcome) -> Option<T>,
+) -> Result<Served<(T, u64)>> {
+    let condition = match &action {
+        Action::Set { condition, .. } | Action::Delete { condition } => *condition,
+        Action::Increment { .. } => Condition::Always,
+    };
+    let failed = |why| error(why, condition, backend.request_id());
+    let result = change(backend, vec![(key.clone(), action)]).await?.pop();
+    let (changed, by) = result.ok_or_else(|| Error::unexpected("a node"))?.map_err(failed)?;
+    match read(&changed.outcome) {
+        Some(value) => Ok(Served { reply: (value, changed.version), by }),
+        None => Err(failed(CacheError::of(key.clone(), changed.outcome))),
+    }
+}
+
+/// Why a change with this condition failed.
+pub(super) fn error(error: CacheError, condition: Condition, request_id: u128) -> Error {
+    let unchanged = |text: String, reason| {
+        Error::new(Code::Conflict, format!("{text}; nothing was changed")).because(reason)
+    };
+    match error {
+        CacheError::Unmet { key, version } => {
+            unchanged(unmet(&key, version, condition), Reason::ConditionUnmet)
+                .with("version", version.map(|version| version.to_string()).into())
+                .hint("`dsctl cache get KEY` shows the value and its version")
+                .http_hint("GET /v1/cache/get/KEY shows the value and its version")
+        }
+        CacheError::NotANumber { .. } => unchanged(error.to_string(), Reason::NotANumber)
+            .hint("`dsctl cache get KEY` shows what it holds; `dsctl cache set KEY 0` resets it")
+            .http_hint("GET /v1/cache/get/KEY shows what it holds"),
+        CacheError::Overflow { .. } => unchanged(error.to_string(), Reason::Overflow)
+            .hint("`dsctl cache get KEY` shows the number")
+            .http_hint("GET /v1/cache/get/KEY shows the number"),
+        CacheError::Full { key, used, limit } => {
+            Error::new(Code::LimitReached, format!("{key}: {}", no_room(used, limit)))
+                .because(Reason::MemoryFull)
+                .hint("delete keys, or give them a --ttl; `dsctl cache stats` shows the usage")
+                .http_hint("delete keys, or give them a ttl")
+                .retryable()
+        }
+        CacheError::TooLarge(fault) => Error::from(fault).because(Reason::TooLarge),
+        // A node recognises a retry only until the key is changed again.
+        CacheError::Unknown { fault, .. } => Error::from(fault)
+            .hint(
+                "this is safe only if nobody else has changed the key since; if someone may have, \
+                 check first: `dsctl cache get KEY`",
+            )
+            .http_hint(
+                "a retry with the same Idempotency-Key is safe if nobody else has changed the key \
+                 since; otherwise read the key first",
+            )
+            .of_request(request_id),
+        CacheError::NotTried { .. } => Error::new(Code::Unavailable, error.to_string()),
+        CacheError::Unavailable(fault) | CacheError::Fault(fault) => {
+            Error::from(fault).of_request(request_id)
+        }
+    }
+}
+
+fn unmet(key: &Key, version: Option<u64>, condition: Condition) -> String {
+    match (condition, version) {
+        (Condition::Absent, Some(now)) => format!("{key} already exists (version {now})"),
+        (Condition::Version(asked), Some(now)) => format!("{key} has version {now}, not {asked}"),
+        (Condition::Version(asked), None) => {
+            format!("there is no key {key}, so it has no version {asked}")
+        }
+        (Condition::Always | Condition::Absent | Condition::Present, None) => {
+            format!("there is no key {key}")
+        }
+        (Condition::Always | Condition::Present, Some(now)) => format!("{key} has version {now}"),
+    }
+}
+
+/// Asks every cache node at the same time. The result is sorted by name, and has those that do not answer too.
+pub async fn survey<T>(
+    backend: &dyn Backend,
+    request: CacheRequest,
+    read: fn(CacheReply) -> Option<T>,
+) -> Result<Vec<NodeReply<T>>> {
+    let mut nodes = backend.nodes().await?;
+    nodes.retain(|node| node.role == Some(Role::Cache));
+    if nodes.is_empty() {
+        return Err(Error::new(Code::Unavailable, "no cache node is known")
+            .hint("`dsctl cluster status` lists all nodes")
+            .http_hint("GET /v1/cluster/status lists all nodes"));
+    }
+    nodes.sort_by(|a, b| a.label().cmp(b.label()));
+    let ask = |known: NodeRef| async {
+        let answer = request_at(backend, &known, request.clone(), read).await;
+        NodeReply { known, answer: answer.map_err(Error::into_fault) }
+    };
+    Ok(join_all(nodes.into_iter().map(ask)).await)
+}
+
+/// Sends a request to one node.
+pub(super) async fn request_at<T>(
+    backend: &dyn Backend,
+    node: &NodeRef,
+    request: CacheRequest,
+    read: fn(CacheReply) -> Option<T>,
+) -> Result<T> {
+    let Served { reply, by } = backend.cache_at(node, request).await?;
+    read(reply).ok_or_else(|| Error::unexpected(&by))
+}
+
+/// The nodes that did not answer, and why.
+pub fn unreachable<T>(replies: &[NodeReply<T>]) -> impl Iterator<Item = (&str, String)> {
+    replies.iter().filter_map(|one| Some((one.known.label(), one.error()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_condition_that_does_not_hold_names_the_version() {
+        let key = Key::parse("key", "user/17").unwrap();
+        for (condition, version, text) in [
+            (Condition::Absent, Some(3), "user/17 already exists (version 3)"),
+            (Condition::Present, None, "there is no key user/17"),
+            (Condition::Version(2), Some(3), "user/17 has version 3, not 2"),
+            (Condition::Version(2), None, "there is no key user/17, so it has no version 2"),
+        ] {
+            let error = error(CacheError::Unmet { key: key.clone(), version }, condition, 1);
+            assert_eq!(error.fault.message, format!("{text}; nothing was changed"));
+            assert_eq!(error.fault.code, Code::Conflict);
+        }
+    }
+}

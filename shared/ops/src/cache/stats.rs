@@ -1,0 +1,222 @@
+//! `cache stats`.
+
+use std::collections::BTreeMap;
+
+use dsync::api::{CacheReply, CacheRequest};
+use dsync::cache::CacheStats;
+use dsync_core::cache::command::Size;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::service::{survey, unreachable};
+use crate::documents::node::NodeReply;
+use crate::documents::tenths;
+use crate::view::{Cell, Severity, Table, View};
+use crate::{Answer, Backend, Operation, Parameters, Result, Route, Verdict};
+
+/// Show the statistics of every cache node
+#[derive(Debug, Parameters)]
+pub struct Stats;
+
+impl Stats {
+    /// The statistics, as the nodes report them.
+    pub async fn fetch(backend: &dyn Backend) -> Result<Vec<NodeReply<CacheStats>>> {
+        let read = |reply| if let CacheReply::Stats(stats) = reply { Some(*stats) } else { None };
+        survey(backend, CacheRequest::Stats, read).await
+    }
+}
+
+impl Operation for Stats {
+    const ROUTE: Route = Route::get("/v1/cache/stats");
+    type Answer = CacheStatsList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<CacheStatsList> {
+        Ok(CacheStatsList::of(&Self::fetch(backend).await?, None))
+    }
+}
+
+/// Requests per second since the previous sample.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Rate {
+    /// Reads.
+    pub reads: f64,
+    /// Changes.
+    pub writes: f64,
+}
+
+/// The rates of the nodes that answered in the previous sample, by NODE_ID.
+pub type Rates = BTreeMap<String, Rate>;
+
+/// The fields that `--watch` adds.
+#[derive(Debug, Serialize)]
+struct RateFields {
+    reads_per_s: Option<f64>,
+    writes_per_s: Option<f64>,
+}
+
+/// The statistics of one node since its start. If it does not answer, they are `null`.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "CacheStats")]
+struct NodeStats {
+    node: Option<String>,
+    address: String,
+    reachable: bool,
+    /// Why it did not answer.
+    error: Option<String>,
+    /// Number of copies in each state.
+    #[schemars(with = "Option<BTreeMap<String, u64>>")]
+    states: Option<Map<String, Value>>,
+    /// Number of cached keys.
+    entries: Option<u64>,
+    /// Its limit.
+    entries_max: Option<u64>,
+    /// Size of the cached values.
+    bytes: Option<u64>,
+    /// Its limit.
+    bytes_max: Option<u64>,
+    /// Reads that the node's own copy answered.
+    hits: Option<u64>,
+    /// Reads for which it had no copy.
+    misses: Option<u64>,
+    /// Reads that were answered with a stale copy.
+    stale: Option<u64>,
+    /// Changes that clients sent to this node.
+    writes: Option<u64>,
+    /// Changes that it executed as the home of their keys.
+    executed: Option<u64>,
+    /// Copies that were dropped to make room.
+    evictions: Option<u64>,
+    /// Values that were not admitted.
+    rejections: Option<u64>,
+    /// Copies that were revoked.
+    revoked: Option<u64>,
+    /// Number of keys in its directory.
+    directory: Option<u64>,
+    /// Number of partitions that it is the home of.
+    partitions: Option<u64>,
+    /// Changes that are not in the backing store yet.
+    dirty: Option<u64>,
+    /// Changes that never got there.
+    lost: Option<u64>,
+    /// Share of the reads that were hits.
+    hit_percent: Option<f64>,
+    /// How it chooses what to evict.
+    policy: Option<String>,
+    /// `raft` or `redis`.
+    store: Option<String>,
+    memory: Option<StoreUsage>,
+    #[serde(flatten)]
+    #[schemars(skip)]
+    rate: Option<RateFields>,
+}
+
+/// What the backing store holds.
+#[derive(Debug, Serialize, JsonSchema)]
+struct StoreUsage {
+    keys: u64,
+    bytes: u64,
+    /// 0: no limit.
+    bytes_max: u64,
+}
+
+impl NodeStats {
+    fn of(one: &NodeReply<CacheStats>, rates: Option<&Rates>) -> Self {
+        let stats = one.answer.as_ref().ok();
+        let count = |of: fn(&CacheStats) -> u64| stats.map(of);
+        let state = |(state, copies): &(String, u64)| (state.clone(), Value::from(*copies));
+        let usage = |Size { keys, bytes, limit }| StoreUsage { keys, bytes, bytes_max: limit };
+        let rate = |rate: Option<&Rate>| RateFields {
+            reads_per_s: rate.map(|rate| tenths(rate.reads)),
+            writes_per_s: rate.map(|rate| tenths(rate.writes)),
+        };
+        Self {
+            node: one.known.node.clone(),
+            address: one.known.address.clone(),
+            reachable: stats.is_some(),
+            error: one.error(),
+            states: stats.map(|stats| stats.states.iter().map(state).collect()),
+            entries: count(|stats| stats.entries),
+            entries_max: count(|stats| stats.entries_max),
+            bytes: count(|stats| stats.bytes),
+            bytes_max: count(|stats| stats.bytes_max),
+            hits: count(|stats| stats.hits),
+            misses: count(|stats| stats.misses),
+            stale: count(|stats| stats.stale),
+            writes: count(|stats| stats.writes),
+            executed: count(|stats| stats.executed),
+            evictions: count(|stats| stats.evictions),
+            rejections: count(|stats| stats.rejections),
+            revoked: count(|stats| stats.revoked),
+            directory: count(|stats| stats.directory),
+            partitions: count(|stats| stats.partitions.into()),
+            dirty: count(|stats| stats.dirty),
+            lost: count(|stats| stats.lost),
+            hit_percent: stats.and_then(hit_percent),
+            policy: stats.map(|stats| stats.policy.clone()),
+            store: stats.map(|stats| stats.store.clone()),
+            memory: stats.and_then(|stats| stats.memory).map(usage),
+            rate: rates.map(|rates| rate(rates.get(one.known.label()))),
+        }
+    }
+
+    fn label(&self) -> String {
+        self.node.as_ref().unwrap_or(&self.address).clone()
+    }
+}
+
+/// To the tenth; `None` if there were no reads.
+fn hit_percent(stats: &CacheStats) -> Option<f64> {
+    let reads = u128::from(stats.hits) + u128::from(stats.misses) + u128::from(stats.stale);
+    let permille = (u128::from(stats.hits) * 1_000).checked_div(reads)?;
+    u16::try_from(permille).ok().map(|permille| f64::from(permille) / 10.0)
+}
+
+/// Whether a node answers.
+pub fn up_cell(is_up: bool) -> Cell {
+    let (state, severity) = if is_up { ("up", Severity::Good) } else { ("down", Severity::Bad) };
+    Cell::State(state.to_owned(), severity)
+}
+
+/// The statistics of every cache node, sorted by name.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct CacheStatsList {
+    items: Vec<NodeStats>,
+    #[serde(skip)]
+    notes: Vec<String>,
+}
+
+impl CacheStatsList {
+    /// The document of these replies; with rates if it is printed repeatedly.
+    pub fn of(replies: &[NodeReply<CacheStats>], rates: Option<&Rates>) -> Self {
+        Self {
+            items: replies.iter().map(|one| NodeStats::of(one, rates)).collect(),
+            notes: unreachable(replies).map(|(node, why)| format!("{node}: {why}")).collect(),
+        }
+    }
+}
+
+impl Answer for CacheStatsList {
+    const KIND: &'static str = "CacheStatsList";
+    const ITEM_KIND: Option<&'static str> = Some("CacheStats");
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let columns = "NODE,STATE,ENTRIES:entries,BYTES:bytes,HITS:hits,MISSES:misses,\
+                       HIT %:hit_percent,WRITES:writes,EVICTED:evictions,REJECTED:rejections,\
+                       REVOKED:revoked,HOME OF:partitions,DIRTY:dirty,LOST:lost,STORE:store";
+        let mut table = Table::of(document.records(), columns)
+            .fill("NODE", self.items.iter().map(|one| Cell::text(one.label())))
+            .fill("STATE", self.items.iter().map(|one| up_cell(one.reachable)));
+        if self.items.iter().any(|one| one.rate.is_some()) {
+            let columns = "READS/S:reads_per_s,WRITES/S:writes_per_s";
+            table = table.beside(Table::of(document.records(), columns));
+        }
+        let view = self.notes.iter().fold(View::from(document).table(table), View::note);
+        view.names(self.items.iter().map(NodeStats::label))
+    }
+
+    fn verdict(&self) -> Verdict {
+        if self.items.iter().any(|one| one.reachable) { Verdict::Done } else { Verdict::Incomplete }
+    }
+}

@@ -1,0 +1,99 @@
+//! `cache view`: which nodes form the cache.
+
+use clap::Args;
+use dsync::api::{CacheReply, CacheRequest};
+use dsync::cache::{ViewMember, ViewReport};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::request;
+use crate::view::{self, Cell, Severity, Table};
+use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
+
+/// Show which nodes form the cache, and how many partitions each is the home of
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl cache view")]
+pub struct View;
+
+impl Operation for View {
+    const ROUTE: Route = Route::get("/v1/cache/view");
+    type Answer = CacheView;
+
+    async fn run(self, backend: &dyn Backend) -> Result<CacheView> {
+        let read = |reply| if let CacheReply::View(view) = reply { Some(view) } else { None };
+        Ok(CacheView::of(request(backend, CacheRequest::View, read).await?.reply))
+    }
+}
+
+/// The nodes that form the cache, as one of them sees it.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct CacheView {
+    items: Vec<CacheViewMember>,
+    /// It rises whenever a node joins or leaves.
+    epoch: Long,
+    /// Nodes that were excluded because they stopped answering.
+    silent: Vec<String>,
+    /// `raft` or `redis`.
+    store: String,
+    /// The node that answered serves keys.
+    serving: bool,
+    /// Remaining lease of that node's membership.
+    lease_ms: Option<u64>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct CacheViewMember {
+    node: String,
+    address: String,
+    /// It rises with every start of the node.
+    incarnation: Long,
+    /// Number of partitions that it is the home of.
+    partitions: u32,
+    live: bool,
+}
+
+impl CacheView {
+    /// The document of a node's report.
+    pub fn of(report: ViewReport) -> Self {
+        let ViewReport { epoch, members, silent, store, serving, lease_ms } = report;
+        let member = |ViewMember { node, address, incarnation, partitions, live }| {
+            CacheViewMember { node, address, incarnation: Long(incarnation), partitions, live }
+        };
+        let items = members.into_iter().map(member).collect();
+        Self { items, epoch: Long(epoch), silent, store, serving, lease_ms }
+    }
+
+    fn summary(&self) -> String {
+        let summary = format!("epoch {}, store {}", self.epoch.0, self.store);
+        match self.epoch {
+            Long(0) => "no cache view exists yet".to_owned(),
+            _ if self.serving => summary,
+            _ if self.lease_ms.is_some() => {
+                format!("{summary}; the node that answered waits until earlier leases have expired")
+            }
+            _ => format!("{summary}; the node that answered is not part of it"),
+        }
+    }
+}
+
+impl Answer for CacheView {
+    const KIND: &'static str = "CacheView";
+    const ITEM_KIND: Option<&'static str> = Some("CacheViewMember");
+
+    fn view(&self) -> view::View {
+        let document = self.document();
+        let columns =
+            "NODE:node,ADDRESS:address,INCARNATION:incarnation,HOME OF:partitions,LIVE:live";
+        let mut table = Table::of(document.records(), columns);
+        for node in &self.silent {
+            // For a node that was restarted, its previous run is listed.
+            let state = if self.items.iter().any(|member| member.node == *node) {
+                Cell::State("an earlier run, excluded".to_owned(), Severity::Plain)
+            } else {
+                Cell::State("excluded".to_owned(), Severity::Bad)
+            };
+            table.row([Cell::text(node), Cell::None, Cell::None, Cell::Number(0), state]);
+        }
+        view::View::from(document).table(table).note(self.summary()).named("node")
+    }
+}

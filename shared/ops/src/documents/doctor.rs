@@ -1,0 +1,185 @@
+//! The doctor: from what nodes answer to what its rules take, and what it says.
+
+use std::collections::BTreeMap;
+
+use dsync_core::doctor::{
+    Dial, DialClass, Entry, NodeObservation, RaftObservation, Report, catalog,
+};
+use serde_json::json;
+
+use super::Document;
+use dsync::api::{DialReport, NodeEnvironment, NodeInfo, RaftStatus};
+use dsync::dial::class_of;
+
+/// Of all `dsctl doctor` that look at something.
+pub fn report(report: &Report) -> Document {
+    Document::new("DoctorReport", json!(report))
+}
+
+/// Of `doctor list`.
+pub fn checks() -> Document {
+    Document::list("DoctorCheckList", "DoctorCheck", catalog().map(|entry| json!(entry)))
+}
+
+/// Of `doctor explain`.
+pub fn check(entry: &Entry) -> Document {
+    Document::new("DoctorCheck", json!(entry))
+}
+
+/// A dial, if its class is one that is known.
+pub fn dial(report: DialReport) -> Option<Dial> {
+    let class = DialClass::parse(&report.class)?;
+    Some(Dial { class, detail: report.detail, node: report.node })
+}
+
+/// Raft as a node sees it.
+pub fn raft(status: RaftStatus) -> RaftObservation {
+    RaftObservation {
+        state: status.state,
+        term: status.term,
+        leader: status.leader,
+        committed: status.committed,
+        applied: status.applied,
+        id: status.id,
+        voter_ids: status.voters.iter().map(|(_, _, id)| *id).collect(),
+        voters: status.voters.into_iter().map(|(node, address, _)| (node, address)).collect(),
+        quorum_ack_age_ms: status.quorum_ack_age_ms,
+        fsync_p99_us: status.fsync_p99_us,
+        elections_last_minute: status.elections_last_minute,
+        last_election: status.last_election,
+        election_timeout_ms: status.election_timeout_ms.0,
+        fingerprint: status.fingerprint,
+        problems: status.problems,
+    }
+}
+
+/// Time after its start in which a node may not have been greeted yet.
+const GREETED_MS: u64 = 5_000;
+
+/// Adds the last greetings of a node for addresses to which it did not connect again, because the
+/// caller may not ask for that, or there was no time. `all` are the nodes that answered.
+pub fn greetings(node: &mut NodeObservation, info: &NodeInfo, all: &[&NodeInfo]) {
+    for peer in &info.peers {
+        let is_new = |one: &&NodeInfo| one.address == peer.address && one.uptime_ms < GREETED_MS;
+        let dial = match &peer.last_error {
+            None => peer.last_hello_ms_ago.map(|ms| Dial {
+                class: DialClass::Ok,
+                detail: format!("greeted {ms} ms ago"),
+                node: peer.node.clone(),
+            }),
+            // The error is from before its start.
+            Some(_) if all.iter().any(is_new) => None,
+            Some(why) => class_of(why).map(|class| Dial { class, detail: why.clone(), node: None }),
+        };
+        if let Some(dial) = dial {
+            node.dials.entry(peer.address.clone()).or_insert(dial);
+        }
+    }
+}
+
+/// Whether a node belongs to another cluster than those in `met`, and is in none of their lists: it only
+/// greeted them.
+pub fn is_stranger(met: &[&NodeInfo], info: &NodeInfo) -> bool {
+    let has_raft = info.settings.iter().any(|one| one.key == "STORE" && one.value == "raft");
+    let lists = |one: &&NodeInfo| one.peers.iter().any(|peer| peer.address == info.address);
+    let is_apart = |one: &&NodeInfo| {
+        one.role == info.role && one.cluster.is_some() && one.cluster != info.cluster
+    };
+    has_raft && info.cluster.is_some() && !met.iter().any(lists) && met.iter().any(is_apart)
+}
+
+/// A node, by what it says of itself.
+pub fn node(reached: &str, info: &NodeInfo) -> NodeObservation {
+    NodeObservation {
+        node: info.node.clone(),
+        role: info.role,
+        reached: reached.to_owned(),
+        address: info.address.clone(),
+        listen: info.listen.clone(),
+        version: info.version.clone(),
+        cluster: info.cluster,
+        run: (info.incarnation, info.pid),
+        state: info.state.clone(),
+        problems: info.problems.clone(),
+        container: None,
+        settings: info.settings.iter().map(|one| (one.key.clone(), one.value.clone())).collect(),
+        dials: BTreeMap::new(),
+        raft: Vec::new(),
+        redis: None,
+        disk_free: None,
+        clock_ahead_ms: None,
+    }
+}
+
+/// Adds what a node sees around itself; it was asked and has answered at these times of the clock here.
+pub fn around(node: &mut NodeObservation, around: NodeEnvironment, (asked, answered): (u64, u64)) {
+    node.clock_ahead_ms = Some(ahead(around.wall_ms, asked, answered));
+    node.container = Some(around.container);
+    node.disk_free = around.disk.map(|(free, _)| free);
+    node.redis = around.redis;
+}
+
+/// How far a clock is ahead that was read between two times of the clock here.
+pub fn ahead(wall_ms: u64, asked: u64, answered: u64) -> i64 {
+    let less = |a: u64, b: u64| i64::try_from(a.saturating_sub(b)).unwrap_or(i64::MAX);
+    less(wall_ms, answered) - less(asked, wall_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use dsync_core::node::Role;
+
+    use super::*;
+    use dsync::api::PeerView;
+
+    fn info(number: u16, uptime_ms: u64, peers: Vec<PeerView>) -> NodeInfo {
+        NodeInfo {
+            node: format!("lock-{number}"),
+            role: Role::Lock,
+            address: format!("h:{number}"),
+            listen: format!("h:{number}"),
+            version: String::new(),
+            cluster: None,
+            incarnation: 1,
+            uptime_ms,
+            state: "serving".to_owned(),
+            problems: Vec::new(),
+            settings: Vec::new(),
+            peers,
+            warnings: Vec::new(),
+            connections: 0,
+            pid: 1,
+        }
+    }
+
+    /// Readers may not have nodes connect, and see whom these have greeted.
+    #[test]
+    fn greetings_stand_in_for_connections_that_were_not_checked() {
+        let refused = || Some("connection refused: nothing listens there".to_owned());
+        let peer = |number: u16, last_error: Option<String>| PeerView {
+            address: format!("h:{number}"),
+            node: Some(format!("lock-{number}")),
+            last_hello_ms_ago: Some(40),
+            last_error,
+        };
+        let peers = vec![peer(2, None), peer(3, refused()), peer(4, refused()), peer(5, refused())];
+        let (one, new) = (info(1, 90_000, peers), info(4, 100, Vec::new()));
+        let mut seen = node("h:1", &one);
+        let checked = Dial { class: DialClass::Busy, detail: String::new(), node: None };
+        seen.dials.insert("h:5".to_owned(), checked);
+        greetings(&mut seen, &one, &[&one, &new]);
+        let dials = seen.dials.iter();
+        let classes: Vec<_> = dials.map(|(at, dial)| (at.as_str(), dial.class)).collect();
+        // The fourth was started since it was greeted.
+        let wanted =
+            [("h:2", DialClass::Ok), ("h:3", DialClass::Refused), ("h:5", DialClass::Busy)];
+        assert_eq!(classes, wanted);
+    }
+
+    #[test]
+    fn a_clock_is_off_by_no_more_than_an_answer_leaves_open() {
+        let ahead = |wall_ms| ahead(wall_ms, 10_000, 10_800);
+        assert_eq!([10_000, 10_500, 10_800].map(ahead), [0; 3]);
+        assert_eq!([8_000, 13_800].map(ahead), [-2_000, 3_000]);
+    }
+}

@@ -1,0 +1,134 @@
+//! Nodes: what is known of each, and what it says.
+
+use dsync_core::Fault;
+use dsync_core::node::Role;
+use serde_json::json;
+
+use super::Document;
+use super::ids::long;
+use dsync::api::{NodeInfo, PeerView};
+
+/// Longest reason beside a node, in characters.
+const REASON_MAX: usize = 80;
+
+/// A node that is known of.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeRef {
+    /// NODE_ID, once anyone knows it.
+    pub node: Option<String>,
+    /// What it does, once anyone knows it.
+    pub role: Option<Role>,
+    /// Where it is reached.
+    pub address: String,
+}
+
+/// A node and its answer.
+#[derive(Debug, Clone)]
+pub struct NodeReply<T> {
+    pub known: NodeRef,
+    pub answer: Result<T, Fault>,
+}
+
+impl NodeRef {
+    /// Its name, or its address while that is all there is.
+    pub fn label(&self) -> &str {
+        self.node.as_deref().unwrap_or(&self.address)
+    }
+
+    /// Both are one node, as far as can be told. Nodes of two roles may have one name by mistake.
+    pub fn same(&self, other: &Self) -> bool {
+        let is_role = self.role.is_none() || other.role.is_none() || self.role == other.role;
+        match (&self.node, &other.node) {
+            (Some(a), Some(b)) => a == b && is_role,
+            _ => self.address == other.address,
+        }
+    }
+}
+
+impl<T> NodeReply<T> {
+    /// Why it did not answer, in few words: without the name and the address that are beside them anyway.
+    pub fn error(&self) -> Option<String> {
+        let fault = self.answer.as_ref().err()?;
+        let mut line = fault.message.lines().next().unwrap_or_default();
+        for shown in [self.known.label(), self.known.address.as_str()] {
+            let rest = line.strip_prefix(shown).and_then(|rest| rest.strip_prefix(": "));
+            line = rest.unwrap_or(line);
+        }
+        // The usual case, as short as it can be said.
+        if line.starts_with("connection refused") {
+            return Some("connection refused".to_owned());
+        }
+        Some(match line.char_indices().nth(REASON_MAX) {
+            Some((end, _)) => format!("{}…", line.get(..end).unwrap_or_default()),
+            None => line.to_owned(),
+        })
+    }
+}
+
+/// Of `node info`.
+pub fn info(info: &NodeInfo) -> Document {
+    let peer = |peer: &PeerView| {
+        object!({
+            "node": peer.node, "address": peer.address,
+            "last_hello_age_ms": peer.last_hello_ms_ago, "last_error": peer.last_error,
+        })
+    };
+    let fields = object!({
+        "node": info.node,
+        "role": info.role.as_str(),
+        "state": info.state,
+        "address": info.address,
+        "listen": info.listen,
+        "version": info.version,
+        "cluster": info.cluster.map(|id| id.to_string()),
+        "incarnation": long(info.incarnation),
+        "uptime_ms": info.uptime_ms,
+        "connections": info.connections,
+        "pid": info.pid,
+        "problems": info.problems,
+        "warnings": info.warnings,
+        "peers": info.peers.iter().map(peer).collect::<Vec<_>>(),
+        "settings": info.settings,
+    });
+    Document::new("NodeInfo", fields)
+}
+
+/// Of `node config`.
+pub fn config(info: &NodeInfo) -> Document {
+    Document::list("NodeConfig", "NodeSetting", info.settings.iter().map(|one| json!(one)))
+}
+
+/// Of `node version`.
+pub fn version(info: &NodeInfo) -> Document {
+    Document::new("NodeVersion", object!({"node": info.node, "version": info.version}))
+}
+
+/// Of `node ping`: who answered, after how many microseconds.
+pub fn pings(address: &str, pings: &[(String, u64)]) -> Document {
+    let ping =
+        |(node, us): &(String, u64)| object!({"node": node, "address": address, "rtt_us": us});
+    Document::list("NodePings", "NodePing", pings.iter().map(ping))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_leaves_out_what_is_beside_it() {
+        let reason = |message: &str| {
+            let (node, address) = (Some("a".to_owned()), "a:8001".to_owned());
+            let known = NodeRef { node, role: None, address };
+            NodeReply::<()> { known, answer: Err(Fault::unavailable(message)) }.error().unwrap()
+        };
+        for (message, short) in [
+            ("a:8001: connection refused: nobody listens there", "connection refused"),
+            ("a: connection refused", "connection refused"),
+            ("a: a:8001: no answer in 1s", "no answer in 1s"),
+            ("stopped\nsecond line", "stopped"),
+        ] {
+            assert_eq!(reason(message), short);
+        }
+        assert_eq!(reason(&"é".repeat(100)).chars().count(), 81);
+    }
+}

@@ -1,0 +1,192 @@
+//! Why a verb failed. `dsctl` turns it into an exit code, HTTP into a status.
+
+use std::ops::{Deref, DerefMut};
+
+use dsync_core::{Code, Effect, Fault};
+use serde_json::{Map, Value};
+
+/// The result of a verb.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Why a verb failed. Boxed, because most succeed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Error(Box<Details>);
+
+/// What is known of a failure.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Details {
+    /// Its code, message, hint and effect.
+    pub fault: Fault,
+    /// The cause, if programs can tell it from others with the same code.
+    pub reason: Option<Reason>,
+    /// The hint for callers by HTTP, if the other one names flags or commands.
+    pub http_hint: Option<&'static str>,
+    /// More fields for the error document of HTTP.
+    pub fields: Map<String, Value>,
+    /// The id under which the request can be repeated.
+    pub request_id: Option<u128>,
+    /// Some of several changes were made.
+    pub is_partial: bool,
+}
+
+/// Causes that have a name, an exit code or a status of their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    /// A payload, a value or a batch is too large.
+    TooLarge,
+    /// The request id was used for another request.
+    RequestIdReused,
+    /// Others held the lock for as long as the request could wait.
+    NotGranted,
+    /// The queue has its maximum number of jobs.
+    QueueFull,
+    /// The lease of a delivery is over.
+    StaleReceipt,
+    /// The job is pushed, but less durably than was asked.
+    DurabilityNotReached,
+    /// The key does not meet the condition of a change.
+    ConditionUnmet,
+    /// The key does not hold a number.
+    NotANumber,
+    /// A sum does not fit in 64 bits.
+    Overflow,
+    /// The cache's store is full.
+    MemoryFull,
+}
+
+impl Reason {
+    /// The name that programs compare.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::TooLarge => "too_large",
+            Self::RequestIdReused => "request_id_reused",
+            Self::NotGranted => "timeout",
+            Self::QueueFull => "queue_full",
+            Self::StaleReceipt => "stale_receipt",
+            Self::DurabilityNotReached => "durability_not_reached",
+            Self::ConditionUnmet => "condition_unmet",
+            Self::NotANumber => "not_a_number",
+            Self::Overflow => "overflow",
+            Self::MemoryFull => "memory_full",
+        }
+    }
+}
+
+impl Deref for Error {
+    type Target = Details;
+
+    fn deref(&self) -> &Details {
+        &self.0
+    }
+}
+
+impl DerefMut for Error {
+    fn deref_mut(&mut self) -> &mut Details {
+        &mut self.0
+    }
+}
+
+impl AsRef<Fault> for Error {
+    fn as_ref(&self) -> &Fault {
+        &self.fault
+    }
+}
+
+impl From<Fault> for Error {
+    fn from(fault: Fault) -> Self {
+        Self(Box::new(Details {
+            fault,
+            reason: None,
+            http_hint: None,
+            fields: Map::new(),
+            request_id: None,
+            is_partial: false,
+        }))
+    }
+}
+
+impl Error {
+    /// An error with this code.
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
+        Fault::new(code, message).into()
+    }
+
+    /// A parameter is wrong.
+    pub fn usage(message: impl Into<String>) -> Self {
+        Self::new(Code::InvalidArgument, message)
+    }
+
+    /// A reply does not match the request, so the node runs another version.
+    pub fn unexpected(served_by: &str) -> Self {
+        Self::new(Code::Incompatible, format!("{served_by} sent an unexpected reply"))
+            .hint("`dsctl cluster status` shows the versions of all nodes")
+    }
+
+    /// A request breaks a rule that is checked before it is sent. If that is a limit, the request is too large.
+    pub fn unsent(fault: Fault) -> Self {
+        let is_large = fault.code == Code::LimitReached;
+        let error = Self::from(fault);
+        if is_large { error.because(Reason::TooLarge) } else { error }
+    }
+
+    /// Names the cause.
+    #[must_use]
+    pub fn because(mut self, reason: Reason) -> Self {
+        self.reason = Some(reason);
+        self
+    }
+
+    /// Says what the caller can do.
+    #[must_use]
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+        (self.fault.hint, self.http_hint) = (Some(hint.into()), None);
+        self
+    }
+
+    /// Says the same to callers by HTTP.
+    #[must_use]
+    pub fn http_hint(mut self, hint: &'static str) -> Self {
+        self.http_hint = Some(hint);
+        self
+    }
+
+    /// Adds a field to the error document of HTTP.
+    #[must_use]
+    pub fn with(mut self, name: &str, value: Value) -> Self {
+        self.fields.insert(name.to_owned(), value);
+        self
+    }
+
+    /// The same request may succeed later.
+    #[must_use]
+    pub fn retryable(mut self) -> Self {
+        self.fault.retryable = true;
+        self
+    }
+
+    /// The verb had an effect although it failed.
+    #[must_use]
+    pub fn done(mut self) -> Self {
+        if self.fault.effect == Effect::None {
+            self.fault.effect = Effect::Done;
+        }
+        self
+    }
+
+    /// Adds the request id.
+    #[must_use]
+    pub fn of_request(mut self, id: u128) -> Self {
+        self.request_id = Some(id);
+        self
+    }
+
+    /// All that is known.
+    pub fn into_details(self) -> Details {
+        *self.0
+    }
+
+    /// The fault alone, for answers that report on several nodes.
+    pub fn into_fault(self) -> Fault {
+        self.0.fault
+    }
+}

@@ -1,0 +1,130 @@
+//! Formats values for people.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use dsync_core::text::is_deceptive;
+
+pub use crate::documents::logs::utc;
+
+/// Milliseconds: `12ms`, `4.6s`, `30s`, `2m5s`, `1h30m`, `3d4h`.
+pub fn ms(ms: u64) -> String {
+    if ms < 1_000 {
+        return format!("{ms}ms");
+    }
+    if ms < 9_950 {
+        let tenths = (ms + 50) / 100;
+        return match tenths % 10 {
+            0 => format!("{}s", tenths / 10),
+            rest => format!("{}.{rest}s", tenths / 10),
+        };
+    }
+    let seconds = ms / 1_000 + u64::from(ms % 1_000 >= 500);
+    let two = |big: u64, big_unit: &str, small: u64, small_unit: &str| match small {
+        0 => format!("{big}{big_unit}"),
+        some => format!("{big}{big_unit}{some}{small_unit}"),
+    };
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3_600 => two(seconds / 60, "m", seconds % 60, "s"),
+        3_600..86_400 => two(seconds / 3_600, "h", seconds % 3_600 / 60, "m"),
+        _ => two(seconds / 86_400, "d", seconds % 86_400 / 3_600, "h"),
+    }
+}
+
+/// The same with a space before the unit, for sentences: `4.6 s`.
+pub fn spaced(duration_ms: u64) -> String {
+    let short = ms(duration_ms);
+    let unit = short.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(short.len());
+    let (number, unit) = short.split_at(unit);
+    let several = unit.chars().any(|c| c.is_ascii_digit());
+    if several { short } else { format!("{number} {unit}") }
+}
+
+/// Microseconds: `85us`, `1.25ms`, then like [`ms`].
+pub fn us(us: u64) -> String {
+    match us {
+        0..1_000 => format!("{us}us"),
+        1_000..100_000 => format!("{}.{:02}ms", us / 1_000, us % 1_000 / 10),
+        _ => ms((us + 500) / 1_000),
+    }
+}
+
+/// Escapes control characters and other deceptive ones in a text from elsewhere, so that it cannot
+/// control the terminal or look like another text.
+pub fn printable(text: &str) -> String {
+    if !text.chars().any(is_deceptive) {
+        return text.to_owned();
+    }
+    text.chars().fold(String::with_capacity(text.len() + 8), |mut safe, c| {
+        if is_deceptive(c) {
+            safe.extend(c.escape_default());
+        } else {
+            safe.push(c);
+        }
+        safe
+    })
+}
+
+/// Bytes: `512 B`, `1.5 MiB`.
+pub fn bytes(count: u64) -> String {
+    indicatif::HumanBytes(count).to_string()
+}
+
+/// Milliseconds of a duration, at most `u64::MAX`.
+pub fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Time since 1970, by this machine's clock.
+pub fn since_1970() -> Duration {
+    std::time::SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// The time of day in UTC for a time since 1970: `19:16:44`.
+pub fn time_of_day(since_1970: Duration) -> String {
+    let seconds = since_1970.as_secs() % 86_400;
+    format!("{:02}:{:02}:{:02}", seconds / 3_600, seconds % 3_600 / 60, seconds % 60)
+}
+
+/// Microseconds of a duration, at most `u64::MAX`.
+pub fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_short() {
+        for (given, shown) in [
+            (0, "0ms"),
+            (12, "12ms"),
+            (999, "999ms"),
+            (1_000, "1s"),
+            (4_640, "4.6s"),
+            (9_949, "9.9s"),
+            (9_950, "10s"),
+            (29_997, "30s"),
+            (59_600, "1m"),
+            (125_000, "2m5s"),
+            (5_400_000, "1h30m"),
+            (273_600_000, "3d4h"),
+        ] {
+            assert_eq!(ms(given), shown);
+        }
+        assert_eq!(utc(1_769_879_109_250), "2026-01-31T17:05:09.250Z");
+        assert_eq!(utc(u64::MAX), "9999-12-31T23:59:59.999Z");
+        assert_eq!(us(85), "85us");
+        assert_eq!(us(1_250), "1.25ms");
+        assert_eq!(us(2_500_000), "2.5s");
+        let afternoon = Duration::from_secs(20 * 86_400 + 69_404);
+        assert_eq!(time_of_day(afternoon), "19:16:44");
+    }
+
+    #[test]
+    fn control_characters_are_spelled_out() {
+        assert_eq!(printable("a\u{1b}[31mb\tc"), "a\\u{1b}[31mb\\tc");
+        assert_eq!(printable("plain é"), "plain é");
+    }
+}

@@ -1,0 +1,212 @@
+//! `lock acquire`: the request that both programs send, and its answer.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use dsync::oneshot_acquire::{AcquireRequest, WAITING};
+use dsync_core::lock::{DAY_MS, Grant, LockSpec, Mode, Policy, SessionId};
+use dsync_core::name::Name;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::documents::ids::mode;
+use crate::parameters::word_parameters;
+use crate::view::View;
+use crate::{Answer, Backend, Error, Long, Parameters, Result, human, parse};
+
+/// Acquire a lock; it is held until its lease ends
+#[derive(Debug, Args, Parameters)]
+pub struct Acquire {
+    /// Name of the lock
+    #[arg(value_parser = parse::name)]
+    #[param(path, name = "lock")]
+    pub name: Name,
+    /// How it is acquired.
+    #[command(flatten)]
+    pub options: AcquireOptions,
+}
+
+/// Acquire all of several locks or none, with one lease
+#[derive(Debug, Parameters)]
+pub struct AcquireAll {
+    /// Names of the locks, at most 64
+    #[param(required)]
+    pub names: Vec<Name>,
+    /// How they are acquired.
+    #[param(flatten)]
+    pub options: AcquireOptions,
+}
+
+/// How locks are acquired.
+#[derive(Debug, Args, Parameters)]
+pub struct AcquireOptions {
+    #[command(flatten)]
+    mode: ModeArgs,
+    /// Lease: how long the lock is held unless renewed
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::ttl, allow_hyphen_values = true)]
+    ttl: Duration,
+    /// Maximum time to wait
+    #[arg(long, short = 'w', value_name = "DURATION", value_parser = parse::wait, allow_hyphen_values = true)]
+    wait: Option<Duration>,
+    /// A longer wait is answered with a ticket after this time; at most 20s [default: 20s]
+    #[arg(skip)]
+    pub poll: Option<Duration>,
+    /// Owner: a label for the holder [default: the caller's token and address]
+    #[arg(
+        long,
+        value_name = "ID",
+        value_parser = parse::name,
+        help = "Owner: a label for the holder [env: DSCTL_OWNER] [default: user@host]"
+    )]
+    owner: Option<Name>,
+    /// What to do if the lock is held
+    #[arg(long, value_enum, default_value = "detect", value_name = "POLICY")]
+    policy: PolicyArg,
+}
+
+impl AcquireOptions {
+    /// The request for these locks. `meta` describes the session that it opens.
+    pub fn request(
+        self,
+        backend: &dyn Backend,
+        locks: Vec<Name>,
+        meta: String,
+    ) -> Result<AcquireRequest> {
+        if self.mode.shared && self.mode.permits.is_some() {
+            return Err(Error::usage("shared and permits exclude each other"));
+        }
+        let (mode, wait) = (self.mode.mode(), self.wait.unwrap_or_default());
+        if human::millis(wait) > DAY_MS {
+            return Err(Error::usage("wait is longer than 24h, the longest wait"));
+        }
+        Ok(AcquireRequest {
+            wants: locks.into_iter().map(|lock| LockSpec { lock, mode }).collect(),
+            owner: self.owner.map_or_else(|| backend.default_owner(), Ok)?,
+            meta,
+            ttl: self.ttl,
+            waiting: self.ttl.min(WAITING),
+            wait,
+            policy: self.policy.into(),
+            line: Vec::new(),
+            self_renewing: false,
+        })
+    }
+}
+
+/// The mode of a lock.
+#[derive(Debug, Clone, Copy, Args, Parameters)]
+pub struct ModeArgs {
+    /// Shared: others can hold it in shared mode too
+    #[arg(long, short = 's', conflicts_with = "permits")]
+    shared: bool,
+    /// Exclusive: nobody else can hold it (the default)
+    #[arg(long, short = 'x', conflicts_with_all = ["shared", "permits"])]
+    #[param(skip)]
+    pub exclusive: bool,
+    /// Take K of N permits
+    #[arg(long, value_name = "K/N", value_parser = parse::permits)]
+    permits: Option<Mode>,
+}
+
+impl ModeArgs {
+    /// The mode.
+    pub const fn mode(self) -> Mode {
+        match (self.permits, self.shared) {
+            (Some(permits), _) => permits,
+            (None, true) => Mode::Shared,
+            (None, false) => Mode::Exclusive,
+        }
+    }
+}
+
+/// What to do if the lock is held.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+pub enum PolicyArg {
+    /// Wait; a request that would cause a deadlock fails
+    #[default]
+    Detect,
+    /// An older owner takes the lock away from a younger holder; needs --id
+    WoundWait,
+    /// A younger owner fails immediately; needs --id
+    WaitDie,
+}
+
+word_parameters!(PolicyArg);
+
+impl From<PolicyArg> for Policy {
+    fn from(arg: PolicyArg) -> Self {
+        match arg {
+            PolicyArg::Detect => Self::Detect,
+            PolicyArg::WoundWait => Self::WoundWait,
+            PolicyArg::WaitDie => Self::WaitDie,
+        }
+    }
+}
+
+/// A lock that is held. Its lease counts from when the request was sent.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "LockGrantItem")]
+pub struct LockGrant {
+    /// Name of the lock.
+    name: String,
+    /// `exclusive`, `shared`, or such as `permits 2/5`.
+    mode: String,
+    owner: String,
+    session: Long,
+    /// The fencing token: a later grant has a larger one.
+    token: Long,
+    /// Length of the lease.
+    ttl_ms: u64,
+    /// What is left of it.
+    expires_in_ms: u64,
+    /// The node that answered.
+    served_by: String,
+}
+
+impl LockGrant {
+    /// The document of a grant, with the length of its lease and what is left of that.
+    pub fn of(
+        grant: &Grant,
+        (owner, session): (&Name, SessionId),
+        (ttl, left): (Duration, Duration),
+        served_by: &str,
+    ) -> Self {
+        Self {
+            name: grant.lock.to_string(),
+            mode: mode(grant.mode),
+            owner: owner.to_string(),
+            session: Long(session.0),
+            token: Long(grant.token.0),
+            ttl_ms: human::millis(ttl),
+            expires_in_ms: human::millis(left),
+            served_by: served_by.to_owned(),
+        }
+    }
+}
+
+const COLUMNS: &str =
+    "NAME:name,MODE:mode,OWNER:owner,TOKEN:token,EXPIRES:expires_in_ms,SERVED BY:served_by";
+
+impl Answer for LockGrant {
+    const KIND: &'static str = "LockGrant";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns(COLUMNS).named("name")
+    }
+}
+
+/// Several locks with one lease.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct LockGrantList {
+    /// The grants.
+    pub items: Vec<LockGrant>,
+}
+
+impl Answer for LockGrantList {
+    const KIND: &'static str = "LockGrantList";
+    const ITEM_KIND: Option<&'static str> = Some(LockGrant::KIND);
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns(COLUMNS).named("name")
+    }
+}

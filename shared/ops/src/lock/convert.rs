@@ -1,0 +1,98 @@
+//! `lock convert`: the command that both programs send, and its answer.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use dsync_core::lock::{Command, Grant, Mode, Outcome, Token};
+use dsync_core::name::Name;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::refusal;
+use crate::documents::ids::mode;
+use crate::parameters::word_parameters;
+use crate::view::View;
+use crate::{Answer, Long, Parameters, Result, human, parse};
+
+/// Convert a lock between shared and exclusive
+///
+/// Converting to shared is immediate; converting to exclusive may have to wait for other shared
+/// holders.
+#[derive(Debug, Args, Parameters)]
+#[command(
+    before_help = "Example:\n  dsctl lock convert report --token 4711 --to exclusive --wait 5s"
+)]
+pub struct Convert {
+    /// Name of the lock
+    #[arg(value_parser = parse::name)]
+    #[param(path, name = "lock")]
+    pub name: Name,
+    /// Token of the grant
+    #[arg(long, value_parser = parse::token)]
+    pub token: Token,
+    /// New mode
+    #[arg(long, value_enum)]
+    to: ConvertTo,
+    /// Maximum time to wait; the lease is renewed meanwhile
+    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = parse::wait, allow_hyphen_values = true)]
+    pub wait: Duration,
+}
+
+/// Modes that a grant can be converted to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum ConvertTo {
+    /// Shared with other holders
+    Shared,
+    /// Held by one owner alone
+    Exclusive,
+}
+
+word_parameters!(ConvertTo);
+
+impl Convert {
+    /// The command. If its outcome is `Queued`, the caller waits for the decision.
+    pub fn command(&self) -> Command {
+        let to = match self.to {
+            ConvertTo::Shared => Mode::Shared,
+            ConvertTo::Exclusive => Mode::Exclusive,
+        };
+        let (lock, wait_ms) = (self.name.clone(), human::millis(self.wait));
+        Command::Convert { lock, token: self.token, to, wait_ms }
+    }
+
+    /// The answer for the decision.
+    pub fn answer(&self, outcome: &Outcome, request_id: u128) -> Result<LockConversion> {
+        if let Outcome::Converted(grant) = outcome
+            && grant.lock == self.name
+        {
+            return Ok(LockConversion::of(grant));
+        }
+        Err(refusal::of_token(outcome, &self.name, self.token, None).of_request(request_id))
+    }
+}
+
+/// A grant in its new mode.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct LockConversion {
+    /// Name of the lock.
+    name: String,
+    /// `exclusive` or `shared`.
+    mode: String,
+    /// Its fencing token; a conversion to exclusive has a new one.
+    pub token: Long,
+}
+
+impl LockConversion {
+    /// The document of a grant.
+    pub fn of(grant: &Grant) -> Self {
+        Self { name: grant.lock.to_string(), mode: mode(grant.mode), token: Long(grant.token.0) }
+    }
+}
+
+impl Answer for LockConversion {
+    const KIND: &'static str = "LockConversion";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns("NAME:name,MODE:mode,TOKEN:token").named("name")
+    }
+}

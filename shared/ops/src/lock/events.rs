@@ -1,0 +1,133 @@
+//! Events of locks, as `--watch` prints them and HTTP streams them.
+
+use dsync::lock::describe_cycle;
+use dsync_core::lock::{Event, EventKind};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::deadlocks::LockWait;
+use crate::documents::ids::mode;
+use crate::view::{Cell, View};
+use crate::{Answer, Long, Parameters, human};
+
+/// Stream what happens to locks, as server-sent events
+#[derive(Debug, Parameters)]
+pub struct Events {
+    /// Only locks whose names begin with this text
+    #[param(default = "")]
+    pub prefix: String,
+    /// Continue after the event with this id, such as 4711.0 [default: from now on]
+    pub from: Option<String>,
+}
+
+/// The name of the lock that an event is about, if any.
+pub fn lock_of(event: &Event) -> Option<&str> {
+    match &event.kind {
+        EventKind::Granted { grant, .. } => Some(grant.lock.as_str()),
+        EventKind::Released { lock, .. } | EventKind::Revoke { lock, .. } => Some(lock.as_str()),
+        EventKind::SessionExpired { .. } | EventKind::Deadlock(_) => None,
+    }
+}
+
+/// Something that happened to a lock or a session.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct LockEvent {
+    /// `granted`, `released`, `revoke`, `session-expired` or `deadlock`.
+    pub event: &'static str,
+    /// Index of the log entry.
+    index: Long,
+    /// When it happened, by the cluster's clock.
+    at_ms: u64,
+    #[serde(flatten)]
+    details: Details,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(untagged)]
+enum Details {
+    Granted {
+        name: String,
+        mode: String,
+        owner: String,
+        session: Long,
+        token: Long,
+    },
+    Released {
+        name: String,
+        owner: String,
+        token: Long,
+        why: String,
+    },
+    Revoke {
+        name: String,
+        token: Long,
+        session: Long,
+        by: String,
+        grace_ms: u64,
+    },
+    SessionExpired {
+        session: Long,
+        owner: String,
+    },
+    Deadlock {
+        cycle: Vec<LockWait>,
+        #[serde(skip)]
+        text: String,
+    },
+}
+
+impl LockEvent {
+    /// The document of an event.
+    pub fn of(event: &Event) -> Self {
+        let name = lock_of(event).unwrap_or_default().to_owned();
+        let (what, details) = match event.kind.clone() {
+            EventKind::Granted { grant, owner, session } => {
+                let (session, token) = (Long(session.0), Long(grant.token.0));
+                let (mode, owner) = (mode(grant.mode), owner.into());
+                ("granted", Details::Granted { name, mode, owner, session, token })
+            }
+            EventKind::Released { token, owner, why, .. } => {
+                let (owner, token) = (owner.into(), Long(token.0));
+                ("released", Details::Released { name, owner, token, why })
+            }
+            EventKind::Revoke { token, session, by, grace_ms, .. } => {
+                let (token, session, by) = (Long(token.0), Long(session.0), by.into());
+                ("revoke", Details::Revoke { name, token, session, by, grace_ms })
+            }
+            EventKind::SessionExpired { session, owner } => {
+                let (session, owner) = (Long(session.0), owner.into());
+                ("session-expired", Details::SessionExpired { session, owner })
+            }
+            EventKind::Deadlock(steps) => {
+                let cycle = steps.iter().map(LockWait::of).collect();
+                ("deadlock", Details::Deadlock { cycle, text: describe_cycle(&steps) })
+            }
+        };
+        Self { event: what, index: Long(event.index), at_ms: event.at_ms, details }
+    }
+}
+
+impl Answer for LockEvent {
+    const KIND: &'static str = "LockEvent";
+
+    fn view(&self) -> View {
+        let line = match &self.details {
+            Details::Granted { name, mode, owner, token, .. } => {
+                format!("{name}  {mode} to {owner}, token {}", token.0)
+            }
+            Details::Released { name, owner, token, why } => {
+                format!("{name}  by {owner}, token {}: {why}", token.0)
+            }
+            Details::Revoke { name, token, by, grace_ms, .. } => {
+                let within = human::ms(*grace_ms);
+                format!("{name}  token {}, wanted by the older {by}, within {within}", token.0)
+            }
+            Details::SessionExpired { session, owner } => {
+                format!("session {} of {owner}", session.0)
+            }
+            Details::Deadlock { text, .. } => text.clone(),
+        };
+        let cells = vec![Cell::text(format!("{:<15}", self.event)), Cell::text(line)];
+        View::from(self.document()).line(cells).named("name")
+    }
+}

@@ -1,0 +1,144 @@
+//! `lock list`.
+
+use clap::Args;
+use dsync::api::{LockReply, LockRequest};
+use dsync_core::lock::LockView;
+use dsync_core::name::Name;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::query;
+use crate::documents::ids::mode;
+use crate::view::{Cell, Table, View};
+use crate::{Answer, Backend, Operation, Parameters, Result, Route};
+
+/// Locks in one request, if the caller wants all.
+const PAGE: u32 = 1_000;
+
+/// List the locks that are held or waited for
+#[derive(Debug, Clone, Default, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl lock list --prefix deploy/ --waiting")]
+pub struct List {
+    /// Only names that begin with this text
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    pub prefix: String,
+    /// Only locks with waiters
+    #[arg(long)]
+    pub waiting: bool,
+    /// Only names after this one: the last name of the previous page
+    #[arg(skip)]
+    pub after: Option<Name>,
+    /// Maximum number of locks
+    #[arg(skip)]
+    #[param(default = "100")]
+    pub limit: Option<u32>,
+}
+
+impl List {
+    /// One page, sorted by name, and whether more follow.
+    pub async fn page(&self, backend: &dyn Backend) -> Result<(Vec<LockView>, bool)> {
+        let Self { prefix, waiting, after, limit } = self.clone();
+        let request = LockRequest::List { prefix, waiting, after, limit: limit.unwrap_or(PAGE) };
+        let read = |reply| {
+            if let LockReply::Locks { items, more } = reply { Some((items, more)) } else { None }
+        };
+        query(backend, request, read).await
+    }
+}
+
+impl Operation for List {
+    const ROUTE: Route = Route::get("/v1/lock/list");
+    type Answer = LockList;
+
+    async fn run(mut self, backend: &dyn Backend) -> Result<LockList> {
+        let mut all = Vec::new();
+        loop {
+            let (items, more) = self.page(backend).await?;
+            self.after = items.last().map(|lock| lock.name.clone());
+            all.extend(items);
+            if !more || self.after.is_none() || backend.is_paged() {
+                return Ok(LockList::of(&all, more));
+            }
+        }
+    }
+}
+
+/// Number of holders, those that are not listed included.
+pub fn holder_count(lock: &LockView) -> u64 {
+    u64::try_from(lock.holders.len()).unwrap_or(u64::MAX) + u64::from(lock.more_holders)
+}
+
+/// Number of waiters, those that are not listed included.
+pub fn waiter_count(lock: &LockView) -> u64 {
+    u64::try_from(lock.waiters.len()).unwrap_or(u64::MAX) + u64::from(lock.more_waiters)
+}
+
+/// The mode of a lock, or that it is free.
+pub fn mode_cell(lock: &LockView) -> Cell {
+    Cell::text(lock.mode.map_or_else(|| "free".to_owned(), mode))
+}
+
+/// The first holder, and the number of the others.
+pub fn owners_cell(lock: &LockView) -> Cell {
+    let first = lock.holders.first().map_or("-", |holder| holder.owner.as_str());
+    match holder_count(lock) {
+        0 | 1 => Cell::text(first),
+        all => Cell::text(format!("{first} +{}", all - 1)),
+    }
+}
+
+/// Locks, sorted by name.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct LockList {
+    items: Vec<LockSummary>,
+    /// More locks follow: ask again with `after`.
+    more: bool,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct LockSummary {
+    /// Name of the lock.
+    name: String,
+    /// The mode in which it is held.
+    mode: Option<String>,
+    /// Number of holders.
+    holders: u64,
+    /// Number of waiters.
+    waiters: u64,
+    /// The owners of the first holders.
+    owners: Vec<String>,
+    /// Time until it can be granted again, after it was lost or taken away.
+    delayed_until_ms: Option<u64>,
+    #[serde(skip)]
+    cells: (Cell, Cell),
+}
+
+impl LockList {
+    /// The document of these locks.
+    pub fn of(locks: &[LockView], more: bool) -> Self {
+        let item = |lock: &LockView| LockSummary {
+            name: lock.name.to_string(),
+            mode: lock.mode.map(mode),
+            holders: holder_count(lock),
+            waiters: waiter_count(lock),
+            owners: lock.holders.iter().map(|holder| holder.owner.to_string()).collect(),
+            delayed_until_ms: lock.delay.as_ref().map(|delay| delay.remaining_ms),
+            cells: (mode_cell(lock), owners_cell(lock)),
+        };
+        Self { items: locks.iter().map(item).collect(), more }
+    }
+}
+
+impl Answer for LockList {
+    const KIND: &'static str = "LockList";
+    const ITEM_KIND: Option<&'static str> = Some("LockSummary");
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let table =
+            Table::of(document.records(), "NAME:name,MODE,OWNER,HOLDERS:holders,WAITERS:waiters")
+                .fill("MODE", self.items.iter().map(|lock| lock.cells.0.clone()))
+                .fill("OWNER", self.items.iter().map(|lock| lock.cells.1.clone()));
+        View::from(document).table(table).named("name")
+    }
+}

@@ -1,0 +1,59 @@
+//! The verbs of locks.
+//!
+//! Waiting for a lock is each program's own part: `dsctl` renews the lease and listens for signals, HTTP
+//! hands out tickets.
+
+mod acquire;
+mod convert;
+mod deadlocks;
+mod events;
+mod force_release;
+mod list;
+mod raise_token;
+pub mod refusal;
+mod release;
+mod renew;
+pub mod service;
+mod show;
+mod ticket;
+mod validate;
+
+pub use acquire::{
+    Acquire, AcquireAll, AcquireOptions, LockGrant, LockGrantList, ModeArgs, PolicyArg,
+};
+pub use convert::{Convert, LockConversion};
+pub use deadlocks::{Deadlocks, LockWaitGraph};
+pub use events::{Events, LockEvent, lock_of};
+pub use force_release::{ForceRelease, LockForceRelease};
+pub use list::{List, LockList, holder_count, mode_cell, owners_cell, waiter_count};
+pub use raise_token::{LockToken, RaiseToken};
+pub use release::{LockRelease, Release};
+pub use renew::{LockRenewal, Renew};
+pub use show::{Lock, Show};
+pub use ticket::{Cancel, LockCancellation, LockTicket, Ticket};
+pub use validate::{LockValidation, Validate};
+
+/// The verbs of `lock`, in the order of `--help`: see the [crate's documentation](crate).
+#[macro_export]
+macro_rules! lock_verbs {
+    ($then:ident) => {
+        $then! { lock:
+            // verb      dsctl    HTTP
+            Acquire      own      own;
+            AcquireAll   none     own;
+            Ticket       none     own;
+            Cancel       none     own;
+            Release      own      derived;
+            Renew        derived  derived;
+            Run          own      none;
+            Convert      own      own;
+            List         own      derived;
+            Show         own      derived;
+            Events       none     own;
+            Validate     derived  derived;
+            ForceRelease derived  derived;
+            Deadlocks    derived  derived;
+            RaiseToken   derived  derived;
+        }
+    };
+}

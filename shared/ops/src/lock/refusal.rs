@@ -1,0 +1,154 @@
+//! Turns the outcomes of lock requests into errors.
+
+use dsync::lock::describe_cycle;
+use dsync_core::Code;
+use dsync_core::lock::{CycleStep, Delay, Holder, Outcome, SessionId, Token};
+use dsync_core::name::Name;
+use serde_json::{Value, json};
+
+use super::deadlocks::LockWait;
+use crate::documents::ids::mode;
+use crate::{Error, Long, Reason, human};
+
+/// Maximum number of holders that a message names.
+const NAMED: usize = 3;
+
+/// The error for an unsuccessful outcome; `what` is the lock, or the locks.
+pub fn of(outcome: &Outcome, what: &str) -> Error {
+    match outcome {
+        Outcome::WouldBlock { holders, delay } => would_block(what, holders, delay.as_ref()),
+        Outcome::Timeout => Error::new(Code::Timeout, format!("{what} was not granted in time"))
+            .because(Reason::NotGranted)
+            .hint("`dsctl lock show NAME` shows who holds it and who waits")
+            .http_hint("GET /v1/lock/show/NAME shows who holds it and who waits"),
+        Outcome::Deadlock(steps) => deadlock(what, steps),
+        Outcome::Wounded { lock, by } => {
+            Error::new(Code::Wounded, format!("{lock} goes to an older request from {by}"))
+                .hint("release what you hold and try again")
+        }
+        Outcome::NotHolder { current } => {
+            let now = match current.as_slice() {
+                [] => "nobody holds it".to_owned(),
+                some => format!("it is held by {}", holder_list(some)),
+            };
+            Error::new(Code::Conflict, format!("that token does not hold {what}: {now}"))
+                .hint("the lease expired, or the lock was taken away; acquire it again")
+                .with("holders", holder_fields(current))
+        }
+        Outcome::SessionExpired => {
+            let text = format!("{what}: the session has ended, and its locks were released");
+            Error::new(Code::SessionExpired, text).hint("acquire the lock again")
+        }
+        Outcome::LimitReached(why) => Error::new(Code::LimitReached, why.clone()),
+        Outcome::Invalid(why) => Error::usage(why.clone()),
+        Outcome::Cancelled => {
+            Error::new(Code::Conflict, format!("the request for {what} was cancelled"))
+        }
+        Outcome::StaleSeq => {
+            Error::new(Code::Conflict, format!("the request for {what} was abandoned earlier"))
+        }
+        Outcome::SessionOpened { .. }
+        | Outcome::SessionClosed
+        | Outcome::Granted(_)
+        | Outcome::Queued { .. }
+        | Outcome::Released { .. }
+        | Outcome::Renewed { .. }
+        | Outcome::Converted(_)
+        | Outcome::Acknowledged
+        | Outcome::TokenRaised { .. }
+        | Outcome::Taken { .. }
+        | Outcome::Waits { .. } => id_reused(what),
+    }
+}
+
+/// The same for a request by token. If that token still holds the lock, several commands have shared the grant,
+/// and the level that the request was for has ended.
+pub(super) fn of_token(
+    outcome: &Outcome,
+    name: &Name,
+    token: Token,
+    session: Option<SessionId>,
+) -> Error {
+    let (Outcome::NotHolder { current }, Some(_)) = (outcome, still_held(outcome, token)) else {
+        return of(outcome, name.as_str());
+    };
+    let what = match session {
+        Some(session) => format!("session {} has no level of {name}", session.0),
+        None => format!("the lease of a level of {name} has ended"),
+    };
+    Error::new(
+        Code::Conflict,
+        format!("{what}; other commands still hold it with token {}", token.0),
+    )
+    .with("holders", holder_fields(current))
+    .hint(
+        "each command that acquires the lock has a lease of its own: give it a longer --ttl, or \
+             renew it; --session names the level that is meant",
+    )
+    .http_hint("each level has a lease of its own; session names the level that is meant")
+}
+
+/// The grant of a token, if a request with it was refused although it holds the lock.
+pub(super) fn still_held(outcome: &Outcome, token: Token) -> Option<&Holder> {
+    let Outcome::NotHolder { current } = outcome else { return None };
+    current.iter().find(|holder| holder.token == token)
+}
+
+/// The stored answer belongs to another request with the same id.
+pub fn id_reused(what: &str) -> Error {
+    let text = format!("{what}: this request id was already used for another request");
+    Error::new(Code::Conflict, text)
+        .because(Reason::RequestIdReused)
+        .hint("use a request id again only to repeat the same command")
+        .http_hint("use an Idempotency-Key again only to repeat the same request")
+}
+
+fn would_block(what: &str, holders: &[Holder], delay: Option<&Delay>) -> Error {
+    let message = match (holders, delay) {
+        // Not "free": the one who converts a lock holds it.
+        ([], Some(delay)) => format!(
+            "{what} cannot be granted for another {}: {}",
+            human::ms(delay.remaining_ms),
+            delay.reason
+        ),
+        ([], None) => format!("others are already waiting for {what}"),
+        (some, _) => format!("{what} is held by {}", holder_list(some)),
+    };
+    Error::new(Code::WouldBlock, message)
+        .with("holders", holder_fields(holders))
+        .hint("wait for it with --wait 30s")
+        .http_hint("wait for it with wait=20s")
+}
+
+fn deadlock(what: &str, steps: &[CycleStep]) -> Error {
+    let cycle =
+        if steps.is_empty() { String::new() } else { format!(": {}", describe_cycle(steps)) };
+    Error::new(Code::Deadlock, format!("waiting for {what} would cause a deadlock{cycle}"))
+        .with("cycle", json!(steps.iter().map(LockWait::of).collect::<Vec<_>>()))
+        .hint("release what you hold and try again, or always take locks in the same order")
+}
+
+/// The first holders by name, and the number of the others.
+pub fn holder_list(holders: &[Holder]) -> String {
+    let one = |holder: &Holder| {
+        let left = human::ms(holder.expires_in_ms);
+        format!("{} (token {}, expires in {left})", holder.owner, holder.token.0)
+    };
+    let mut parts: Vec<_> = holders.iter().take(NAMED).map(one).collect();
+    if let Some(more @ 1..) = holders.len().checked_sub(NAMED) {
+        parts.push(format!("{more} more"));
+    }
+    parts.join(", ")
+}
+
+fn holder_fields(holders: &[Holder]) -> Value {
+    let one = |holder: &Holder| {
+        json!({
+            "owner": holder.owner,
+            "token": Long(holder.token.0),
+            "mode": mode(holder.mode),
+            "expires_in_ms": holder.expires_in_ms,
+        })
+    };
+    holders.iter().map(one).collect()
+}

@@ -1,0 +1,115 @@
+//! `lock release`.
+
+use clap::Args;
+use dsync_core::lock::{Command, Outcome, SELF_RENEWING_LABELS, SessionId, Token};
+use dsync_core::name::Name;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::refusal;
+use super::service::{execute, session};
+use crate::view::View;
+use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, parse};
+
+/// Release a lock
+#[derive(Debug, Args, Parameters)]
+pub struct Release {
+    /// Name of the lock
+    #[arg(value_parser = parse::name)]
+    #[param(path, name = "lock")]
+    pub name: Name,
+    /// Token of the grant
+    #[arg(long, value_parser = parse::token)]
+    #[param(required)]
+    pub token: Option<Token>,
+    /// Release the level of this session, as `lock acquire -o json` has printed it
+    #[arg(long, value_parser = parse::session, requires = "token")]
+    session: Option<SessionId>,
+}
+
+impl Operation for Release {
+    const ROUTE: Route = Route::post("/v1/lock/release/{name}");
+    type Answer = LockRelease;
+
+    async fn run(self, backend: &dyn Backend) -> Result<LockRelease> {
+        let token = self.token.ok_or_else(|| Error::usage("token is missing"))?;
+        let lock = self.name.clone();
+        let command = match self.session {
+            Some(session) => Command::ReleaseLevel { lock, token, session },
+            None => Command::Release { lock, token: Some(token), owner: None, all: false },
+        };
+        self.answer(backend, &execute(backend, command).await?).await
+    }
+}
+
+impl Release {
+    /// The descriptions of the sessions that `dsctl` keeps alive, or has left to the cluster.
+    pub const HELD_BY_DSCTL: [&str; 3] =
+        [SELF_RENEWING_LABELS[0], SELF_RENEWING_LABELS[1], "dsctl lock run --hold-at-least"];
+
+    /// The one of those descriptions that a session has.
+    pub async fn dsctl_command(
+        backend: &dyn Backend,
+        id: SessionId,
+    ) -> Result<Option<&'static str>> {
+        let found = session(backend, id).await?;
+        Ok(found.and_then(|view| Self::HELD_BY_DSCTL.into_iter().find(|by| *by == view.meta)))
+    }
+
+    /// The answer for the outcome of this request, which may be from an earlier run.
+    pub async fn answer(&self, backend: &dyn Backend, outcome: &Outcome) -> Result<LockRelease> {
+        let name = &self.name;
+        // With another token it is the outcome of another request under the same id, unless the grant of
+        // the session was converted.
+        if let Outcome::Released { token, remaining } = *outcome
+            && self.token.is_none_or(|asked| asked == token || self.session.is_some())
+        {
+            return Ok(LockRelease::of(name, token, remaining));
+        }
+        let Some(grant) = self.token.and_then(|token| refusal::still_held(outcome, token)) else {
+            return Err(refusal::of(outcome, name.as_str()).of_request(backend.request_id()));
+        };
+        let mut error = refusal::of_token(outcome, name, grant.token, self.session);
+        if self.session.is_none()
+            && grant.count > 1
+            && Self::dsctl_command(backend, grant.session).await?.is_some()
+        {
+            let count = grant.count;
+            error.fault.message =
+                format!("{name} is held by {count} commands of dsctl, until they end");
+            return Err(
+                error.hint("end these commands; a level whose lease has ended needs no release")
+            );
+        }
+        Err(error)
+    }
+}
+
+/// A grant that was released.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct LockRelease {
+    /// Name of the lock.
+    name: String,
+    /// Always true.
+    released: bool,
+    token: Long,
+    /// Number of levels that still hold the lock with this token.
+    remaining: u32,
+}
+
+impl LockRelease {
+    /// The document of a release.
+    pub fn of(name: &Name, token: Token, remaining: u32) -> Self {
+        Self { name: name.to_string(), released: true, token: Long(token.0), remaining }
+    }
+}
+
+impl Answer for LockRelease {
+    const KIND: &'static str = "LockRelease";
+
+    fn view(&self) -> View {
+        View::from(self.document())
+            .columns("NAME:name,RELEASED:released,TOKEN:token,STILL HELD:remaining")
+            .named("name")
+    }
+}

@@ -1,0 +1,76 @@
+//! The requests that the verbs of locks send.
+
+use dsync::api::{LockReply, LockRequest};
+use dsync::oneshot_acquire::{self, Service};
+use dsync_core::lock::{Command, LockView, Lookup, Outcome, RequestKey, SessionId, SessionView};
+use dsync_core::name::Name;
+
+use super::refusal;
+use crate::{Backend, Error, Result, Served};
+
+/// A backend, for the requests of [`oneshot_acquire`].
+#[derive(Clone, Copy)]
+#[expect(missing_debug_implementations, reason = "a backend has nothing to show")]
+pub struct Locks<'a>(pub &'a dyn Backend);
+
+impl Service for Locks<'_> {
+    type Failure = Error;
+
+    async fn ask(&self, request: LockRequest) -> Result<(LockReply, String)> {
+        let Served { reply, by } = self.0.lock(request).await?;
+        Ok((reply, by))
+    }
+
+    fn refusal(&self, outcome: &Outcome, what: &str) -> Error {
+        refusal::of(outcome, what).of_request(self.0.request_id())
+    }
+
+    fn unexpected(&self, served_by: &str) -> Error {
+        Error::unexpected(served_by)
+    }
+}
+
+/// Sends a command under the request id of this run.
+pub async fn execute(backend: &dyn Backend, command: Command) -> Result<Outcome> {
+    execute_as(backend, RequestKey::Detached(backend.request_id()), command).await
+}
+
+/// Sends a command under this key.
+pub async fn execute_as(
+    backend: &dyn Backend,
+    key: RequestKey,
+    command: Command,
+) -> Result<Outcome> {
+    Ok(oneshot_acquire::change(&Locks(backend), key, command).await?.0)
+}
+
+/// Sends a request that only reads. `read` picks the reply that belongs to it.
+pub(super) async fn query<T>(
+    backend: &dyn Backend,
+    request: LockRequest,
+    read: fn(LockReply) -> Option<T>,
+) -> Result<T> {
+    let Served { reply, by } = backend.lock(request).await?;
+    read(reply).ok_or_else(|| Error::unexpected(&by))
+}
+
+/// The outcome of a request, if it has been decided.
+pub async fn decided(backend: &dyn Backend, key: RequestKey) -> Result<Option<Outcome>> {
+    let reply = backend.lock(LockRequest::Await { key, wait_ms: 0 }).await?.reply;
+    let LockReply::Lookup(Lookup::Done(outcome)) = reply else { return Ok(None) };
+    Ok(Some(outcome))
+}
+
+/// One lock; `None` if nobody holds it or waits for it.
+pub async fn find(backend: &dyn Backend, lock: &Name) -> Result<Option<LockView>> {
+    let read = |reply| if let LockReply::Lock(lock) = reply { Some(lock) } else { None };
+    query(backend, LockRequest::Get { lock: lock.clone() }, read).await
+}
+
+/// One session; `None` if it has ended.
+pub async fn session(backend: &dyn Backend, id: SessionId) -> Result<Option<SessionView>> {
+    let request = LockRequest::Sessions { after: SessionId(id.0.saturating_sub(1)), limit: 1 };
+    let read =
+        |reply| if let LockReply::Sessions { items, .. } = reply { Some(items) } else { None };
+    Ok(query(backend, request, read).await?.into_iter().find(|view| view.session == id))
+}

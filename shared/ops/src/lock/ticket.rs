@@ -1,0 +1,69 @@
+//! Tickets: a caller by HTTP keeps its place in the queue of a lock between two requests.
+
+use std::time::Duration;
+
+use dsync_core::lock::SessionId;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::view::View;
+use crate::{Answer, Long, Parameters};
+
+/// Go on waiting with a ticket
+#[derive(Debug, Parameters)]
+pub struct Ticket {
+    /// The session of the ticket
+    #[param(path)]
+    pub session: SessionId,
+    /// Time after which the answer is a ticket again; at most 20s
+    #[param(default = "20s")]
+    pub wait: Duration,
+}
+
+/// A place in the queue of a lock.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct LockTicket {
+    /// Names the ticket.
+    pub session: Long,
+    /// Who waits.
+    pub owner: String,
+    /// The place, from 1.
+    pub position: u32,
+    /// The place is kept for this long.
+    pub poll_within_ms: u64,
+    /// The node that answered.
+    pub served_by: String,
+}
+
+impl Answer for LockTicket {
+    const KIND: &'static str = "LockTicket";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns("SESSION:session,POSITION:position").named("session")
+    }
+}
+
+/// Withdraw the request of a ticket, or release what it was granted
+#[derive(Debug, Parameters)]
+pub struct Cancel {
+    /// The session of the ticket
+    #[param(path)]
+    pub session: SessionId,
+}
+
+/// A ticket that has ended.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct LockCancellation {
+    /// Names the ticket.
+    pub session: Long,
+    /// Always true.
+    pub cancelled: bool,
+}
+
+impl Answer for LockCancellation {
+    const KIND: &'static str = "LockCancellation";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns("SESSION:session,CANCELLED:cancelled").named("session")
+    }
+}

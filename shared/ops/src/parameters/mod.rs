@@ -1,0 +1,177 @@
+//! The parameters of a verb, as a query or a JSON object gives them.
+
+mod given;
+#[cfg(test)]
+mod tests;
+mod types;
+
+use std::ops::RangeInclusive;
+
+use serde_json::{Map, Value, json};
+
+pub use self::given::Given;
+pub use self::types::{Base64, Object};
+pub(crate) use self::types::{word, word_parameters, words};
+use crate::Result;
+
+/// The parameters of a verb. It is derived, beside clap's `Args`: each field is a parameter with the field's
+/// name, its doc comment, and clap's default. `#[param(…)]` says where HTTP differs:
+///
+/// | attribute | the field is |
+/// |---|---|
+/// | `path` | the `{name}` in the path |
+/// | `body` | the body, whatever its type |
+/// | `name = "tag"` | a parameter with another name |
+/// | `default = "100"` | a parameter with another default |
+/// | `required` | required, although its type is an `Option` or a `Vec` |
+/// | `flatten` | a struct whose parameters are added, as with `#[command(flatten)]` |
+/// | `skip` | only for `dsctl`; `#[arg(skip)]` makes one only for HTTP |
+///
+/// clap's `value_parser` and `conflicts_with` check only the command line. A rule that must hold for every
+/// caller belongs in the verb, or in the core's `check`.
+pub trait Parameters: Sized {
+    /// What the verb does, in one sentence.
+    const ABOUT: &'static str;
+
+    /// Every parameter.
+    fn specs() -> &'static [Spec];
+
+    /// Reads them from a request.
+    fn read(given: &Given) -> Result<Self>;
+}
+
+/// A type that a parameter can have.
+pub trait Parameter: Sized {
+    /// How it is written.
+    const SHAPE: Shape = Shape::Scalar;
+
+    /// Its JSON schema.
+    fn schema() -> Value;
+
+    /// Reads the value of the parameter `name`. In a query, every value is a string.
+    fn parse(name: &str, value: &Value) -> Result<Self>;
+
+    /// Its value if it is not given; `None`: it must be given.
+    fn absent() -> Option<Self> {
+        None
+    }
+
+    /// Its value if it is the body; `None`: this type cannot be.
+    fn of_body(_: &[u8]) -> Option<Self> {
+        None
+    }
+}
+
+/// How a parameter is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shape {
+    /// One string, number or flag.
+    Scalar,
+    /// A string such as `1m30s`, or a number of milliseconds under the name with `_ms`.
+    Duration,
+    /// A list; in a query, the name is repeated.
+    List,
+    /// Names with values: `header.lang=en`, `header=lang=en`, or an object.
+    Pairs,
+    /// A list of objects, as JSON.
+    Objects,
+}
+
+/// Where a request has a parameter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Location {
+    /// In the query, or in a JSON object as the body.
+    Query,
+    /// At the end of the path.
+    Path,
+    /// It is the whole body.
+    Body,
+}
+
+/// The description of one parameter.
+#[derive(Debug, Clone)]
+pub struct Spec {
+    /// Its name.
+    pub name: &'static str,
+    /// What it means.
+    pub about: &'static str,
+    /// Where it is.
+    pub location: Location,
+    /// How it is written.
+    pub shape: Shape,
+    /// A request without it is refused.
+    pub is_required: bool,
+    default: Option<Value>,
+    range: Option<RangeInclusive<i64>>,
+    schema: fn() -> Value,
+}
+
+impl Spec {
+    /// A parameter of this type.
+    pub fn of<T: Parameter>(name: &'static str, about: &'static str, location: Location) -> Self {
+        let (shape, is_required) = (T::SHAPE, T::absent().is_none());
+        let (default, range, schema) = (None, None, T::schema);
+        Self { name, about, location, shape, is_required, default, range, schema }
+    }
+
+    /// Sets the default.
+    #[must_use]
+    pub fn with_default(self, default: String) -> Self {
+        Self { default: Some(default.into()), is_required: false, ..self }
+    }
+
+    /// Sets the range that the schema states.
+    #[must_use]
+    pub fn with_range(self, range: RangeInclusive<i64>) -> Self {
+        Self { range: Some(range), ..self }
+    }
+
+    /// Makes it required.
+    #[must_use]
+    pub fn required(self) -> Self {
+        Self { is_required: true, ..self }
+    }
+
+    /// Its JSON schema.
+    pub fn schema(&self) -> Value {
+        let mut schema = (self.schema)();
+        if let (Some(range), Some(fields)) = (&self.range, schema.as_object_mut()) {
+            fields.insert("minimum".to_owned(), json!(range.start()));
+            fields.insert("maximum".to_owned(), json!(range.end()));
+        }
+        schema
+    }
+
+    /// What it means, with its default, and with flags spelled as parameters.
+    pub fn description(&self) -> String {
+        let word = |word: &str| match word.strip_prefix("--") {
+            Some(flag) => flag.replace('-', "_"),
+            None => word.to_owned(),
+        };
+        let mut parts = vec![self.about.split(' ').map(word).collect::<Vec<_>>().join(" ")];
+        let default = self.default.as_ref().and_then(Value::as_str);
+        parts.extend(
+            default.filter(|text| !text.is_empty()).map(|text| format!("[default: {text}]")),
+        );
+        if self.shape == Shape::Duration {
+            parts.push(format!("[as a number: {}_ms]", self.name));
+        }
+        parts.join(" ")
+    }
+}
+
+/// The schema of a JSON object with these parameters.
+pub fn object_schema(specs: &[Spec]) -> Value {
+    let own = || specs.iter().filter(|spec| spec.location == Location::Query);
+    let property = |spec: &Spec| {
+        let schema = match spec.shape {
+            Shape::Pairs => json!({"type": "object", "additionalProperties": {"type": "string"}}),
+            Shape::Scalar | Shape::Duration | Shape::List | Shape::Objects => spec.schema(),
+        };
+        let about = json!({"description": spec.description()});
+        (spec.name.to_owned(), crate::documents::joined(schema, about))
+    };
+    let properties: Map<_, _> = own().map(property).collect();
+    let required: Vec<_> = own().filter(|spec| spec.is_required).map(|spec| spec.name).collect();
+    json!({"type": "object", "properties": properties, "required": required})
+}

@@ -1,0 +1,272 @@
+//! The types that parameters have.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use clap::ValueEnum;
+use dsync_core::lock::{Mode, SessionId, Token};
+use dsync_core::name::Name;
+use dsync_core::queue::{JobId, Receipt};
+use serde_json::{Value, json};
+
+use super::{Given, Parameter, Parameters, Shape, object_schema};
+use crate::documents::joined;
+use crate::{Error, Result, human, parse};
+
+/// The longest duration, in milliseconds. More is probably a mistake.
+pub(super) const LONGEST_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
+
+/// A value as a string. A whole number counts as one, so that an id or a token can be either.
+pub(super) fn text(name: &str, value: &Value) -> Result<String> {
+    match value {
+        Value::String(text) => Ok(text.clone()),
+        Value::Number(number) if number.is_i64() || number.is_u64() => Ok(number.to_string()),
+        // It may have been written in another way: 1.10, 1e2, or with more digits.
+        Value::Number(_) => {
+            Err(wrong(name, value, "a whole number of 64 bits: write it as a text"))
+        }
+        Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => {
+            Err(wrong(name, value, "a text"))
+        }
+    }
+}
+
+pub(super) fn wrong(name: &str, value: &Value, want: &str) -> Error {
+    let shown: String = value.to_string().chars().take(64).collect();
+    Error::usage(format!("{name}: {shown} is not {want}"))
+}
+
+/// A string that one of the parsers of the command line reads.
+fn parsed<T>(
+    name: &str,
+    value: &Value,
+    parse: impl FnOnce(&str) -> std::result::Result<T, String>,
+) -> Result<T> {
+    parse(&text(name, value)?).map_err(|why| Error::usage(format!("{name}: {why}")))
+}
+
+/// Implements [`Parameter`] for types that are one string or number.
+macro_rules! scalars {
+    ($($type:ty: $schema:tt, |$name:ident, $value:ident| $parse:expr;)*) => {$(
+        impl Parameter for $type {
+            fn schema() -> Value {
+                json!($schema)
+            }
+
+            fn parse($name: &str, $value: &Value) -> Result<Self> {
+                $parse
+            }
+        }
+    )*};
+}
+
+scalars! {
+    String: {"type": "string"}, |name, value| text(name, value);
+    u32: {"type": "integer", "minimum": 0, "maximum": u32::MAX}, |name, value| number(name, value);
+    u64: {"type": "integer", "minimum": 0}, |name, value| number(name, value);
+    i64: {"type": "integer"}, |name, value| number(name, value);
+    Name: {"type": "string", "minLength": 1, "maxLength": 255},
+        |name, value| Ok(Self::parse(name, &text(name, value)?)?);
+    JobId: {"type": "string", "minLength": 1}, |name, value| Ok(Self::parse(&text(name, value)?)?);
+    Receipt: {"type": "string", "pattern": "^.+:[0-9]+$"},
+        |name, value| Ok(Self::parse(&text(name, value)?)?);
+    Token: {"type": "string", "pattern": "^[1-9][0-9]*$"},
+        |name, value| parsed(name, value, parse::token);
+    SessionId: {"type": "string", "pattern": "^[0-9]+$"},
+        |name, value| parsed(name, value, parse::session);
+    Mode: {"type": "string", "pattern": "^[1-9][0-9]*/[1-9][0-9]*$"},
+        |name, value| parsed(name, value, parse::permits);
+    parse::Time: {"type": "string", "examples": ["2026-11-25T18:30:00Z"]},
+        |name, value| parsed(name, value, parse::time);
+    parse::Priority: {"type": "integer", "minimum": 0, "maximum": 9},
+        |name, value| parsed(name, value, parse::priority);
+    parse::Version: {"type": "string", "pattern": "^[0-9]+$"},
+        |name, value| number(name, value).map(Self);
+    Base64: {"type": "string", "contentEncoding": "base64"}, |name, value| {
+        let bytes = BASE64_STANDARD.decode(text(name, value)?);
+        bytes.map(Self).map_err(|error| Error::usage(format!("{name} is not base64: {error}")))
+    };
+}
+
+fn number<T: std::str::FromStr>(name: &str, value: &Value) -> Result<T> {
+    parsed(name, value, |text| {
+        text.parse().map_err(|_| format!("{text:?} is not a whole number in its range"))
+    })
+}
+
+/// Bytes that are written in base64.
+#[derive(Debug, Clone)]
+pub struct Base64(pub Vec<u8>);
+
+impl Base64 {
+    /// The bytes of a parameter that is given either as text under `name`, or under `name_base64`.
+    pub fn or_text(encoded: Option<Self>, text: Option<String>, name: &str) -> Result<Vec<u8>> {
+        match (text, encoded) {
+            (Some(text), None) => Ok(text.into_bytes()),
+            (None, Some(Self(bytes))) => Ok(bytes),
+            _ => Err(Error::usage(format!("give exactly one of {name} and {name}_base64"))),
+        }
+    }
+}
+
+/// The body of a request.
+impl Parameter for Vec<u8> {
+    fn schema() -> Value {
+        json!({"type": "string", "format": "binary"})
+    }
+
+    fn parse(name: &str, value: &Value) -> Result<Self> {
+        text(name, value).map(String::into_bytes)
+    }
+
+    fn of_body(body: &[u8]) -> Option<Self> {
+        Some(body.to_vec())
+    }
+}
+
+impl Parameter for bool {
+    fn schema() -> Value {
+        json!({"type": "boolean"})
+    }
+
+    /// In a query, its name alone is enough.
+    fn parse(name: &str, value: &Value) -> Result<Self> {
+        match (value.as_bool(), value.as_str()) {
+            (Some(flag), _) => Ok(flag),
+            (_, Some("" | "true")) => Ok(true),
+            (_, Some("false")) => Ok(false),
+            _ => Err(wrong(name, value, "true or false")),
+        }
+    }
+
+    fn absent() -> Option<Self> {
+        Some(false)
+    }
+}
+
+impl Parameter for Duration {
+    const SHAPE: Shape = Shape::Duration;
+
+    fn schema() -> Value {
+        json!({"type": "string", "pattern": "^(0|([0-9]+(ms|s|m|h|d))+)$", "examples": ["30s"]})
+    }
+
+    /// Unlike on the command line, a number needs its unit: a program may as well mean milliseconds.
+    fn parse(name: &str, value: &Value) -> Result<Self> {
+        parsed(name, value, |text| match humantime::parse_duration(text) {
+            Ok(long) if human::millis(long) > LONGEST_MS => {
+                Err(format!("{text:?} is longer than a year"))
+            }
+            Ok(duration) => Ok(duration),
+            Err(_) => Err(format!("{text:?} is not a duration; write 500ms, 30s, 1m30s, 2h or 1d")),
+        })
+    }
+}
+
+impl<T: Parameter> Parameter for Option<T> {
+    const SHAPE: Shape = T::SHAPE;
+
+    fn schema() -> Value {
+        T::schema()
+    }
+
+    fn parse(name: &str, value: &Value) -> Result<Self> {
+        T::parse(name, value).map(Some)
+    }
+
+    fn absent() -> Option<Self> {
+        Some(None)
+    }
+}
+
+impl<T: Parameter> Parameter for Vec<T> {
+    const SHAPE: Shape = match T::SHAPE {
+        Shape::Scalar | Shape::Duration | Shape::List => Shape::List,
+        Shape::Pairs | Shape::Objects => T::SHAPE,
+    };
+
+    fn schema() -> Value {
+        json!({"type": "array", "items": T::schema()})
+    }
+
+    fn parse(name: &str, value: &Value) -> Result<Self> {
+        let all = value.as_array().ok_or_else(|| wrong(name, value, "a list"))?;
+        let one = |(at, one): (usize, &Value)| match T::SHAPE {
+            Shape::Objects => T::parse(&format!("{name}[{at}]"), one),
+            Shape::Scalar if !one.is_string() => Err(wrong(name, one, "a list of texts")),
+            Shape::Scalar | Shape::Duration | Shape::List | Shape::Pairs => T::parse(name, one),
+        };
+        all.iter().enumerate().map(one).collect()
+    }
+
+    fn absent() -> Option<Self> {
+        Some(Self::new())
+    }
+}
+
+/// A header: its name and its value.
+impl Parameter for (String, String) {
+    const SHAPE: Shape = Shape::Pairs;
+
+    fn schema() -> Value {
+        json!({"type": "string", "pattern": "^[^=]+="})
+    }
+
+    fn parse(name: &str, value: &Value) -> Result<Self> {
+        match value.as_array().map(Vec::as_slice) {
+            Some([member, value]) => Ok((text(name, member)?, text(name, value)?)),
+            _ => Err(wrong(name, value, "NAME=VALUE")),
+        }
+    }
+}
+
+/// One object in a list, with parameters of its own.
+#[derive(Debug, Clone)]
+pub struct Object<T>(pub T);
+
+impl<T: Parameters> Parameter for Object<T> {
+    const SHAPE: Shape = Shape::Objects;
+
+    fn schema() -> Value {
+        joined(json!({"description": T::ABOUT}), object_schema(T::specs()))
+    }
+
+    fn parse(name: &str, value: &Value) -> Result<Self> {
+        let fields = value.as_object().ok_or_else(|| wrong(name, value, "an object"))?;
+        let read = Given::of_object(T::specs(), fields.clone()).and_then(|given| T::read(&given));
+        read.map(Self).map_err(|mut error| {
+            error.fault.message = format!("{name}: {}", error.fault.message);
+            error
+        })
+    }
+}
+
+/// The words of an enum, as the command line has them.
+pub(crate) fn words<T: ValueEnum>() -> Vec<String> {
+    let all = T::value_variants().iter().filter_map(T::to_possible_value);
+    all.map(|value| value.get_name().to_owned()).collect()
+}
+
+pub(crate) fn word<T: ValueEnum>(name: &str, value: &Value) -> Result<T> {
+    parsed(name, value, |text| {
+        let unknown = |_| format!("{text:?} is not one of {}", words::<T>().join(", "));
+        T::from_str(text, false).map_err(unknown)
+    })
+}
+
+/// Implements [`Parameter`] for enums that derive clap's `ValueEnum`.
+macro_rules! word_parameters {
+    ($($type:ty),*) => {$(
+        impl $crate::parameters::Parameter for $type {
+            fn schema() -> serde_json::Value {
+                serde_json::json!({"type": "string", "enum": $crate::parameters::words::<Self>()})
+            }
+
+            fn parse(name: &str, value: &serde_json::Value) -> $crate::Result<Self> {
+                $crate::parameters::word(name, value)
+            }
+        }
+    )*};
+}
+pub(crate) use word_parameters;

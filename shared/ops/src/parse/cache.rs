@@ -1,0 +1,69 @@
+//! Values of the verbs of the cache.
+
+use std::time::Duration;
+
+use dsync::cache::Key;
+
+use super::{name, positive};
+
+/// A time to live of a key: 1 ms or longer.
+pub fn ttl_of_key(text: &str) -> Result<Duration, String> {
+    let ttl = positive(text).map_err(|why| {
+        if why == super::ZERO {
+            format!("{text:?} is not a time to live; write 10m, or leave it out to keep the key")
+        } else {
+            why
+        }
+    })?;
+    if ttl < Duration::from_millis(1) {
+        return Err(format!("{text:?} is shorter than 1ms, the shortest time to live"));
+    }
+    Ok(ttl)
+}
+
+/// A version of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Version(pub u64);
+
+/// A version of a key.
+pub fn version(text: &str) -> Result<Version, String> {
+    text.parse().map(Version).map_err(|_| {
+        format!(
+            "{text:?} is not a version; write the number that `dsctl cache get KEY` shows as VERSION"
+        )
+    })
+}
+
+/// The number for `incr`.
+pub fn signed(text: &str) -> Result<i64, String> {
+    text.parse().map_err(|_| format!("{text:?} is not a 64-bit integer; write 1 or -3"))
+}
+
+/// `KEY=VALUE`.
+pub fn key_value(text: &str) -> Result<(Key, String), String> {
+    let Some((key, value)) = text.split_once('=') else {
+        return Err(format!("{text:?} is not KEY=VALUE; write user/17=ada"));
+    };
+    Ok((name(key)?, value.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_of_keys_say_what_is_good() {
+        assert_eq!(ttl_of_key("1ms"), Ok(Duration::from_millis(1)));
+        for bad in ["0", "0s", "1us", "-1s", "10x"] {
+            assert!(ttl_of_key(bad).is_err(), "{bad}");
+        }
+        assert_eq!(version("18446744073709551615"), Ok(Version(u64::MAX)));
+        assert!(version("x").is_err() && version("-1").is_err() && version("").is_err());
+        assert_eq!(signed("-9223372036854775808"), Ok(i64::MIN));
+        assert!(signed("1.5").is_err() && signed("9223372036854775808").is_err());
+        let (key, value) = key_value("a=b=c").unwrap();
+        assert_eq!((key.as_str(), value.as_str()), ("a", "b=c"));
+        assert_eq!(key_value("a=").unwrap().1, "");
+        assert!(key_value("a").is_err() && key_value("=b").is_err());
+    }
+}

@@ -1,0 +1,26 @@
+//! Values of the verbs of locks.
+
+use dsync_core::lock::{SessionId, Token};
+use dsync_core::name::Name;
+
+use super::no_flag;
+
+/// A token: a whole number above 0.
+pub fn token(text: &str) -> Result<Token, String> {
+    match text.parse::<u64>() {
+        Ok(number) if number > 0 => Ok(Token(number)),
+        _ => Err(format!("{text:?} is not a token; `dsctl lock show NAME` lists the tokens")),
+    }
+}
+
+/// The number of a session.
+pub fn session(text: &str) -> Result<SessionId, String> {
+    let hint = "`dsctl lock acquire -o json` prints it";
+    text.parse().map(SessionId).map_err(|_| format!("{text:?} is not a session; {hint}"))
+}
+
+/// A reason: a line of at most 255 bytes.
+pub fn reason(text: &str) -> Result<Name, String> {
+    no_flag(text)?;
+    Name::parse("reason", text.trim()).map_err(|fault| fault.message)
+}

@@ -1,0 +1,59 @@
+//! `queue dlq list`.
+
+use clap::Args;
+use dsync_core::name::Name;
+use dsync_core::queue::State;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::queue::peek::{QueueJobViewList, jobs};
+use crate::view::{Table, View};
+use crate::{Answer, Backend, Operation, Parameters, Result, Route, parse};
+
+/// List the dead letters with their causes, oldest first
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue dlq list mails -n 20")]
+pub struct List {
+    /// Name of the queue
+    #[arg(value_parser = parse::name)]
+    #[param(path)]
+    pub queue: Name,
+    /// Maximum number of dead letters
+    #[arg(short = 'n', long = "max", value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000), allow_negative_numbers = true)]
+    #[param(default = "10")]
+    max: u32,
+    /// Number of dead letters to leave out at the beginning
+    #[arg(skip)]
+    #[param(default = "0")]
+    skip: u32,
+}
+
+impl Operation for List {
+    const ROUTE: Route = Route::get("/v1/queue/dlq-list/{name}").alias("/v1/queue/dlq/list/{name}");
+    type Answer = QueueDeadLetterList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueDeadLetterList> {
+        let jobs = jobs(backend, &self.queue, State::Dead, self.skip, self.max).await?;
+        Ok(QueueDeadLetterList { jobs })
+    }
+}
+
+/// Dead letters, oldest first.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueDeadLetterList {
+    /// The same fields as those of `queue peek`.
+    #[serde(flatten)]
+    pub jobs: QueueJobViewList,
+}
+
+impl Answer for QueueDeadLetterList {
+    const KIND: &'static str = "QueueDeadLetterList";
+    const ITEM_KIND: Option<&'static str> = Some("QueueDeadLetter");
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let columns = "ID:id,DEAD FOR,ATTEMPTS,CAUSE:cause,PAYLOAD";
+        let table = self.jobs.fill(Table::of(document.records(), columns), "DEAD FOR");
+        View::from(document).table(table).named("id")
+    }
+}

@@ -1,0 +1,23 @@
+//! The verbs of dead letters.
+
+mod list;
+mod redrive;
+mod show;
+
+pub use list::{List, QueueDeadLetterList};
+pub use redrive::{Purge, Redrive};
+pub use show::Show;
+
+/// The verbs of `queue dlq`, in the order of `--help`: see the [crate's documentation](crate).
+#[macro_export]
+macro_rules! dlq_verbs {
+    ($then:ident) => {
+        $then! { dlq:
+            // verb dsctl    HTTP
+            List    derived  derived;
+            Show    derived  derived;
+            Redrive derived  derived;
+            Purge   derived  derived;
+        }
+    };
+}

@@ -1,0 +1,202 @@
+//! `queue dlq redrive` and `queue dlq purge`: take jobs out of the dead letters.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use dsync_core::Code;
+use dsync_core::name::Name;
+use dsync_core::queue::{BATCH_MAX, Command, JobId, Stats};
+
+use crate::queue::QueueChange;
+use crate::queue::service::{execute_as, get};
+use crate::{Backend, Call, Error, Operation, Parameters, Result, Route, parse};
+
+/// Maximum number of dead letters in one request.
+const BATCH: u32 = 1_000;
+/// Up to this many are moved one by one, to report which ids are not dead letters.
+const ONE_BY_ONE: usize = 100;
+
+/// Put dead letters back into the queue, with their attempts reset
+///
+/// This ignores `queue limit --max-jobs`.
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue dlq redrive mails --all")]
+pub struct Redrive {
+    #[command(flatten)]
+    of: DeadLetters,
+}
+
+impl Operation for Redrive {
+    const ROUTE: Route = Route::post("/v1/queue/dlq-redrive/{name}")
+        .alias("/v1/queue/dlq/redrive/{name}")
+        .without_idempotency_key();
+    type Answer = QueueChange;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueChange> {
+        self.of.take(backend, "redriven", |ids, max| Command::Redrive { ids, max }).await
+    }
+}
+
+/// Remove dead letters for good
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue dlq purge mails order-17 order-18")]
+pub struct Purge {
+    #[command(flatten)]
+    of: DeadLetters,
+}
+
+impl Operation for Purge {
+    const ROUTE: Route = Route::post("/v1/queue/dlq-purge/{name}")
+        .alias("/v1/queue/dlq/purge/{name}")
+        .without_idempotency_key();
+    type Answer = QueueChange;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueChange> {
+        self.of.take(backend, "removed", |ids, max| Command::PurgeDead { ids, max }).await
+    }
+}
+
+/// Makes the command for these ids, or without ids for at most that many of the oldest.
+type MakeCommand = fn(Vec<JobId>, u32) -> Command;
+
+/// Some or all dead letters of a queue.
+#[derive(Debug, Args, Parameters)]
+struct DeadLetters {
+    /// Name of the queue
+    #[arg(value_parser = parse::name)]
+    #[param(path)]
+    queue: Name,
+    /// Ids of the jobs, or --all
+    #[arg(value_name = "ID", value_parser = parse::job_id)]
+    #[param(name = "id")]
+    ids: Vec<JobId>,
+    /// All dead letters; by HTTP the oldest 1000
+    #[arg(long, conflicts_with = "ids")]
+    all: bool,
+}
+
+impl DeadLetters {
+    /// Moves the named dead letters, or all that exist now. Later ones are not moved.
+    async fn take(
+        mut self,
+        backend: &dyn Backend,
+        action: &'static str,
+        command: MakeCommand,
+    ) -> Result<QueueChange> {
+        let mut seen = BTreeSet::new();
+        self.ids.retain(|id| seen.insert(id.clone()));
+        if self.ids.is_empty() != self.all {
+            let text = format!("give the ids of dead letters, or {}", backend.spell("all"));
+            return Err(Error::usage(text)
+                .hint("`dsctl queue dlq list QUEUE` lists them")
+                .http_hint("GET /v1/queue/dlq-list/QUEUE lists them"));
+        }
+        let before = get(backend, &self.queue).await?.found;
+        if self.all {
+            let moved = move_oldest(backend, &before, command).await?;
+            return Ok(QueueChange::of(&self.queue, action, moved));
+        }
+        let size = match self.ids.len() {
+            _ if backend.is_paged() => usize::MAX,
+            ..=ONE_BY_ONE => 1,
+            _ => BATCH_MAX,
+        };
+        let (mut moved, mut missed) = (0, Vec::new());
+        for ids in self.ids.chunks(size) {
+            let some = step(backend, &self.queue, command(ids.to_vec(), BATCH), 0).await?;
+            moved += some;
+            if size == 1 && some == 0 {
+                missed.extend(ids.first());
+            }
+        }
+        let mut answer = QueueChange::of(&self.queue, action, moved);
+        if moved < u64::try_from(self.ids.len()).unwrap_or(u64::MAX) {
+            answer.missing = Some(self.missing(action, moved, &missed));
+        }
+        Ok(answer)
+    }
+
+    /// The error if some ids were not dead letters; `missed` lists them if they are known.
+    fn missing(&self, action: &str, moved: u64, missed: &[&JobId]) -> Error {
+        let queue = &self.queue;
+        let names =
+            |ids: &[&JobId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let done: Vec<&JobId> = self.ids.iter().filter(|id| !missed.contains(id)).collect();
+        let message = match (self.ids.as_slice(), missed) {
+            ([one], _) => format!("{queue} has no dead letter {one}"),
+            (several, []) => {
+                let all = several.len();
+                format!("{queue}: {moved} of {all} were {action}; the others are not dead letters")
+            }
+            (_, missed) if moved == 0 => format!("{queue} has no dead letters {}", names(missed)),
+            (_, missed) => {
+                let were = if done.len() == 1 { "was" } else { "were" };
+                let no =
+                    if missed.len() == 1 { "is not a dead letter" } else { "are not dead letters" };
+                format!("{queue}: {} {were} {action}; {} {no}", names(&done), names(missed))
+            }
+        };
+        let error = Error::new(Code::NotFound, message)
+            .hint("`dsctl queue dlq list QUEUE` lists the dead letters");
+        if moved > 0 { error.done() } else { error }
+    }
+}
+
+/// Moves as many of the oldest dead letters as there were `before`. Under an id of the caller the commands
+/// must not depend on that number, or a retry would be another request: then the last one may also move
+/// letters that have come since.
+async fn move_oldest(backend: &dyn Backend, before: &Stats, command: MakeCommand) -> Result<u64> {
+    let is_chosen = backend.has_chosen_id();
+    let gone = |stats: &Stats| stats.totals.redriven + stats.totals.purged;
+    let mut moved = 0;
+    for number in 0..u128::MAX {
+        let left = u32::try_from(before.dead.saturating_sub(moved)).unwrap_or(u32::MAX);
+        let max = if is_chosen || backend.is_paged() { BATCH } else { left.min(BATCH) };
+        if max == 0 {
+            break;
+        }
+        let some = step(backend, &before.queue, command(Vec::new(), max), number).await?;
+        moved += some;
+        if some == 0 || backend.is_paged() || is_chosen && some < u64::from(max) {
+            break;
+        }
+        // The answers to a retry count letters that were gone before.
+        if is_chosen
+            && gone(&get(backend, &before.queue).await?.found) >= gone(before) + before.dead.max(1)
+        {
+            break;
+        }
+    }
+    Ok(moved)
+}
+
+/// Sends one command. Equal commands of a run have different numbers.
+async fn step(backend: &dyn Backend, queue: &Name, command: Command, number: u128) -> Result<u64> {
+    backend.renew_time();
+    let call = Call::with_id(backend.request_id() ^ (number << 96));
+    execute_as(backend, queue, command, call, None).await?.moved()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn which_were_moved_and_which_were_not_is_said() {
+        let parsed = |ids: &[&str]| ids.iter().map(|id| JobId::parse(id).unwrap()).collect();
+        let said = |ids: &[&str], missed: &[&str]| {
+            let queue = Name::parse("queue", "q").unwrap();
+            let moved = u64::try_from(ids.len() - missed.len()).unwrap();
+            let missed: Vec<JobId> = parsed(missed);
+            let letters = DeadLetters { queue, ids: parsed(ids), all: false };
+            letters.missing("redriven", moved, &missed.iter().collect::<Vec<_>>()).into_fault()
+        };
+        let some = said(&["a", "j1", "zz"], &["j1"]);
+        assert_eq!(some.message, "q: a, zz were redriven; j1 is not a dead letter");
+        assert_eq!(some.effect, dsync_core::Effect::Done);
+        let one = said(&["a", "j1", "zz"], &["j1", "zz"]).message;
+        assert_eq!(one, "q: a was redriven; j1, zz are not dead letters");
+        assert_eq!(said(&["a", "b"], &["a", "b"]).message, "q has no dead letters a, b");
+        assert_eq!(said(&["a"], &["a"]).message, "q has no dead letter a");
+    }
+}

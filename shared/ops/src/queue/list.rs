@@ -1,0 +1,113 @@
+//! `queue list`.
+
+use clap::Args;
+use dsync_core::name::Name;
+use dsync_core::queue::{Query, QueryResult, Stats};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::{QueryReply, query};
+use super::stats::{Counts, RateFields, Rates, state_cell, with_rates};
+use crate::view::{Table, View};
+use crate::{Answer, Backend, Operation, Parameters, Result, Route};
+
+/// Queues in one request, if the caller wants all.
+const PAGE: u32 = 1_000;
+
+/// List the queues
+#[derive(Debug, Default, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue list --prefix mail")]
+pub struct List {
+    /// Only names that begin with this text
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// Only names after this one: the last name of the previous page
+    #[arg(skip)]
+    after: Option<Name>,
+    /// Maximum number of queues
+    #[arg(skip)]
+    #[param(default = "100")]
+    limit: Option<u32>,
+}
+
+impl List {
+    /// One page, sorted by name, and whether more follow.
+    pub async fn page(&self, backend: &dyn Backend) -> Result<QueryReply<(Vec<Stats>, bool)>> {
+        let (prefix, after) = (self.prefix.clone(), self.after.clone());
+        let page = Query::Queues { prefix, after, limit: self.limit.unwrap_or(PAGE) };
+        let read = |result| {
+            if let QueryResult::Queues { items, more } = result {
+                Some((items, more))
+            } else {
+                None
+            }
+        };
+        query(backend, page, read).await
+    }
+
+    /// All queues that the caller gets, and whether more follow.
+    pub async fn fetch(mut self, backend: &dyn Backend) -> Result<(Vec<Stats>, bool)> {
+        let mut all = Vec::new();
+        loop {
+            let (items, more) = self.page(backend).await?.found;
+            self.after = items.last().map(|stats| stats.queue.clone());
+            all.extend(items);
+            if !more || self.after.is_none() || backend.is_paged() {
+                return Ok((all, more));
+            }
+        }
+    }
+}
+
+impl Operation for List {
+    const ROUTE: Route = Route::get("/v1/queue/list");
+    type Answer = QueueList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueList> {
+        let (queues, more) = self.fetch(backend).await?;
+        Ok(QueueList::of(&queues, more, None))
+    }
+}
+
+/// Queues with their counts, sorted by name.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueList {
+    items: Vec<QueueSummary>,
+    /// More queues follow: ask again with `after`.
+    more: bool,
+    #[serde(skip)]
+    has_rates: bool,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct QueueSummary {
+    #[serde(flatten)]
+    counts: Counts,
+    #[serde(flatten)]
+    #[schemars(skip)]
+    rate: Option<RateFields>,
+}
+
+impl QueueList {
+    /// The document of these queues; with rates if it is printed repeatedly.
+    pub fn of(queues: &[Stats], more: bool, rates: Option<&Rates>) -> Self {
+        let item =
+            |stats| QueueSummary { counts: Counts::of(stats), rate: RateFields::of(stats, rates) };
+        Self { items: queues.iter().map(item).collect(), more, has_rates: rates.is_some() }
+    }
+}
+
+impl Answer for QueueList {
+    const KIND: &'static str = "QueueList";
+    const ITEM_KIND: Option<&'static str> = Some("QueueStats");
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let columns = "QUEUE:queue,READY:ready,DELAYED:delayed,LEASED:leased,DEAD:dead,\
+                       OLDEST:oldest_ms,BYTES:bytes,STATE";
+        let states = self.items.iter().map(|one| state_cell(one.counts.paused.as_deref()));
+        let table = Table::of(document.records(), columns).fill("STATE", states);
+        let table = with_rates(table, &document, self.has_rates);
+        View::from(document).table(table).named("queue")
+    }
+}

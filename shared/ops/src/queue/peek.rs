@@ -1,0 +1,303 @@
+//! `queue peek`: jobs, without popping them.
+
+use std::collections::BTreeMap;
+
+use clap::{Args, ValueEnum};
+use dsync_core::Code;
+use dsync_core::name::Name;
+use dsync_core::queue::{JobId, JobView, Query, QueryResult, State};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::job::{Payload, headers};
+use super::service::{get, query};
+use crate::parameters::word_parameters;
+use crate::view::{Cell, Table, View};
+use crate::{Answer, Backend, Either, Error, Operation, Parameters, Result, Route, parse};
+
+/// Jobs in one request, if the caller wants more than one page.
+const PAGE: u32 = 100;
+
+/// Show jobs without popping them
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue peek mails --state delayed -n 5")]
+pub struct Peek {
+    /// Name of the queue
+    #[arg(value_parser = parse::name)]
+    #[param(path)]
+    pub queue: Name,
+    /// Which jobs
+    #[arg(long, value_enum, value_name = "STATE", default_value = "ready")]
+    state: StateArg,
+    /// Maximum number of jobs
+    #[arg(short = 'n', long = "max", value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000), allow_negative_numbers = true)]
+    max: u32,
+    /// Number of jobs to leave out at the beginning
+    #[arg(skip)]
+    #[param(default = "0")]
+    skip: u32,
+    /// Only the job with this id, in any state
+    #[arg(long, value_parser = parse::job_id, conflicts_with_all = ["state", "max"])]
+    id: Option<JobId>,
+}
+
+/// States of jobs that can be shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum StateArg {
+    /// Ready to be delivered
+    Ready,
+    /// Not due yet, or waiting to be retried
+    Delayed,
+    /// Delivered, and leased to a consumer
+    Leased,
+    /// In the dead letters
+    Dead,
+}
+
+word_parameters!(StateArg);
+
+impl Operation for Peek {
+    const ROUTE: Route = Route::get("/v1/queue/peek/{name}");
+    type Answer = Either<QueueJobViewList, QueueJobView>;
+
+    async fn run(self, backend: &dyn Backend) -> Result<Self::Answer> {
+        if let Some(id) = &self.id {
+            let job = job(backend, &self.queue, id).await?;
+            return Ok(Either::Second(QueueJobView::of(&self.queue, &job)));
+        }
+        let state = match self.state {
+            StateArg::Ready => State::Ready,
+            StateArg::Delayed => State::Delayed,
+            StateArg::Leased => State::Leased,
+            StateArg::Dead => State::Dead,
+        };
+        Ok(Either::First(jobs(backend, &self.queue, state, self.skip, self.max).await?))
+    }
+}
+
+impl Peek {
+    /// One page of the jobs in a state, and whether more follow.
+    pub async fn page(
+        backend: &dyn Backend,
+        queue: &Name,
+        state: State,
+        skip: u32,
+        limit: u32,
+    ) -> Result<(Vec<JobView>, bool)> {
+        let read = |result| {
+            if let QueryResult::Jobs { items, more } = result { Some((items, more)) } else { None }
+        };
+        let page = Query::Peek { queue: queue.clone(), state, skip, limit };
+        Ok(query(backend, page, read).await?.found)
+    }
+}
+
+/// One job; an error if it does not exist.
+pub(super) async fn job(backend: &dyn Backend, queue: &Name, id: &JobId) -> Result<JobView> {
+    let read = |result| if let QueryResult::Job(job) = result { Some(job) } else { None };
+    let reply = query(backend, Query::Job { queue: queue.clone(), id: id.clone() }, read).await?;
+    reply.found.ok_or_else(|| {
+        Error::new(Code::NotFound, format!("{queue} has no job {id}"))
+            .hint("it was acknowledged or removed, or never pushed")
+    })
+}
+
+/// The first jobs in a state; an error if the queue does not exist.
+pub(super) async fn jobs(
+    backend: &dyn Backend,
+    queue: &Name,
+    state: State,
+    skip: u32,
+    max: u32,
+) -> Result<QueueJobViewList> {
+    let size = if backend.is_paged() { max } else { PAGE };
+    let (mut all, mut count) = (Vec::new(), 0);
+    let more = loop {
+        let (skip, limit) = (skip.saturating_add(count), size.min(max - count));
+        let (items, more) = Peek::page(backend, queue, state, skip, limit).await?;
+        let is_last = !more || items.is_empty() || backend.is_paged();
+        all.extend(items);
+        count = u32::try_from(all.len()).unwrap_or(u32::MAX);
+        if is_last || count >= max {
+            break more;
+        }
+    };
+    if all.is_empty() {
+        // An empty state is not the same as a missing queue.
+        get(backend, queue).await?;
+    }
+    Ok(QueueJobViewList::of(queue, &all, more))
+}
+
+/// True if only the beginning of the payload is there.
+pub fn is_truncated(job: &JobView) -> bool {
+    usize::try_from(job.payload_bytes).is_ok_and(|all| all > job.payload.len())
+}
+
+/// A job in its queue.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct JobSummary {
+    /// Id of the job.
+    id: String,
+    /// `ready`, `delayed`, `leased` or `dead`.
+    state: &'static str,
+    /// 0 to 9.
+    priority: u8,
+    /// Number of deliveries so far.
+    attempts: u32,
+    /// Maximum number of deliveries; 0: no limit.
+    max_attempts: u32,
+    /// Time since it was pushed.
+    age_ms: u64,
+    /// If it is delayed: time until it is due.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due_ms: Option<u64>,
+    /// If it is leased: time until the lease ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_in_ms: Option<u64>,
+    /// If it is dead: time since it moved to the dead letters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    died_ms_ago: Option<u64>,
+    /// The consumer of its latest delivery.
+    consumer: Option<String>,
+    /// Why its latest deliveries failed.
+    errors: Vec<String>,
+    /// If it is dead: why.
+    cause: Option<String>,
+    #[schemars(with = "BTreeMap<String, String>")]
+    headers: Map<String, Value>,
+    /// Size of the whole payload.
+    payload_bytes: u32,
+    /// Only the beginning of the payload is given.
+    truncated: bool,
+    #[serde(flatten)]
+    payload: Payload,
+}
+
+impl JobSummary {
+    fn of(job: &JobView) -> Self {
+        let time_if = |state| (job.state == state).then_some(job.time_ms);
+        Self {
+            id: job.id.to_string(),
+            state: job.state.as_str(),
+            priority: job.priority,
+            attempts: job.attempts,
+            max_attempts: job.max_attempts,
+            age_ms: job.age_ms,
+            due_ms: time_if(State::Delayed),
+            expires_in_ms: time_if(State::Leased),
+            died_ms_ago: time_if(State::Dead),
+            consumer: job.consumer.as_ref().map(Name::to_string),
+            errors: job.errors.clone(),
+            cause: job.cause.clone(),
+            headers: headers(&job.headers),
+            payload_bytes: job.payload_bytes,
+            truncated: is_truncated(job),
+            payload: Payload::of(&job.payload, is_truncated(job)),
+        }
+    }
+
+    fn attempts_cell(&self) -> Cell {
+        match self.max_attempts {
+            0 => Cell::text(self.attempts.to_string()),
+            most => Cell::text(format!("{}/{most}", self.attempts)),
+        }
+    }
+
+    fn payload_cell(&self) -> Cell {
+        match &self.payload.payload {
+            Some(text) => Cell::shortened(text, self.truncated),
+            None => Cell::text(format!("({} bytes)", self.payload_bytes)),
+        }
+    }
+}
+
+/// Jobs in one state, in the order in which they leave it.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueJobViewList {
+    items: Vec<JobSummary>,
+    /// Name of the queue.
+    queue: String,
+    /// More jobs follow: ask again with `skip`.
+    more: bool,
+}
+
+impl QueueJobViewList {
+    /// The document of these jobs.
+    pub fn of(queue: &Name, jobs: &[JobView], more: bool) -> Self {
+        Self { items: jobs.iter().map(JobSummary::of).collect(), queue: queue.to_string(), more }
+    }
+
+    /// Fills the columns of a table that are not plain fields.
+    pub(super) fn fill(&self, table: Table, time_column: &str) -> Table {
+        let time = |job: &JobSummary| {
+            Cell::or_none(job.due_ms.or(job.expires_in_ms).or(job.died_ms_ago), Cell::Ms)
+        };
+        table
+            .fill(time_column, self.items.iter().map(time))
+            .fill("ATTEMPTS", self.items.iter().map(JobSummary::attempts_cell))
+            .fill("PAYLOAD", self.items.iter().map(JobSummary::payload_cell))
+    }
+}
+
+impl Answer for QueueJobViewList {
+    const KIND: &'static str = "QueueJobViewList";
+    const ITEM_KIND: Option<&'static str> = Some(QueueJobView::KIND);
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let columns = "ID:id,STATE:state,PRIORITY:priority,ATTEMPTS,AGE:age_ms,TIME,\
+                       BYTES:payload_bytes,PAYLOAD";
+        let table = self.fill(Table::of(document.records(), columns), "TIME");
+        View::from(document).table(table).named("id")
+    }
+}
+
+/// One job with its history.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueJobView {
+    #[serde(flatten)]
+    job: JobSummary,
+    /// Name of the queue.
+    queue: String,
+}
+
+impl QueueJobView {
+    /// The document of a job.
+    pub fn of(queue: &Name, job: &JobView) -> Self {
+        Self { job: JobSummary::of(job), queue: queue.to_string() }
+    }
+}
+
+impl Answer for QueueJobView {
+    const KIND: &'static str = "QueueJobView";
+
+    fn view(&self) -> View {
+        let job = &self.job;
+        let mut fields = vec![
+            ("id", Cell::text(&job.id)),
+            ("queue", Cell::text(&self.queue)),
+            ("state", Cell::text(job.state)),
+            ("priority", Cell::Number(u64::from(job.priority))),
+            ("attempts", job.attempts_cell()),
+            ("age", Cell::Ms(job.age_ms)),
+        ];
+        let times = [
+            ("due in", job.due_ms),
+            ("lease ends in", job.expires_in_ms),
+            ("dead for", job.died_ms_ago),
+        ];
+        fields.extend(times.into_iter().filter_map(|(name, ms)| Some((name, Cell::Ms(ms?)))));
+        fields.push(("consumer", Cell::or_none(job.consumer.as_ref(), Cell::text)));
+        fields.push(("cause", Cell::or_none(job.cause.as_ref(), Cell::text)));
+        fields.extend(job.errors.iter().map(|error| ("error", Cell::text(error))));
+        let header = |(name, value): (&String, &Value)| {
+            ("header", Cell::text(format!("{name}={}", value.as_str().unwrap_or_default())))
+        };
+        fields.extend(job.headers.iter().map(header));
+        fields.push(("bytes", Cell::Number(u64::from(job.payload_bytes))));
+        fields.push(("payload", job.payload.cell()));
+        View::from(self.document()).fields(fields).named("id")
+    }
+}

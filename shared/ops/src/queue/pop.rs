@@ -1,0 +1,143 @@
+//! `queue pop`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use dsync_core::name::Name;
+use dsync_core::queue::{Command, Delivery, Outcome, Popped, Receipt};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::job::{Payload, headers};
+use super::service::execute_as;
+use crate::view::{Table, View};
+use crate::{Answer, Backend, Call, Operation, Parameters, Result, Route, human, parse};
+
+/// Pop jobs on a lease
+///
+/// Each job comes with a receipt, ID:TOKEN. Use it with ack, nack, reject or release before the
+/// lease ends, or the job is delivered again. Exit code 66 if there is no job. `queue work`
+/// does all of this for you.
+#[derive(Debug, Clone, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue pop mails --wait 10s --lease 1m")]
+pub struct Pop {
+    /// Name of the queue
+    #[arg(value_parser = parse::name)]
+    #[param(path)]
+    pub queue: Name,
+    /// Maximum number of jobs
+    #[arg(short = 'n', long = "max", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000), allow_negative_numbers = true)]
+    pub max: u32,
+    /// Maximum time to wait for a job
+    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = parse::wait, allow_hyphen_values = true)]
+    pub wait: Duration,
+    /// Lease: time to acknowledge the jobs
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::lease, allow_hyphen_values = true)]
+    pub lease: Duration,
+    /// Acknowledge immediately: a job is lost if this command or its reader fails
+    #[arg(long, conflicts_with = "lease")]
+    pub ack: bool,
+    /// Name of this consumer, shown to others [default: the caller's token and address]
+    #[arg(skip)]
+    pub owner: Option<Name>,
+}
+
+impl Operation for Pop {
+    const ROUTE: Route = Route::post("/v1/queue/pop/{name}");
+    type Answer = QueueJobList;
+
+    /// Sends one request, so `wait` is at most what a node allows for one.
+    async fn run(self, backend: &dyn Backend) -> Result<QueueJobList> {
+        let call = Call { id: backend.request_id(), wait: self.wait };
+        let command = Command::Pop {
+            request: call.id,
+            max: self.max,
+            lease_ms: human::millis(self.lease),
+            ack: self.ack,
+            consumer: self.owner.map_or_else(|| backend.default_owner(), Ok)?,
+        };
+        let reply = execute_as(backend, &self.queue, command, call, None).await?;
+        let Outcome::Popped(popped) = &reply.outcome else { return Err(reply.unexpected()) };
+        Ok(QueueJobList::of(&self.queue, popped))
+    }
+}
+
+/// The jobs that were popped; none if there was none within the wait.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueJobList {
+    items: Vec<QueueJob>,
+    /// Name of the queue.
+    queue: String,
+    /// If there is no job: time until the next one may be available.
+    pub next_ms: Option<u64>,
+    /// If the queue is paused: the reason.
+    pub paused: Option<String>,
+    /// The receipts of the jobs.
+    #[serde(skip)]
+    pub receipts: Vec<Receipt>,
+}
+
+/// One delivery of a job.
+#[derive(Debug, Serialize, JsonSchema)]
+struct QueueJob {
+    /// Id of the job.
+    id: String,
+    /// Names this delivery, for ack, nack, reject, release and extend.
+    receipt: String,
+    #[serde(flatten)]
+    payload: Payload,
+    /// 0 to 9.
+    priority: u8,
+    /// Number of this delivery, from 1.
+    attempt: u32,
+    /// Maximum number of deliveries; 0: no limit.
+    max_attempts: u32,
+    /// Time to acknowledge the job.
+    lease_ms: u64,
+    /// Time since it was pushed.
+    age_ms: u64,
+    #[schemars(with = "BTreeMap<String, String>")]
+    headers: Map<String, Value>,
+    /// Why the previous delivery failed.
+    last_error: Option<String>,
+}
+
+impl QueueJobList {
+    /// The document of an outcome.
+    pub fn of(queue: &Name, popped: &Popped) -> Self {
+        let item = |job: &Delivery| QueueJob {
+            id: job.receipt.id.to_string(),
+            receipt: job.receipt.to_string(),
+            payload: Payload::of(&job.payload, false),
+            priority: job.priority,
+            attempt: job.attempt,
+            max_attempts: job.max_attempts,
+            lease_ms: job.lease_ms,
+            age_ms: job.age_ms,
+            headers: headers(&job.headers),
+            last_error: job.last_error.clone(),
+        };
+        Self {
+            items: popped.jobs.iter().map(item).collect(),
+            queue: queue.to_string(),
+            next_ms: popped.next_ms,
+            paused: popped.paused.clone(),
+            receipts: popped.jobs.iter().map(|job| job.receipt.clone()).collect(),
+        }
+    }
+}
+
+impl Answer for QueueJobList {
+    const KIND: &'static str = "QueueJobList";
+    const ITEM_KIND: Option<&'static str> = Some("QueueJob");
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let columns = "RECEIPT:receipt,PRIORITY:priority,ATTEMPT:attempt,LEASE:lease_ms,PAYLOAD";
+        let table = Table::of(document.records(), columns)
+            .fill("PAYLOAD", self.items.iter().map(|job| job.payload.cell()));
+        View::from(document).table(table).named("receipt")
+    }
+}

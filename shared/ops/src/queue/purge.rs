@@ -1,0 +1,115 @@
+//! `queue purge` and `queue delete`.
+
+use clap::Args;
+use dsync_core::name::Name;
+use dsync_core::queue::Command;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::{execute, find, no_queue};
+use crate::view::View;
+use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Verdict, parse};
+
+/// Remove all jobs except the dead letters
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue purge mails --confirm mails")]
+pub struct Purge {
+    #[command(flatten)]
+    of: Confirmed,
+}
+
+impl Operation for Purge {
+    const ROUTE: Route = Route::post("/v1/queue/purge/{name}").without_idempotency_key();
+    type Answer = QueueChange;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueChange> {
+        self.of.remove(backend, Command::Purge, "purged").await
+    }
+}
+
+/// Remove a queue with its jobs, dead letters, limits and counters
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue delete mails --confirm mails")]
+pub struct Delete {
+    #[command(flatten)]
+    of: Confirmed,
+}
+
+impl Operation for Delete {
+    const ROUTE: Route = Route::post("/v1/queue/delete/{name}").without_idempotency_key();
+    type Answer = QueueChange;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueChange> {
+        self.of.remove(backend, Command::Delete, "deleted").await
+    }
+}
+
+/// A queue that is named twice.
+#[derive(Debug, Args, Parameters)]
+struct Confirmed {
+    /// Name of the queue
+    #[arg(value_parser = parse::name)]
+    #[param(path)]
+    queue: Name,
+    /// Repeat the name of the queue: removed jobs cannot be restored
+    #[arg(long, value_name = "QUEUE")]
+    confirm: String,
+}
+
+impl Confirmed {
+    async fn remove(
+        self,
+        backend: &dyn Backend,
+        command: Command,
+        action: &'static str,
+    ) -> Result<QueueChange> {
+        let Self { queue, confirm } = self;
+        if confirm != queue.as_str() {
+            let text =
+                format!("{} says {confirm:?}, but the queue is {queue}", backend.spell("confirm"));
+            return Err(Error::usage(text).hint("nothing was removed; repeat the queue's name"));
+        }
+        let exists = find(backend, &queue).await?.is_some();
+        // An earlier run with this id may have deleted it, and then its answer is due.
+        if !exists && !backend.has_chosen_id() {
+            return Err(no_queue(&queue));
+        }
+        match execute(backend, &queue, command).await?.moved()? {
+            0 if !exists => Err(no_queue(&queue)),
+            jobs => Ok(QueueChange::of(&queue, action, jobs)),
+        }
+    }
+}
+
+/// How many jobs a verb has moved or removed.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueChange {
+    /// Name of the queue.
+    queue: String,
+    /// What was done with them, such as `purged` or `redriven`.
+    action: &'static str,
+    /// Number of jobs.
+    jobs: u64,
+    /// Names the jobs that were asked for and not found.
+    #[serde(skip)]
+    pub(super) missing: Option<Error>,
+}
+
+impl QueueChange {
+    /// The document of this many jobs.
+    pub fn of(queue: &Name, action: &'static str, jobs: u64) -> Self {
+        Self { queue: queue.to_string(), action, jobs, missing: None }
+    }
+}
+
+impl Answer for QueueChange {
+    const KIND: &'static str = "QueueChange";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns("QUEUE:queue,ACTION:action,JOBS:jobs").named("queue")
+    }
+
+    fn verdict(&self) -> Verdict {
+        self.missing.clone().map_or(Verdict::Done, Verdict::Failed)
+    }
+}

@@ -1,0 +1,111 @@
+//! The requests that the verbs of queues send.
+
+use dsync::api::{Durability, QueueReply, QueueRequest};
+use dsync_core::Code;
+use dsync_core::name::Name;
+use dsync_core::queue::{Command, Outcome, Query, QueryResult, Stats, check};
+
+use crate::{Backend, Call, Error, Result, Served, human};
+
+/// The reply to a command that the queue did not refuse.
+#[derive(Debug)]
+pub struct CommandReply {
+    /// What it did.
+    pub outcome: Outcome,
+    /// How durable that is.
+    pub durability: Durability,
+    /// NODE_ID of the node that answered.
+    pub served_by: String,
+}
+
+impl CommandReply {
+    /// The error if the outcome does not belong to the command.
+    pub fn unexpected(&self) -> Error {
+        Error::unexpected(&self.served_by)
+    }
+
+    /// Checks that a setting was changed.
+    pub fn set(&self) -> Result<()> {
+        if self.outcome == Outcome::Set { Ok(()) } else { Err(self.unexpected()) }
+    }
+
+    /// How many jobs were moved or removed.
+    pub fn moved(&self) -> Result<u64> {
+        if let Outcome::Moved(jobs) = self.outcome { Ok(jobs) } else { Err(self.unexpected()) }
+    }
+}
+
+/// Sends a command under the request id of this run.
+pub async fn execute(
+    backend: &dyn Backend,
+    queue: &Name,
+    command: Command,
+) -> Result<CommandReply> {
+    execute_as(backend, queue, command, Call::of(backend), None).await
+}
+
+/// Sends a command. The rules that need no queue are checked first, and a refusal is an error.
+pub async fn execute_as(
+    backend: &dyn Backend,
+    queue: &Name,
+    command: Command,
+    call: Call,
+    durability: Option<Durability>,
+) -> Result<CommandReply> {
+    check(&command).map_err(Error::unsent)?;
+    let wait_ms = human::millis(call.wait);
+    let request = QueueRequest::Do { queue: queue.clone(), command, wait_ms, durability };
+    let Served { reply, by } = backend.queue(request, call).await?;
+    let QueueReply::Outcome { outcome, durability } = reply else {
+        return Err(Error::unexpected(&by));
+    };
+    if let Outcome::Invalid(why) = outcome {
+        return Err(Error::usage(why).of_request(call.id));
+    }
+    if let Outcome::LimitReached(why) = outcome {
+        return Err(Error::new(Code::LimitReached, why).of_request(call.id));
+    }
+    Ok(CommandReply { outcome, durability, served_by: by })
+}
+
+/// The reply to a query.
+#[derive(Debug, Clone)]
+pub struct QueryReply<T> {
+    /// What was found.
+    pub found: T,
+    /// The node in charge of the queue, or of all queues if there is one.
+    pub owner: Option<String>,
+    /// `raft` or `redis`.
+    pub store: String,
+}
+
+/// Sends a query. `read` picks the result that belongs to it.
+pub async fn query<T>(
+    backend: &dyn Backend,
+    query: Query,
+    read: fn(QueryResult) -> Option<T>,
+) -> Result<QueryReply<T>> {
+    let Served { reply, by } = backend.queue(QueueRequest::Read(query), Call::of(backend)).await?;
+    let QueueReply::Seen { seen, owner, store } = reply else { return Err(Error::unexpected(&by)) };
+    let found = read(seen).ok_or_else(|| Error::unexpected(&by))?;
+    Ok(QueryReply { found, owner, store })
+}
+
+/// The counts of a queue; `None` if it does not exist.
+pub async fn find(backend: &dyn Backend, queue: &Name) -> Result<Option<QueryReply<Stats>>> {
+    let read = |result| if let QueryResult::Stats(stats) = result { Some(stats) } else { None };
+    let QueryReply { found, owner, store } =
+        query(backend, Query::Stats { queue: queue.clone() }, read).await?;
+    Ok(found.map(|found| QueryReply { found, owner, store }))
+}
+
+/// The counts of a queue; an error if it does not exist.
+pub async fn get(backend: &dyn Backend, queue: &Name) -> Result<QueryReply<Stats>> {
+    find(backend, queue).await?.ok_or_else(|| no_queue(queue))
+}
+
+pub(super) fn no_queue(queue: &Name) -> Error {
+    Error::new(Code::NotFound, format!("there is no queue {queue}"))
+        .hint("`dsctl queue list` lists the queues; a queue is created by its first job")
+        .http_hint("a queue is created by its first job")
+}

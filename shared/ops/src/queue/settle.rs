@@ -1,0 +1,283 @@
+//! `queue ack`, `nack`, `reject`, `release` and `extend`: end a delivery, or extend its lease.
+
+use std::time::Duration;
+
+use clap::Args;
+use dsync_core::Code;
+use dsync_core::name::Name;
+use dsync_core::queue::{BATCH_MAX, Command, Outcome, Receipt, Settled};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::execute;
+use crate::view::{Cell, Severity, Table, View};
+use crate::{
+    Answer, Backend, Error, Operation, Parameters, Reason, Result, Route, Verdict, human, parse,
+};
+
+/// Maximum number of stale receipts that a message names.
+const NAMED: usize = 20;
+
+/// Acknowledge jobs as done
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue ack mails order-17:4711")]
+pub struct Ack {
+    /// The deliveries.
+    #[command(flatten)]
+    of: Receipts,
+}
+
+impl Operation for Ack {
+    const ROUTE: Route = Route::post("/v1/queue/ack/{name}");
+    type Answer = QueueReceiptList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
+        let command = |receipts| Command::Ack { receipts };
+        self.of.settle(backend, "ack", &command).await
+    }
+}
+
+/// Report jobs as failed: they are retried later, or move to the dead letters
+#[derive(Debug, Args, Parameters)]
+#[command(
+    before_help = "Example:\n  dsctl queue nack mails order-17:4711 --delay 1m --error timeout"
+)]
+pub struct Nack {
+    /// The deliveries.
+    #[command(flatten)]
+    of: Receipts,
+    /// Delay before the next delivery [default: the job's backoff]
+    #[arg(long, value_name = "DURATION", value_parser = parse::delay, allow_hyphen_values = true)]
+    delay: Option<Duration>,
+    /// Error message, kept with the job
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, value_parser = parse::error_text, allow_hyphen_values = true)]
+    error: String,
+}
+
+impl Operation for Nack {
+    const ROUTE: Route = Route::post("/v1/queue/nack/{name}");
+    type Answer = QueueReceiptList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
+        let delay_ms = self.delay.map(human::millis);
+        let command = |receipts| Command::Nack { receipts, delay_ms, error: self.error.clone() };
+        self.of.settle(backend, "nack", &command).await
+    }
+}
+
+/// Move jobs to the dead letters without further retries
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue reject mails order-17:4711 --error malformed")]
+pub struct Reject {
+    /// The deliveries.
+    #[command(flatten)]
+    of: Receipts,
+    /// Error message, kept with the job
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, value_parser = parse::error_text, allow_hyphen_values = true)]
+    error: String,
+}
+
+impl Operation for Reject {
+    const ROUTE: Route = Route::post("/v1/queue/reject/{name}");
+    type Answer = QueueReceiptList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
+        let command = |receipts| Command::Reject { receipts, error: self.error.clone() };
+        self.of.settle(backend, "reject", &command).await
+    }
+}
+
+/// Return jobs to the queue without counting the delivery
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue release mails order-17:4711")]
+pub struct Release {
+    /// The deliveries.
+    #[command(flatten)]
+    of: Receipts,
+}
+
+impl Operation for Release {
+    const ROUTE: Route = Route::post("/v1/queue/release/{name}");
+    type Answer = QueueReceiptList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
+        let command = |receipts| Command::Release { receipts };
+        self.of.settle(backend, "release", &command).await
+    }
+}
+
+/// Extend the lease of jobs
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue extend mails order-17:4711 --lease 5m")]
+pub struct Extend {
+    /// The deliveries.
+    #[command(flatten)]
+    of: Receipts,
+    /// Length of the lease, counted from now
+    #[arg(long, value_name = "DURATION", value_parser = parse::lease, allow_hyphen_values = true)]
+    #[param(default = "30s")]
+    lease: Duration,
+}
+
+impl Operation for Extend {
+    const ROUTE: Route = Route::post("/v1/queue/extend/{name}");
+    type Answer = QueueReceiptList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
+        let command = |receipts| Command::Extend { receipts, lease_ms: human::millis(self.lease) };
+        self.of.settle(backend, "extend", &command).await
+    }
+}
+
+/// Deliveries of one queue.
+#[derive(Debug, Args, Parameters)]
+struct Receipts {
+    /// Name of the queue
+    #[arg(value_parser = parse::name)]
+    #[param(path)]
+    queue: Name,
+    /// Receipts as `queue pop` printed them
+    #[arg(required = true, value_name = "RECEIPT", value_parser = parse::receipt)]
+    #[param(name = "receipt")]
+    receipts: Vec<Receipt>,
+}
+
+impl Receipts {
+    /// Sends the command for all receipts. A stale one does not affect the others, so it is an error only if it
+    /// is the only one.
+    async fn settle(
+        &self,
+        backend: &dyn Backend,
+        verb: &'static str,
+        command: &(dyn Fn(Vec<Receipt>) -> Command + Sync),
+    ) -> Result<QueueReceiptList> {
+        let size = if backend.is_paged() { usize::MAX } else { BATCH_MAX };
+        let mut batches = Vec::new();
+        // Jobs that return go to the head of the queue, so the last ones go first.
+        for batch in self.receipts.chunks(size).rev() {
+            let reply = execute(backend, &self.queue, command(batch.to_vec())).await?;
+            let Outcome::Settled(results) = &reply.outcome else { return Err(reply.unexpected()) };
+            if results.len() != batch.len() {
+                return Err(reply.unexpected());
+            }
+            batches.push(batch.iter().zip(results.clone()));
+        }
+        let results: Vec<_> = batches.into_iter().rev().flatten().collect();
+        let answer = QueueReceiptList::of(&self.queue, verb, &results);
+        match answer.stale() {
+            Some(error) if results.len() == 1 => Err(error),
+            Some(_) | None => Ok(answer),
+        }
+    }
+}
+
+/// The result for each receipt, in their order.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueReceiptList {
+    items: Vec<QueueReceipt>,
+    /// Name of the queue.
+    queue: String,
+    /// `ack`, `nack`, `reject`, `release` or `extend`.
+    verb: &'static str,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct QueueReceipt {
+    /// Id of the job.
+    id: String,
+    receipt: String,
+    /// `done`; `dead`: the job moved to the dead letters; `stale`: the lease was over.
+    result: &'static str,
+}
+
+impl QueueReceiptList {
+    /// The document of these results.
+    pub fn of(queue: &Name, verb: &'static str, results: &[(&Receipt, Settled)]) -> Self {
+        let item = |(receipt, settled): &(&Receipt, Settled)| {
+            let result = match settled {
+                Settled::Done => "done",
+                Settled::Dead => "dead",
+                Settled::Stale => "stale",
+            };
+            QueueReceipt { id: receipt.id.to_string(), receipt: receipt.to_string(), result }
+        };
+        Self { items: results.iter().map(item).collect(), queue: queue.to_string(), verb }
+    }
+
+    /// The error that names the stale receipts, if there are any.
+    fn stale(&self) -> Option<Error> {
+        let Self { items, queue, verb } = self;
+        let stale: Vec<_> = items.iter().filter(|one| one.result == "stale").collect();
+        let mut names: Vec<_> = stale.iter().take(NAMED).map(|one| one.receipt.clone()).collect();
+        if let Some(more @ 1..) = stale.len().checked_sub(NAMED) {
+            names.push(format!("{more} more"));
+        }
+        let (names, done) = (names.join(", "), items.len() - stale.len());
+        let others = match done {
+            0 => String::new(),
+            1 => format!("; {verb} of the other one succeeded"),
+            some => format!("; {verb} of the other {some} succeeded"),
+        };
+        let message = match stale.len() {
+            0 => return None,
+            1 => format!("{queue}: the receipt {names} is stale{others}"),
+            several => format!("{queue}: {several} receipts are stale: {names}{others}"),
+        };
+        let error = Error::new(Code::Conflict, message).because(Reason::StaleReceipt).hint(
+            "the lease expired and the job went to another consumer, or the job no longer exists",
+        );
+        Some(if done > 0 { error.done() } else { error })
+    }
+}
+
+impl Answer for QueueReceiptList {
+    const KIND: &'static str = "QueueReceiptList";
+    const ITEM_KIND: Option<&'static str> = Some("QueueReceipt");
+
+    fn view(&self) -> View {
+        let result = |one: &QueueReceipt| {
+            let severity = if one.result == "done" { Severity::Good } else { Severity::Bad };
+            Cell::State(one.result.to_owned(), severity)
+        };
+        let document = self.document();
+        let table = Table::of(document.records(), "RECEIPT:receipt,VERB,RESULT")
+            .fill("VERB", std::iter::repeat(Cell::text(self.verb)))
+            .fill("RESULT", self.items.iter().map(result));
+        View::from(document).table(table).named("receipt")
+    }
+
+    fn verdict(&self) -> Verdict {
+        self.stale().map_or(Verdict::Done, Verdict::Failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dsync_core::Effect;
+
+    use super::*;
+
+    #[test]
+    fn stale_receipts_are_named_and_the_others_counted() {
+        let queue = Name::parse("queue", "mails").unwrap();
+        let receipts: Vec<_> =
+            (0..31).map(|at| Receipt::parse(&format!("job-{at}:{at}")).unwrap()).collect();
+        let fault = |verb, stale: usize, done: usize| {
+            let result = |at| if at < stale { Settled::Stale } else { Settled::Done };
+            let results: Vec<_> = receipts.iter().zip((0..stale + done).map(result)).collect();
+            QueueReceiptList::of(&queue, verb, &results).stale().map(Error::into_fault)
+        };
+        assert_eq!(fault("ack", 0, 2), None);
+        let one = fault("ack", 1, 0).unwrap();
+        assert_eq!(one.message, "mails: the receipt job-0:0 is stale");
+        assert_eq!((one.code, one.effect), (Code::Conflict, Effect::None));
+        let two = fault("nack", 2, 3).unwrap();
+        assert_eq!(
+            two.message,
+            "mails: 2 receipts are stale: job-0:0, job-1:1; nack of the other 3 succeeded"
+        );
+        assert_eq!(two.effect, Effect::Done);
+        let many = fault("ack", 30, 1).unwrap().message;
+        assert!(many.contains("job-19:19, 10 more; ack of the other one succeeded"), "{many}");
+    }
+}

@@ -1,0 +1,279 @@
+//! A result before it is formatted: a document for programs, and sections for people.
+
+use crate::documents::Document;
+use serde_json::Value;
+
+/// Fields with numbers of 64 bits, which are strings in documents.
+const LONG: [&str; 9] = [
+    "token",
+    "session",
+    "version",
+    "term",
+    "index",
+    "committed",
+    "applied",
+    "epoch",
+    "incarnation",
+];
+
+/// Maximum number of characters of a payload or a value in a table with many rows.
+const SHOWN: usize = 60;
+
+/// A result.
+#[derive(Debug, Clone)]
+pub struct View {
+    /// What programs get.
+    pub document: Document,
+    /// The sections for people, in order.
+    pub sections: Vec<Section>,
+    /// What `-o name` prints.
+    pub names: Vec<String>,
+}
+
+/// A section for people.
+#[derive(Debug, Clone)]
+pub enum Section {
+    /// Rows with headings.
+    Table(Table),
+    /// One line per field.
+    Fields(Vec<(&'static str, Cell)>),
+    /// One line without a heading, in a stream of lines.
+    Line(Vec<Cell>),
+    /// A line of text, which `plain` leaves out.
+    Note(String),
+}
+
+/// Rows with headings.
+#[derive(Debug, Clone, Default)]
+pub struct Table {
+    /// Names of the columns.
+    pub columns: Vec<&'static str>,
+    /// One row per record.
+    pub rows: Vec<Vec<Cell>>,
+}
+
+/// A value in a table.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Cell {
+    /// A text, aligned to the left.
+    Text(String),
+    /// A text, padded with spaces to this width.
+    Padded(String, usize),
+    /// A number, aligned to the right.
+    Number(u64),
+    /// A number with this many decimal places, aligned to the right.
+    Decimal(f64, usize),
+    /// A duration in milliseconds, aligned to the right.
+    Ms(u64),
+    /// A duration in microseconds, aligned to the right.
+    Us(u64),
+    /// A state that is good, bad or neutral.
+    State(String, Severity),
+    /// An unknown value.
+    None,
+}
+
+/// Whether a state is good or bad, which determines its colour.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Severity {
+    /// Green.
+    Good,
+    /// No colour.
+    Plain,
+    /// Red.
+    Bad,
+}
+
+impl Cell {
+    /// A text.
+    pub fn text(text: impl Into<String>) -> Self {
+        Self::Text(text.into())
+    }
+
+    /// A value that may be unknown.
+    pub fn or_none<T>(value: Option<T>, cell: impl FnOnce(T) -> Self) -> Self {
+        value.map_or(Self::None, cell)
+    }
+
+    /// The beginning of a text, for a table with many rows. `is_truncated`: it is only a beginning itself.
+    pub fn shortened(text: &str, is_truncated: bool) -> Self {
+        match text.char_indices().nth(SHOWN) {
+            Some((end, _)) => Self::text(format!("{}…", text.get(..end).unwrap_or_default())),
+            None if is_truncated => Self::text(format!("{text}…")),
+            None => Self::text(text),
+        }
+    }
+
+    /// A payload or a value that a document has either as text or in base64.
+    pub fn text_or_base64(text: Option<&str>, base64: Option<&str>) -> Self {
+        let encoded = base64.map(|base64| format!("base64:{base64}"));
+        Self::or_none(text.map(str::to_owned).or(encoded), Self::Text)
+    }
+
+    /// A field of a document; its name tells the unit.
+    fn of_field(name: &str, value: &Value) -> Self {
+        match value {
+            Value::Null | Value::Object(_) => Self::None,
+            Value::Bool(yes) => {
+                let (word, severity) =
+                    if *yes { ("yes", Severity::Good) } else { ("no", Severity::Bad) };
+                let is_good = matches!(name, "live" | "valid");
+                Self::State(word.to_owned(), if is_good { severity } else { Severity::Plain })
+            }
+            Value::Number(number) => match number.as_u64() {
+                Some(ms) if name.ends_with("_ms") => Self::Ms(ms),
+                Some(us) if name.ends_with("_us") => Self::Us(us),
+                Some(count) => Self::Number(count),
+                None => Self::or_none(number.as_f64(), |number| Self::Decimal(number, 1)),
+            },
+            Value::String(text) => match text.parse() {
+                Ok(number) if LONG.iter().any(|long| name.ends_with(long)) => Self::Number(number),
+                _ => Self::text(text),
+            },
+            Value::Array(all) if all.is_empty() => Self::None,
+            Value::Array(all) => Self::text(listed(all.iter().filter_map(Value::as_str))),
+        }
+    }
+}
+
+/// Texts in one cell, separated by commas. One with a comma of its own is quoted, as in JSON, so that
+/// it cannot be taken for two.
+pub fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
+    let one = |text: &str| {
+        if text.contains([',', '"']) { Value::from(text).to_string() } else { text.to_owned() }
+    };
+    texts.into_iter().map(one).collect::<Vec<_>>().join(",")
+}
+
+impl Table {
+    /// A table without rows yet.
+    pub fn new(columns: &[&'static str]) -> Self {
+        Self { columns: columns.to_vec(), rows: Vec::new() }
+    }
+
+    /// A row for each document. Columns are written as `kubectl -o custom-columns` has them, a heading and the
+    /// path of a field: `NODE:node,LEADER:leader.node`. One without a path is left to [`Table::fill`].
+    pub fn of<'a>(documents: impl IntoIterator<Item = &'a Value>, columns: &'static str) -> Self {
+        let columns = columns.split(',').map(|one| one.split_once(':').unwrap_or((one, "")));
+        let cell = |document: &Value, path: &str| {
+            let value = path.split('.').try_fold(document, |value, name| value.get(name));
+            value.map_or(Cell::None, |value| Cell::of_field(path, value))
+        };
+        let row = |document| columns.clone().map(|(_, path)| cell(document, path)).collect();
+        Self {
+            rows: documents.into_iter().map(row).collect(),
+            columns: columns.clone().map(|(heading, _)| heading).collect(),
+        }
+    }
+
+    /// Puts these cells under a heading, from the first row on.
+    #[must_use]
+    pub fn fill(mut self, heading: &str, cells: impl IntoIterator<Item = Cell>) -> Self {
+        let at = self.columns.iter().position(|column| *column == heading);
+        for (row, cell) in self.rows.iter_mut().zip(cells) {
+            if let Some(place) = at.and_then(|at| row.get_mut(at)) {
+                *place = cell;
+            }
+        }
+        self
+    }
+
+    /// Adds the columns of a table that has the same rows.
+    #[must_use]
+    pub fn beside(mut self, more: Self) -> Self {
+        self.columns.extend(more.columns);
+        self.rows.iter_mut().zip(more.rows).for_each(|(row, cells)| row.extend(cells));
+        self
+    }
+
+    /// Adds a row.
+    pub fn row(&mut self, cells: impl IntoIterator<Item = Cell>) {
+        self.rows.push(cells.into_iter().collect());
+    }
+}
+
+impl From<Document> for View {
+    fn from(document: Document) -> Self {
+        Self { document, sections: Vec::new(), names: Vec::new() }
+    }
+}
+
+impl View {
+    /// A document without sections for people.
+    pub fn document(kind: &'static str, fields: Value) -> Self {
+        Document::new(kind, fields).into()
+    }
+
+    /// A list of documents of one kind.
+    pub fn list(
+        kind: &'static str,
+        item_kind: &'static str,
+        items: impl IntoIterator<Item = Value>,
+    ) -> Self {
+        Document::list(kind, item_kind, items).into()
+    }
+
+    /// Adds fields to the document.
+    #[must_use]
+    pub fn and(self, fields: Value) -> Self {
+        Self { document: self.document.and(fields), ..self }
+    }
+
+    /// Adds a table of the document, or of the items of a list: see [`Table::of`].
+    #[must_use]
+    pub fn columns(self, columns: &'static str) -> Self {
+        let table = Table::of(self.document.records(), columns);
+        self.table(table)
+    }
+
+    /// Adds the first row of a table as a line per column.
+    #[must_use]
+    pub fn upright(self, table: Table) -> Self {
+        let cells = table.rows.into_iter().next().unwrap_or_default();
+        self.fields(table.columns.into_iter().zip(cells).collect())
+    }
+
+    /// Has `-o name` print that field of the document, or of the items of a list.
+    #[must_use]
+    pub fn named(mut self, field: &str) -> Self {
+        let records = self.document.records().iter();
+        let names = records.filter_map(|one| Some(one.get(field)?.as_str()?.to_owned()));
+        self.names = names.collect();
+        self
+    }
+
+    /// Adds a table.
+    #[must_use]
+    pub fn table(mut self, table: Table) -> Self {
+        self.sections.push(Section::Table(table));
+        self
+    }
+
+    /// Adds fields.
+    #[must_use]
+    pub fn fields(mut self, fields: Vec<(&'static str, Cell)>) -> Self {
+        self.sections.push(Section::Fields(fields));
+        self
+    }
+
+    /// Adds a line without a heading.
+    #[must_use]
+    pub fn line(mut self, cells: Vec<Cell>) -> Self {
+        self.sections.push(Section::Line(cells));
+        self
+    }
+
+    /// Adds a note.
+    #[must_use]
+    pub fn note(mut self, text: impl Into<String>) -> Self {
+        self.sections.push(Section::Note(text.into()));
+        self
+    }
+
+    /// Adds names for `-o name`.
+    #[must_use]
+    pub fn names(mut self, names: impl IntoIterator<Item = String>) -> Self {
+        self.names.extend(names);
+        self
+    }
+}
