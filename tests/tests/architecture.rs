@@ -17,12 +17,14 @@ mod public_api;
 const FILE_LINES_MAX: usize = 500;
 
 /// Which crates of the workspace each crate may name, in any kind of dependency.
-const ARROWS: [(&str, &[&str]); 6] = [
+const ARROWS: [(&str, &[&str]); 8] = [
     ("dsync-commit", &[]),
     ("dsync-core", &[]),
     ("dsync", &["dsync-core"]),
-    ("dsd", &["dsync", "dsync-commit", "dsync-core"]),
-    ("dsctl", &["dsync", "dsync-commit", "dsync-core"]),
+    ("dsync-derive", &[]),
+    ("dsync-ops", &["dsync", "dsync-core", "dsync-derive"]),
+    ("dsd", &["dsync", "dsync-commit", "dsync-core", "dsync-ops"]),
+    ("dsctl", &["dsync", "dsync-commit", "dsync-core", "dsync-ops"]),
     ("dsync-tests", &["dsync", "dsync-core", "dsd"]),
 ];
 
@@ -133,7 +135,7 @@ const OWNERS: [Owner; 9] = [
     Owner {
         what: "asks for the wall clock",
         words: &["SystemTime::now"],
-        owners: &["daemon/src/telemetry", "cli/src/output"],
+        owners: &["daemon/src/telemetry", "shared/ops/src/human.rs"],
     },
 ];
 
@@ -325,7 +327,7 @@ fn files_fit_on_a_few_screens() {
 fn examples_stand_where_they_are_run() {
     let mut found = Vec::new();
     for Source { path, text, .. } in sources() {
-        if !path.starts_with("daemon/src") && !path.starts_with("tests/src") {
+        if !["daemon/src", "shared/ops/src", "tests/src"].iter().any(|at| path.starts_with(at)) {
             continue;
         }
         let fences = text.lines().map(str::trim_start).filter(|line| line.starts_with("//"));

@@ -43,7 +43,8 @@
 //! Directory-based MESI with a home per key; leases as in Gray and Cheriton, *Leases* (1989).
 
 mod answer;
-mod batch;
+#[doc(hidden)]
+pub mod batch;
 mod client;
 mod error;
 mod inspect;
@@ -53,8 +54,6 @@ pub use crate::api::{CacheStats, Inspected, LineView, LostKey, Source, ViewMembe
 /// The former name of [`IncrementResult`].
 pub use answer::IncrementResult as Sum;
 pub use answer::{Changed, Deleted, IncrementResult, Page, Read};
-#[doc(hidden)]
-pub use batch::{ChangeResult, change_all};
 pub use client::CacheClient;
 pub use dsync_core::public_api::cache::{
     Bytes, Key, KeyView, Selector, Size, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX,

@@ -43,6 +43,8 @@
 //! M. Burrows, "The Chubby lock service" (OSDI 2006), where they are called sequencers.
 
 mod close_on_drop;
+#[doc(hidden)]
+pub mod cycle;
 mod error;
 mod fencing;
 mod guard;
@@ -56,8 +58,6 @@ pub use dsync_core::public_api::lock::{
     CycleStep, Delay, Grant, Holder, Mode, Policy, SessionId, Token,
 };
 pub use error::LockError;
-#[doc(hidden)]
-pub use error::describe_cycle;
 pub use fencing::{FencingGuard, StaleToken};
 pub use guard::{LockGuard, Loss};
 pub use session::{Acquire, Session, SessionOptions};

@@ -24,7 +24,8 @@ fn manual() -> Vec<String> {
 
 fn all_pages() -> Vec<String> {
     let at_the_top =
-        ["README.md", "ARCHITECTURE.md", "SECURITY.md", "CHANGELOG.md"].map(str::to_owned);
+        ["README.md", "ARCHITECTURE.md", "SECURITY.md", "CHANGELOG.md", "CONTRIBUTING.md"]
+            .map(str::to_owned);
     at_the_top.into_iter().chain(manual()).collect()
 }
 

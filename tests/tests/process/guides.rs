@@ -77,7 +77,7 @@ fn the_references_have_every_flag_and_no_other() {
 }
 
 /// All commands that begin with these words.
-fn commands(desk: &Desk, words: &str) -> Vec<String> {
+pub(super) fn commands(desk: &Desk, words: &str) -> Vec<String> {
     let below = subcommands(desk, words);
     if below.is_empty() {
         return vec![words.to_owned()];
@@ -86,7 +86,7 @@ fn commands(desk: &Desk, words: &str) -> Vec<String> {
 }
 
 /// The short and long flags of a command, without the global ones.
-fn flags_in_help(help: &str) -> BTreeSet<String> {
+pub(super) fn flags_in_help(help: &str) -> BTreeSet<String> {
     let own = help.split("\nGlobal options:").next().unwrap();
     let declares = |line: &&str| line.starts_with("  -") || line.starts_with("      --");
     let words = own.lines().filter(declares).flat_map(|line| {

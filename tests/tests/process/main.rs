@@ -42,6 +42,7 @@ mod queue_lines;
 mod queue_work;
 mod readme;
 mod redis_backups;
+mod reference;
 mod released;
 mod replicas;
 mod restart;

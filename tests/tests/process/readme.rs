@@ -1,7 +1,6 @@
 //! README.md and the tables of its pages agree with the programs.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -102,46 +101,6 @@ fn the_exit_codes_are_the_programs() {
     let rows = rows(&readme(), "Exit codes");
     let written: Vec<_> = rows.iter().map(|row| (row[0].as_str(), row[1].as_str())).collect();
     assert_eq!(written, known);
-}
-
-#[test]
-fn the_command_table_is_the_programs() {
-    let desk = Desk::new();
-    let mut written = BTreeSet::new();
-    for row in rows(&readme(), "dsctl") {
-        for command in quoted(&row[0]) {
-            let words: Vec<&str> = command.split(' ').collect();
-            let name = command_name(&words);
-            if name == "help exit-codes" {
-                continue;
-            }
-            let (code, help) = desk.run(&format!("dsctl {name} --help"));
-            assert_eq!(code, 0, "dsctl {name}: {help}");
-            let of_the_row = quoted(&row[1]).into_iter().filter(|_| quoted(&row[0]).len() == 1);
-            let flags = words.iter().copied().chain(of_the_row.flat_map(|q| q.split(' ')));
-            for flag in flags.filter(|w| w.starts_with("--") && w.len() > 2) {
-                assert!(help.contains(flag), "dsctl {name} has no {flag}");
-            }
-            written.insert(name);
-        }
-    }
-    let mut there = BTreeSet::new();
-    for noun in subcommands(&desk, "") {
-        let verbs = subcommands(&desk, &noun);
-        // `context` manages a file of the tool's own; the table has it in one row.
-        if verbs.is_empty() || noun == "context" {
-            there.insert(noun);
-            continue;
-        }
-        for verb in verbs {
-            let below = subcommands(&desk, &format!("{noun} {verb}"));
-            there.extend(below.iter().map(|last| format!("{noun} {verb} {last}")));
-            if below.is_empty() {
-                there.insert(format!("{noun} {verb}"));
-            }
-        }
-    }
-    assert_eq!(written, there);
 }
 
 /// The words of a command that name it: before the first argument or flag.

@@ -31,7 +31,9 @@ impl NameScope<'_> {
 /// Of the lock service. Sessions have no names: a caller that continues one must show that it is its own.
 pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
     match request {
-        LockRequest::Do(request) => request.command.locks().map_or(NameScope::All(""), NameScope::Names),
+        LockRequest::Do(request) => {
+            request.command.locks().map_or(NameScope::All(""), NameScope::Names)
+        }
         LockRequest::KeepAlive { .. }
         | LockRequest::Await { .. }
         | LockRequest::Sessions { .. } => NameScope::Nothing,

@@ -1,6 +1,7 @@
 //! The results of a verb that changes several keys.
 
-use dsync::cache::{CacheError, ChangeResult, Key};
+use dsync::cache::batch::ChangeResult;
+use dsync::cache::{CacheError, Key};
 use dsync_core::cache::op::{Action, Condition, Outcome};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dsync::api::{CacheReply, CacheRequest, KEYS_MAX};
-use dsync::cache::{CacheError, ChangeResult, Key, change_all};
+use dsync::cache::batch::{ChangeResult, change_all};
+use dsync::cache::{CacheError, Key};
 use dsync_core::Code;
 use dsync_core::cache::op::{Action, Condition, Outcome, check, no_room};
 use dsync_core::node::Role;

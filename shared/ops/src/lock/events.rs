@@ -1,6 +1,6 @@
 //! Events of locks, as `--watch` prints them and HTTP streams them.
 
-use dsync::lock::describe_cycle;
+use dsync::lock::cycle::describe_cycle;
 use dsync_core::lock::{Event, EventKind};
 use schemars::JsonSchema;
 use serde::Serialize;

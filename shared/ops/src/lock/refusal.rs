@@ -1,6 +1,6 @@
 //! Turns the outcomes of lock requests into errors.
 
-use dsync::lock::describe_cycle;
+use dsync::lock::cycle::describe_cycle;
 use dsync_core::Code;
 use dsync_core::lock::{CycleStep, Delay, Holder, Outcome, SessionId, Token};
 use dsync_core::name::Name;

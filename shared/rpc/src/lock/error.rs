@@ -1,5 +1,6 @@
 //! Why a lock was not granted.
 
+use super::cycle::describe_cycle;
 use dsync_core::lock::{CycleStep, Delay, Holder, Outcome};
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
@@ -81,22 +82,4 @@ impl LockError {
             | Outcome::Waits { .. }) => odd(format!("unexpected outcome: {other:?}")),
         }
     }
-}
-
-/// A cycle in one line: `a waits for x behind b, b waits for y behind a`. Waiters of one name, such as
-/// the commands of one user, have their sessions with them.
-#[doc(hidden)]
-pub fn describe_cycle(steps: &[CycleStep]) -> String {
-    let shares_name = |one: &CycleStep| {
-        steps.iter().any(|step| step.waiter == one.waiter && step.session != one.session)
-    };
-    let words = |step: &CycleStep| {
-        let session = if shares_name(step) {
-            format!(" (session {})", step.session.0)
-        } else {
-            String::new()
-        };
-        format!("{}{session} waits for {} behind {}", step.waiter, step.lock, step.holder)
-    };
-    steps.iter().map(words).collect::<Vec<_>>().join(", ")
 }

@@ -25,7 +25,12 @@ async fn what_is_wrong_is_named() {
     let address = &cluster.nodes[0].listen;
     for (line, body, status, words) in [
         ("POST /v1/lock/acquire/a?tll=30s", "", 400, "unknown parameter \\\"tll\\\""),
-        ("POST /v1/lock/acquire/a", r#"{"tll": "30s"}"#, 400, "this route takes ttl, wait"),
+        (
+            "POST /v1/lock/acquire/a",
+            r#"{"tll": "30s"}"#,
+            400,
+            "this route takes shared, permits, ttl",
+        ),
         ("POST /v1/lock/acquire/a?ttl=30", "", 400, "write 500ms, 30s"),
         ("POST /v1/lock/acquire/a?ttl=1s", r#"{"ttl": "2s"}"#, 400, "ttl is given twice"),
         ("POST /v1/lock/acquire/a?ttl=1us", "", 400, "a lease of 0 ms"),
@@ -36,7 +41,7 @@ async fn what_is_wrong_is_named() {
         ("POST /v1/lock/acquire/%ff", "", 400, "not UTF-8"),
         ("POST /v1/lock/acquire?names=%E9", "", 400, "not UTF-8"),
         ("POST /v1/lock/release/a", "", 400, "token is missing"),
-        ("POST /v1/lock/acquire", "", 400, "no lock is named"),
+        ("POST /v1/lock/acquire", "", 400, "names is missing"),
         ("POST /v1/lock/aquire/a", "", 404, "openapi.json"),
         ("GET /v1/lock/acquire/a", "", 405, "this route wants POST"),
         ("POST /v1/queue/push/q", "x", 421, "no address of a queue node"),

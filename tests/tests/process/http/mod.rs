@@ -2,6 +2,7 @@
 
 mod cache;
 mod closed;
+mod generated;
 mod input;
 mod locks;
 mod nodes;
@@ -9,3 +10,4 @@ mod python;
 mod queues;
 mod quick;
 mod stops;
+mod verbs;

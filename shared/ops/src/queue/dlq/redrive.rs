@@ -86,7 +86,12 @@ impl DeadLetters {
         let mut seen = BTreeSet::new();
         self.ids.retain(|id| seen.insert(id.clone()));
         if self.ids.is_empty() != self.all {
-            let text = format!("give the ids of dead letters, or {}", backend.spell("all"));
+            let all = backend.spell("all");
+            let text = if self.all {
+                format!("ids and {all} are both given: use one")
+            } else {
+                format!("no dead letter was given: give their ids, or {all}")
+            };
             return Err(Error::usage(text)
                 .hint("`dsctl queue dlq list QUEUE` lists them")
                 .http_hint("GET /v1/queue/dlq-list/QUEUE lists them"));

@@ -1,0 +1,41 @@
+//! A client that `openapi-python-client` makes from `openapi.json`.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::ffi::OsStr;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use dsync_tests::process::Dev;
+use dsync_tests::process::web::ask;
+use dsync_tests::source::root;
+
+/// Runs a program of the generator's environment in that folder, and returns what it printed.
+pub(super) fn run(folder: &Path, program: &str, arguments: &[&OsStr]) -> String {
+    let printed = |command: &mut Command| {
+        let output = command.current_dir(folder).output().unwrap();
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success(), "{command:?}: {text}");
+        text
+    };
+    let installed = printed(Command::new(root().join("tests/servers")).arg("openapi"));
+    let bin = Path::new(installed.lines().next().unwrap());
+    let mut command = Command::new(bin.canonicalize().unwrap().join(program));
+    // Without the tester's proxies.
+    command.args(arguments).env_clear().env("PATH", bin).env("PYTHONPATH", folder);
+    printed(command.env("PYTHONDONTWRITEBYTECODE", "1"))
+}
+
+#[tokio::test]
+async fn a_generated_client_takes_a_lock_works_a_queue_and_uses_the_cache() {
+    let (dev, folder) = (Dev::start(), tempfile::tempdir().unwrap());
+    let contract = ask(&dev.lock, "GET /v1/openapi.json", b"").await;
+    fs::write(folder.path().join("openapi.json"), contract.body).unwrap();
+    let generate =
+        "generate --path openapi.json --meta none --output-path client --fail-on-warning";
+    let generate: Vec<_> = generate.split(' ').map(OsStr::new).collect();
+    run(folder.path(), "openapi-python-client", &generate);
+    let script = root().join("tests/openapi/generated_client.py");
+    let printed = run(folder.path(), "python", &[script.as_os_str(), OsStr::new(&dev.lock)]);
+    assert_eq!(printed, "locks\nqueues\ncache\n");
+}
