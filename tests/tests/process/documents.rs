@@ -48,11 +48,11 @@ pub(super) fn blocks(text: &str) -> (Vec<Block>, String) {
 }
 
 /// Three nodes of each role that know each other, and a folder like the reader's.
-struct Desk {
+struct Terminal {
     clusters: BTreeMap<Role, Cluster>,
 }
 
-impl Desk {
+impl Terminal {
     async fn new() -> Self {
         let prepare = |role| {
             let lines = if role == Role::Lock { "" } else { "STORE=raft\n" }.to_owned();
@@ -69,11 +69,11 @@ impl Desk {
             cluster.nodes.iter().for_each(|node| node.edit("PEER_ADDRESSES=", &with));
             cluster.spawn_all().await;
         }
-        let desk = Self { clusters };
-        symlink(root().join("envs"), desk.folder().join("envs")).unwrap();
-        desk.works("dsctl cluster wait --for nodes=9 --timeout 60s");
-        desk.works("dsctl doctor cluster health --wait 30s");
-        desk
+        let terminal = Self { clusters };
+        symlink(root().join("envs"), terminal.folder().join("envs")).unwrap();
+        terminal.works("dsctl cluster wait --for nodes=9 --timeout 60s");
+        terminal.works("dsctl doctor cluster health --wait 30s");
+        terminal
     }
 
     fn folder(&self) -> PathBuf {
@@ -107,18 +107,18 @@ impl Desk {
 
 #[tokio::test]
 async fn every_block_works_as_it_is() {
-    let desk = Desk::new().await;
+    let terminal = Terminal::new().await;
     let (first, _) = blocks(&fs::read_to_string(root().join("README.md")).unwrap());
     let first = first.iter().find(|block| block.commands.starts_with("dsctl")).unwrap();
-    desk.works(&first.commands);
+    terminal.works(&first.commands);
     for document in DOCUMENTS {
         let (blocks, _) = blocks(&fs::read_to_string(root().join(document)).unwrap());
         assert!(!blocks.is_empty(), "{document} shows commands");
         for block in blocks.iter().filter(|block| !block.before.starts_with(BROKEN)) {
-            desk.works(&block.commands);
+            terminal.works(&block.commands);
         }
     }
-    assert_eq!(desk.works("dsctl cache get comments/last -o plain"), "@ann", "and no file");
+    assert_eq!(terminal.works("dsctl cache get comments/last -o plain"), "@ann", "and no file");
 }
 
 /// Commands in sentences and tables: there are such, with such flags.

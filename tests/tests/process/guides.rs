@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::readme::{quoted, subcommands};
-use super::transcript::{Desk, read, shown};
+use super::transcript::{Terminal, read, shown};
 
 /// Each noun of `dsctl`, and its reference.
 const REFERENCES: [(&str, &str); 3] =
@@ -13,7 +13,7 @@ const REFERENCES: [(&str, &str); 3] =
 
 #[test]
 fn the_tutorial_goes_as_printed() {
-    let mut desk = Desk::new();
+    let mut terminal = Terminal::new();
     let mut started = BTreeSet::new();
     for shown in shown(&(read("docs/tutorial.md") + &read("docs/doctor.md"))) {
         let command = shown.command.as_str();
@@ -22,16 +22,16 @@ fn the_tutorial_goes_as_printed() {
             let each = each.strip_suffix(" & done").unwrap();
             ["1", "2", "3"].map(|n| each.replace("$n", n)).to_vec()
         } else if command.starts_with("redis-server ") {
-            desk.start_redis();
+            terminal.start_redis();
             continue;
         } else if let Some(one) = command.strip_suffix(" &") {
             vec![one.to_owned()]
         } else {
-            desk.check(&shown);
+            terminal.check(&shown);
             continue;
         };
         for node in nodes {
-            desk.start_node(&node);
+            terminal.start_node(&node);
             started.insert(node);
         }
     }
@@ -41,13 +41,13 @@ fn the_tutorial_goes_as_printed() {
 /// No page touches the data of another, so they share a cluster and run side by side.
 #[test]
 fn the_references_go_as_printed_with_dsd_dev() {
-    let mut desk = Desk::new();
-    desk.start_dev();
+    let mut terminal = Terminal::new();
+    terminal.start_dev();
     std::thread::scope(|scope| {
         for (_, page) in REFERENCES {
-            let (desk, all) = (&desk, shown(&read(page)));
+            let (terminal, all) = (&terminal, shown(&read(page)));
             assert!(all.len() > 5, "{page} has examples");
-            scope.spawn(move || all.iter().for_each(|shown| desk.check(shown)));
+            scope.spawn(move || all.iter().for_each(|shown| terminal.check(shown)));
         }
     });
 }
@@ -55,18 +55,18 @@ fn the_references_go_as_printed_with_dsd_dev() {
 /// A command is described in the section whose heading names it.
 #[test]
 fn the_references_have_every_flag_and_no_other() {
-    let desk = Desk::new();
+    let terminal = Terminal::new();
     let mut seen = 0;
     for (noun, page) in REFERENCES {
         let text = read(page);
-        let mut missing: BTreeSet<String> = commands(&desk, noun).into_iter().collect();
+        let mut missing: BTreeSet<String> = commands(&terminal, noun).into_iter().collect();
         for section in text.split("\n### ").skip(1) {
             let section = section.split("\n## ").next().unwrap();
             let heading = section.lines().next().unwrap();
             let mut known = BTreeSet::new();
             for command in quoted(heading) {
                 assert!(missing.remove(command), "{page}: `{command}` is unknown, or twice there");
-                known.extend(flags_in_help(&desk.run(&format!("dsctl {command} --help")).1));
+                known.extend(flags_in_help(&terminal.run(&format!("dsctl {command} --help")).1));
             }
             assert_eq!(flags_in_tables(section), known, "{page}: the flags of {heading}");
             seen += known.len();
@@ -77,12 +77,12 @@ fn the_references_have_every_flag_and_no_other() {
 }
 
 /// All commands that begin with these words.
-pub(super) fn commands(desk: &Desk, words: &str) -> Vec<String> {
-    let below = subcommands(desk, words);
+pub(super) fn commands(terminal: &Terminal, words: &str) -> Vec<String> {
+    let below = subcommands(terminal, words);
     if below.is_empty() {
         return vec![words.to_owned()];
     }
-    below.iter().flat_map(|word| commands(desk, &format!("{words} {word}"))).collect()
+    below.iter().flat_map(|word| commands(terminal, &format!("{words} {word}"))).collect()
 }
 
 /// The short and long flags of a command, without the global ones.

@@ -7,7 +7,7 @@ use std::path::Path;
 use dsync_core::config::Key;
 use dsync_tests::source::root;
 
-use super::transcript::{Desk, read};
+use super::transcript::{Terminal, read};
 
 const PAGES: [&str; 13] = [
     "README.md",
@@ -32,11 +32,11 @@ fn readme() -> String {
 
 #[test]
 fn the_demo_holds_and_leaves_nothing() {
-    let desk = Desk::new();
-    let (code, said) = desk.run(&format!("TMPDIR={} dsd demo", desk.folder().display()));
+    let terminal = Terminal::new();
+    let (code, said) = terminal.run(&format!("TMPDIR={} dsd demo", terminal.folder().display()));
     assert_eq!(code, 0, "{said}");
     assert!(said.contains("All 12 steps succeeded"), "{said}");
-    let left: Vec<_> = fs::read_dir(desk.folder()).unwrap().map(|e| e.unwrap()).collect();
+    let left: Vec<_> = fs::read_dir(terminal.folder()).unwrap().map(|e| e.unwrap()).collect();
     assert_eq!(left.len(), 1, "nothing but envs/ is there: {left:?}");
     let readme = read("README.md");
     let excerpt = readme.split("```").find(|block| block.starts_with("text\n5. ")).unwrap();
@@ -71,7 +71,7 @@ fn the_configuration_table_is_the_codes() {
     let keys: Vec<&str> = rows.iter().map(|row| row[0].trim_matches('`')).collect();
     assert_eq!(keys, Key::ALL.map(Key::name), "keys, in order");
     let set = "NODE_ID=n NODE_TYPE=lock NODE_PORT=8001 dsd --print-config";
-    let (code, said) = Desk::new().run(set);
+    let (code, said) = Terminal::new().run(set);
     assert_eq!(code, 0, "{said}");
     for row in &rows {
         let key = row[0].trim_matches('`');
@@ -91,7 +91,7 @@ fn the_configuration_table_is_the_codes() {
 
 #[test]
 fn the_exit_codes_are_the_programs() {
-    let (_, said) = Desk::new().run("dsctl help exit-codes");
+    let (_, said) = Terminal::new().run("dsctl help exit-codes");
     let known: Vec<(&str, &str)> = said
         .lines()
         .skip(1)
@@ -109,8 +109,8 @@ pub(super) fn command_name(words: &[&str]) -> String {
     words.iter().take_while(is_name).copied().collect::<Vec<_>>().join(" ")
 }
 
-pub(super) fn subcommands(desk: &Desk, of: &str) -> Vec<String> {
-    let (code, help) = desk.run(&format!("dsctl {of} --help"));
+pub(super) fn subcommands(terminal: &Terminal, of: &str) -> Vec<String> {
+    let (code, help) = terminal.run(&format!("dsctl {of} --help"));
     assert_eq!(code, 0, "{help}");
     let Some(list) = help.split("\nCommands:\n").nth(1) else { return Vec::new() };
     list.lines()

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::guides::{commands, flags_in_help};
 use super::readme::subcommands;
-use super::transcript::Desk;
+use super::transcript::Terminal;
 
 const PAGE: &str = "docs/commands.md";
 
@@ -45,10 +45,10 @@ fn row(name: &str, options: impl Iterator<Item = String>, description: &str) -> 
 }
 
 fn command_rows() -> Vec<String> {
-    let desk = Desk::new();
-    let all = subcommands(&desk, "").into_iter().flat_map(|noun| commands(&desk, &noun));
+    let terminal = Terminal::new();
+    let all = subcommands(&terminal, "").into_iter().flat_map(|noun| commands(&terminal, &noun));
     let of = |command: String| {
-        let (_, help) = desk.run(&format!("dsctl {command} --help"));
+        let (_, help) = terminal.run(&format!("dsctl {command} --help"));
         // An example, the description, and later the usage.
         let mut paragraphs =
             help.split("\n\n").map(|text| text.split_whitespace().collect::<Vec<_>>().join(" "));

@@ -95,7 +95,7 @@ fn versions(lines: &mut dyn Iterator<Item = &str>) -> Vec<String> {
 }
 
 /// The reader's machine: a folder like the top of the repository, and programs on the PATH.
-pub(super) struct Desk {
+pub(super) struct Terminal {
     folder: TempDir,
     listen: [u16; 3],
     /// Ports of the queue nodes.
@@ -108,7 +108,7 @@ pub(super) struct Desk {
     _ports: Ports,
 }
 
-impl Desk {
+impl Terminal {
     pub(super) fn new() -> Self {
         let folder = TempDir::with_prefix("dsync-readme-").unwrap();
         symlink(root().join("envs"), folder.path().join("envs")).unwrap();
@@ -215,7 +215,7 @@ impl Desk {
     }
 }
 
-impl Drop for Desk {
+impl Drop for Terminal {
     #[expect(clippy::print_stderr, reason = "the logs belong to a failed test's output")]
     fn drop(&mut self) {
         for node in &mut self.nodes {

@@ -59,12 +59,7 @@ pub async fn execute_as(
     let QueueReply::Outcome { outcome, durability } = reply else {
         return Err(Error::unexpected(&by));
     };
-    if let Outcome::Invalid(why) = outcome {
-        return Err(Error::usage(why).of_request(call.id));
-    }
-    if let Outcome::LimitReached(why) = outcome {
-        return Err(Error::new(Code::LimitReached, why).of_request(call.id));
-    }
+    let outcome = outcome.into_result().map_err(|fault| Error::from(fault).of_request(call.id))?;
     Ok(CommandReply { outcome, durability, served_by: by })
 }
 
