@@ -5,16 +5,17 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dsync::CallOptions;
 use dsync::api::{
-    Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest,
-    ServiceRequest as _,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, ServiceRequest as _,
 };
 use dsync_core::name::Name;
+use dsync_ops::cluster::survey::EACH;
+use dsync_ops::node::{NodeRef, NodeRoute};
 use dsync_ops::{Backend, Call, Error, Result, Served};
 
 use crate::ctx::Ctx;
 use crate::error::Failure;
-use crate::survey::route::NodeRoute;
-use crate::survey::{self, EACH, NodeRef};
+use crate::survey::{self, client};
 
 /// An error offers its request id for a retry only if the nodes remember it for this long.
 const RETRY_BY_HAND: Duration = Duration::from_secs(60);
@@ -41,12 +42,47 @@ impl Backend for Ctx {
     }
 
     async fn cache_at(&self, node: &NodeRef, request: CacheRequest) -> Result<Served<CacheReply>> {
-        let route = NodeRoute::of(node, self);
-        served(Ok(route.client.cache(request, self.options(EACH, route.target)).await?))
+        let route = self.route_to(node);
+        let options = self.options(EACH, route.target.clone());
+        served(Ok(client(self, &route).cache(request, options).await?))
     }
 
     async fn nodes(&self) -> Result<Vec<NodeRef>> {
         survey::directory(self).await.map_err(error)
+    }
+
+    async fn admin_at(
+        &self,
+        route: &NodeRoute,
+        request: AdminRequest,
+    ) -> Result<Served<AdminReply>> {
+        served(self.admin_by(client(self, route), request, route.target.clone()).await)
+    }
+
+    async fn admin_within(
+        &self,
+        route: &NodeRoute,
+        request: AdminRequest,
+        limit: Duration,
+    ) -> Result<Served<AdminReply>> {
+        let options = self.options(limit, route.target.clone());
+        served(Ok(client(self, route).admin(request, options).await?))
+    }
+
+    fn route_to(&self, node: &NodeRef) -> NodeRoute {
+        survey::route_to(self, node)
+    }
+
+    fn route_to_named(&self, node: &str) -> Result<NodeRoute> {
+        survey::route_to_named(self, node)
+    }
+
+    fn endpoints(&self) -> &[String] {
+        &self.settings.endpoints
+    }
+
+    fn expected(&self) -> Vec<NodeRef> {
+        survey::expected(self)
     }
 
     fn request_id(&self) -> u128 {

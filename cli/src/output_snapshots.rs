@@ -10,9 +10,15 @@ use dsync_core::lock::{
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect, Fault};
+use dsync_ops::cluster::{self, ClusterStatus, ClusterTopology};
 use dsync_ops::lock::{
     Lock, LockConversion, LockEvent, LockForceRelease, LockGrant, LockList, LockRelease,
     LockRenewal, LockValidation, LockWaitGraph,
+};
+use dsync_ops::node::{NodeConfig, NodeDetails, NodeRef, NodeReply, NodeVersion};
+use dsync_ops::raft::group::Group;
+use dsync_ops::raft::{
+    self, Change, RaftDetails, RaftLeader, RaftPeers, RaftProbe, RaftProbes, RaftTransfer,
 };
 use dsync_ops::{Answer as _, Long};
 use serde_json::{Value, json};
@@ -20,17 +26,14 @@ use serde_json::{Value, json};
 use crate::about::view as misc;
 use crate::bench::counters::Report;
 use crate::bench::view as bench;
-use crate::cluster::args::Goal;
-use crate::cluster::view as cluster;
+use crate::cluster::wait::{Goal, waited};
 use crate::context::view as context;
 use crate::error::Failure;
-use crate::node::view as node;
+use crate::node::ping::pings;
 use crate::output::style::Format;
 use crate::output::{View, text_for_test};
-use crate::raft::view as raft;
+use crate::raft::snapshot::saved;
 use crate::settings::context::{Context, Contexts};
-use crate::survey::raft::Group;
-use crate::survey::{NodeRef, NodeReply};
 use crate::top::args::Tab;
 use crate::top::view as top;
 
@@ -245,65 +248,48 @@ fn in_redis() -> Group {
 
 #[test]
 fn raft_results() {
-    let group = raft_group();
-    let leader = group.said[0].answer.as_ref().unwrap();
-    record("raft-leader", &raft::leader(Role::Lock, leader, &[(Role::Lock, Ok(leader))]));
-    let redis = in_redis();
-    let queue = (Role::Queue, crate::raft::verdict::led(&redis));
-    let both = [(Role::Lock, Ok(leader)), queue];
-    record("raft-leader-both", &raft::leader(Role::Lock, leader, &both));
-    let summary = crate::raft::verdict::summary(3, 1, true);
-    record("raft-peers", &raft::peers(&raft::rows(&group), &[summary]));
+    let groups = [raft_group(), in_redis()];
+    record("raft-leader", &RaftLeader::of(&groups[..1]).unwrap().view());
+    record("raft-leader-both", &RaftLeader::of(&groups).unwrap().view());
+    record("raft-peers", &RaftPeers::of(&groups[..1]).unwrap().view());
     let troubled = dsync::api::RaftStatus {
         problems: vec!["node-lock-3 does not answer".to_owned()],
-        ..leader.clone()
+        ..groups[0].said[0].answer.clone().unwrap()
     };
-    record("raft-status", &raft::status(&troubled));
-    let probe = |index: u64, replied_us: u64| raft::Probed {
-        probe: Probe {
+    record("raft-status", &RaftDetails::of(troubled).view());
+    let probe = |index: u64, replied_us: u64| {
+        let probe = Probe {
             index,
             term: 3,
             flushed_us: 180,
             acked_us: vec![("node-lock-2".to_owned(), 410)],
             committed_us: 420,
             applied_us: 450,
-        },
-        replied_us,
-        served_by: "node-lock-1".to_owned(),
+        };
+        RaftProbe::of(Role::Lock, probe, "node-lock-1".to_owned(), replied_us)
     };
-    record("raft-probe", &raft::probes(Role::Lock, &[probe(10_424, 900), probe(10_425, 1_250)]));
-    record(
-        "raft-transfer",
-        &raft::done("RaftTransfer", "node-lock-2", "it leads now", Role::Lock, "node-lock-1"),
-    );
-    record(
-        "raft-snapshot",
-        &raft::snapshot(
-            "RaftSnapshot",
-            Path::new("locks.snap"),
-            1_572_864,
-            Role::Lock,
-            "node-lock-1",
-        ),
-    );
+    let items = vec![probe(10_424, 900), probe(10_425, 1_250)];
+    record("raft-probe", &RaftProbes { items }.view());
+    let change = Change {
+        node: "node-lock-2".to_owned(),
+        message: "it leads now".to_owned(),
+        served_by: "node-lock-1".to_owned(),
+        role: "lock",
+    };
+    record("raft-transfer", &RaftTransfer { change }.view());
+    record("raft-snapshot", &saved(Path::new("locks.snap"), 1_572_864, Role::Lock, "node-lock-1"));
 }
 
 #[test]
 fn cluster_results() {
-    record("cluster-status", &cluster::status(&cluster::sample::said()));
+    record("cluster-status", &ClusterStatus::of(&cluster::sample::said(), &[]).view());
     let group = raft_group();
     let mut known: Vec<_> = group.said.iter().map(|one| one.known.clone()).collect();
     known.push(NodeRef { node: None, role: None, address: "127.0.0.1:9001".to_owned() });
-    let expected = crate::settings::env_file::Expected {
-        node: Some("node-lock-1".to_owned()),
-        role: Some(Role::Lock),
-        address: "127.0.0.1:8001".to_owned(),
-        listen: None,
-    };
     let groups = [group, in_redis()];
-    record("cluster-topology", &cluster::topology(&known, &groups[..1], &[expected]));
-    record("cluster-topology-both", &cluster::topology(&known, &groups, &[]));
-    record("cluster-wait", &cluster::waited(Goal::Nodes(3), "3 of 3 nodes serve", 1_250));
+    record("cluster-topology", &ClusterTopology::of(&known, &groups[..1], &known[..1]).view());
+    record("cluster-topology-both", &ClusterTopology::of(&known, &groups, &[]).view());
+    record("cluster-wait", &waited(Goal::Nodes(3), "3 of 3 nodes serve", 1_250));
 }
 
 #[test]
@@ -316,10 +302,10 @@ fn top_results() {
 fn node_results() {
     let mut info = cluster::sample::info(1);
     info.problems = vec!["disk 95 % full".to_owned()];
-    record("node-info", &node::info(&info));
-    record("node-config", &node::config(&info));
-    record("node-version", &node::version(&info));
-    record("node-ping", &node::pings("127.0.0.1:8001", &[("node-lock-1".to_owned(), 850)]));
+    record("node-info", &NodeDetails::of(&info).view());
+    record("node-config", &NodeConfig::of(&info).view());
+    record("node-version", &NodeVersion::of(&info).view());
+    record("node-ping", &pings("127.0.0.1:8001", &[("node-lock-1".to_owned(), 850)]));
 }
 
 #[test]
@@ -399,7 +385,7 @@ fn a_hostile_answer_cannot_drive_the_terminal() {
         },
         answer: Ok(info),
     }];
-    let text = text_for_test(&cluster::status(&said), Format::Table);
+    let text = text_for_test(&ClusterStatus::of(&said, &[]).view(), Format::Table);
     assert!(!text.contains('\u{1b}') && !text.contains('\u{7}'), "{text:?}");
     assert_eq!(text.lines().count(), 3, "{text}");
 }

@@ -8,7 +8,7 @@ use crate::args::Command;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::{bench, cluster, context, debug, doctor, logs, node, raft, top};
+use crate::{bench, context, debug, doctor, logs, top};
 
 /// Runs a command.
 pub(crate) fn run(command: Command, ctx: &Ctx) -> Result<Exit> {
@@ -16,10 +16,10 @@ pub(crate) fn run(command: Command, ctx: &Ctx) -> Result<Exit> {
         Command::Lock(verb) => block_on(verb.run(ctx)),
         Command::Queue(verb) => block_on(verb.run(ctx)),
         Command::Cache(verb) => block_on(verb.run(ctx)),
-        Command::Raft(verb) => block_on(raft::run(verb, ctx)),
-        Command::Cluster(verb) => block_on(cluster::run(verb, ctx)),
+        Command::Raft(verb) => block_on(verb.run(ctx)),
+        Command::Cluster(verb) => block_on(verb.run(ctx)),
         Command::Top(args) => block_on(top::run(&args, ctx)),
-        Command::Node(verb) => block_on(node::run(verb, ctx)),
+        Command::Node(verb) => block_on(verb.run(ctx)),
         Command::Doctor(verb) => block_on(doctor::run(verb, ctx)),
         Command::Logs(args) => block_on(logs::lines(args, ctx)),
         Command::Events(args) => block_on(logs::events(args, ctx)),

@@ -7,19 +7,17 @@ pub(crate) mod settings_scope;
 mod tests;
 
 use clap::{Parser, Subcommand};
+use dsync_ops::logs::{Events, Logs};
 
 use crate::about::args::{Completion, Help, Man};
 use crate::access::args::{Init, Token};
 use crate::bench::args::Bench;
-use crate::cluster::args::Cluster;
 use crate::context::args::Context;
 use crate::doctor::args::Doctor;
-use crate::logs::args::{DebugVerb, Logs, Tail};
-use crate::node::args::Node;
+use crate::logs::args::DebugVerb;
 use crate::output::style::Format;
-use crate::raft::args::Raft;
 use crate::top::args::Top;
-use crate::{cache, lock, queue};
+use crate::{cache, cluster, lock, node, queue, raft};
 
 use self::global::Global;
 use self::settings_scope::SettingsScope;
@@ -64,10 +62,10 @@ pub(crate) enum Command {
     Cache(cache::Verb),
     /// Inspect and manage the Raft groups
     #[command(subcommand, before_help = "Example:\n  dsctl raft leader -o json")]
-    Raft(Raft),
+    Raft(raft::Verb),
     /// Inspect the cluster as a whole
     #[command(subcommand, before_help = "Example:\n  dsctl cluster status")]
-    Cluster(Cluster),
+    Cluster(cluster::Verb),
     /// Watch the whole cluster: nodes, locks, queues, cache
     ///
     /// A live view that refreshes itself. 1 to 4 or Tab switch the view, ? shows the other keys, q
@@ -76,23 +74,21 @@ pub(crate) enum Command {
     Top(Top),
     /// Inspect one node
     #[command(subcommand, before_help = "Example:\n  dsctl node info 127.0.0.1:8001")]
-    Node(Node),
+    Node(node::Verb),
     /// Find out what is wrong, and how to fix it
     #[command(
         subcommand,
         before_help = "Example:\n  dsctl doctor cluster health\n  dsctl doctor explain DS-NET-002"
     )]
     Doctor(Doctor),
-    /// Show the latest log lines of the nodes
     #[command(
         before_help = "Example:\n  dsctl logs --follow --level warn\n  dsctl logs node-lock-1 --since 10m"
     )]
     Logs(Logs),
-    /// Show what happened to the nodes: leaders, members, Redis, admin actions
     #[command(
         before_help = "Example:\n  dsctl events --since 1h\n  dsctl events --follow -o jsonl"
     )]
-    Events(Tail),
+    Events(Events),
     /// Collect information for troubleshooting
     #[command(subcommand, before_help = "Example:\n  dsctl debug bundle")]
     Debug(DebugVerb),
@@ -178,8 +174,8 @@ impl Command {
             | Self::Doctor(
                 Doctor::Config { .. }
                 | Doctor::Docker { .. }
-                | Doctor::List
-                | Doctor::Explain { .. },
+                | Doctor::List(_)
+                | Doctor::Explain(_),
             )
             | Self::Completion(_)
             | Self::Man(_)

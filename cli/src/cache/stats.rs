@@ -6,12 +6,12 @@ use clap::Args;
 use dsync::cache::CacheStats;
 use dsync_ops::Answer as _;
 use dsync_ops::cache::{self, CacheStatsList, Rate, Rates};
+use dsync_ops::node::NodeReply;
 use tokio::time::Instant;
 
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
-use crate::survey::NodeReply;
 use crate::verbs::Execute;
 use crate::watch::{WatchArgs, repeat};
 
@@ -78,7 +78,7 @@ mod tests {
 
     use dsync_core::node::Role;
 
-    use crate::survey::NodeRef;
+    use dsync_ops::node::NodeRef;
 
     use super::*;
 

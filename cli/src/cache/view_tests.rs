@@ -14,12 +14,12 @@ use dsync_ops::cache::{
     CacheSetList, CacheStatsList, CacheSum, CacheValue, CacheValueList, CacheView, KeyResult, Rate,
     Rates,
 };
+use dsync_ops::node::{NodeRef, NodeReply};
 use dsync_ops::{Answer as _, Long};
 
 use crate::output::style::Format;
 use crate::output::text_for_test;
 use crate::output_snapshots::record;
-use crate::survey::{NodeRef, NodeReply};
 
 /// Above 2^53.
 const LARGE: u64 = 9_007_199_254_740_993;

@@ -1,27 +1,10 @@
-//! `dsctl cluster …`.
+//! `dsctl cluster …`: the verbs that wait or have an exit code of their own. The others are in `dsync_ops`.
 
-pub(crate) mod args;
-mod status;
-mod topology;
 mod upgrade;
-pub(crate) mod upgrade_view;
-pub(crate) mod view;
-mod wait;
+pub(crate) mod wait;
 
-use crate::ctx::{Ctx, unexpected};
-use crate::error::Result;
-use crate::exit::Exit;
-use crate::raft::verdict;
-use crate::survey;
+use self::upgrade::Upgrade;
+use self::wait::Wait;
+use crate::verbs::subcommands;
 
-use self::args::Cluster;
-
-/// Runs a subcommand.
-pub(super) async fn run(verb: Cluster, ctx: &Ctx) -> Result<Exit> {
-    match verb {
-        Cluster::Status => status::run(ctx).await,
-        Cluster::Topology => topology::run(ctx).await,
-        Cluster::Wait(args) => wait::run(&args, ctx).await,
-        Cluster::Upgrade(args) => upgrade::run(&args, ctx).await,
-    }
-}
+dsync_ops::cluster_verbs!(subcommands);

@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
+use clap::Args;
 use dsync::api::NodeInfo;
 use dsync_core::Code;
 use dsync_core::node::Role;
+use dsync_ops::cluster::survey;
+use dsync_ops::documents::cluster as document;
+use dsync_ops::node::NodeReply;
+use dsync_ops::raft::group::{self, Group, no_raft_text};
+use dsync_ops::raft::{OfRole, verdict};
 
+use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::output::{human, progress};
-use crate::survey::NodeReply;
-use crate::survey::raft::{Group, no_raft_text};
-
-use super::args::{Goal, Wait};
-use super::{Ctx, survey, verdict, view};
+use crate::output::{View, human, progress};
+use crate::verbs::Execute;
 
 /// Time between two checks.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -21,8 +24,61 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A check that ends with less time left may have been cut short by the time limit.
 const CUT: Duration = Duration::from_millis(300);
 
+/// Wait until the cluster has a leader, or until all or N nodes are up; exit code 75 after
+/// --timeout
+#[derive(Debug, Args)]
+#[command(before_help = "Example:\n  dsctl cluster wait --for leader --timeout 60s")]
+pub(crate) struct Wait {
+    /// `leader` (of every Raft group), `all-up` or `nodes=N`
+    #[arg(long = "for", value_name = "GOAL", value_parser = goal)]
+    goal: Goal,
+    #[command(flatten)]
+    of: OfRole,
+}
+
+/// What to wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// A leader with a quorum.
+    Leader,
+    /// Every known or expected node serves.
+    AllUp,
+    /// This many nodes serve.
+    Nodes(usize),
+}
+
+fn goal(text: &str) -> std::result::Result<Goal, String> {
+    let bad = || format!("{text:?} is not a goal; write leader, all-up or nodes=3");
+    match text {
+        "leader" => Ok(Goal::Leader),
+        "all-up" => Ok(Goal::AllUp),
+        other => match other.strip_prefix("nodes=").ok_or_else(bad)?.parse::<usize>() {
+            Ok(count) if (1..=1_024).contains(&count) => Ok(Goal::Nodes(count)),
+            _ => Err(bad()),
+        },
+    }
+}
+
+impl Execute for Wait {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        run(&self, ctx).await
+    }
+}
+
+/// The result of `cluster wait`.
+pub(crate) fn waited(goal: Goal, met: &str, waited_ms: u64) -> View {
+    let goal = match goal {
+        Goal::Leader => "leader".to_owned(),
+        Goal::AllUp => "all-up".to_owned(),
+        Goal::Nodes(count) => format!("nodes={count}"),
+    };
+    View::from(document::waited(&goal, met, waited_ms))
+        .columns("GOAL:goal,FOUND:found,AFTER:waited_ms")
+        .named("goal")
+}
+
 /// Waits for the goal. Exit code 75 if the time limit is reached first.
-pub(super) async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
+async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
     let given = ctx.settings.timeout;
     let spinner = progress::spinner(&ctx.out, "looking".to_owned());
     let mut last = String::new();
@@ -30,8 +86,8 @@ pub(super) async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
         match look(args, ctx).await {
             Ok(met) => {
                 spinner.finish_and_clear();
-                let waited = given.saturating_sub(ctx.left());
-                ctx.out.show(&view::waited(args.goal, &met, human::millis(waited)))?;
+                let elapsed = given.saturating_sub(ctx.left());
+                ctx.out.show(&waited(args.goal, &met, human::millis(elapsed)))?;
                 return Ok(Exit::Done);
             }
             // It blames nodes that had no time to answer.
@@ -56,10 +112,10 @@ pub(super) async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
 /// What was found, or what is missing.
 async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, String> {
     if args.goal == Goal::Leader {
-        let groups = survey::raft::groups(ctx, args.of.role()).await;
-        return leaders(&groups.map_err(|failure| failure.fault.message)?);
+        let groups = group::groups(ctx, args.of.role()).await;
+        return leaders(&groups.map_err(|error| error.into_fault().message)?);
     }
-    let said = survey::node_infos(ctx).await.map_err(|failure| failure.fault.message)?;
+    let said = survey::node_infos(ctx).await.map_err(|error| error.into_fault().message)?;
     let unheard = survey::unheard(&said);
     let met = judge(args.goal, &of_role(said, args.of.role()))?;
     // They may not exist yet, so they are not waited for.
@@ -125,7 +181,7 @@ fn judge(goal: Goal, said: &[NodeReply<NodeInfo>]) -> std::result::Result<String
 
 #[cfg(test)]
 mod tests {
-    use crate::cluster::view::sample;
+    use dsync_ops::cluster::sample;
 
     use super::*;
 

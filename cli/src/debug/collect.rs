@@ -9,20 +9,23 @@ use dsync::api::{
 use dsync_core::node::Role;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
-use dsync_ops::Answer as _;
 use dsync_ops::cache::{CacheStatsList, CacheView};
-use dsync_ops::documents::logs::{Kind, Logged};
-use dsync_ops::documents::{self, Document};
+use dsync_ops::cluster::survey::node_infos;
+use dsync_ops::doctor::DoctorReport;
+use dsync_ops::documents::Document;
+use dsync_ops::logs::source::{LogFilter, Source};
+use dsync_ops::logs::{Kind, Logged};
+use dsync_ops::node::{NodeDetails, NodeRef, NodeReply, NodeRoute};
 use dsync_ops::queue::{QueueList, QueueRing};
+use dsync_ops::raft::RaftDetails;
+use dsync_ops::{Answer as _, Backend as _, Error};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::ctx::{Ctx, unexpected};
 use crate::doctor;
 use crate::error::{Failure, Result};
-use crate::logs::source::{LogFilter, Source};
-use crate::survey::route::NodeRoute;
-use crate::survey::{NodeRef, NodeReply, node_infos};
+use crate::survey::client;
 
 use super::masked::masked;
 
@@ -68,8 +71,7 @@ impl Collected {
     fn lines(&mut self, name: &str, answer: Answer<Vec<Logged>>) {
         match answer {
             Ok(lines) => {
-                let lines =
-                    lines.iter().map(|one| masked(documents::logs::fields(one)).to_string() + "\n");
+                let lines = lines.iter().map(|one| masked(one.fields()).to_string() + "\n");
                 self.text(name, lines.collect());
             }
             Err(fault) => self.missing.push((name.to_owned(), fault.message)),
@@ -84,7 +86,7 @@ impl Collected {
 pub(super) async fn all(ctx: &Ctx) -> Result<Collected> {
     let (report, of_nodes) = tokio::join!(doctor::report(ctx), nodes(ctx));
     let mut collected = of_nodes?;
-    collected.document("doctor.json", documents::doctor::report(&report).whole());
+    collected.document("doctor.json", DoctorReport::of(&report).document().whole());
     Ok(collected)
 }
 
@@ -122,7 +124,7 @@ async fn nodes(ctx: &Ctx) -> Result<Collected> {
 
 /// One node.
 async fn node(ctx: &Ctx, known: &NodeRef, info: &NodeInfo) -> Collected {
-    let way = NodeRoute::of(known, ctx);
+    let way = ctx.route_to(known);
     let (mut log, mut events) = (Source::of(known, ctx), Source::of(known, ctx));
     let wanted = |kind| LogFilter { level: LogLevel::Trace, kind };
     let (raft, around, log, events) = tokio::join!(
@@ -133,7 +135,7 @@ async fn node(ctx: &Ctx, known: &NodeRef, info: &NodeInfo) -> Collected {
     );
     let folder = format!("nodes/{}", file_name(&info.node));
     let mut one = Collected::default();
-    one.document(&format!("{folder}/info.json"), documents::node::info(info).whole());
+    one.document(&format!("{folder}/info.json"), NodeDetails::of(info).document().whole());
     one.answer(&format!("{folder}/raft.json"), raft, of_reply);
     one.answer(&format!("{folder}/around.json"), around, of_reply);
     one.lines(&format!("{folder}/log.jsonl"), log);
@@ -142,13 +144,12 @@ async fn node(ctx: &Ctx, known: &NodeRef, info: &NodeInfo) -> Collected {
 }
 
 async fn ask(ctx: &Ctx, way: &NodeRoute, request: AdminRequest) -> Answer<AdminReply> {
-    let options = ctx.options(EACH, way.target.clone());
-    way.client.admin(request, options).await?.result
+    ctx.admin_within(way, request, EACH).await.map(|served| served.reply).map_err(Error::into_fault)
 }
 
 fn of_reply(reply: AdminReply) -> Value {
     match reply {
-        AdminReply::Raft(status) => documents::raft::status(&status).whole(),
+        AdminReply::Raft(status) => RaftDetails::of(*status).document().whole(),
         AdminReply::Surroundings(around) => serde_json::to_value(around).unwrap_or_default(),
         _ => Value::Null,
     }
@@ -204,10 +205,10 @@ async fn cache_view(ctx: &Ctx) -> Answer<Document> {
 }
 
 async fn cache_stats(ctx: &Ctx, known: &NodeRef) -> NodeReply<CacheStats> {
-    let way = NodeRoute::of(known, ctx);
+    let way = ctx.route_to(known);
     let asked = async {
-        let options = ctx.options(EACH, way.target);
-        let answer = way.client.cache(CacheRequest::Stats, options).await?;
+        let options = ctx.options(EACH, way.target.clone());
+        let answer = client(ctx, &way).cache(CacheRequest::Stats, options).await?;
         match answer.result? {
             CacheReply::Stats(stats) => Ok(*stats),
             _ => Err(unexpected(&answer.served_by).fault),

@@ -41,15 +41,8 @@ pub(crate) enum Doctor {
         #[arg(long, value_enum, value_name = "STATUS", default_value = "fail")]
         fail_on: FailOn,
     },
-    /// List all checks
-    #[command(before_help = "Example:\n  dsctl doctor list")]
-    List,
-    /// Explain a check: what it means, and what causes it
-    #[command(before_help = "Example:\n  dsctl doctor explain DS-NET-002")]
-    Explain {
-        /// The id of a check, such as DS-NET-002
-        id: String,
-    },
+    List(dsync_ops::doctor::List),
+    Explain(dsync_ops::doctor::Explain),
 }
 
 /// Verbs of `doctor cluster`.

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr, ToSocketAddrs as _};
 use std::path::Path;
 
 use dsync_core::doctor::{Dial, DialClass, HostObservation, Occupied};
-use dsync_ops::documents::doctor;
+use dsync_ops::doctor::observations;
 use futures::future::join_all;
 use rustix::process::{Resource, getrlimit};
 
@@ -87,10 +87,10 @@ async fn dial(address: &str, access: Option<&Access>) -> Option<Dial> {
     let hail = observe::hail();
     let found = dsync::dial::check(&connect::network(access), address, &hail, observe::EACH).await;
     if access.is_none() || found.node.is_some() {
-        return doctor::dial(found);
+        return observations::dial(found);
     }
     let plain = connect::network(None);
-    doctor::dial(dsync::dial::check(&plain, address, &hail, observe::EACH).await)
+    observations::dial(dsync::dial::check(&plain, address, &hail, observe::EACH).await)
 }
 
 /// What uses a port that is for one of these nodes, and for which one.

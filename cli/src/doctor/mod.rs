@@ -15,15 +15,15 @@ pub(crate) mod view;
 
 use std::time::Duration;
 
-use dsync_core::Code;
 use dsync_core::doctor::{self, Report, Scope, Verdict};
 
 use crate::ctx::Ctx;
-use crate::error::{Failure, Result};
+use crate::error::Result;
 use crate::exit::Exit;
 use crate::output::progress;
 use crate::output::style::Format;
 use crate::settings::node_file;
+use crate::verbs::Execute as _;
 
 use self::args::{Doctor, DoctorCluster, DoctorOptions, FailOn};
 
@@ -64,11 +64,8 @@ pub(super) async fn run(verb: Doctor, ctx: &Ctx) -> Result<Exit> {
             view::show(&report, &ctx.out)?;
             Ok(exit(&report, fail_on, ctx.out.format()))
         }
-        Doctor::List => {
-            ctx.out.show(&view::list())?;
-            Ok(Exit::Done)
-        }
-        Doctor::Explain { id } => explain(&id, ctx),
+        Doctor::List(verb) => verb.execute(ctx).await,
+        Doctor::Explain(verb) => verb.execute(ctx).await,
     }
 }
 
@@ -108,13 +105,4 @@ fn exit(report: &Report, fail_on: FailOn, format: Format) -> Exit {
         (Verdict::Degraded, FailOn::Warning) => Exit::Warnings,
         (Verdict::Degraded, FailOn::Fail) | (Verdict::Healthy, _) => Exit::Done,
     }
-}
-
-fn explain(id: &str, ctx: &Ctx) -> Result<Exit> {
-    let entry = doctor::entry(id.trim()).ok_or_else(|| {
-        Failure::new(Code::NotFound, format!("there is no check {id:?}"))
-            .hint("`dsctl doctor list` lists all of them")
-    })?;
-    ctx.out.show(&view::page(entry))?;
-    Ok(Exit::Done)
 }

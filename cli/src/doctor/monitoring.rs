@@ -1,8 +1,7 @@
 //! The doctor's report in formats for monitoring.
 
 use dsync_core::doctor::{Check, Report, Status, Verdict};
-
-use super::view::verdict;
+use dsync_ops::doctor::DoctorReport;
 
 /// A test suite with a case for each check.
 pub(crate) fn junit(report: &Report) -> String {
@@ -67,7 +66,7 @@ pub(crate) fn nagios(report: &Report) -> String {
         Verdict::Failed => "CRITICAL",
     };
     let why = report.root_cause.as_ref().map_or_else(
-        || verdict(report),
+        || DoctorReport::of(report).summary(),
         |root| {
             let node = root.node.as_deref().unwrap_or("cluster");
             format!("{} {node}: {}", root.id, root.summary)

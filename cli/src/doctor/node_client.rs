@@ -11,7 +11,7 @@ use dsync_core::doctor::Dial;
 use dsync_core::node::DirectoryEntry;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
-use dsync_ops::documents::doctor as seen;
+use dsync_ops::doctor::observations as seen;
 
 use crate::connect;
 use crate::ctx::{Ctx, unexpected};

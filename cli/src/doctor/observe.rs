@@ -15,7 +15,7 @@ use dsync_core::doctor::{
 };
 use dsync_core::node::Role;
 use dsync_core::{Code, Fault};
-use dsync_ops::documents::doctor as seen;
+use dsync_ops::doctor::observations as seen;
 use futures::future::join_all;
 use tokio::time::Instant;
 

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use dsync_ops::logs::source::{self, LogFilter, Source, width};
+use dsync_ops::logs::{Logged, in_order};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 
+use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
-
-use super::source::{self, LogFilter, Source, width};
-use super::view::{Logged, next};
-use super::{Ctx, in_order};
 
 /// Maximum wait of one long poll.
 const SLICE: Duration = Duration::from_secs(5);
@@ -106,7 +105,7 @@ async fn print(
         }
         in_order(&mut lines);
         for one in &lines {
-            ctx.out.show_next(&next(filter.kind, one, width))?;
+            ctx.out.show_next(&one.view(filter.kind, width))?;
         }
     }
     Ok(Exit::Done)

@@ -2,49 +2,108 @@
 
 use std::time::Duration;
 
+use clap::Args;
 use dsync::api::{AdminReply, AdminRequest};
+use dsync_ops::documents::node as document;
+use dsync_ops::{Backend as _, Served};
 use tokio::time::Instant;
 
+use crate::ctx::{Ctx, unexpected};
 use crate::error::Result;
 use crate::exit::Exit;
-use crate::output::human;
 use crate::output::style::Format;
-
-use super::{Ctx, NodeRoute, unexpected, view};
+use crate::output::{Cell, View, human};
+use crate::verbs::Execute;
 
 /// Time between two pings.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// Measure how fast a node answers
+#[derive(Debug, Args)]
+#[command(before_help = "Example:\n  dsctl node ping 127.0.0.1:8001 --count 5")]
+pub(crate) struct Ping {
+    /// NODE_ID, or HOST:PORT to connect to directly
+    addr: String,
+    /// Number of pings
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000), allow_negative_numbers = true)]
+    count: u32,
+}
+
+impl Execute for Ping {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        run(&self.addr, self.count, ctx).await
+    }
+}
+
 /// Measures some round trips, and prints each as it ends. The first one includes the connection.
-pub(super) async fn run(addr: &str, count: u32, ctx: &Ctx) -> Result<Exit> {
-    let way = NodeRoute::to(addr, ctx)?;
+async fn run(addr: &str, count: u32, ctx: &Ctx) -> Result<Exit> {
+    let route = ctx.route_to_named(addr)?;
     // A document has all of them.
     let is_whole = matches!(ctx.out.format(), Format::Json | Format::Yaml);
-    let mut pings = Vec::new();
+    let mut all = Vec::new();
     for at in 0..count {
         if at > 0 {
             tokio::time::sleep(PAUSE).await;
         }
         ctx.renew_time();
         let sent = Instant::now();
-        let (reply, served_by) = way.ask(AdminRequest::Ping, ctx).await?;
+        let Served { reply, by } = ctx.admin_at(&route, AdminRequest::Ping).await?;
         if reply != AdminReply::Pong {
-            return Err(unexpected(&served_by));
+            return Err(unexpected(&by));
         }
-        let ping = (served_by, human::micros(sent.elapsed()));
+        let ping = (by, human::micros(sent.elapsed()));
         if is_whole {
-            pings.push(ping);
+            all.push(ping);
         } else if at == 0 {
-            ctx.out.show(&view::pings(addr, &[ping]))?;
+            ctx.out.show(&pings(addr, &[ping]))?;
         } else {
-            ctx.out.show(&view::next_ping(addr, ping))?;
+            ctx.out.show(&next_ping(addr, ping))?;
         }
         if ctx.out.reader_gone() {
             return Ok(Exit::Done);
         }
     }
     if is_whole {
-        ctx.out.show(&view::pings(addr, &pings))?;
+        ctx.out.show(&pings(addr, &all))?;
     }
     Ok(Exit::Done)
+}
+
+/// The result of `node ping`: which node answered, and after how many microseconds.
+pub(crate) fn pings(addr: &str, pings: &[(String, u64)]) -> View {
+    View::from(document::pings(addr, pings))
+        .columns("NODE:node,ASKED AT:address,ROUND TRIP:rtt_us")
+        .named("node")
+}
+
+/// One more result, below the table of the first one.
+fn next_ping(addr: &str, ping: (String, u64)) -> View {
+    let view = View::from(document::pings(addr, std::slice::from_ref(&ping))).named("node");
+    let (node, us) = ping;
+    let [first, second, last] = ["NODE", "ASKED AT", "ROUND TRIP"].map(str::len);
+    // The time is aligned to the right.
+    let gap = last.saturating_sub(human::us(us).len());
+    let (first, second) = (first.max(node.len()), second.max(addr.len()) + gap);
+    let addr = addr.to_owned();
+    view.line(vec![Cell::Padded(node, first), Cell::Padded(addr, second), Cell::Us(us)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::style::Format;
+    use crate::output::text_for_test;
+
+    /// Whatever is printed one by one looks as if it had been printed together.
+    #[test]
+    fn pings_are_below_each_other() {
+        let all = [("node-lock-1".to_owned(), 850), ("node-lock-1".to_owned(), 12_345)];
+        let (first, [_, second]) = (all.get(..1).unwrap(), all.clone());
+        let each = [pings("h:1", first), next_ping("h:1", second)];
+        for format in [Format::Table, Format::Plain, Format::Jsonl, Format::Name] {
+            let text = |view: &View| text_for_test(view, format);
+            let one_by_one: String = each.iter().map(text).collect();
+            assert_eq!(one_by_one, text(&pings("h:1", &all)), "{format:?}");
+        }
+    }
 }

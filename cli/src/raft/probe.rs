@@ -1,34 +1,28 @@
-//! `dsctl raft probe`.
+//! `dsctl raft probe`: any number of writes, with a progress bar.
 
-use dsync::api::{AdminReply, AdminRequest};
-use dsync_core::node::Role;
-use tokio::time::Instant;
+use clap::Args;
 
+use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
-use crate::output::{human, progress};
+use crate::output::progress;
+use crate::verbs::{Execute, print};
 
-use super::view::{self, Probed};
-use super::{Ctx, group_route, unexpected};
+#[derive(Debug, Args)]
+#[group(skip)]
+pub(crate) struct Probe {
+    /// Number of writes
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000), allow_negative_numbers = true)]
+    count: u32,
+    #[command(flatten)]
+    verb: dsync_ops::raft::Probe,
+}
 
-/// Measures the stages of some writes that change nothing.
-pub(super) async fn run(count: u32, role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
-    let place = group_route::of(role, ctx).await?;
-    let bar = progress::steps(&ctx.out, u64::from(count), "probing".to_owned());
-    let mut probes = Vec::new();
-    for _ in 0..count {
-        // Each write gets the full time limit, so that a hundred of them do not exceed it.
-        ctx.renew_time();
-        let sent = Instant::now();
-        let (reply, served_by) = place.way.ask(AdminRequest::RaftProbe, ctx).await?;
-        let replied_us = human::micros(sent.elapsed());
-        match reply {
-            AdminReply::Probe(probe) => probes.push(Probed { probe, replied_us, served_by }),
-            _ => return Err(unexpected(&served_by)),
-        }
-        bar.inc(1);
+impl Execute for Probe {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        let bar = progress::steps(&ctx.out, u64::from(self.count), "probing".to_owned());
+        let probes = self.verb.measure(ctx, self.count, &|| bar.inc(1)).await;
+        bar.finish_and_clear();
+        print(ctx, &probes?)
     }
-    bar.finish_and_clear();
-    ctx.out.show(&view::probes(place.role, &probes))?;
-    Ok(Exit::Done)
 }

@@ -12,14 +12,15 @@ use dsync::backup;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
 use dsync_ops::documents::raft::{self as document, Restored};
+use dsync_ops::node::NodeRoute;
+use dsync_ops::raft::group_route;
+use dsync_ops::{Backend as _, Served};
 
+use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{self, Cell, Table, View, human, progress};
 use crate::signals::{Signals, interrupted};
-use crate::survey::route::NodeRoute;
-
-use super::{Ctx, group_route, unexpected, view};
 
 /// Size of one chunk in bytes.
 const PIECE: usize = 256 * 1024;
@@ -40,7 +41,7 @@ pub(super) async fn save(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<E
     let draft = file.with_extension(format!("part.{}", std::process::id()));
     let mut signals = Signals::ending()?;
     let result = tokio::select! {
-        copied = copy_to(&draft, place.way, ctx) => copied,
+        copied = copy_to(&draft, place.route, ctx) => copied,
         signal = signals.next_ending() => Err(interrupted(signal)),
     };
     let renamed = result.and_then(|(total, node)| {
@@ -51,7 +52,7 @@ pub(super) async fn save(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<E
         fs::remove_file(&draft).unwrap_or_default();
     }
     let (total, node) = renamed?;
-    ctx.out.show(&view::snapshot("RaftSnapshot", file, total, role, &node))?;
+    ctx.out.show(&saved(file, total, role, &node))?;
     Ok(Exit::Done)
 }
 
@@ -61,7 +62,7 @@ async fn save_to_stdout(role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
     let mut signals = Signals::ending()?;
     let mut to = |piece: &[u8]| ctx.out.bytes(piece);
     let (total, node) = tokio::select! {
-        copied = copy(&mut to, place.way, ctx) => copied?,
+        copied = copy(&mut to, place.route, ctx) => copied?,
         signal = signals.next_ending() => return Err(interrupted(signal).on_stderr()),
     };
     ctx.out.delivered()?;
@@ -96,7 +97,7 @@ pub(super) fn save_from(dir: &Path, file: &Path, ctx: &Ctx) -> Result<Exit> {
     let role = role_in(&mut written, &draft)?;
     fs::rename(&draft, file).map_err(|error| cannot("write", file, &error))?;
     let node = String::from_utf8_lossy(&run.stdout);
-    ctx.out.show(&view::snapshot("RaftSnapshot", file, total, role, node.trim()))?;
+    ctx.out.show(&saved(file, total, role, node.trim()))?;
     Ok(Exit::Done)
 }
 
@@ -125,7 +126,7 @@ async fn copy(
             ctx.extend(ENCODE_MAX);
         }
         let request = AdminRequest::SnapshotRead { id, offset };
-        let (reply, served_by) = way.ask_and_stay(request, ctx).await?;
+        let (reply, served_by) = ask_and_stay(&mut way, request, ctx).await?;
         let AdminReply::Snapshot { id: given, total, data } = reply else {
             return Err(unexpected(&served_by));
         };
@@ -159,7 +160,8 @@ pub(super) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
             .exit(Exit::Data));
     }
     let its = role_in(&mut from, file)?;
-    let role = group_route::agreed(&format!("{} is from", file.display()), Some(its), role)?;
+    let role =
+        group_route::agreed(&format!("{} is from", file.display()), Some(its), role, "--role")?;
     let size = human::bytes(total);
     let what = match its {
         Role::Lock => "locks and sessions",
@@ -169,7 +171,7 @@ pub(super) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
     let question = format!("Restore {what} from {} ({size})?", file.display());
     output::confirm(&question, ctx.settings.yes)?;
     ctx.renew_time();
-    let mut way = group_route::of(role, ctx).await?.way;
+    let mut way = group_route::of(role, ctx).await?.route;
     let id = rand::random::<u64>().max(1);
     let mut offset = 0_u64;
     let bar = progress::bytes(&ctx.out, total, "restoring".to_owned());
@@ -186,7 +188,7 @@ pub(super) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
             ctx.extend(Duration::from_millis(total / 1_000).min(RESTORE_MAX));
         }
         let request = AdminRequest::SnapshotWrite { id, offset, data, done };
-        let answer = way.ask_and_stay(request, ctx).await;
+        let answer = ask_and_stay(&mut way, request, ctx).await;
         let (reply, served_by) = answer.map_err(|failure| of_a_piece(failure, offset, done))?;
         let AdminReply::Done(report) = reply else { return Err(unexpected(&served_by)) };
         offset += length;
@@ -197,6 +199,26 @@ pub(super) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
             return Ok(Exit::Done);
         }
     }
+}
+
+/// Sends a request, and directs later ones to the node that answered, because it has the state of
+/// the conversation.
+async fn ask_and_stay(
+    route: &mut NodeRoute,
+    request: AdminRequest,
+    ctx: &Ctx,
+) -> Result<(AdminReply, String)> {
+    let Served { reply, by } = ctx.admin_at(route, request).await?;
+    route.target = Some(by.clone());
+    Ok((reply, by))
+}
+
+/// The result of a save.
+pub(crate) fn saved(file: &Path, bytes: u64, role: Role, by: &str) -> View {
+    let document = document::snapshot("RaftSnapshot", &file.display().to_string(), bytes, role, by);
+    let table = Table::of(document.records(), "FILE:file,SIZE,SERVED BY:served_by,ROLE:role")
+        .fill("SIZE", [Cell::text(human::bytes(bytes))]);
+    View::from(document).table(table).named("file")
 }
 
 /// The result of a restore, with what the node reports of it.

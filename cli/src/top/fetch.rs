@@ -8,13 +8,16 @@ use dsync_core::lock::LockView;
 use dsync_core::name::Name;
 use dsync_core::queue::{Assignment, Stats, partition_of};
 
+use dsync_ops::cluster::survey;
 use dsync_ops::lock::waiter_count;
+use dsync_ops::node::{NodeRef, NodeReply};
 use dsync_ops::queue::service::QueryReply;
+use dsync_ops::raft::group;
 use dsync_ops::{cache, lock, queue};
 
 use crate::ctx::Ctx;
 use crate::error::Result;
-use crate::survey::{self, NodeRef, NodeReply};
+use crate::survey::directory;
 
 use super::{Caches, Cluster, Fetched, Locks, Queues};
 
@@ -32,7 +35,7 @@ pub(super) async fn if_wanted<T>(
 /// # Errors
 /// No node answers, and `before` is empty.
 pub(super) async fn cluster(ctx: &Ctx, before: &[NodeRef]) -> Result<Cluster> {
-    let known = match survey::directory(ctx).await {
+    let known = match directory(ctx).await {
         Ok(known) => known,
         Err(failure) if before.is_empty() => return Err(failure),
         Err(_) => {
@@ -41,8 +44,7 @@ pub(super) async fn cluster(ctx: &Ctx, before: &[NodeRef]) -> Result<Cluster> {
             before.to_vec()
         }
     };
-    let (nodes, groups) =
-        tokio::join!(survey::node_infos_of(ctx, known), survey::raft::groups(ctx, None));
+    let (nodes, groups) = tokio::join!(survey::node_infos_of(ctx, known), group::groups(ctx, None));
     Ok(Cluster { nodes, groups: groups.unwrap_or_default() })
 }
 

@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use dsync_ops::node::NodeRef;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
@@ -11,7 +12,6 @@ use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
 use crate::signals::{Signals, exit_of};
-use crate::survey::NodeRef;
 use crate::{cache, queue};
 
 use super::args::Top;

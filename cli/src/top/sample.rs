@@ -8,13 +8,13 @@ use dsync::cache::{CacheStats, ViewReport};
 use dsync_core::lock::LockView;
 use dsync_core::name::Name;
 use dsync_core::queue::Stats;
+use dsync_ops::cache as caches;
+use dsync_ops::node::NodeReply;
+use dsync_ops::queue as queues;
+use dsync_ops::raft::group::Group;
 
 use crate::error::Result;
 use crate::output::human;
-use crate::survey::NodeReply;
-use crate::survey::raft::Group;
-use dsync_ops::cache as caches;
-use dsync_ops::queue as queues;
 
 use super::args::Tab;
 

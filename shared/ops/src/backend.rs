@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dsync::api::{CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest};
+use dsync::api::{
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest,
+};
 use dsync_core::name::Name;
 
 use crate::Result;
-use crate::documents::node::NodeRef;
+use crate::node::{NodeRef, NodeRoute};
 
 /// The cluster and the caller, as one run of a verb sees them. Verbs take it as `dyn`, so each is compiled once.
 ///
@@ -28,6 +31,41 @@ pub trait Backend: Send + Sync {
 
     /// Every node that is known, of all roles.
     async fn nodes(&self) -> Result<Vec<NodeRef>>;
+
+    /// Sends a request about nodes.
+    async fn admin_at(
+        &self,
+        route: &NodeRoute,
+        request: AdminRequest,
+    ) -> Result<Served<AdminReply>>;
+
+    /// The same for one of several nodes, which may take only `limit` of the time that is left.
+    async fn admin_within(
+        &self,
+        route: &NodeRoute,
+        request: AdminRequest,
+        limit: Duration,
+    ) -> Result<Served<AdminReply>>;
+
+    /// The route to a known node. The default is for a backend that connects to no node itself.
+    fn route_to(&self, node: &NodeRef) -> NodeRoute {
+        NodeRoute::forwarded(node.label())
+    }
+
+    /// The route to a node that the caller named, by NODE_ID or address.
+    fn route_to_named(&self, node: &str) -> Result<NodeRoute> {
+        Ok(NodeRoute::forwarded(node))
+    }
+
+    /// The addresses that the caller gave. No node may know them.
+    fn endpoints(&self) -> &[String] {
+        &[]
+    }
+
+    /// The nodes in the caller's node files.
+    fn expected(&self) -> Vec<NodeRef> {
+        Vec::new()
+    }
 
     /// The id by which nodes recognise a retry of this run.
     fn request_id(&self) -> u128;

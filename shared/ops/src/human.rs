@@ -4,7 +4,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use dsync_core::text::is_deceptive;
 
-pub use crate::documents::logs::utc;
+/// The end of the year 9999, ms since 1970: later than that no format has a place for.
+const LAST_MS: u64 = 253_402_300_799_999;
 
 /// Milliseconds: `12ms`, `4.6s`, `30s`, `2m5s`, `1h30m`, `3d4h`.
 pub fn ms(ms: u64) -> String {
@@ -78,6 +79,12 @@ pub fn millis(duration: Duration) -> u64 {
 /// Time since 1970, by this machine's clock.
 pub fn since_1970() -> Duration {
     std::time::SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// A point in time in ms since 1970: `2026-01-31T17:05:09.250Z`.
+pub fn utc(at_ms: u64) -> String {
+    let at = Duration::from_millis(at_ms.min(LAST_MS));
+    humantime::format_rfc3339_millis(UNIX_EPOCH + at).to_string()
 }
 
 /// The time of day in UTC for a time since 1970: `19:16:44`.

@@ -5,11 +5,12 @@ use std::time::Duration;
 use dsync::api::NodeInfo;
 use dsync_core::Code;
 use dsync_core::access::{Entry, TOKENS_FAILURE, TOKENS_LISTED};
+use dsync_ops::cluster::survey::node_infos;
+use dsync_ops::node::NodeReply;
 use serde_json::json;
 
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
-use crate::survey::{NodeReply, node_infos};
 
 /// Time between two checks: nodes read their file every two seconds.
 const BETWEEN: Duration = Duration::from_millis(400);
@@ -93,8 +94,8 @@ mod tests {
     use dsync::api::Setting;
     use dsync_core::Fault;
 
-    use crate::cluster::view::sample;
-    use crate::survey::NodeRef;
+    use dsync_ops::cluster::sample;
+    use dsync_ops::node::NodeRef;
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 
-use crate::survey::NodeReply;
 use crate::top::args::Tab;
 use crate::top::view::sample;
 use crate::top::{Cluster, Sample};
+use dsync_ops::node::NodeReply;
 
 use super::draw::draw_screen;
 use super::state::{Extent, State};

@@ -4,20 +4,21 @@ use dsync::api::NodeInfo;
 use dsync::cache::CacheStats;
 use dsync_core::lock::LockView;
 use dsync_core::queue::Stats;
-use dsync_ops::documents::{self, Document, joined};
+use dsync_ops::documents::{Document, joined};
 use serde_json::{Value, json};
 
-use crate::cluster::view as cluster;
+use dsync_ops::cache as caches;
+use dsync_ops::cluster::{self, ClusterStatus};
+use dsync_ops::node::NodeReply;
+use dsync_ops::queue as queues;
+use dsync_ops::raft::group::Group;
+use dsync_ops::raft::peers_of;
+use dsync_ops::raft::verdict::led;
+use dsync_ops::{Answer as _, lock};
+
 use crate::output::ids::long;
 use crate::output::view::Severity;
 use crate::output::{Cell, Table, View, human};
-use crate::raft::verdict::led;
-use crate::raft::view as raft;
-use crate::survey::NodeReply;
-use crate::survey::raft::Group;
-use dsync_ops::cache as caches;
-use dsync_ops::queue as queues;
-use dsync_ops::{Answer as _, lock};
 
 use super::args::Tab;
 use super::{Caches, Cluster, Fetched, Locks, Queues, Sample};
@@ -170,14 +171,14 @@ fn nodes_shown(found: &Cluster, columns: &'static str) -> ViewContent {
         .fill("NODE", found.nodes.iter().map(|one| Cell::text(one.known.label())))
         .fill("STATE", found.nodes.iter().map(|one| cluster::state_cell(one.state())))
         .fill("LEADER", document.records().iter().map(leads))
-        .fill("PROBLEMS", found.nodes.iter().map(cluster::problems_cell));
+        .fill("PROBLEMS", found.nodes.iter().map(|one| cluster::problems_cell(&one.problems())));
     ViewContent { table, notes: Vec::new() }
 }
 
 fn nodes_document(found: &Cluster) -> Document {
     let rows = found.groups.iter().flat_map(|group| {
         let leader = led(group).ok().map(|leader| leader.node.as_str());
-        raft::rows(group).into_iter().map(move |row| (leader == Some(row.node), row))
+        peers_of(group).into_iter().map(move |row| (leader == Some(row.node), row))
     });
     let rows: Vec<_> = rows.collect();
     let more = found.nodes.iter().map(|one| {
@@ -191,7 +192,7 @@ fn nodes_document(found: &Cluster) -> Document {
             "connections": one.answer.as_ref().ok().map(|info| info.connections),
         })
     });
-    with(documents::cluster::status(&found.nodes), more)
+    with(ClusterStatus::of(&found.nodes, &[]).document(), more)
 }
 
 fn locks_shown(found: &Locks, columns: &'static str) -> ViewContent {

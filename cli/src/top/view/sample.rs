@@ -11,13 +11,14 @@ use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::queue::{Limits, Stats, Totals};
 
-use crate::cluster::view as cluster;
-use crate::error::{Failure, Result};
-use crate::raft::view as raft;
-use crate::survey::NodeRef;
-use crate::survey::raft::Group;
 use dsync_ops::cache as caches;
+use dsync_ops::cluster;
+use dsync_ops::node::NodeRef;
 use dsync_ops::queue as queues;
+use dsync_ops::raft;
+use dsync_ops::raft::group::Group;
+
+use crate::error::{Failure, Result};
 
 use super::{Caches, Cluster, Fetched, Locks, NodeReply, Queues, Sample};
 

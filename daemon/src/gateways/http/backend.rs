@@ -9,15 +9,13 @@ use dsync::api::{
     QueueRequest, RequestHeader,
 };
 use dsync_core::name::Name;
-use dsync_ops::documents::node::NodeRef;
+use dsync_ops::cluster::survey::EACH;
+use dsync_ops::node::{NodeRef, NodeRoute};
 use dsync_ops::{Backend, Call, Error, Result, Served};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::node::{ANSWER_TIMEOUT, Dispatch, Node};
-
-/// Maximum time for one node, when all are asked.
-pub(super) const EACH: Duration = Duration::from_secs(1);
 
 /// The backend of one HTTP request.
 #[derive(Clone)]
@@ -110,6 +108,25 @@ impl Backend for NodeBackend {
             address: entry.address,
         });
         Ok(nodes.collect())
+    }
+
+    async fn admin_at(
+        &self,
+        route: &NodeRoute,
+        request: AdminRequest,
+    ) -> Result<Served<AdminReply>> {
+        let served = self.send_to(route.target.clone(), request, self.until).await?;
+        self.served_by.lock().clone_from(&served.by);
+        Ok(served)
+    }
+
+    async fn admin_within(
+        &self,
+        route: &NodeRoute,
+        request: AdminRequest,
+        limit: Duration,
+    ) -> Result<Served<AdminReply>> {
+        self.send_to(route.target.clone(), request, self.until.min(Instant::now() + limit)).await
     }
 
     fn request_id(&self) -> u128 {

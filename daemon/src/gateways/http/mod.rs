@@ -26,7 +26,6 @@ mod rollback;
 mod route;
 mod scope;
 mod slow_client;
-mod survey;
 
 use std::convert::Infallible;
 use std::io;

@@ -124,6 +124,9 @@ pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
             dsync_ops::queue_verbs!(endpoints),
             dsync_ops::dlq_verbs!(endpoints),
             dsync_ops::cache_verbs!(endpoints),
+            dsync_ops::raft_verbs!(endpoints),
+            dsync_ops::cluster_verbs!(endpoints),
+            dsync_ops::node_verbs!(endpoints),
         ];
         let verbs = verbs.into_iter().flatten().flatten();
         verbs

@@ -79,9 +79,24 @@ pub(super) fn of_cache(request: &CacheRequest) -> NameScope<'_> {
     }
 }
 
-/// Of nodes: those have roles, and no names of users.
-pub(super) const fn of_nodes(_: &AdminRequest) -> NameScope<'_> {
-    NameScope::Nothing
+/// Of nodes. A log or a snapshot may hold any name, and whoever writes to a Raft group or changes it affects all.
+pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
+    match request {
+        AdminRequest::Ping
+        | AdminRequest::NodeInfo
+        | AdminRequest::Directory
+        | AdminRequest::RaftStatus
+        | AdminRequest::DialCheck { .. }
+        | AdminRequest::Surroundings { .. }
+        | AdminRequest::Formats => NameScope::Nothing,
+        AdminRequest::Logs { .. }
+        | AdminRequest::SnapshotRead { .. }
+        | AdminRequest::SnapshotWrite { .. }
+        | AdminRequest::RaftProbe
+        | AdminRequest::RaftTransfer { .. }
+        | AdminRequest::RaftReplace { .. }
+        | AdminRequest::FinishUpgrade => NameScope::All(""),
+    }
 }
 
 #[cfg(test)]
@@ -101,5 +116,21 @@ mod tests {
         ] {
             assert_eq!(about.is_within(&limits), is, "{about:?}");
         }
+    }
+
+    #[test]
+    fn a_limited_token_sees_the_nodes_but_reads_no_log_and_steers_no_group() {
+        let is_allowed = |request: &AdminRequest| of_nodes(request).is_within(&["web/".to_owned()]);
+        let level = dsync::api::LogLevel::Trace;
+        for request in [
+            AdminRequest::Logs { after: 0, level, events_only: true, limit: 1, wait_ms: 0 },
+            AdminRequest::RaftProbe,
+            AdminRequest::RaftTransfer { to: "web/a".to_owned() },
+            AdminRequest::RaftReplace { node: "web/a".to_owned() },
+            AdminRequest::FinishUpgrade,
+        ] {
+            assert!(!is_allowed(&request), "{request:?}");
+        }
+        assert!([AdminRequest::NodeInfo, AdminRequest::RaftStatus].iter().all(is_allowed));
     }
 }

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::{request_at, survey, unreachable};
-use crate::documents::node::{NodeRef, NodeReply};
+use crate::node::{NodeRef, NodeReply};
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, Verdict, human};
 

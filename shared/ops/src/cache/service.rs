@@ -10,7 +10,7 @@ use dsync_core::cache::op::{Action, Condition, Outcome, check, no_room};
 use dsync_core::node::Role;
 use futures::future::join_all;
 
-use crate::documents::node::{NodeRef, NodeReply};
+use crate::node::{NodeRef, NodeReply};
 use crate::{Backend, Call, Error, Reason, Result, Served};
 
 /// Sends a request under the request id of this run. `read` picks the reply that belongs to it.

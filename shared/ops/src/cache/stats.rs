@@ -10,8 +10,8 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::service::{survey, unreachable};
-use crate::documents::node::NodeReply;
 use crate::documents::tenths;
+use crate::node::NodeReply;
 use crate::view::{Cell, Severity, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, Verdict};
 

@@ -1,4 +1,4 @@
-//! JSON documents as values, and those about nodes.
+//! JSON documents as values, and those that have no route.
 
 /// `json!` for one object whose values are expressions. That macro writes out the insertion of each field, which for
 /// all documents takes longer to compile than anything else in this crate.
@@ -9,9 +9,7 @@ macro_rules! object {
 }
 
 pub mod cluster;
-pub mod doctor;
 pub mod ids;
-pub mod logs;
 pub mod node;
 pub mod raft;
 

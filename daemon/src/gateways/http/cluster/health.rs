@@ -12,16 +12,15 @@ use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::vec_map::VecSet;
-use dsync_ops::documents::doctor as document;
-use dsync_ops::documents::node::{NodeRef, NodeReply};
-use dsync_ops::{Backend as _, Result};
+use dsync_ops::cluster::survey;
+use dsync_ops::doctor::{DoctorReport, observations};
+use dsync_ops::node::{NodeRef, NodeReply};
+use dsync_ops::{Answer as _, Backend as _, Error, Result, Served};
 use tokio::time::Instant;
 
-use super::node_info;
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::Context;
 use crate::gateways::http::reply::Reply;
-use crate::gateways::http::survey::of_each;
 use crate::task::join_few;
 
 /// Maximum time for what a node has to ask another one for.
@@ -35,9 +34,9 @@ const QUEUES: u32 = 100;
 pub(super) async fn health(context: Context) -> Result<Reply> {
     let backend = &context.backend;
     let (known, by) = (backend.nodes().await?, backend.served_by());
-    let mut served = of_each(backend, known, &AdminRequest::NodeInfo, node_info).await;
+    let mut served = node_infos(backend, known).await;
     let unmet = unmet(&served);
-    served.extend(of_each(backend, unmet, &AdminRequest::NodeInfo, node_info).await);
+    served.extend(node_infos(backend, unmet).await);
     let begun = Instant::now();
     let met = met(&served, &by);
     let views = join_few(met.iter().map(|(known, info)| view(backend, known, info)));
@@ -49,7 +48,7 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
     );
     let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
     for (node, info) in nodes.iter_mut().zip(&infos) {
-        document::greetings(node, info, &infos);
+        observations::greetings(node, info, &infos);
     }
     if nodes.iter().any(NodeObservation::needs_second_sample) {
         tokio::time::sleep_until(begun + BETWEEN).await;
@@ -59,7 +58,20 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
         }
     }
     let seen = Observations { reach, nodes, queues, upgrades, ..Observations::default() };
-    Ok(Reply::of(document::report(&diagnose(&seen, Scope::Cluster)), by))
+    Ok(Reply::of(DoctorReport::of(&diagnose(&seen, Scope::Cluster)).document(), by))
+}
+
+/// What each of these nodes says of itself. Unlike a survey, it keeps two nodes with one name: that is a finding.
+async fn node_infos(backend: &NodeBackend, known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
+    let ask = |known: NodeRef| async move {
+        let route = backend.route_to(&known);
+        let served = backend.admin_within(&route, AdminRequest::NodeInfo, survey::EACH).await;
+        let answer = served.and_then(|Served { reply, by }| {
+            if let AdminReply::Node(info) = reply { Ok(*info) } else { Err(Error::unexpected(&by)) }
+        });
+        NodeReply { known, answer: answer.map_err(Error::into_fault) }
+    };
+    join_few(known.into_iter().map(ask)).await
 }
 
 /// Addresses in the lists of nodes at which none was met: the directory has only one node of each name.
@@ -86,7 +98,7 @@ fn met<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a
     for (known, info) in first.into_iter().chain(others) {
         let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
         let is_known = infos.iter().any(|one| run(one) == run(info));
-        if !is_known && !document::is_stranger(&infos, info) {
+        if !is_known && !observations::is_stranger(&infos, info) {
             met.push((known, info));
         }
     }
@@ -111,7 +123,7 @@ async fn reach(backend: &NodeBackend, one: &NodeReply<NodeInfo>, by: &str) -> Di
             let request = AdminRequest::DialCheck { address: address.clone() };
             let served = backend.send_to(None, request, Instant::now() + EACH).await;
             let dial = match served.map(|served| served.reply) {
-                Ok(AdminReply::Dial(report)) => document::dial(report),
+                Ok(AdminReply::Dial(report)) => observations::dial(report),
                 // Only admins may have addresses dialed.
                 _ => None,
             };
@@ -132,19 +144,19 @@ async fn raft(
     known: &NodeRef,
 ) -> Option<dsync_core::doctor::RaftObservation> {
     let reply = ask(backend, known, AdminRequest::RaftStatus).await?;
-    if let AdminReply::Raft(status) = reply { Some(document::raft(*status)) } else { None }
+    if let AdminReply::Raft(status) = reply { Some(observations::raft(*status)) } else { None }
 }
 
 /// All that one node sees.
 async fn view(backend: &NodeBackend, known: &NodeRef, info: &NodeInfo) -> NodeObservation {
-    let mut node = document::node(&known.address, info);
+    let mut node = observations::node(&known.address, info);
     let dial = |address: &String| {
         let address = address.clone();
         async move {
             let request = AdminRequest::DialCheck { address: address.clone() };
             let reply = ask(backend, known, request).await?;
             let AdminReply::Dial(report) = reply else { return None };
-            Some((address, document::dial(report)?))
+            Some((address, observations::dial(report)?))
         }
     };
     let addresses: Vec<String> = info.peers.iter().map(|peer| peer.address.clone()).collect();
@@ -158,7 +170,7 @@ async fn view(backend: &NodeBackend, known: &NodeRef, info: &NodeInfo) -> NodeOb
     node.dials = dials.into_iter().flatten().collect();
     node.raft.extend(raft);
     if let Some(AdminReply::Surroundings(around)) = around {
-        document::around(&mut node, *around, (sent, answered));
+        observations::around(&mut node, *around, (sent, answered));
     }
     node
 }

@@ -6,11 +6,11 @@
 
 use dsync::api::RaftStatus;
 
-use crate::output::human;
-use crate::survey::raft::{Group, no_raft_text};
+use super::group::{Group, no_raft_text};
+use crate::human;
 
 /// The leader, or a sentence that says why there is none.
-pub(crate) fn leader(group: &Group) -> Result<&RaftStatus, String> {
+pub fn leader(group: &Group) -> Result<&RaftStatus, String> {
     let said = &group.said;
     let answers: Vec<&RaftStatus> =
         said.iter().filter_map(|one| one.answer.as_ref().ok()).collect();
@@ -37,7 +37,7 @@ pub(crate) fn leader(group: &Group) -> Result<&RaftStatus, String> {
 }
 
 /// The same for a group that may have no Raft.
-pub(crate) fn led(group: &Group) -> Result<&RaftStatus, String> {
+pub fn led(group: &Group) -> Result<&RaftStatus, String> {
     if group.elsewhere { Err(no_raft_text(group.role)) } else { leader(group) }
 }
 
@@ -59,13 +59,13 @@ fn objection(claim: &RaftStatus, highest: u64) -> Option<String> {
 }
 
 /// Whether a node leads, or hears the leader: one that is only up cannot replace another.
-pub(crate) fn follows(status: &RaftStatus) -> bool {
+pub(super) fn follows(status: &RaftStatus) -> bool {
     let patience = 2 * status.election_timeout_ms.1;
     status.state == "leader" || status.leader_contact_age_ms.is_some_and(|age| age <= patience)
 }
 
 /// The line below the table of peers: what has failed and what may still fail.
-pub(crate) fn summary(voters: usize, down: usize, led: bool) -> String {
+pub fn summary(voters: usize, down: usize, led: bool) -> String {
     let quorum = voters / 2 + 1;
     let up = voters.saturating_sub(down);
     let head = match down {
@@ -92,8 +92,8 @@ mod tests {
     use dsync_core::Fault;
     use dsync_core::node::Role;
 
-    use crate::raft::view::sample::status;
-    use crate::survey::{NodeRef, NodeReply};
+    use crate::node::{NodeRef, NodeReply};
+    use crate::raft::sample::status;
 
     use super::*;
 
@@ -167,16 +167,17 @@ mod tests {
         .into_iter()
         .map(|(voters, down, led)| summary(voters, down, led))
         .collect();
-        insta::assert_snapshot!(lines.join("\n"), @"
-        3 of 3 voters up: the cluster can lose 1.
-        1 of 3 voters down: the cluster works, but cannot lose another one.
-        2 of 3 voters down: no quorum, nothing is granted until 1 of them comes back.
-        3 of 3 voters down: no quorum, nothing is granted until 2 of them come back.
-        1 of 5 voters down: the cluster works, and can lose 1 more.
-        2 of 5 voters down: the cluster works, but cannot lose another one.
-        3 of 3 voters up, but no leader yet.
-        1 of 1 voters up: the cluster runs on a single node.
-        no voters known: the cluster has not formed yet.
-        ");
+        let wanted = [
+            "3 of 3 voters up: the cluster can lose 1.",
+            "1 of 3 voters down: the cluster works, but cannot lose another one.",
+            "2 of 3 voters down: no quorum, nothing is granted until 1 of them comes back.",
+            "3 of 3 voters down: no quorum, nothing is granted until 2 of them come back.",
+            "1 of 5 voters down: the cluster works, and can lose 1 more.",
+            "2 of 5 voters down: the cluster works, but cannot lose another one.",
+            "3 of 3 voters up, but no leader yet.",
+            "1 of 1 voters up: the cluster runs on a single node.",
+            "no voters known: the cluster has not formed yet.",
+        ];
+        assert_eq!(lines, wanted);
     }
 }

@@ -3,29 +3,27 @@
 
 use dsync::api::{AdminReply, AdminRequest, RaftStatus};
 use dsync_core::Code;
-use dsync_core::node::Role;
+use dsync_core::node::{RaftId, Role};
 use futures::future::join_all;
 
-use crate::ctx::Ctx;
-use crate::error::{Failure, Result};
-
-use super::{
-    NodeRef, NodeReply, ROUNDS, ask_itself, configured, directory, learn, node_info, strangers,
-    without_doubles,
+use crate::cluster::survey::{
+    ROUNDS, ask_itself, configured, learn, node_info, strangers, without_doubles,
 };
+use crate::node::{NodeRef, NodeReply};
+use crate::{Backend, Error, Result};
 
 /// The roles whose nodes can have a Raft group.
 const ROLES: [Role; 3] = [Role::Lock, Role::Queue, Role::Cache];
 
 /// The nodes of one role.
-#[derive(Debug)]
-pub(crate) struct Group {
+#[derive(Debug, Clone)]
+pub struct Group {
     /// Their role.
-    pub(crate) role: Role,
+    pub role: Role,
     /// The Raft status of each node.
-    pub(crate) said: Vec<NodeReply<RaftStatus>>,
+    pub said: Vec<NodeReply<RaftStatus>>,
     /// Their state is in Redis, so they have no Raft group.
-    pub(crate) elsewhere: bool,
+    pub elsewhere: bool,
 }
 
 impl Group {
@@ -37,7 +35,7 @@ impl Group {
     }
 
     /// Whether a node belongs to the group.
-    pub(crate) fn has(&self, node: &str) -> bool {
+    pub(super) fn has(&self, node: &str) -> bool {
         self.said.iter().any(|one| one.known.node.as_deref() == Some(node))
     }
 
@@ -53,13 +51,13 @@ impl Group {
 }
 
 /// The failure for a Raft command to nodes without a Raft group.
-pub(crate) fn no_raft(role: Role) -> Failure {
-    Failure::new(Code::WrongRole, no_raft_text(role))
+fn no_raft(role: Role) -> Error {
+    Error::new(Code::WrongRole, no_raft_text(role))
         .hint("lock nodes have a Raft group, and so do queue and cache nodes with STORE=raft")
 }
 
 /// Its text.
-pub(crate) fn no_raft_text(role: Role) -> String {
+pub fn no_raft_text(role: Role) -> String {
     match role {
         Role::Queue => "the queue nodes keep jobs in Redis and have no Raft group".to_owned(),
         Role::Cache => "the cache nodes keep values in Redis and have no Raft group".to_owned(),
@@ -72,23 +70,21 @@ pub(crate) fn no_raft_text(role: Role) -> String {
 ///
 /// # Errors
 /// `WrongRole`: the nodes have no Raft group.
-pub(crate) async fn group(ctx: &Ctx, role: Option<Role>) -> Result<Group> {
-    main(groups(ctx, role).await?)
+pub(super) async fn group(backend: &dyn Backend, role: Option<Role>) -> Result<Group> {
+    main(&groups(backend, role).await?).cloned()
 }
 
 /// The first of the groups that has Raft.
-pub(crate) fn main(groups: Vec<Group>) -> Result<Group> {
+pub(super) fn main(groups: &[Group]) -> Result<&Group> {
     let role = groups.first().map_or(Role::Lock, |group| group.role);
-    groups.into_iter().find(|group| !group.elsewhere).ok_or_else(|| no_raft(role))
+    groups.iter().find(|group| !group.elsewhere).ok_or_else(|| no_raft(role))
 }
 
 /// Every group, or that of one role. The result has at least one group, which may be empty.
-pub(crate) async fn groups(ctx: &Ctx, only: Option<Role>) -> Result<Vec<Group>> {
-    let known = everyone(ctx).await?;
+pub async fn groups(backend: &dyn Backend, only: Option<Role>) -> Result<Vec<Group>> {
+    let known = everyone(backend).await?;
     let roles = ROLES.into_iter().filter(|role| only.is_none_or(|only| only == *role));
-    let known = &known;
-    let asked = roles.map(async |role| Group::of(role, statuses(ctx, role, known).await));
-    let mut groups = join_all(asked).await;
+    let mut groups = join_all(roles.map(|role| ask_group(backend, role, &known))).await;
     if only.is_none() {
         // Addresses that do not answer and whose role is unknown count as lock nodes only if no
         // other group is known.
@@ -102,11 +98,11 @@ pub(crate) async fn groups(ctx: &Ctx, only: Option<Role>) -> Result<Vec<Group>> 
 }
 
 /// The nodes of the directory, and endpoints that answer but are not in it, with their roles.
-async fn everyone(ctx: &Ctx) -> Result<Vec<NodeRef>> {
-    let mut all = directory(ctx).await?;
-    let mut unclear = strangers(ctx, &all);
+async fn everyone(backend: &dyn Backend) -> Result<Vec<NodeRef>> {
+    let mut all = backend.nodes().await?;
+    let mut unclear = strangers(backend, &all);
     unclear.extend(all.iter().filter(|one| one.role.is_none()).cloned());
-    for one in join_all(unclear.into_iter().map(|one| node_info(ctx, one))).await {
+    for one in join_all(unclear.into_iter().map(|one| node_info(backend, one))).await {
         if one.answer.is_ok() {
             learn(&mut all, one.known);
         }
@@ -114,8 +110,8 @@ async fn everyone(ctx: &Ctx) -> Result<Vec<NodeRef>> {
     Ok(all)
 }
 
-/// The Raft status of every node of a role. Voters that only others name are asked too.
-async fn statuses(ctx: &Ctx, role: Role, known: &[NodeRef]) -> Vec<NodeReply<RaftStatus>> {
+/// Asks every node of a role for its Raft status. Voters that only others name are asked too.
+async fn ask_group(backend: &dyn Backend, role: Role, known: &[NodeRef]) -> Group {
     // A node whose role is unknown may be a lock node.
     let is_one = |one: &&NodeRef| one.role.map_or(role == Role::Lock, |its| its == role);
     let mut known: Vec<NodeRef> = known.iter().filter(is_one).cloned().collect();
@@ -125,48 +121,54 @@ async fn statuses(ctx: &Ctx, role: Role, known: &[NodeRef]) -> Vec<NodeReply<Raf
         if unasked.is_empty() {
             break;
         }
-        let answers = join_all(unasked.into_iter().map(|one| status(ctx, one))).await;
+        let answers = join_all(unasked.into_iter().map(|one| status(backend, one))).await;
         let first = said.len();
         said.extend(answers);
         for one in members(role, said.get(first..).unwrap_or_default()) {
             learn(&mut known, one);
         }
         if said.iter().all(|one| one.answer.as_ref().map_or(true, |s| s.voters.is_empty())) {
-            for one in configured_peers(ctx, role, &said).await {
+            for one in configured_peers(backend, role, &said).await {
                 learn(&mut known, one);
             }
         }
     }
     let members = members(role, &said);
     if !members.is_empty() {
-        let mut peers = configured_peers(ctx, role, &said).await;
+        let mut peers = configured_peers(backend, role, &said).await;
         peers.extend(members);
-        let expected =
-            |one: &NodeRef| ctx.settings.expected.iter().any(|e| e.address == one.address);
+        let planned = backend.expected();
+        let expected = |one: &NodeRef| planned.iter().any(|plan| plan.address == one.address);
         said.retain(|one| belongs(&one.known, &peers) || expected(&one.known));
     }
     let mut said = without_doubles(said);
-    said.extend(hidden_voters(ctx, role, &said).await);
+    said.extend(hidden_voters(backend, role, &said).await);
     said.sort_by_key(|one| one.known.label().to_owned());
-    said
+    Group::of(role, said)
 }
 
 /// Voters that still answer at their own address, although another process answered to their name.
 async fn hidden_voters(
-    ctx: &Ctx,
+    backend: &dyn Backend,
     role: Role,
     said: &[NodeReply<RaftStatus>],
 ) -> Vec<NodeReply<RaftStatus>> {
+    let voters = shadowed(said);
+    let ask = |(_, address)| status(backend, NodeRef { node: None, role: Some(role), address });
+    let answers = join_all(voters.clone().into_iter().map(ask)).await;
+    let is_it = |one: &NodeReply<RaftStatus>, id| one.answer.as_ref().is_ok_and(|s| s.id == id);
+    let all = answers.into_iter().zip(voters);
+    all.filter_map(|(one, (id, _))| is_it(&one, id).then_some(one)).collect()
+}
+
+/// The ids and addresses of voters to whose name another process answered.
+fn shadowed(said: &[NodeReply<RaftStatus>]) -> Vec<(RaftId, String)> {
     let answers = || said.iter().filter_map(|one| one.answer.as_ref().ok());
     let newest = answers().max_by_key(|status| (status.term, status.voters.len()));
     let hidden = newest.into_iter().flat_map(|status| &status.voters).filter(|(node, at, id)| {
         answers().any(|other| other.node == *node && other.id != *id && other.address != *at)
     });
-    let asked = hidden.map(async |(_, address, id)| {
-        let at = NodeRef { node: None, role: Some(role), address: address.clone() };
-        Some(status(ctx, at).await).filter(|one| one.answer.as_ref().is_ok_and(|s| s.id == *id))
-    });
-    join_all(asked).await.into_iter().flatten().collect()
+    hidden.map(|(_, address, id)| (*id, address.clone())).collect()
 }
 
 /// Whether a node is a member or a configured peer. A node that only greeted the cluster with a
@@ -190,21 +192,25 @@ fn members(role: Role, said: &[NodeReply<RaftStatus>]) -> Vec<NodeRef> {
 
 /// The peers in the configuration of the first node that answers. While the group is forming, there
 /// is no other source.
-async fn configured_peers(ctx: &Ctx, role: Role, said: &[NodeReply<RaftStatus>]) -> Vec<NodeRef> {
+async fn configured_peers(
+    backend: &dyn Backend,
+    role: Role,
+    said: &[NodeReply<RaftStatus>],
+) -> Vec<NodeRef> {
     let Some(one) = said.iter().find(|one| one.answer.is_ok()) else { return Vec::new() };
-    match node_info(ctx, one.known.clone()).await.answer {
+    match node_info(backend, one.known.clone()).await.answer {
         Ok(info) => configured(&info).filter(|one| one.role == Some(role)).collect(),
         Err(_) => Vec::new(),
     }
 }
 
 /// The Raft status of one node.
-async fn status(ctx: &Ctx, mut known: NodeRef) -> NodeReply<RaftStatus> {
-    let status = |reply| match reply {
-        AdminReply::Raft(status) => Some((status.address.clone(), *status)),
-        _ => None,
+async fn status(backend: &dyn Backend, mut known: NodeRef) -> NodeReply<RaftStatus> {
+    let status = |reply| {
+        let AdminReply::Raft(status) = reply else { return None };
+        Some((status.address.clone(), *status))
     };
-    let answer = ask_itself(ctx, &known, AdminRequest::RaftStatus, status).await;
+    let answer = ask_itself(backend, &known, AdminRequest::RaftStatus, status).await;
     if let Ok(status) = &answer {
         known.node = Some(status.node.clone());
     }
@@ -215,7 +221,7 @@ async fn status(ctx: &Ctx, mut known: NodeRef) -> NodeReply<RaftStatus> {
 mod tests {
     use dsync_core::Fault;
 
-    use crate::raft::view::sample;
+    use crate::raft::sample;
 
     use super::*;
 
@@ -256,9 +262,9 @@ mod tests {
     fn the_main_group_is_the_first_that_has_a_raft() {
         let group = |role, elsewhere| Group { role, said: Vec::new(), elsewhere };
         let (lock, queue) = (group(Role::Lock, false), group(Role::Queue, false));
-        assert_eq!(main(vec![lock, queue]).unwrap().role, Role::Lock);
-        assert_eq!(main(vec![group(Role::Queue, false)]).unwrap().role, Role::Queue);
-        let failure = main(vec![group(Role::Queue, true)]).unwrap_err();
+        assert_eq!(main(&[lock, queue]).unwrap().role, Role::Lock);
+        assert_eq!(main(&[group(Role::Queue, false)]).unwrap().role, Role::Queue);
+        let failure = main(&[group(Role::Queue, true)]).unwrap_err();
         assert_eq!(failure.fault.code, Code::WrongRole);
         assert!(failure.fault.message.contains("jobs in Redis"), "{}", failure.fault.message);
     }

@@ -6,38 +6,44 @@
 use dsync_core::Code;
 use dsync_core::node::Role;
 
-use crate::error::{Failure, Result};
-use crate::survey::raft::Group;
-use crate::survey::route::NodeRoute;
-
-use super::{Ctx, survey, verdict};
+use super::group::{self, Group};
+use super::verdict;
+use crate::node::{NodeRef, NodeRoute};
+use crate::{Backend, Error, Result};
 
 /// A group, and the connection to one of its nodes.
 #[derive(Debug)]
-pub(super) struct GroupRoute {
-    pub(super) role: Role,
-    pub(super) way: NodeRoute,
+pub struct GroupRoute {
+    /// The role of its nodes.
+    pub role: Role,
+    /// To the leader, or else to any of its nodes.
+    pub route: NodeRoute,
 }
 
 /// The group of this role; without a role that of the lock nodes, or else of the queue nodes.
 ///
 /// # Errors
 /// `WrongRole`: the nodes have no Raft group. `Unavailable`: none of its nodes answers.
-pub(super) async fn of(role: Option<Role>, ctx: &Ctx) -> Result<GroupRoute> {
-    place(&survey::raft::group(ctx, role).await?, ctx)
+pub async fn of(role: Option<Role>, backend: &dyn Backend) -> Result<GroupRoute> {
+    place(&group::group(backend, role).await?, backend)
 }
 
 /// The group that a node belongs to.
 ///
 /// # Errors
 /// Those of [`of`]. `InvalidArgument`: `named` is another role.
-pub(super) async fn of_node(node: &str, named: Option<Role>, ctx: &Ctx) -> Result<GroupRoute> {
-    let groups = survey::raft::groups(ctx, None).await?;
-    let role = agreed(&format!("{node} is"), role_in(&groups, node), named)?;
-    let Some(role) = role else { return place(&survey::raft::main(groups)?, ctx) };
+pub(super) async fn of_node(
+    node: &str,
+    named: Option<Role>,
+    backend: &dyn Backend,
+) -> Result<GroupRoute> {
+    let groups = group::groups(backend, None).await?;
+    let role =
+        agreed(&format!("{node} is"), role_in(&groups, node), named, &backend.spell("role"))?;
+    let Some(role) = role else { return place(group::main(&groups)?, backend) };
     match groups.into_iter().find(|group| group.role == role) {
-        Some(group) => place(&survey::raft::main(vec![group])?, ctx),
-        None => of(Some(role), ctx).await,
+        Some(found) => place(group::main(&[found])?, backend),
+        None => of(Some(role), backend).await,
     }
 }
 
@@ -45,10 +51,10 @@ pub(super) async fn of_node(node: &str, named: Option<Role>, ctx: &Ctx) -> Resul
 ///
 /// # Errors
 /// `InvalidArgument`: it has another one.
-pub(super) async fn is_of(node: &str, named: Option<Role>, ctx: &Ctx) -> Result<()> {
+pub(super) async fn is_of(node: &str, named: Option<Role>, backend: &dyn Backend) -> Result<()> {
     if named.is_some() {
-        let groups = survey::raft::groups(ctx, None).await?;
-        agreed(&format!("{node} is"), role_in(&groups, node), named)?;
+        let groups = group::groups(backend, None).await?;
+        agreed(&format!("{node} is"), role_in(&groups, node), named, &backend.spell("role"))?;
     }
     Ok(())
 }
@@ -57,34 +63,41 @@ fn role_in(groups: &[Group], node: &str) -> Option<Role> {
     groups.iter().find(|group| group.has(node)).map(|group| group.role)
 }
 
-fn place(group: &Group, ctx: &Ctx) -> Result<GroupRoute> {
-    Ok(GroupRoute { role: group.role, way: NodeRoute::of(chosen(group)?, ctx) })
+fn place(group: &Group, backend: &dyn Backend) -> Result<GroupRoute> {
+    Ok(GroupRoute { role: group.role, route: backend.route_to(chosen(group)?) })
 }
 
 /// The leader; without a leader any node, which then reports that. Pure.
-fn chosen(group: &Group) -> Result<&survey::NodeRef> {
+fn chosen(group: &Group) -> Result<&NodeRef> {
     let leader = verdict::leader(group);
     let name = leader.as_ref().ok().map(|status| status.node.as_str());
     let answering = || group.said.iter().filter(|one| one.answer.is_ok());
     let known = answering().find(|one| one.known.node.as_deref() == name);
     match (known.or_else(|| answering().next()), leader) {
         (Some(one), _) => Ok(&one.known),
-        (None, Err(why)) if !group.said.is_empty() => Err(Failure::new(Code::Unavailable, why)),
+        (None, Err(why)) if !group.said.is_empty() => Err(Error::new(Code::Unavailable, why)),
         (None, _) => {
             let role = group.role;
             let why = format!("no {role} node is known to the endpoints");
             let hint = "`dsctl raft peers` shows every Raft group; choose one with --role";
-            Err(Failure::new(Code::Unavailable, why).hint(hint))
+            Err(Error::new(Code::Unavailable, why)
+                .hint(hint)
+                .http_hint("GET /v1/cluster/topology shows every Raft group; choose one with role"))
         }
     }
 }
 
-/// The role, if the known one and the one that the user named are the same. Pure.
-pub(super) fn agreed(what: &str, known: Option<Role>, named: Option<Role>) -> Result<Option<Role>> {
+/// The role, if the known one and the one that the caller named in `parameter` are the same. Pure.
+pub fn agreed(
+    what: &str,
+    known: Option<Role>,
+    named: Option<Role>,
+    parameter: &str,
+) -> Result<Option<Role>> {
     match (known, named) {
         (Some(is), Some(named)) if is != named => {
-            Err(Failure::usage(format!("{what} a {is} node, but --role is {named}"))
-                .hint("nothing was done; leave --role out"))
+            Err(Error::usage(format!("{what} a {is} node, but {parameter} is {named}"))
+                .hint(format!("nothing was done; leave {parameter} out")))
         }
         _ => Ok(known.or(named)),
     }
@@ -95,9 +108,9 @@ mod tests {
     use dsync::api::RaftStatus;
     use dsync_core::Fault;
 
-    use crate::raft::view::sample::status;
+    use crate::node::NodeReply;
+    use crate::raft::sample::status;
 
-    use super::survey::{NodeRef, NodeReply};
     use super::*;
 
     fn said(node: &str, leads: bool) -> NodeReply<RaftStatus> {
@@ -134,10 +147,10 @@ mod tests {
     #[test]
     fn a_role_that_is_not_the_one_of_the_node_is_refused() {
         let (lock, queue) = (Some(Role::Lock), Some(Role::Queue));
-        assert_eq!(agreed("a is", queue, None).unwrap(), queue);
-        assert_eq!(agreed("a is", queue, queue).unwrap(), queue);
-        assert_eq!(agreed("a is", None, lock).unwrap(), lock);
-        let failure = agreed("a is", queue, lock).unwrap_err();
+        assert_eq!(agreed("a is", queue, None, "--role").unwrap(), queue);
+        assert_eq!(agreed("a is", queue, queue, "--role").unwrap(), queue);
+        assert_eq!(agreed("a is", None, lock, "--role").unwrap(), lock);
+        let failure = agreed("a is", queue, lock, "--role").unwrap_err();
         assert_eq!(failure.fault.message, "a is a queue node, but --role is lock");
     }
 }

@@ -6,51 +6,58 @@ use dsync_core::node::Role;
 use dsync_core::{Code, Fault};
 use futures::future::join_all;
 
-use crate::ctx::Ctx;
-
-use super::{NodeRef, NodeReply, ask};
+use super::survey::ask;
+use crate::Backend;
+use crate::node::{NodeRef, NodeReply};
 
 /// The progress that a node reported for its role.
 #[derive(Debug)]
-pub(crate) struct UpgradeReport {
+pub(super) struct UpgradeReport {
     /// The node.
-    pub(crate) by: NodeRef,
+    pub(super) by: NodeRef,
     /// The progress.
-    pub(crate) upgrade: Upgrade,
+    pub(super) upgrade: Upgrade,
     /// The node does not support the format at which the upgrade ends, so it cannot finish it.
-    pub(crate) is_earlier: bool,
+    pub(super) is_earlier: bool,
 }
 
 /// Asks nodes of each role, or of one role, until one can tell the progress. Nodes of the first
 /// version cannot, so a role that has only such nodes is left out. For a role whose other nodes fail,
 /// the result is the fault of the first.
-pub(crate) async fn upgrades(
-    ctx: &Ctx,
+pub(super) async fn upgrades(
+    backend: &dyn Backend,
     said: &[NodeReply<NodeInfo>],
     only: Option<Role>,
 ) -> Vec<Result<UpgradeReport, Fault>> {
     let roles = [Role::Lock, Role::Queue, Role::Cache].into_iter();
     let roles = roles.filter(|role| only.is_none_or(|only| only == *role));
-    let report = roles.map(async |role| {
-        let its = said.iter().filter(|one| one.answer.as_ref().is_ok_and(|i| i.role == role));
-        let mut failed = None;
-        for one in its {
-            match ask(ctx, &one.known, AdminRequest::Formats).await {
-                Ok(AdminReply::Formats(upgrade)) => {
-                    let latest = upgrade.goal();
-                    let is_earlier = upgrade.latest < latest;
-                    let upgrade = Upgrade { latest, ..*upgrade };
-                    return Some(Ok(UpgradeReport { by: one.known.clone(), upgrade, is_earlier }));
-                }
-                Err(fault) if is_outage(&fault) => {
-                    failed.get_or_insert_with(|| explained(one, fault));
-                }
-                Ok(_) | Err(_) => {}
+    let reports = join_all(roles.map(|role| report(backend, said, role))).await;
+    reports.into_iter().flatten().collect()
+}
+
+async fn report(
+    backend: &dyn Backend,
+    said: &[NodeReply<NodeInfo>],
+    role: Role,
+) -> Option<Result<UpgradeReport, Fault>> {
+    let has_role = |one: &&NodeReply<NodeInfo>| one.answer.as_ref().is_ok_and(|i| i.role == role);
+    let its: Vec<_> = said.iter().filter(has_role).collect();
+    let mut failed = None;
+    for one in its {
+        match ask(backend, &one.known, AdminRequest::Formats).await {
+            Ok(AdminReply::Formats(upgrade)) => {
+                let latest = upgrade.goal();
+                let is_earlier = upgrade.latest < latest;
+                let upgrade = Upgrade { latest, ..*upgrade };
+                return Some(Ok(UpgradeReport { by: one.known.clone(), upgrade, is_earlier }));
             }
+            Err(fault) if is_outage(&fault) => {
+                failed.get_or_insert_with(|| explained(one, fault));
+            }
+            Ok(_) | Err(_) => {}
         }
-        failed.map(Err)
-    });
-    join_all(report).await.into_iter().flatten().collect()
+    }
+    failed.map(Err)
 }
 
 /// The node knows the request, but cannot answer it now.

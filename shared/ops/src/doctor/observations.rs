@@ -1,30 +1,10 @@
-//! The doctor: from what nodes answer to what its rules take, and what it says.
+//! Turns what nodes answer into the observations that the doctor's rules take.
 
 use std::collections::BTreeMap;
 
-use dsync_core::doctor::{
-    Dial, DialClass, Entry, NodeObservation, RaftObservation, Report, catalog,
-};
-use serde_json::json;
-
-use super::Document;
 use dsync::api::{DialReport, NodeEnvironment, NodeInfo, RaftStatus};
 use dsync::dial::class_of;
-
-/// Of all `dsctl doctor` that look at something.
-pub fn report(report: &Report) -> Document {
-    Document::new("DoctorReport", json!(report))
-}
-
-/// Of `doctor list`.
-pub fn checks() -> Document {
-    Document::list("DoctorCheckList", "DoctorCheck", catalog().map(|entry| json!(entry)))
-}
-
-/// Of `doctor explain`.
-pub fn check(entry: &Entry) -> Document {
-    Document::new("DoctorCheck", json!(entry))
-}
+use dsync_core::doctor::{Dial, DialClass, NodeObservation, RaftObservation};
 
 /// A dial, if its class is one that is known.
 pub fn dial(report: DialReport) -> Option<Dial> {

@@ -6,24 +6,16 @@ use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync_core::{Code, Fault};
 use futures::future::join_all;
 
-use crate::ctx::{Ctx, unexpected};
-use crate::error::Result;
-
-use self::route::NodeRoute;
-
-pub(crate) use dsync_ops::documents::node::{NodeRef, NodeReply};
-
-pub(crate) mod raft;
-pub(crate) mod route;
-pub(crate) mod upgrade;
+use crate::node::{NodeRef, NodeReply, NodeRoute};
+use crate::{Backend, Error, Result};
 
 /// Maximum time for one node.
-pub(crate) const EACH: Duration = Duration::from_secs(1);
+pub const EACH: Duration = Duration::from_secs(1);
 /// How often nodes that others name are asked in turn.
-const ROUNDS: usize = 3;
+pub(crate) const ROUNDS: usize = 3;
 
 /// Adds a node unless it is known; fills in what was unknown of it.
-pub(crate) fn learn(all: &mut Vec<NodeRef>, news: NodeRef) {
+pub fn learn(all: &mut Vec<NodeRef>, news: NodeRef) {
     match all.iter_mut().find(|old| old.same(&news)) {
         Some(old) => {
             old.node = old.node.take().or(news.node);
@@ -33,61 +25,31 @@ pub(crate) fn learn(all: &mut Vec<NodeRef>, news: NodeRef) {
     }
 }
 
-/// Every node that the cluster or a node file names.
-pub(crate) async fn directory(ctx: &Ctx) -> Result<Vec<NodeRef>> {
-    let mut all: Vec<NodeRef> = Vec::new();
-    let answer = ctx.admin(AdminRequest::Directory, None).await;
-    match answer {
-        Ok(answer) => match answer.result {
-            Ok(AdminReply::Directory(entries)) => {
-                for entry in entries {
-                    let node = Some(entry.node.to_string());
-                    learn(
-                        &mut all,
-                        NodeRef { node, role: Some(entry.role), address: entry.address },
-                    );
-                }
-                let node = Some(answer.served_by);
-                learn(&mut all, NodeRef { node, role: None, address: answer.address });
-            }
-            _ => return Err(unexpected(&answer.served_by)),
-        },
-        // With node files there is a list to show even if no node answers.
-        Err(failure) if ctx.settings.expected.is_empty() => return Err(failure),
-        Err(_) => {}
-    }
-    for expected in &ctx.settings.expected {
-        let (node, role) = (expected.node.clone(), expected.role);
-        learn(&mut all, NodeRef { node, role, address: expected.address.clone() });
-    }
-    Ok(all)
-}
-
 /// The information of every node. Nodes that only others name are asked too.
-pub(crate) async fn node_infos(ctx: &Ctx) -> Result<Vec<NodeReply<NodeInfo>>> {
-    let known = directory(ctx).await?;
-    Ok(node_infos_of(ctx, known).await)
+pub async fn node_infos(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>>> {
+    let known = backend.nodes().await?;
+    Ok(node_infos_of(backend, known).await)
 }
 
 /// The information of these nodes and of nodes that they name, and of all endpoints that answer: they
 /// may belong to another cluster, of which these know nothing.
-pub(crate) async fn node_infos_of(ctx: &Ctx, known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
-    let others = strangers(ctx, &known);
-    let others = join_all(others.into_iter().map(|one| node_info(ctx, one)));
-    let (mut said, others) = tokio::join!(infos_around(ctx, known), others);
+pub async fn node_infos_of(backend: &dyn Backend, known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
+    let others = strangers(backend, &known);
+    let others = join_all(others.into_iter().map(|one| node_info(backend, one)));
+    let (mut said, others) = futures::join!(infos_around(backend, known), others);
     said.extend(others.into_iter().filter(|one| one.answer.is_ok()));
     said.sort_by_key(|one| (one.known.role, one.known.label().to_owned()));
     without_doubles(said)
 }
 
 /// The endpoints that nobody names. One that does not answer may be another address of a known node.
-fn strangers(ctx: &Ctx, known: &[NodeRef]) -> Vec<NodeRef> {
-    let endpoints = ctx.settings.endpoints.iter();
+pub(crate) fn strangers(backend: &dyn Backend, known: &[NodeRef]) -> Vec<NodeRef> {
+    let endpoints = backend.endpoints().iter();
     let unknown = endpoints.filter(|address| known.iter().all(|one| one.address != **address));
     unknown.map(|address| NodeRef { node: None, role: None, address: address.clone() }).collect()
 }
 
-async fn infos_around(ctx: &Ctx, mut known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
+async fn infos_around(backend: &dyn Backend, mut known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
     let mut said: Vec<NodeReply<NodeInfo>> = Vec::new();
     for _ in 0..ROUNDS {
         let asked = said.len();
@@ -95,7 +57,7 @@ async fn infos_around(ctx: &Ctx, mut known: Vec<NodeRef>) -> Vec<NodeReply<NodeI
         if unasked.is_empty() {
             break;
         }
-        let answers = join_all(unasked.into_iter().map(|one| node_info(ctx, one))).await;
+        let answers = join_all(unasked.into_iter().map(|one| node_info(backend, one))).await;
         for one in answers {
             if let Ok(info) = &one.answer {
                 for peer in configured(info).filter(is_there) {
@@ -109,7 +71,7 @@ async fn infos_around(ctx: &Ctx, mut known: Vec<NodeRef>) -> Vec<NodeReply<NodeI
 }
 
 /// Removes duplicates: nodes that were found both by address and by name.
-fn without_doubles<T>(said: Vec<NodeReply<T>>) -> Vec<NodeReply<T>> {
+pub(crate) fn without_doubles<T>(said: Vec<NodeReply<T>>) -> Vec<NodeReply<T>> {
     let mut kept: Vec<NodeReply<T>> = Vec::new();
     for one in said {
         match kept.iter_mut().find(|old| old.known.same(&one.known)) {
@@ -121,12 +83,12 @@ fn without_doubles<T>(said: Vec<NodeReply<T>>) -> Vec<NodeReply<T>> {
     kept
 }
 
-async fn node_info(ctx: &Ctx, mut known: NodeRef) -> NodeReply<NodeInfo> {
-    let info = |reply| match reply {
-        AdminReply::Node(info) => Some((info.address.clone(), *info)),
-        _ => None,
+pub(crate) async fn node_info(backend: &dyn Backend, mut known: NodeRef) -> NodeReply<NodeInfo> {
+    let info = |reply| {
+        let AdminReply::Node(info) = reply else { return None };
+        Some((info.address.clone(), *info))
     };
-    let answer = ask_itself(ctx, &known, AdminRequest::NodeInfo, info).await;
+    let answer = ask_itself(backend, &known, AdminRequest::NodeInfo, info).await;
     if let Ok(info) = &answer {
         known.node = Some(info.node.clone());
         known.role = Some(info.role);
@@ -136,7 +98,7 @@ async fn node_info(ctx: &Ctx, mut known: NodeRef) -> NodeReply<NodeInfo> {
 
 /// The nodes in a node's configuration. Those in `PEER_ADDRESSES` have its role; the role of those
 /// in `CLUSTER_ADDRESSES` is unknown.
-fn configured(info: &NodeInfo) -> impl Iterator<Item = NodeRef> {
+pub(crate) fn configured(info: &NodeInfo) -> impl Iterator<Item = NodeRef> {
     let is_in = |key: &str, address: &str| {
         let setting = info.settings.iter().find(|setting| setting.key == key);
         setting.is_some_and(|setting| setting.value.split(',').any(|one| one.trim() == address))
@@ -156,7 +118,7 @@ fn is_there(one: &NodeRef) -> bool {
 }
 
 /// Addresses of other roles at which nothing has answered yet.
-pub(crate) fn unheard(said: &[NodeReply<NodeInfo>]) -> Vec<String> {
+pub fn unheard(said: &[NodeReply<NodeInfo>]) -> Vec<String> {
     let infos = said.iter().filter_map(|one| one.answer.as_ref().ok());
     let planned = infos.flat_map(configured).filter(|one| !is_there(one));
     let is_known = |one: &NodeRef| said.iter().any(|met| met.known.address == one.address);
@@ -169,10 +131,10 @@ pub(crate) fn unheard(said: &[NodeReply<NodeInfo>]) -> Vec<String> {
 
 /// Every node that is known or planned: the directory, and the configuration of the node that
 /// answered.
-pub(crate) async fn planned(ctx: &Ctx) -> Result<Vec<NodeRef>> {
-    let mut all = directory(ctx).await?;
-    if let Ok(answer) = ctx.admin(AdminRequest::NodeInfo, None).await
-        && let Ok(AdminReply::Node(info)) = answer.result
+pub(super) async fn planned(backend: &dyn Backend) -> Result<Vec<NodeRef>> {
+    let mut all = backend.nodes().await?;
+    if let Ok(answer) = backend.admin_at(&NodeRoute::default(), AdminRequest::NodeInfo).await
+        && let AdminReply::Node(info) = answer.reply
     {
         for one in configured(&info) {
             learn(&mut all, one);
@@ -183,36 +145,36 @@ pub(crate) async fn planned(ctx: &Ctx) -> Result<Vec<NodeRef>> {
 
 /// Asks a node about itself. If another node has the same name, the one at the known address counts.
 /// `of`: its address, and the answer.
-async fn ask_itself<T>(
-    ctx: &Ctx,
+pub(crate) async fn ask_itself<T>(
+    backend: &dyn Backend,
     known: &NodeRef,
     request: AdminRequest,
-    of: impl Fn(AdminReply) -> Option<(String, T)>,
+    of: fn(AdminReply) -> Option<(String, T)>,
 ) -> std::result::Result<T, Fault> {
-    let read = |reply: AdminReply| of(reply).ok_or_else(|| unexpected(known.label()).fault);
-    let said = ask(ctx, known, request.clone()).await.and_then(read);
+    let read =
+        |reply: AdminReply| of(reply).ok_or_else(|| Error::unexpected(known.label()).into_fault());
+    let said = ask(backend, known, request.clone()).await.and_then(read);
     let is_it = match &said {
         Ok((address, _)) => *address == known.address,
         Err(fault) => fault.code != Code::WrongRole,
     };
-    let by_name = NodeRoute::of(known, ctx).target.is_some() && known.node.is_some();
+    let by_name = backend.route_to(known).target.is_some() && known.node.is_some();
     if is_it || !by_name {
         return said.map(|(_, answer)| answer);
     }
     let there = NodeRef { node: None, ..known.clone() };
-    let there = ask(ctx, &there, request).await.and_then(read);
+    let there = ask(backend, &there, request).await.and_then(read);
     there.or(said).map(|(_, answer)| answer)
 }
 
 /// Asks one node, for at most a second.
-async fn ask(
-    ctx: &Ctx,
+pub(super) async fn ask(
+    backend: &dyn Backend,
     known: &NodeRef,
     request: AdminRequest,
 ) -> std::result::Result<AdminReply, Fault> {
-    let way = NodeRoute::of(known, ctx);
-    let options = ctx.options(EACH, way.target);
-    way.client.admin(request, options).await?.result
+    let served = backend.admin_within(&backend.route_to(known), request, EACH).await;
+    served.map(|served| served.reply).map_err(Error::into_fault)
 }
 
 #[cfg(test)]
@@ -220,7 +182,7 @@ mod tests {
     use dsync::api::{PeerView, Setting};
     use dsync_core::node::Role;
 
-    use crate::cluster::view::sample;
+    use crate::cluster::sample;
 
     use super::*;
 

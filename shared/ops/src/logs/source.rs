@@ -4,15 +4,12 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, LOGS_MAX, LogLevel, LogPage};
 use dsync_core::Fault;
-use dsync_ops::documents::doctor::ahead;
 
-use crate::ctx::{Ctx, unexpected};
-use crate::error::Result;
-use crate::output::human;
-use crate::survey::route::NodeRoute;
-use crate::survey::{NodeRef, node_infos};
-
-use super::view::{Kind, Logged};
+use super::{Kind, Logged};
+use crate::cluster::survey::node_infos;
+use crate::doctor::observations::ahead;
+use crate::node::{NodeRef, NodeRoute};
+use crate::{Backend, Error, Result, Served, human};
 
 /// Maximum time for an answer, in addition to the wait that the node is asked for.
 const EACH: Duration = Duration::from_secs(1);
@@ -25,20 +22,22 @@ const SKEW_MS: u64 = 1_000;
 
 /// Selects lines.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LogFilter {
-    pub(crate) level: LogLevel,
-    pub(crate) kind: Kind,
+pub struct LogFilter {
+    /// Minimum level.
+    pub level: LogLevel,
+    /// All lines, or only events.
+    pub kind: Kind,
 }
 
 /// One node.
 #[derive(Debug)]
-pub(crate) struct Source {
+pub struct Source {
     label: String,
     /// Its address as other nodes report it; empty if the user named the node.
     address: String,
     route: NodeRoute,
     /// It did not answer the last request.
-    pub(super) silent: bool,
+    pub silent: bool,
     /// Why asking it again is useless for now.
     refusal: Option<Fault>,
     place: LogPosition,
@@ -75,21 +74,21 @@ impl LogPosition {
 }
 
 /// The nodes that the user named, or else all known nodes.
-pub(super) async fn all(named: &[String], ctx: &Ctx) -> Result<Vec<Source>> {
+pub async fn all(named: &[String], backend: &dyn Backend) -> Result<Vec<Source>> {
     if named.is_empty() {
-        let said = node_infos(ctx).await?.into_iter();
+        let said = node_infos(backend).await?.into_iter();
         let sources = said.map(|one| Source {
             // A node that has just failed to identify itself is not asked again immediately.
             refusal: one.answer.err(),
-            ..Source::of(&one.known, ctx)
+            ..Source::of(&one.known, backend)
         });
         return Ok(sources.collect());
     }
-    named.iter().map(|node| Ok(Source::new(node.clone(), NodeRoute::to(node, ctx)?))).collect()
+    named.iter().map(|node| Ok(Source::new(node.clone(), backend.route_to_named(node)?))).collect()
 }
 
 /// Length of the longest name, in characters.
-pub(super) fn width(sources: &[Source]) -> usize {
+pub fn width(sources: &[Source]) -> usize {
     sources.iter().map(|one| one.label.chars().count()).max().unwrap_or_default()
 }
 
@@ -100,23 +99,23 @@ impl Source {
     }
 
     /// A known node.
-    pub(crate) fn of(known: &NodeRef, ctx: &Ctx) -> Self {
+    pub fn of(known: &NodeRef, backend: &dyn Backend) -> Self {
         let address = known.address.clone();
-        Self { address, ..Self::new(known.label().to_owned(), NodeRoute::of(known, ctx)) }
+        Self { address, ..Self::new(known.label().to_owned(), backend.route_to(known)) }
     }
 
     /// Its address.
-    pub(super) fn address(&self) -> &str {
+    pub fn address(&self) -> &str {
         &self.address
     }
 
     /// Whether it identified itself when it was looked up.
-    pub(super) const fn answered(&self) -> bool {
+    pub const fn answered(&self) -> bool {
         self.refusal.is_none()
     }
 
     /// NODE_ID, or its address until it has answered.
-    pub(super) fn label(&self) -> &str {
+    pub fn label(&self) -> &str {
         &self.label
     }
 
@@ -124,26 +123,26 @@ impl Source {
     ///
     /// # Cancel safety
     /// Cancel safe: lines that were not returned are returned by the next call.
-    pub(crate) async fn lines(
+    pub async fn lines(
         &mut self,
         filter: LogFilter,
         wait: Duration,
-        ctx: &Ctx,
+        backend: &dyn Backend,
     ) -> std::result::Result<Vec<Logged>, Fault> {
         if let Some(fault) = self.refusal.take() {
             return Err(fault);
         }
-        let page = self.page(filter, wait, ctx).await?;
+        let page = self.page(filter, wait, backend).await?;
         let page = match self.place.take(&page) {
             Read::On { missed } => {
                 if missed {
-                    ctx.out
+                    backend
                         .note(&format!("{}: some older lines are no longer available", self.label));
                 }
                 page
             }
             Read::Anew => {
-                let page = self.page(filter, Duration::ZERO, ctx).await?;
+                let page = self.page(filter, Duration::ZERO, backend).await?;
                 self.place.take(&page);
                 page
             }
@@ -154,20 +153,20 @@ impl Source {
 
     /// The lines since the last request that are not older than `age`, by the clock of the node:
     /// its lines have the times of that clock, however wrong it is.
-    pub(super) async fn lines_of_last(
+    pub async fn lines_of_last(
         &mut self,
         age: Duration,
         filter: LogFilter,
-        ctx: &Ctx,
+        backend: &dyn Backend,
     ) -> std::result::Result<Vec<Logged>, Fault> {
-        let mut lines = self.lines(filter, Duration::ZERO, ctx).await?;
-        let ahead_ms = self.clock_ahead_ms(ctx).await;
+        let mut lines = self.lines(filter, Duration::ZERO, backend).await?;
+        let ahead_ms = self.clock_ahead_ms(backend).await;
         let off = ahead_ms.unsigned_abs();
         if off > SKEW_MS {
             let route = if ahead_ms < 0 { "behind" } else { "ahead of" };
             let text =
                 format!("the clock of {} is {} {route} this machine", self.label, human::ms(off));
-            ctx.out.note(&text);
+            backend.note(&text);
         }
         let from = human::since_1970().saturating_sub(age);
         let from_ms = human::millis(from).saturating_add_signed(ahead_ms);
@@ -176,21 +175,19 @@ impl Source {
     }
 
     /// How far the clock of the node is ahead of this machine's; 0 if it does not say.
-    async fn clock_ahead_ms(&self, ctx: &Ctx) -> i64 {
+    async fn clock_ahead_ms(&self, backend: &dyn Backend) -> i64 {
         let now_ms = || human::millis(human::since_1970());
         let (asked, request) = (now_ms(), AdminRequest::Surroundings { writes: false });
-        let options = ctx.options(CLOCK, self.route.target.clone());
-        match self.route.client.admin(request, options).await.map(|answer| answer.result) {
-            Ok(Ok(AdminReply::Surroundings(around))) => ahead(around.wall_ms, asked, now_ms()),
-            _ => 0,
-        }
+        let served = backend.admin_within(&self.route, request, CLOCK).await;
+        let Ok(Served { reply: AdminReply::Surroundings(around), .. }) = served else { return 0 };
+        ahead(around.wall_ms, asked, now_ms())
     }
 
     async fn page(
         &mut self,
         filter: LogFilter,
         wait: Duration,
-        ctx: &Ctx,
+        backend: &dyn Backend,
     ) -> std::result::Result<LogPage, Fault> {
         let request = AdminRequest::Logs {
             after: self.place.after,
@@ -199,14 +196,13 @@ impl Source {
             limit: LOGS_MAX,
             wait_ms: human::millis(wait),
         };
-        let options = ctx.options(EACH + wait, self.route.target.clone());
-        let answer = self.route.client.admin(request, options).await?;
-        let reply = answer.result?;
-        self.label.clone_from(&answer.served_by);
-        match reply {
-            AdminReply::Logs(page) => Ok(page),
-            _ => Err(unexpected(&answer.served_by).fault),
-        }
+        let served = backend.admin_within(&self.route, request, EACH + wait).await;
+        let Served { reply, by } = served.map_err(Error::into_fault)?;
+        self.label = by;
+        let AdminReply::Logs(page) = reply else {
+            return Err(Error::unexpected(&self.label).into_fault());
+        };
+        Ok(page)
     }
 }
 

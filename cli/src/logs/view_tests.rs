@@ -1,0 +1,30 @@
+//! Records log lines and events in every format.
+
+use dsync::api::{LogLevel, LogLine};
+use dsync_ops::Answer as _;
+use dsync_ops::logs::{Kind, LogLineList, Logged, NodeEventList};
+
+use crate::output_snapshots::record;
+
+fn sample(node: &str, at_ms: u64, event: Option<&str>) -> Logged {
+    let event = event.map(|name| ("event".to_owned(), name.to_owned()));
+    let term = ("term".to_owned(), "3".to_owned());
+    let line = LogLine {
+        seq: 17,
+        at_ms,
+        level: if event.is_some() { LogLevel::Info } else { LogLevel::Warn },
+        target: "dsd::raft".to_owned(),
+        message: "something\tis so".to_owned(),
+        fields: event.into_iter().chain([term]).collect(),
+    };
+    Logged { node: node.to_owned(), line }
+}
+
+#[test]
+fn lines_and_events_in_every_format() {
+    let event = sample("node-lock-1", 1_769_879_109_250, Some("leader-changed"));
+    let items = vec![event.clone(), sample("n2", 1_769_879_109_251, None)];
+    record("logs", &LogLineList { items, width: 11 }.view());
+    record("event-next", &event.view(Kind::Events, 11));
+    record("events", &NodeEventList { items: vec![event], width: 11 }.view());
+}

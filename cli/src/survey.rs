@@ -1,0 +1,77 @@
+//! What only `dsctl` knows of a cluster: its node files, and which nodes it connects to directly.
+
+use dsync::Client;
+use dsync::api::{AdminReply, AdminRequest};
+use dsync_core::name::Name;
+use dsync_ops::cluster::survey::learn;
+use dsync_ops::node::{NodeRef, NodeRoute};
+use dsync_ops::{Error, parse};
+
+use crate::connect;
+use crate::ctx::{Ctx, unexpected};
+use crate::error::Result;
+
+/// Every node that the cluster or a node file names.
+pub(crate) async fn directory(ctx: &Ctx) -> Result<Vec<NodeRef>> {
+    let mut all: Vec<NodeRef> = Vec::new();
+    let answer = ctx.admin(AdminRequest::Directory, None).await;
+    match answer {
+        Ok(answer) => match answer.result {
+            Ok(AdminReply::Directory(entries)) => {
+                for entry in entries {
+                    let node = Some(entry.node.to_string());
+                    learn(
+                        &mut all,
+                        NodeRef { node, role: Some(entry.role), address: entry.address },
+                    );
+                }
+                let node = Some(answer.served_by);
+                learn(&mut all, NodeRef { node, role: None, address: answer.address });
+            }
+            _ => return Err(unexpected(&answer.served_by)),
+        },
+        // With node files there is a list to show even if no node answers.
+        Err(failure) if ctx.settings.expected.is_empty() => return Err(failure),
+        Err(_) => {}
+    }
+    for one in expected(ctx) {
+        learn(&mut all, one);
+    }
+    Ok(all)
+}
+
+/// The nodes in the node files.
+pub(crate) fn expected(ctx: &Ctx) -> Vec<NodeRef> {
+    let all = ctx.settings.expected.iter();
+    all.map(|one| NodeRef { node: one.node.clone(), role: one.role, address: one.address.clone() })
+        .collect()
+}
+
+/// An address is connected to directly, whatever name the node has; a name is reached through any
+/// node.
+pub(crate) fn route_to_named(ctx: &Ctx, node: &str) -> dsync_ops::Result<NodeRoute> {
+    if !node.contains(':') {
+        return Ok(NodeRoute::forwarded(Name::parse("node", node)?));
+    }
+    let endpoint = parse::endpoint(node).map_err(Error::usage)?;
+    let client = connect::client(ctx.net(), &[endpoint], ctx.settings.timeout);
+    Ok(NodeRoute { direct: Some(client), target: None })
+}
+
+/// An endpoint that the user named is connected to directly, so that an error describes the
+/// connection from this machine. Other addresses may be reachable only inside the cluster's
+/// network, so they are reached through a node.
+pub(crate) fn route_to(ctx: &Ctx, known: &NodeRef) -> NodeRoute {
+    let is_named = ctx.settings.endpoints.contains(&known.address)
+        || ctx.settings.expected.iter().any(|one| one.address == known.address);
+    if !is_named {
+        return NodeRoute::forwarded(known.label());
+    }
+    let address = std::slice::from_ref(&known.address);
+    NodeRoute { direct: Some(connect::client(ctx.net(), address, connect::GREETING)), target: None }
+}
+
+/// The client that sends requests on a route.
+pub(crate) fn client<'a>(ctx: &'a Ctx, route: &'a NodeRoute) -> &'a Client {
+    route.direct.as_ref().unwrap_or_else(|| ctx.client())
+}

@@ -1,0 +1,30 @@
+//! The verbs about all nodes together.
+
+mod formats;
+#[doc(hidden)]
+pub mod sample;
+mod status;
+pub mod survey;
+mod topology;
+mod upgrade;
+mod upgrade_progress;
+
+pub use status::{ClusterStatus, Status, problems_cell, state_cell, summary};
+pub use topology::{ClusterTopology, Topology};
+pub use upgrade::{FinishUpgrade, Upgrade};
+pub use upgrade_progress::ClusterUpgrade;
+
+/// The verbs of `cluster`, in the order of `--help`: see the [crate's documentation](crate).
+#[macro_export]
+macro_rules! cluster_verbs {
+    ($then:ident) => {
+        $then! { cluster:
+            // verb       dsctl    HTTP
+            Status        derived  derived;
+            Topology      derived  derived;
+            Wait          own      none;
+            Upgrade       own      derived;
+            FinishUpgrade none     derived;
+        }
+    };
+}

@@ -1,0 +1,156 @@
+//! `cluster status`.
+
+use clap::Args;
+use dsync::api::NodeInfo;
+use dsync_core::Fault;
+use dsync_core::format::Upgrade;
+use dsync_core::node::Role;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::upgrade_progress::RoleUpgrade;
+use super::{formats, survey};
+use crate::node::NodeReply;
+use crate::view::{Cell, Severity, Table, View};
+use crate::{Answer, Backend, Operation, Parameters, Result, Route, Verdict};
+
+/// Show every node, including unreachable ones
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl cluster status --env-file envs/lock_node1.env")]
+pub struct Status;
+
+impl Operation for Status {
+    const ROUTE: Route = Route::get("/v1/cluster/status");
+    type Answer = ClusterStatus;
+
+    async fn run(self, backend: &dyn Backend) -> Result<ClusterStatus> {
+        let said = survey::node_infos(backend).await?;
+        let told = formats::upgrades(backend, &said, None).await;
+        let upgrades: Vec<_> = told.into_iter().flatten().map(|one| one.upgrade).collect();
+        Ok(ClusterStatus::of(&said, &upgrades))
+    }
+}
+
+impl NodeReply<NodeInfo> {
+    /// `down` when it does not answer.
+    pub fn state(&self) -> &str {
+        self.answer.as_ref().map_or("down", |info| &info.state)
+    }
+
+    /// What is wrong with it.
+    pub fn problems(&self) -> Vec<String> {
+        let silent = |_: &Fault| self.error().into_iter().collect();
+        self.answer.as_ref().map_or_else(silent, |info| info.problems.clone())
+    }
+}
+
+/// Every node that is known.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ClusterStatus {
+    /// By role and name.
+    items: Vec<NodeStatus>,
+    /// The roles whose upgrade is not finished, if there are any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unfinished_upgrades: Vec<RoleUpgrade>,
+    #[serde(skip)]
+    labels: Vec<String>,
+    #[serde(skip)]
+    summary: String,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct NodeStatus {
+    /// NODE_ID, if any node knows it.
+    node: Option<String>,
+    /// `lock`, `queue` or `cache`, if any node knows it.
+    role: Option<&'static str>,
+    /// Where others reach it.
+    address: String,
+    /// It answered.
+    reachable: bool,
+    /// `serving`, `down`, or why it does not serve: `forming`, `joining`, `no-leader`, …
+    state: String,
+    /// Version of the program.
+    version: Option<String>,
+    /// What is wrong with it, or why it did not answer.
+    problems: Vec<String>,
+}
+
+impl ClusterStatus {
+    /// The document of these replies, and of the upgrades that the nodes reported.
+    pub fn of(said: &[NodeReply<NodeInfo>], upgrades: &[Upgrade]) -> Self {
+        let item = |one: &NodeReply<NodeInfo>| {
+            let info = one.answer.as_ref().ok();
+            NodeStatus {
+                node: one.known.node.clone(),
+                role: one.known.role.map(Role::as_str),
+                address: info.map_or(&one.known.address, |info| &info.address).clone(),
+                reachable: info.is_some(),
+                state: one.state().to_owned(),
+                version: info.map(|info| info.version.clone()),
+                problems: one.problems(),
+            }
+        };
+        let open = upgrades.iter().filter(|one| one.is_left_open());
+        Self {
+            items: said.iter().map(item).collect(),
+            unfinished_upgrades: open.map(|one| RoleUpgrade::of(one, None)).collect(),
+            labels: said.iter().map(|one| one.known.label().to_owned()).collect(),
+            summary: summary(said),
+        }
+    }
+}
+
+impl Answer for ClusterStatus {
+    const KIND: &'static str = "ClusterStatus";
+    const ITEM_KIND: Option<&'static str> = Some("NodeStatus");
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let columns = "NODE:node,ROLE:role,ADDRESS:address,STATE,VERSION:version,PROBLEMS";
+        let table = Table::of(document.records(), columns)
+            .fill("STATE", self.items.iter().map(|one| state_cell(&one.state)))
+            .fill("PROBLEMS", self.items.iter().map(|one| problems_cell(&one.problems)));
+        let view = View::from(document).table(table).note(&self.summary).names(self.labels.clone());
+        if self.unfinished_upgrades.is_empty() {
+            return view;
+        }
+        let roles: Vec<&str> = self.unfinished_upgrades.iter().map(|one| one.role).collect();
+        view.note(format!(
+            "The upgrade of the {} nodes is not finished: new formats and corrected rules are not \
+             active yet. See `dsctl cluster upgrade`.",
+            roles.join(" and ")
+        ))
+    }
+
+    fn verdict(&self) -> Verdict {
+        if self.items.iter().any(|one| one.reachable) { Verdict::Done } else { Verdict::Incomplete }
+    }
+}
+
+/// The problems of a node in a table.
+pub fn problems_cell(problems: &[String]) -> Cell {
+    if problems.is_empty() { Cell::None } else { Cell::text(problems.join("; ")) }
+}
+
+/// The state of a node in a table.
+pub fn state_cell(state: &str) -> Cell {
+    let severity = match state {
+        "serving" => Severity::Good,
+        "down" | "no-leader" => Severity::Bad,
+        _ => Severity::Plain,
+    };
+    Cell::State(state.to_owned(), severity)
+}
+
+/// How many nodes answer, as a sentence.
+pub fn summary(said: &[NodeReply<NodeInfo>]) -> String {
+    let up = said.iter().filter(|one| one.answer.is_ok()).count();
+    let with_problems =
+        said.iter().filter(|one| one.answer.as_ref().is_ok_and(|i| !i.problems.is_empty())).count();
+    let problems = match with_problems {
+        0 => String::new(),
+        n => format!(", {n} with problems"),
+    };
+    format!("{up} of {} nodes answer{problems}.", said.len())
+}

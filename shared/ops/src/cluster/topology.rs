@@ -1,0 +1,181 @@
+//! `cluster topology`.
+
+use clap::Args;
+use dsync::api::RaftStatus;
+use dsync_core::node::{RaftId, Role};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::survey;
+use crate::node::NodeRef;
+use crate::raft::group::{self, Group, no_raft_text};
+use crate::raft::verdict::led;
+use crate::view::{Table, View};
+use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
+
+/// Show the members by role: voters, learners, leader
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl cluster topology -o yaml")]
+pub struct Topology;
+
+impl Operation for Topology {
+    const ROUTE: Route = Route::get("/v1/cluster/topology");
+    type Answer = ClusterTopology;
+
+    async fn run(self, backend: &dyn Backend) -> Result<ClusterTopology> {
+        let mut known = survey::planned(backend).await?;
+        let groups = group::groups(backend, None).await?;
+        for one in groups.iter().flat_map(|group| &group.said) {
+            survey::learn(&mut known, one.known.clone());
+        }
+        Ok(ClusterTopology::of(&known, &groups, &backend.expected()))
+    }
+}
+
+/// The nodes of a role.
+struct Part<'a> {
+    role: Role,
+    /// They have a Raft group: their state is not in Redis.
+    raft: bool,
+    leader: Option<&'a RaftStatus>,
+    /// The leader, or who has seen the latest term.
+    newest: Option<&'a RaftStatus>,
+}
+
+fn part(group: &Group) -> Part<'_> {
+    let leader = led(group).ok();
+    let answers = group.said.iter().filter_map(|one| one.answer.as_ref().ok());
+    let newest = leader.or_else(|| answers.max_by_key(|status| status.term));
+    Part { role: group.role, raft: !group.elsewhere, leader, newest }
+}
+
+impl Part<'_> {
+    fn played_by(&self, node: &str) -> Option<&'static str> {
+        let status = self.newest?;
+        let is_in = |list: &[(String, String, RaftId)]| list.iter().any(|(name, ..)| name == node);
+        match () {
+            () if self.leader.is_some_and(|leader| leader.node == node) => Some("leader"),
+            () if is_in(&status.voters) => Some("voter"),
+            () if is_in(&status.learners) => Some("learner"),
+            () => None,
+        }
+    }
+
+    fn state(&self) -> GroupState {
+        GroupState {
+            cluster: self.newest.and_then(|status| status.cluster).map(|id| id.to_string()),
+            leader: self.leader.map(|status| status.node.clone()),
+            term: self.newest.map(|status| Long(status.term)),
+            joint: self.newest.is_some_and(|status| status.joint),
+        }
+    }
+}
+
+fn line(part: &Part<'_>, one_of_several: bool) -> String {
+    if !part.raft {
+        return no_raft_text(part.role);
+    }
+    let who = part.leader.map_or_else(
+        || "no leader".to_owned(),
+        |leader| format!("{} leads in term {}", leader.node, leader.term),
+    );
+    if one_of_several { format!("{}: {who}", part.role) } else { who }
+}
+
+/// The nodes and their groups. The fields beside these lists are those of the first group that has Raft.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ClusterTopology {
+    #[serde(flatten)]
+    first: GroupState,
+    /// Every node that is known or configured, by role and name.
+    nodes: Vec<TopologyNode>,
+    /// One for each role that has nodes.
+    groups: Vec<TopologyGroup>,
+    #[serde(skip)]
+    notes: Vec<String>,
+    #[serde(skip)]
+    labels: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, JsonSchema)]
+struct GroupState {
+    /// Id of the cluster.
+    cluster: Option<String>,
+    /// NODE_ID of the leader.
+    leader: Option<String>,
+    /// The term of the leader, or else the latest.
+    term: Option<Long>,
+    /// A membership change is in progress.
+    joint: bool,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct TopologyGroup {
+    #[serde(flatten)]
+    state: GroupState,
+    /// The role of its nodes.
+    role: &'static str,
+    /// False if their state is in Redis.
+    raft: bool,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct TopologyNode {
+    /// NODE_ID, if any node knows it.
+    node: Option<String>,
+    /// `lock`, `queue` or `cache`, if any node knows it.
+    role: Option<&'static str>,
+    /// Where others reach it.
+    address: String,
+    /// `leader`, `voter` or `learner`, if it is in a Raft group.
+    part: Option<&'static str>,
+    /// False only if `dsctl` was given node files, and none of them names it.
+    expected: bool,
+}
+
+impl ClusterTopology {
+    /// The document of these nodes and groups; `expected` are the nodes in node files.
+    pub fn of(known: &[NodeRef], groups: &[Group], expected: &[NodeRef]) -> Self {
+        let parts: Vec<Part<'_>> = groups.iter().map(part).collect();
+        let planned = |one: &NodeRef| {
+            expected.is_empty()
+                || expected.iter().any(|plan| {
+                    plan.address == one.address || (plan.node.is_some() && plan.node == one.node)
+                })
+        };
+        let node = |one: &NodeRef| TopologyNode {
+            node: one.node.clone(),
+            role: one.role.map(Role::as_str),
+            address: one.address.clone(),
+            part: parts.iter().find_map(|part| part.played_by(one.node.as_deref()?)),
+            expected: planned(one),
+        };
+        let group = |part: &Part<'_>| TopologyGroup {
+            state: part.state(),
+            role: part.role.as_str(),
+            raft: part.raft,
+        };
+        let mut sorted: Vec<&NodeRef> = known.iter().collect();
+        sorted.sort_by_key(|one| (one.role, one.label()));
+        let first = parts.iter().find(|part| part.raft).or(parts.first());
+        Self {
+            first: first.map(Part::state).unwrap_or_default(),
+            nodes: sorted.into_iter().map(node).collect(),
+            groups: parts.iter().map(group).collect(),
+            notes: parts.iter().map(|part| line(part, parts.len() > 1)).collect(),
+            labels: known.iter().map(|one| one.label().to_owned()).collect(),
+        }
+    }
+}
+
+impl Answer for ClusterTopology {
+    const KIND: &'static str = "ClusterTopology";
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let columns = "NODE:node,ROLE:role,ADDRESS:address,PART:part,EXPECTED:expected";
+        let table = Table::of(document.each("nodes"), columns);
+        let view = View::from(document).table(table).names(self.labels.clone());
+        self.notes.iter().fold(view, View::note)
+    }
+}

@@ -1,0 +1,144 @@
+//! `cluster upgrade`, and finishing it.
+
+use clap::Args;
+use dsync::api::{AdminReply, AdminRequest, NodeInfo};
+use dsync_core::Code;
+use dsync_core::format::{Format, IN_DOUBT};
+use dsync_core::node::Role;
+use serde_json::Value;
+
+use super::formats::{UpgradeReport, upgrades};
+use super::survey;
+use super::upgrade_progress::{ClusterUpgrade, Pending};
+use crate::node::NodeReply;
+use crate::parameters::Parameter;
+use crate::raft::RoleArg;
+use crate::{Backend, Error, Operation, Parameters, Result, Route, Served};
+
+/// Selects the nodes of an upgrade.
+#[derive(Debug, Args, Parameters)]
+struct OnlyRole {
+    /// Only nodes of this role: lock, queue or cache; roles that share a Redis are upgraded
+    /// together
+    #[arg(long, value_name = "ROLE", value_parser = role)]
+    role: Option<Role>,
+}
+
+fn role(text: &str) -> std::result::Result<Role, String> {
+    Role::parse(text).ok_or_else(|| format!("{text:?} is not a role; write lock, queue or cache"))
+}
+
+impl Parameter for Role {
+    fn schema() -> Value {
+        RoleArg::schema()
+    }
+
+    fn parse(name: &str, value: &Value) -> Result<Self> {
+        RoleArg::parse(name, value).map(Self::from)
+    }
+}
+
+/// Show the progress of an upgrade
+#[derive(Debug, Args, Parameters)]
+pub struct Upgrade {
+    /// Activate the latest format; after that you cannot go back to the earlier version
+    #[arg(long)]
+    #[param(skip)]
+    finish: bool,
+    #[command(flatten)]
+    only: OnlyRole,
+}
+
+impl Operation for Upgrade {
+    const ROUTE: Route = Route::get("/v1/cluster/upgrade");
+    type Answer = ClusterUpgrade;
+
+    async fn run(self, backend: &dyn Backend) -> Result<ClusterUpgrade> {
+        run(&self, backend).await
+    }
+}
+
+/// Activate the latest format; after that you cannot go back to the earlier version
+#[derive(Debug, Parameters)]
+pub struct FinishUpgrade {
+    #[param(flatten)]
+    only: OnlyRole,
+}
+
+impl Operation for FinishUpgrade {
+    const ROUTE: Route = Route::post("/v1/cluster/upgrade/finish");
+    type Answer = ClusterUpgrade;
+
+    async fn run(self, backend: &dyn Backend) -> Result<ClusterUpgrade> {
+        run(&Upgrade { finish: true, only: self.only }, backend).await
+    }
+}
+
+/// Finds out which formats the nodes support, or activates the latest one.
+async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
+    let said = survey::node_infos(backend).await?;
+    let (mut told, mut refused) = (Vec::new(), Vec::new());
+    for answer in upgrades(backend, &said, args.only.role).await {
+        match answer {
+            Ok(one) => told.push(one),
+            Err(fault) => refused.push(Error::from(fault)),
+        }
+    }
+    if told.is_empty() && refused.is_empty() {
+        let whose = args.only.role.map_or_else(String::new, |role| format!("{role} "));
+        let text = format!("no {whose}node that answered supports formats");
+        return Err(Error::new(Code::Unavailable, text)
+            .hint("nodes of an earlier version do not: upgrade them one by one"));
+    }
+    if args.finish {
+        for one in &mut told {
+            match finish(one, backend).await {
+                Ok(()) => {}
+                // A refusal for one role does not stop the others.
+                Err(failure) => refused.push(failure),
+            }
+        }
+    }
+    let mut refused = refused.into_iter();
+    if let Some(mut first) = refused.next() {
+        for more in refused {
+            first.fault.message = format!("{}; {}", first.fault.message, more.fault.message);
+            if more.fault.hint.as_deref() == Some(IN_DOUBT) {
+                first = first.hint(IN_DOUBT);
+            }
+        }
+        return Err(first);
+    }
+    let upgrades: Vec<_> = told.into_iter().map(|one| one.upgrade).collect();
+    Ok(ClusterUpgrade::of(upgrades, &pending(&said)))
+}
+
+/// The raises that are in the logs of the nodes that answered, but not committed.
+fn pending(said: &[NodeReply<NodeInfo>]) -> Vec<Pending<'_>> {
+    let infos = said.iter().filter_map(|one| one.answer.as_ref().ok());
+    let pending = infos.filter_map(|info| {
+        let format = info.problems.iter().find_map(|problem| Format::pending_in(problem))?;
+        Some(Pending { role: info.role, node: &info.node, format })
+    });
+    pending.collect()
+}
+
+async fn finish(told: &mut UpgradeReport, backend: &dyn Backend) -> Result<()> {
+    if told.upgrade.is_finished() {
+        return Ok(());
+    }
+    if told.is_earlier {
+        // It would activate its own format, and call that the end.
+        told.upgrade.check()?;
+    }
+    let answer = backend.admin_at(&backend.route_to(&told.by), AdminRequest::FinishUpgrade).await;
+    // The last attempt does not tell what earlier ones have left in the log.
+    let in_doubt = |error: Error| {
+        let is_lost = matches!(error.fault.code, Code::Timeout | Code::Unavailable);
+        if is_lost { error.hint(IN_DOUBT) } else { error }
+    };
+    let Served { reply, by } = answer.map_err(in_doubt)?;
+    let AdminReply::Formats(upgrade) = reply else { return Err(Error::unexpected(&by)) };
+    told.upgrade = *upgrade;
+    Ok(())
+}

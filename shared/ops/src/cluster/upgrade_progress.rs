@@ -1,0 +1,176 @@
+//! The progress of an upgrade.
+
+use std::collections::BTreeMap;
+
+use dsync_core::format::{Format, Member, Upgrade};
+use dsync_core::node::Role;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::Answer;
+use crate::view::{Cell, Severity, Table, View};
+
+/// The command that finishes an upgrade.
+const FINISH: &str = "dsctl cluster upgrade --finish";
+
+/// A raise of the format that is in the log of a node, but not committed.
+#[derive(Debug)]
+pub(super) struct Pending<'a> {
+    /// The role of the node.
+    pub(super) role: Role,
+    /// The node.
+    pub(super) node: &'a str,
+    /// The format that it activates.
+    pub(super) format: Format,
+}
+
+/// How far each role is with an upgrade.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ClusterUpgrade {
+    /// One for each role whose nodes can tell.
+    items: Vec<RoleUpgrade>,
+    #[serde(skip)]
+    upgrades: Vec<Upgrade>,
+    #[serde(skip)]
+    notes: Vec<String>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct RoleUpgrade {
+    /// `lock`, `queue` or `cache`.
+    pub(super) role: &'static str,
+    /// The format that is active.
+    format: u16,
+    /// The format at which the upgrade ends.
+    latest: u16,
+    /// The latest format is active.
+    finished: bool,
+    /// Why it cannot be activated yet.
+    missing: Vec<String>,
+    /// The nodes that must support it; roles that share a Redis have the same.
+    nodes: Vec<UpgradeMember>,
+    /// A format that is in the log of a node, but not committed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pending_format: Option<u16>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct UpgradeMember {
+    /// Its NODE_ID.
+    node: String,
+    /// `lock`, `queue` or `cache`.
+    role: &'static str,
+    /// Where others reach it.
+    address: String,
+    /// It is running.
+    up: bool,
+    /// Version of the program, if it is known.
+    version: Option<String>,
+    /// The latest format that it has announced.
+    format: Option<u16>,
+}
+
+impl RoleUpgrade {
+    pub(super) fn of(upgrade: &Upgrade, pending: Option<Format>) -> Self {
+        let member = |member: &Member| UpgradeMember {
+            node: member.node.clone(),
+            role: member.role.as_str(),
+            address: member.address.clone(),
+            up: member.up,
+            version: member.version.clone(),
+            format: member.format.map(|format| format.0),
+        };
+        Self {
+            role: upgrade.role.as_str(),
+            format: upgrade.in_force.0,
+            latest: upgrade.latest.0,
+            finished: upgrade.is_finished(),
+            missing: upgrade.missing(),
+            nodes: upgrade.members.iter().map(member).collect(),
+            pending_format: pending.map(|format| format.0),
+        }
+    }
+}
+
+impl ClusterUpgrade {
+    pub(super) fn of(upgrades: Vec<Upgrade>, pending: &[Pending<'_>]) -> Self {
+        let pending_of = |one: &Upgrade| {
+            pending.iter().find(|raise| raise.role == one.role && raise.format > one.in_force)
+        };
+        let item = |one: &Upgrade| RoleUpgrade::of(one, pending_of(one).map(|raise| raise.format));
+        let note = |one: &Upgrade| match pending_of(one) {
+            Some(Pending { role, node, format }) => {
+                format!("{role}: at {node}, {}.", format.pending())
+            }
+            None => line(one),
+        };
+        let items = upgrades.iter().map(item).collect();
+        Self { items, notes: upgrades.iter().map(note).collect(), upgrades }
+    }
+
+    /// True if some node does not support the format that is active.
+    pub fn leaves_nodes_behind(&self) -> bool {
+        self.upgrades.iter().any(|one| !one.left_behind().is_empty())
+    }
+}
+
+impl Answer for ClusterUpgrade {
+    const KIND: &'static str = "ClusterUpgrade";
+    const ITEM_KIND: Option<&'static str> = Some("RoleUpgrade");
+
+    fn view(&self) -> View {
+        let view = View::from(self.document()).table(table(&self.upgrades));
+        self.notes.iter().fold(view, View::note).named("role")
+    }
+}
+
+/// A row for each node.
+fn table(upgrades: &[Upgrade]) -> Table {
+    // Nodes of two roles that share a Redis are members of both.
+    let mut nodes: BTreeMap<_, (&Member, &Upgrade)> = BTreeMap::new();
+    for one in upgrades {
+        for member in &one.members {
+            let place = nodes.entry((member.role, &member.node)).or_insert((member, one));
+            if member.role == one.role {
+                *place = (member, one);
+            }
+        }
+    }
+    let columns = ["NODE", "ROLE", "ADDRESS", "STATE", "VERSION", "KNOWS", "ACTIVE"];
+    let mut table = Table::new(&columns);
+    for (member, of) in nodes.values() {
+        let (state, severity) =
+            if member.up { ("up", Severity::Good) } else { ("down", Severity::Bad) };
+        table.row([
+            Cell::text(&member.node),
+            Cell::text(member.role.as_str()),
+            Cell::text(&member.address),
+            Cell::State(state.to_owned(), severity),
+            Cell::or_none(member.version.as_deref(), Cell::text),
+            Cell::or_none(member.format, |format| Cell::text(format!("format {format}"))),
+            Cell::text(format!("format {}", of.in_force)),
+        ]);
+    }
+    table
+}
+
+/// The progress as a sentence.
+fn line(one: &Upgrade) -> String {
+    let Upgrade { role, in_force, latest, .. } = one;
+    let behind = one.left_behind();
+    if !behind.is_empty() {
+        let behind = behind.join("; ");
+        return format!("{role}: format {in_force} is active, but {behind}. Upgrade or stop it.");
+    }
+    if one.is_finished() {
+        return format!("{role}: format {in_force} is active; it is the latest.");
+    }
+    let missing = one.missing();
+    if one.by_itself {
+        return format!("{role}: format {latest} becomes active once all nodes have connected.");
+    }
+    if missing.is_empty() {
+        return format!("{role}: every node supports format {latest}; `{FINISH}` activates it.");
+    }
+    format!("{role}: format {latest} cannot be activated yet: {}.", missing.join("; "))
+}

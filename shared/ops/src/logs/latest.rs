@@ -1,0 +1,218 @@
+//! The verbs `logs` and `events`, without following.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use dsync::api::LogLevel;
+use dsync_core::Fault;
+use futures::future::join_all;
+
+use super::source::{self, LogFilter, Source};
+use super::{Kind, LogLineList, Logged, NodeEventList};
+use crate::parameters::word_parameters;
+use crate::{Backend, Error, Operation, Parameters, Result, Route, parse};
+
+/// Default number of lines.
+const LINES: usize = 100;
+/// Maximum number of nodes that a request by HTTP names: each costs a page of lines.
+const NAMED_MAX: usize = 64;
+
+/// Show the latest log lines of the nodes
+#[derive(Debug, Args, Parameters)]
+pub struct Logs {
+    /// Which nodes and lines.
+    #[command(flatten)]
+    pub tail: Tail,
+    /// Minimum level
+    #[arg(long, value_enum, value_name = "LEVEL", default_value = "trace")]
+    level: Level,
+}
+
+impl Logs {
+    /// The lines that it asks for.
+    pub const fn filter(&self) -> LogFilter {
+        let level = match self.level {
+            Level::Error => LogLevel::Error,
+            Level::Warn => LogLevel::Warn,
+            Level::Info => LogLevel::Info,
+            Level::Debug => LogLevel::Debug,
+            Level::Trace => LogLevel::Trace,
+        };
+        LogFilter { level, kind: Kind::Lines }
+    }
+}
+
+impl Operation for Logs {
+    const ROUTE: Route = Route::get("/v1/logs");
+    type Answer = LogLineList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<LogLineList> {
+        let Latest { lines, sources } = self.tail.latest(self.filter(), backend).await?;
+        Ok(LogLineList { items: lines, width: source::width(&sources) })
+    }
+}
+
+/// Show what happened to the nodes: leaders, members, Redis, admin actions
+#[derive(Debug, Args, Parameters)]
+pub struct Events {
+    /// Which nodes and lines.
+    #[command(flatten)]
+    pub tail: Tail,
+}
+
+impl Events {
+    /// The lines that it asks for.
+    pub const FILTER: LogFilter = LogFilter { level: LogLevel::Trace, kind: Kind::Events };
+}
+
+impl Operation for Events {
+    const ROUTE: Route = Route::get("/v1/events");
+    type Answer = NodeEventList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<NodeEventList> {
+        let Latest { lines, sources } = self.tail.latest(Self::FILTER, backend).await?;
+        Ok(NodeEventList { items: lines, width: source::width(&sources) })
+    }
+}
+
+/// Selects nodes and lines.
+#[derive(Debug, Args, Parameters)]
+pub struct Tail {
+    /// NODE_ID or HOST:PORT [default: all nodes]
+    #[arg(value_name = "NODE")]
+    #[param(name = "node")]
+    pub nodes: Vec<String>,
+    /// Keep running, and print new lines as they are logged
+    #[arg(short, long)]
+    #[param(skip)]
+    pub follow: bool,
+    /// Only lines that are not older than this
+    #[arg(long, value_name = "DURATION", value_parser = parse::positive, allow_hyphen_values = true)]
+    since: Option<Duration>,
+    /// Maximum number of lines, over all nodes [default: 100; with --since: all]
+    #[arg(short = 'n', long, value_name = "LINES", allow_negative_numbers = true)]
+    lines: Option<u32>,
+}
+
+/// Minimum level of log lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Level {
+    /// Errors
+    Error,
+    /// Warnings and errors
+    Warn,
+    /// Information about normal operation, and all above
+    Info,
+    /// Details for debugging, and all above
+    Debug,
+    /// Everything
+    Trace,
+}
+
+word_parameters!(Level);
+
+/// The last lines, and where to read on.
+#[derive(Debug)]
+pub struct Latest {
+    /// Sorted by time.
+    pub lines: Vec<Logged>,
+    /// The nodes, each with its position after these lines.
+    pub sources: Vec<Source>,
+}
+
+impl Tail {
+    /// Reads the last lines of the nodes. It fails only if none of them answers.
+    pub async fn latest(&self, filter: LogFilter, backend: &dyn Backend) -> Result<Latest> {
+        if backend.is_paged() && self.nodes.len() > NAMED_MAX {
+            return Err(Error::usage(format!("more than {NAMED_MAX} nodes are named")));
+        }
+        let mut sources = source::all(&self.nodes, backend).await?;
+        let asked = join_all(sources.iter_mut().map(|one| self.read(one, filter, backend))).await;
+        let mut lines = Vec::new();
+        let mut failures = Vec::new();
+        for (source, answer) in sources.iter_mut().zip(asked) {
+            match answer {
+                Ok(some) => lines.extend(some),
+                Err(fault) => {
+                    source.silent = true;
+                    failures.push((source.label().to_owned(), fault));
+                }
+            }
+        }
+        if failures.len() == sources.len()
+            && let Some((_, fault)) = failures.pop()
+        {
+            return Err(fault.into());
+        }
+        for (node, fault) in &failures {
+            backend.note(&format!("{node} does not answer: {}", fault.message));
+        }
+        Ok(Latest { lines: past(lines, most(self)), sources })
+    }
+
+    async fn read(
+        &self,
+        source: &mut Source,
+        filter: LogFilter,
+        backend: &dyn Backend,
+    ) -> std::result::Result<Vec<Logged>, Fault> {
+        match self.since {
+            Some(age) => source.lines_of_last(age, filter, backend).await,
+            None => source.lines(filter, Duration::ZERO, backend).await,
+        }
+    }
+}
+
+/// Maximum number of lines. --since shows all of that time.
+fn most(args: &Tail) -> usize {
+    let default = if args.since.is_some() { usize::MAX } else { LINES };
+    args.lines.map_or(default, |lines| usize::try_from(lines).unwrap_or(usize::MAX))
+}
+
+/// The last lines, sorted by time; lines of the same node keep their order. Pure.
+fn past(mut lines: Vec<Logged>, most: usize) -> Vec<Logged> {
+    in_order(&mut lines);
+    let left_out = lines.len().saturating_sub(most);
+    lines.split_off(left_out)
+}
+
+/// Sorts by time; lines with the same time keep their order.
+pub fn in_order(lines: &mut [Logged]) {
+    lines.sort_by_key(|one| one.line.at_ms);
+}
+
+#[cfg(test)]
+mod tests {
+    use dsync::api::LogLine;
+
+    use super::*;
+
+    fn sample(node: &str, at_ms: u64) -> Logged {
+        let (target, message, fields) = Default::default();
+        let line = LogLine { seq: 1, at_ms, level: LogLevel::Info, target, message, fields };
+        Logged { node: node.to_owned(), line }
+    }
+
+    fn times(lines: &[Logged]) -> Vec<(&str, u64)> {
+        lines.iter().map(|one| (one.node.as_str(), one.line.at_ms)).collect()
+    }
+
+    #[test]
+    fn the_last_lines_of_all_nodes_are_shown_in_the_order_of_time() {
+        let lines = vec![sample("a", 10), sample("a", 30), sample("b", 20), sample("b", 30)];
+        let all = past(lines.clone(), LINES);
+        assert_eq!(times(&all), [("a", 10), ("b", 20), ("a", 30), ("b", 30)]);
+        assert_eq!(times(&past(lines.clone(), 1)), [("b", 30)]);
+        assert!(past(lines, 0).is_empty());
+    }
+
+    #[test]
+    fn all_lines_of_a_time_are_shown_unless_their_number_is_given() {
+        let of = |since: Option<u64>, lines| {
+            let since = since.map(Duration::from_secs);
+            most(&Tail { nodes: Vec::new(), follow: false, since, lines })
+        };
+        assert_eq!([of(None, None), of(Some(5), None)], [LINES, usize::MAX]);
+        assert_eq!([of(None, Some(9)), of(Some(5), Some(9))], [9, 9]);
+    }
+}

@@ -1,0 +1,179 @@
+//! Log lines and events as documents.
+
+use dsync::api::LogLine;
+use schemars::JsonSchema;
+use serde::{Serialize, Serializer};
+use serde_json::{Map, Value};
+
+use crate::documents::Document;
+use crate::view::{Cell, View};
+use crate::{Answer, Long, human};
+
+/// Length of the longest level.
+const LEVEL_WIDTH: usize = 5;
+/// Enough for the names of most events.
+const EVENT_WIDTH: usize = 15;
+
+/// What to show of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Its lines.
+    Lines,
+    /// What they tell of that happened.
+    Events,
+}
+
+/// A line and who logged it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Logged {
+    /// NODE_ID.
+    pub node: String,
+    /// The line.
+    pub line: LogLine,
+}
+
+/// One line of a node's log.
+#[derive(Serialize, JsonSchema)]
+struct LogEntry<'a> {
+    /// NODE_ID of the node that logged it.
+    node: &'a str,
+    /// When, by that node's clock, in UTC.
+    at: String,
+    /// The same, since 1970.
+    at_ms: u64,
+    /// Its number in this run of the node.
+    seq: Long,
+    /// `error`, `warn`, `info`, `debug` or `trace`.
+    level: &'static str,
+    /// The name of the event that it reports.
+    event: Option<&'a str>,
+    /// The module that logged it.
+    target: &'a str,
+    /// The text.
+    message: &'a str,
+    /// Names with their values, which are strings.
+    fields: Map<String, Value>,
+}
+
+impl Logged {
+    fn entry(&self) -> LogEntry<'_> {
+        let line = &self.line;
+        let fields = line.fields.iter().map(|(name, value)| (name.clone(), value.as_str().into()));
+        LogEntry {
+            node: &self.node,
+            at: human::utc(line.at_ms),
+            at_ms: line.at_ms,
+            seq: Long(line.seq),
+            level: line.level.as_str(),
+            event: line.event(),
+            target: &line.target,
+            message: &line.message,
+            fields: fields.collect(),
+        }
+    }
+
+    /// Its document, without version and kind.
+    pub fn fields(&self) -> Value {
+        serde_json::to_value(self).unwrap_or_default()
+    }
+
+    /// One more line in a stream. `width`: of the column with the nodes' names.
+    pub fn view(&self, kind: Kind, width: usize) -> View {
+        let view = View::from(Document::new(kind.of_one(), self.fields()));
+        view.line(cells(kind, self, width)).names([name(kind, self)])
+    }
+}
+
+impl Serialize for Logged {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.entry().serialize(serializer)
+    }
+}
+
+impl Kind {
+    const fn of_one(self) -> &'static str {
+        match self {
+            Self::Lines => "LogLine",
+            Self::Events => "NodeEvent",
+        }
+    }
+}
+
+/// The latest log lines of the nodes.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct LogLineList {
+    /// Oldest first. Those of nodes that did not answer are missing.
+    #[schemars(with = "Vec<LogEntry<'static>>")]
+    pub items: Vec<Logged>,
+    /// Width of the column with the nodes' names.
+    #[serde(skip)]
+    pub width: usize,
+}
+
+impl Answer for LogLineList {
+    const KIND: &'static str = "LogLineList";
+    const ITEM_KIND: Option<&'static str> = Some(Kind::Lines.of_one());
+
+    fn view(&self) -> View {
+        list(self.document(), Kind::Lines, &self.items, self.width)
+    }
+}
+
+/// What happened to the nodes lately.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct NodeEventList {
+    /// Oldest first. Those of nodes that did not answer are missing.
+    #[schemars(with = "Vec<LogEntry<'static>>")]
+    pub items: Vec<Logged>,
+    /// Width of the column with the nodes' names.
+    #[serde(skip)]
+    pub width: usize,
+}
+
+impl Answer for NodeEventList {
+    const KIND: &'static str = "NodeEventList";
+    const ITEM_KIND: Option<&'static str> = Some(Kind::Events.of_one());
+
+    fn view(&self) -> View {
+        list(self.document(), Kind::Events, &self.items, self.width)
+    }
+}
+
+fn list(document: Document, kind: Kind, lines: &[Logged], width: usize) -> View {
+    let view =
+        lines.iter().fold(View::from(document), |view, one| view.line(cells(kind, one, width)));
+    view.names(lines.iter().map(|one| name(kind, one)))
+}
+
+fn name(kind: Kind, one: &Logged) -> String {
+    match kind {
+        Kind::Lines => one.node.clone(),
+        Kind::Events => one.line.event().unwrap_or_default().to_owned(),
+    }
+}
+
+fn cells(kind: Kind, one: &Logged, width: usize) -> Vec<Cell> {
+    let line = &one.line;
+    let what = match kind {
+        Kind::Lines => {
+            let level = line.level.as_str().to_ascii_uppercase();
+            Cell::Padded(level, LEVEL_WIDTH)
+        }
+        Kind::Events => Cell::Padded(name(kind, one), EVENT_WIDTH),
+    };
+    // Another column already has this value.
+    let told = |name: &str, value: &str| match name {
+        "event" => kind == Kind::Events,
+        "node" => value == one.node,
+        _ => false,
+    };
+    let fields = line.fields.iter().filter(|(name, value)| !told(name, value));
+    let text =
+        fields.fold(line.message.clone(), |text, (name, value)| format!("{text} {name}={value}"));
+    vec![
+        Cell::text(human::utc(line.at_ms)),
+        Cell::Padded(one.node.clone(), width),
+        what,
+        Cell::Text(text),
+    ]
+}

@@ -1,0 +1,86 @@
+//! A node that is known of, and what it answers.
+
+use dsync_core::Fault;
+use dsync_core::node::Role;
+
+/// Longest reason beside a node, in characters.
+const REASON_MAX: usize = 80;
+
+/// A node that is known of.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeRef {
+    /// NODE_ID, once anyone knows it.
+    pub node: Option<String>,
+    /// What it does, once anyone knows it.
+    pub role: Option<Role>,
+    /// Where it is reached.
+    pub address: String,
+}
+
+/// A node and its answer.
+#[derive(Debug, Clone)]
+pub struct NodeReply<T> {
+    /// The node.
+    pub known: NodeRef,
+    /// Its answer, or why there is none.
+    pub answer: Result<T, Fault>,
+}
+
+impl NodeRef {
+    /// Its name, or its address while that is all there is.
+    pub fn label(&self) -> &str {
+        self.node.as_deref().unwrap_or(&self.address)
+    }
+
+    /// Both are one node, as far as can be told. Nodes of two roles may have one name by mistake.
+    pub fn same(&self, other: &Self) -> bool {
+        let is_role = self.role.is_none() || other.role.is_none() || self.role == other.role;
+        match (&self.node, &other.node) {
+            (Some(a), Some(b)) => a == b && is_role,
+            _ => self.address == other.address,
+        }
+    }
+}
+
+impl<T> NodeReply<T> {
+    /// Why it did not answer, in few words: without the name and the address that are beside them anyway.
+    pub fn error(&self) -> Option<String> {
+        let fault = self.answer.as_ref().err()?;
+        let mut line = fault.message.lines().next().unwrap_or_default();
+        for shown in [self.known.label(), self.known.address.as_str()] {
+            let rest = line.strip_prefix(shown).and_then(|rest| rest.strip_prefix(": "));
+            line = rest.unwrap_or(line);
+        }
+        // The usual case, as short as it can be said.
+        if line.starts_with("connection refused") {
+            return Some("connection refused".to_owned());
+        }
+        Some(match line.char_indices().nth(REASON_MAX) {
+            Some((end, _)) => format!("{}…", line.get(..end).unwrap_or_default()),
+            None => line.to_owned(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_leaves_out_what_is_beside_it() {
+        let reason = |message: &str| {
+            let (node, address) = (Some("a".to_owned()), "a:8001".to_owned());
+            let known = NodeRef { node, role: None, address };
+            NodeReply::<()> { known, answer: Err(Fault::unavailable(message)) }.error().unwrap()
+        };
+        for (message, short) in [
+            ("a:8001: connection refused: nobody listens there", "connection refused"),
+            ("a: connection refused", "connection refused"),
+            ("a: a:8001: no answer in 1s", "no answer in 1s"),
+            ("stopped\nsecond line", "stopped"),
+        ] {
+            assert_eq!(reason(message), short);
+        }
+        assert_eq!(reason(&"é".repeat(100)).chars().count(), 81);
+    }
+}

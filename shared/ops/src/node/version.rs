@@ -1,0 +1,51 @@
+//! `node version`.
+
+use clap::Args;
+use dsync::api::NodeInfo;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::WhichNode;
+use crate::view::View;
+use crate::{Answer, Backend, Operation, Parameters, Result, Route};
+
+/// Show which version a node runs
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl node version 127.0.0.1:8001")]
+pub struct Version {
+    #[command(flatten)]
+    node: WhichNode,
+}
+
+impl Operation for Version {
+    const ROUTE: Route = Route::get("/v1/node/version");
+    type Answer = NodeVersion;
+
+    async fn run(self, backend: &dyn Backend) -> Result<NodeVersion> {
+        Ok(NodeVersion::of(&self.node.info(backend).await?))
+    }
+}
+
+/// The version that a node runs.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct NodeVersion {
+    /// Its NODE_ID.
+    node: String,
+    /// Version of the program.
+    version: String,
+}
+
+impl NodeVersion {
+    /// The document of a node's reply.
+    pub fn of(info: &NodeInfo) -> Self {
+        Self { node: info.node.clone(), version: info.version.clone() }
+    }
+}
+
+impl Answer for NodeVersion {
+    const KIND: &'static str = "NodeVersion";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns("NODE:node,VERSION:version").named("version")
+    }
+}

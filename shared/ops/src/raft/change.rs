@@ -1,0 +1,111 @@
+//! `raft transfer` and `raft replace`. Nodes do not store request ids for them, so they take no `Idempotency-Key`.
+
+use clap::Args;
+use dsync::api::{AdminReply, AdminRequest};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::{OfRole, group_route};
+use crate::view::View;
+use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Served};
+
+const COLUMNS: &str = "NODE:node,RESULT:message,SERVED BY:served_by,ROLE:role";
+
+/// Transfer leadership to a node
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl raft transfer node-lock-2")]
+pub struct Transfer {
+    /// NODE_ID
+    #[param(path)]
+    node: String,
+    #[command(flatten)]
+    of: OfRole,
+}
+
+impl Operation for Transfer {
+    const ROUTE: Route = Route::post("/v1/raft/transfer/{name}").without_idempotency_key();
+    type Answer = RaftTransfer;
+
+    async fn run(self, backend: &dyn Backend) -> Result<RaftTransfer> {
+        let request = AdminRequest::RaftTransfer { to: self.node.clone() };
+        Ok(RaftTransfer { change: change(backend, request, self.node, self.of).await? })
+    }
+}
+
+/// Leadership was transferred.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct RaftTransfer {
+    /// What was done.
+    #[serde(flatten)]
+    pub change: Change,
+}
+
+impl Answer for RaftTransfer {
+    const KIND: &'static str = "RaftTransfer";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns(COLUMNS).named("node")
+    }
+}
+
+/// Replace a voter that lost its data by the empty node with the same NODE_ID
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl raft replace node-lock-3")]
+pub struct Replace {
+    /// NODE_ID
+    #[param(path)]
+    node: String,
+    #[command(flatten)]
+    of: OfRole,
+}
+
+impl Operation for Replace {
+    const ROUTE: Route = Route::post("/v1/raft/replace/{name}").without_idempotency_key();
+    type Answer = RaftReplacement;
+
+    async fn run(self, backend: &dyn Backend) -> Result<RaftReplacement> {
+        let request = AdminRequest::RaftReplace { node: self.node.clone() };
+        Ok(RaftReplacement { change: change(backend, request, self.node, self.of).await? })
+    }
+}
+
+/// A voter was replaced.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct RaftReplacement {
+    /// What was done.
+    #[serde(flatten)]
+    pub change: Change,
+}
+
+impl Answer for RaftReplacement {
+    const KIND: &'static str = "RaftReplacement";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns(COLUMNS).named("node")
+    }
+}
+
+/// A change to a Raft group.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Change {
+    /// The node that was named.
+    pub node: String,
+    /// The result, for people.
+    pub message: String,
+    /// The node that made the change.
+    pub served_by: String,
+    /// The role of the group's nodes.
+    pub role: &'static str,
+}
+
+async fn change(
+    backend: &dyn Backend,
+    request: AdminRequest,
+    node: String,
+    of: OfRole,
+) -> Result<Change> {
+    let group = group_route::of_node(&node, of.role(), backend).await?;
+    let Served { reply, by } = backend.admin_at(&group.route, request).await?;
+    let AdminReply::Done(message) = reply else { return Err(Error::unexpected(&by)) };
+    Ok(Change { node, message, served_by: by, role: group.role.as_str() })
+}

@@ -1,0 +1,134 @@
+//! `raft leader`.
+
+use clap::Args;
+use dsync::api::RaftStatus;
+use dsync_core::Code;
+use dsync_core::node::Role;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::group::{self, Group};
+use super::{OfRole, verdict};
+use crate::view::{Table, View};
+use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route};
+
+/// Show the leader, after asking every node
+///
+/// The leader must lead the highest term, and a quorum must have acknowledged it within the
+/// election timeout. Exit code 69 if there is none.
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl raft leader -o name")]
+pub struct Leader {
+    #[command(flatten)]
+    of: OfRole,
+}
+
+impl Operation for Leader {
+    const ROUTE: Route = Route::get("/v1/raft/leader");
+    type Answer = RaftLeader;
+
+    async fn run(self, backend: &dyn Backend) -> Result<RaftLeader> {
+        RaftLeader::of(&group::groups(backend, self.of.role()).await?)
+    }
+}
+
+/// The leader of the first Raft group, and those of all groups.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct RaftLeader {
+    #[serde(flatten)]
+    first: RaftLeadership,
+    /// One for each role that was asked for.
+    groups: Vec<RaftGroupLeader>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct RaftLeadership {
+    /// The node that leads.
+    leader: RaftMember,
+    /// The term that it leads.
+    term: Long,
+    /// Time since a quorum last acknowledged it.
+    quorum_ack_age_ms: Option<u64>,
+    /// The role of the group's nodes.
+    role: &'static str,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(untagged)]
+enum RaftGroupLeader {
+    Led(RaftLeadership),
+    Leaderless {
+        /// The role of the group's nodes.
+        role: &'static str,
+        /// There is none.
+        leader: (),
+        /// Why there is no leader.
+        error: String,
+    },
+}
+
+/// A voter or a learner.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct RaftMember {
+    /// Its Raft id, which changes if it loses its data.
+    pub(super) id: Long,
+    /// Its NODE_ID.
+    pub(super) node: String,
+    /// Where others reach it.
+    pub(super) address: String,
+}
+
+impl RaftLeadership {
+    fn of(role: Role, leader: &RaftStatus) -> Self {
+        let (node, address) = (leader.node.clone(), leader.address.clone());
+        Self {
+            leader: RaftMember { id: Long(leader.id), node, address },
+            term: Long(leader.term),
+            quorum_ack_age_ms: leader.quorum_ack_age_ms,
+            role: role.as_str(),
+        }
+    }
+}
+
+impl RaftLeader {
+    /// The document of these groups; an error if the first that has Raft has no leader.
+    pub fn of(groups: &[Group]) -> Result<Self> {
+        let first = group::main(groups)?;
+        let leader = verdict::leader(first).map_err(|why| {
+            Error::new(Code::Unavailable, why)
+                .hint(
+                    "`dsctl raft peers` shows every voter; `dsctl cluster wait --for leader` waits",
+                )
+                .http_hint("GET /v1/raft/peers shows every voter")
+                .retryable()
+        })?;
+        let of_group = |group: &Group| match verdict::led(group) {
+            Ok(leader) => RaftGroupLeader::Led(RaftLeadership::of(group.role, leader)),
+            Err(error) => {
+                RaftGroupLeader::Leaderless { role: group.role.as_str(), leader: (), error }
+            }
+        };
+        let first = RaftLeadership::of(first.role, leader);
+        Ok(Self { first, groups: groups.iter().map(of_group).collect() })
+    }
+}
+
+impl Answer for RaftLeader {
+    const KIND: &'static str = "RaftLeader";
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let groups = document.each("groups").iter();
+        let led = groups.filter(|group| group.get("leader").is_some_and(Value::is_object));
+        let columns = "NODE:leader.node,ADDRESS:leader.address,TERM:term,\
+                   LAST QUORUM ACK:quorum_ack_age_ms,ROLE:role";
+        let table = Table::of(led, columns);
+        let view = View::from(document).table(table);
+        let notes = self.groups.iter().filter_map(|group| match group {
+            RaftGroupLeader::Led(_) => None,
+            RaftGroupLeader::Leaderless { role, error, .. } => Some(format!("{role}: {error}")),
+        });
+        notes.fold(view, View::note).names([self.first.leader.node.clone()])
+    }
+}

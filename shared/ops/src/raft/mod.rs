@@ -1,0 +1,38 @@
+//! The verbs of Raft groups.
+
+mod change;
+pub mod group;
+pub mod group_route;
+mod leader;
+mod peers;
+mod probe;
+mod role;
+#[doc(hidden)]
+pub mod sample;
+mod status;
+pub mod verdict;
+
+pub use change::{Change, RaftReplacement, RaftTransfer, Replace, Transfer};
+pub use leader::{Leader, RaftLeader};
+pub use peers::{Peer, Peers, RaftPeers, peers_of};
+pub use probe::{Probe, RaftProbe, RaftProbes};
+pub use role::OfRole;
+pub(crate) use role::RoleArg;
+pub use status::{RaftDetails, Status};
+
+/// The verbs of `raft`, in the order of `--help`: see the [crate's documentation](crate).
+#[macro_export]
+macro_rules! raft_verbs {
+    ($then:ident) => {
+        $then! { raft:
+            // verb  dsctl    HTTP
+            Leader   derived  derived;
+            Peers    derived  own;
+            Status   derived  derived;
+            Probe    own      derived;
+            Transfer derived  derived;
+            Replace  derived  derived;
+            Snapshot own      none;
+        }
+    };
+}

@@ -1,0 +1,243 @@
+//! `raft peers`.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use dsync::api::RaftStatus;
+use dsync_core::node::{RaftId, Role};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::group::{self, Group};
+use super::role::RoleArg;
+use super::verdict;
+use crate::node::NodeReply;
+use crate::view::{Cell, Severity, Table, View};
+use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, Verdict, human};
+
+/// Show the voters and learners of the Raft groups, including unreachable ones
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl raft peers")]
+pub struct Peers {
+    /// Only the Raft group of this role
+    #[arg(long, value_name = "ROLE")]
+    #[param(default = "lock")]
+    role: Option<RoleArg>,
+}
+
+impl Operation for Peers {
+    const ROUTE: Route = Route::get("/v1/raft/peers");
+    type Answer = RaftPeers;
+
+    async fn run(self, backend: &dyn Backend) -> Result<RaftPeers> {
+        RaftPeers::of(&group::groups(backend, self.role.map(Role::from)).await?)
+    }
+}
+
+/// One peer, reachable or not.
+#[derive(Debug, Clone)]
+pub struct Peer<'a> {
+    /// NODE_ID, or its address while that is all there is.
+    pub node: &'a str,
+    /// Its status, if it answered.
+    pub status: Option<&'a RaftStatus>,
+    /// Number of entries by which its log is shorter than the longest.
+    pub lag: Option<u64>,
+    role: Role,
+    address: &'a str,
+    id: Option<RaftId>,
+    voter: bool,
+    /// It answers, and under the id that votes: a node that lost its data comes back under another.
+    up: bool,
+    error: Option<String>,
+}
+
+/// The peers of a group, with what the others know of the silent ones.
+pub fn peers_of<'a>(group: &'a Group) -> Vec<Peer<'a>> {
+    if group.elsewhere {
+        return Vec::new();
+    }
+    let (role, said) = (group.role, &group.said);
+    let answers = || said.iter().filter_map(|one| one.answer.as_ref().ok());
+    let newest = answers().max_by_key(|status| (status.term, status.voters.len()));
+    let voters = newest.map(|status| status.voters.as_slice()).unwrap_or_default();
+    let learners = newest.map(|status| status.learners.as_slice()).unwrap_or_default();
+    let end = answers().map(|status| status.last_log_index).max();
+    let peer = |one: &'a NodeReply<RaftStatus>| {
+        let status = one.answer.as_ref().ok();
+        let node = one.known.label();
+        let of = |list: &[(String, String, RaftId)]| {
+            list.iter().find(|(name, ..)| name == node).map(|(.., id)| *id)
+        };
+        let votes = |id| voters.iter().any(|(name, _, voter)| name == node && *voter == id);
+        Peer {
+            role,
+            node,
+            address: status.map_or(&one.known.address, |status| &status.address),
+            id: status.map(|status| status.id).or_else(|| of(voters)).or_else(|| of(learners)),
+            voter: of(voters).is_some() || (voters.is_empty() && of(learners).is_none()),
+            up: status.is_some_and(|status| of(voters).is_none() || votes(status.id)),
+            status,
+            lag: status.zip(end).map(|(status, end)| end.saturating_sub(status.last_log_index)),
+            error: one.error(),
+        }
+    };
+    let mut rows: Vec<_> = said.iter().map(peer).collect();
+    // Of two processes with one name, only one votes.
+    let up: Vec<&str> = rows.iter().filter(|row| row.up).map(|row| row.node).collect();
+    for row in rows.iter_mut().filter(|row| !row.up && up.contains(&row.node)) {
+        row.voter = false;
+    }
+    rows
+}
+
+/// Processes that have the name of a running voter.
+fn twins<'a>(rows: &'a [Peer<'_>]) -> impl Iterator<Item = String> + 'a {
+    let is_twin = |row: &&Peer<'_>| {
+        !row.voter
+            && rows.iter().any(|one| one.voter && (one.role, one.node) == (row.role, row.node))
+    };
+    rows.iter().filter(is_twin).map(|row| {
+        let (node, address) = (row.node, row.address);
+        format!(
+            "two nodes have the NODE_ID {node}: stop the one at {address}, which does not vote."
+        )
+    })
+}
+
+/// How many voters of a group are down, and how many more may fail.
+fn line(group: &Group, one_of_several: bool) -> String {
+    if group.elsewhere {
+        return format!("{}.", group::no_raft_text(group.role));
+    }
+    let answers = group.said.iter().filter_map(|one| one.answer.as_ref().ok());
+    let clusters: BTreeSet<_> = answers.filter_map(|status| status.cluster).collect();
+    if clusters.len() > 1 {
+        let (role, count) = (group.role, clusters.len());
+        return format!(
+            "the {role} nodes belong to {count} clusters: see `dsctl doctor cluster health`."
+        );
+    }
+    let rows = peers_of(group);
+    let voters = rows.iter().filter(|row| row.voter).count();
+    let led = verdict::leader(group).is_ok();
+    let counts = |row: &&Peer<'_>| row.up && (!led || row.status.is_some_and(verdict::follows));
+    let up = rows.iter().filter(|row| row.voter).filter(counts).count();
+    let summary = verdict::summary(voters, voters - up, led);
+    if one_of_several { format!("{}: {summary}", group.role) } else { summary }
+}
+
+/// The voters and learners of Raft groups.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct RaftPeers {
+    /// By role and name.
+    items: Vec<RaftPeer>,
+    #[serde(skip)]
+    notes: Vec<String>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct RaftPeer {
+    /// Its Raft id, if any node knows it.
+    id: Option<Long>,
+    /// NODE_ID, or its address if no node knows its name.
+    node: String,
+    /// Where others reach it.
+    address: String,
+    /// `leader`, `follower`, `candidate`, `learner`, `forming`, `stopped`, or `down` if it did not answer.
+    state: String,
+    /// It has a vote.
+    voter: bool,
+    /// The latest term that it knows.
+    term: Option<Long>,
+    /// Last index in its log.
+    last_log_index: Option<Long>,
+    /// Last index that it knows to be committed.
+    committed: Option<Long>,
+    /// Last index that it has applied.
+    applied: Option<Long>,
+    /// Number of entries by which its log is shorter than the longest.
+    lag: Option<u64>,
+    /// It answered.
+    reachable: bool,
+    /// For a leader: time since a quorum last acknowledged it.
+    quorum_ack_age_ms: Option<u64>,
+    /// For a follower: time since it last heard its leader.
+    leader_contact_age_ms: Option<u64>,
+    /// Why it did not answer.
+    error: Option<String>,
+    /// The role of the group's nodes.
+    role: &'static str,
+}
+
+impl RaftPeer {
+    fn of(peer: Peer<'_>) -> Self {
+        let status = peer.status;
+        Self {
+            id: peer.id.map(Long),
+            node: peer.node.to_owned(),
+            address: peer.address.to_owned(),
+            state: status.map_or("down", |s| &s.state).to_owned(),
+            voter: peer.voter,
+            term: status.map(|s| Long(s.term)),
+            last_log_index: status.map(|s| Long(s.last_log_index)),
+            committed: status.map(|s| Long(s.committed)),
+            applied: status.map(|s| Long(s.applied)),
+            lag: peer.lag,
+            reachable: status.is_some(),
+            quorum_ack_age_ms: status.and_then(|s| s.quorum_ack_age_ms),
+            leader_contact_age_ms: status.and_then(|s| s.leader_contact_age_ms),
+            error: peer.error,
+            role: peer.role.as_str(),
+        }
+    }
+
+    fn state_cell(&self) -> Cell {
+        let severity = match self.state.as_str() {
+            "leader" => Severity::Good,
+            "down" => Severity::Bad,
+            _ => Severity::Plain,
+        };
+        Cell::State(self.state.clone(), severity)
+    }
+
+    /// For a leader its quorum, for a follower its leader, and otherwise why it does not answer.
+    fn last_heard(&self) -> String {
+        if self.state == "leader" {
+            let quorum = |age| format!("quorum {}", human::ms(age));
+            return self.quorum_ack_age_ms.map_or_else(|| "no quorum yet".to_owned(), quorum);
+        }
+        let heard = self.leader_contact_age_ms.map(human::ms);
+        heard.or_else(|| self.error.clone()).unwrap_or_else(|| "-".to_owned())
+    }
+}
+
+impl RaftPeers {
+    /// The document of these groups; an error if none of them has Raft.
+    pub fn of(groups: &[Group]) -> Result<Self> {
+        group::main(groups)?;
+        let rows: Vec<_> = groups.iter().flat_map(peers_of).collect();
+        let lines = groups.iter().map(|group| line(group, groups.len() > 1));
+        let notes = lines.chain(twins(&rows)).collect();
+        Ok(Self { items: rows.into_iter().map(RaftPeer::of).collect(), notes })
+    }
+}
+
+impl Answer for RaftPeers {
+    const KIND: &'static str = "RaftPeers";
+    const ITEM_KIND: Option<&'static str> = Some("RaftPeer");
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let columns = "NODE:node,ADDRESS:address,STATE,TERM:term,LOG:last_log_index,\
+                       COMMITTED:committed,APPLIED:applied,LAG:lag,LAST CONTACT,ROLE:role";
+        let table = Table::of(document.records(), columns)
+            .fill("STATE", self.items.iter().map(RaftPeer::state_cell))
+            .fill("LAST CONTACT", self.items.iter().map(|one| Cell::text(one.last_heard())));
+        self.notes.iter().fold(View::from(document).table(table), View::note).named("node")
+    }
+
+    fn verdict(&self) -> Verdict {
+        if self.items.iter().any(|one| one.reachable) { Verdict::Done } else { Verdict::Incomplete }
+    }
+}
