@@ -82,7 +82,7 @@ impl Route {
         Self { id: Some(id), ..self }
     }
 
-    /// For a verb that removes whatever is there: a retry after the key is forgotten would remove more.
+    /// For a verb whose late retry would do harm, such as one that removes whatever is there.
     #[must_use]
     pub const fn without_idempotency_key(self) -> Self {
         Self { takes_idempotency_key: false, ..self }

@@ -5,7 +5,7 @@ use dsync_ops::{Error, Result, Route};
 use http::{HeaderMap, header};
 
 use super::HttpState;
-use super::openapi;
+use super::openapi::{self, Responses};
 use super::reply::Reply;
 use super::route::Endpoint;
 
@@ -15,25 +15,25 @@ pub(super) fn endpoints() -> [Endpoint; 4] {
         Endpoint::public(
             Route::get("/").id("welcome"),
             "Show what this is, and how to begin",
-            |to| to.text(),
+            Responses::text,
             |state, headers| Ok(welcome(state, headers)),
         ),
         Endpoint::public(
             Route::get("/v1/openapi.json").id("openapi"),
             "Describe all routes, as an OpenAPI document",
-            |to| to.any_object(),
+            Responses::any_object,
             |_, _| Ok(openapi::show()),
         ),
         Endpoint::public(
             Route::get("/v1/node/ca"),
             "Get the certificates by which clients verify the nodes",
-            |to| to.text(),
+            Responses::text,
             authorities,
         ),
         Endpoint::public(
             Route::get("/livez"),
             "Check that the process runs",
-            |to| to.text(),
+            Responses::text,
             |_, _| Ok(Reply::text("ok\n")),
         ),
     ]

@@ -1,5 +1,6 @@
 //! `openapi.json`, made from the table of routes and the types of their parameters and answers.
 
+use std::mem::take;
 use std::sync::LazyLock;
 
 use dsync_ops::documents::{API_VERSION, joined};
@@ -28,16 +29,19 @@ pub(super) fn show() -> Reply {
 
 fn document() -> Value {
     let settings = SchemaSettings::draft2020_12().for_serialize();
-    let mut generator = settings.with(|to| to.definitions_path = SCHEMAS.into()).into_generator();
-    let (mut paths, mut kinds) = (Map::new(), Map::new());
+    let generator = settings.with(|to| to.definitions_path = SCHEMAS.into()).into_generator();
+    let mut responses = Responses { generator, kinds: Map::new(), all: Map::new() };
+    let mut paths = Map::new();
     for endpoint in route::all() {
-        let mut responses =
-            Responses { generator: &mut generator, kinds: &mut kinds, all: Map::new() };
         (endpoint.responses)(&mut responses);
         let method = endpoint.route.method.as_str().to_lowercase();
         let methods = paths.entry(endpoint.route.path).or_insert_with(|| json!({}));
-        *methods = joined(methods.take(), json!({ method: operation(endpoint, responses.all) }));
+        *methods = joined(
+            methods.take(),
+            json!({ method: operation(endpoint, take(&mut responses.all)) }),
+        );
     }
+    let Responses { mut generator, mut kinds, .. } = responses;
     let problem = generator.subschema_for::<ProblemDocument<'_>>();
     // A part with the name of a kind would replace that kind: a test looks for that.
     kinds.extend(generator.take_definitions(true));
@@ -58,14 +62,15 @@ fn document() -> Value {
 }
 
 /// Collects the successful responses of a route.
-pub(super) struct Responses<'a> {
-    generator: &'a mut SchemaGenerator,
+pub(super) struct Responses {
+    generator: SchemaGenerator,
     /// The schemas of all kinds of documents.
-    kinds: &'a mut Map<String, Value>,
+    kinds: Map<String, Value>,
+    /// The responses of the current route, by status.
     all: Map<String, Value>,
 }
 
-impl Responses<'_> {
+impl Responses {
     /// A document with this status, or with `field` one of its fields as text.
     pub(super) fn document<A: Answer>(&mut self, status: u16) {
         let schema = self.reference(A::schemas);
@@ -115,7 +120,7 @@ impl Responses<'_> {
     /// Registers the kinds of an answer, and returns the schema that refers to them.
     fn reference(&mut self, schemas: fn(&mut SchemaGenerator) -> dsync_ops::Schemas) -> Value {
         let mut references = Vec::new();
-        for (kind, schema) in schemas(self.generator) {
+        for (kind, schema) in schemas(&mut self.generator) {
             self.kinds.insert(kind.to_owned(), with_envelope(kind, schema));
             references.push(json!({"$ref": format!("#{SCHEMAS}/{kind}")}));
         }

@@ -22,7 +22,7 @@ const POP_IN_FLIGHT: Duration = Duration::from_secs(1);
 
 impl OwnEndpoint for Push {
     fn endpoint() -> Endpoint {
-        let responses = |to: &mut Responses<'_>| {
+        let responses = |to: &mut Responses| {
             to.document::<QueuePush>(200);
             to.document::<QueuePush>(201);
         };
@@ -38,7 +38,7 @@ async fn push(context: Context) -> Result<Reply> {
 
 impl OwnEndpoint for Pop {
     fn endpoint() -> Endpoint {
-        let responses = |to: &mut Responses<'_>| to.document::<QueueJobList>(200);
+        let responses = |to: &mut Responses| to.document::<QueueJobList>(200);
         Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(pop(context)))
     }
 }

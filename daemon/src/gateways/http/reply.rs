@@ -140,6 +140,8 @@ impl Reply {
         let mut response = respond(status, of, body, request_id);
         let into = response.headers_mut();
         into.extend(headers);
+        // A verb may have asked no node, or several.
+        let served_by = served_by.filter(|by| !by.is_empty());
         if let Some(by) = served_by.and_then(|by| HeaderValue::try_from(by).ok()) {
             into.insert(SERVED_BY, by);
         }

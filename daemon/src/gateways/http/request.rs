@@ -167,8 +167,7 @@ fn key(headers: &HeaderMap) -> Result<Option<String>> {
 /// that two hosts with one key never share a grant. Where nothing has an owner, a retry may come from another address.
 fn id_of(key: &str, context: &Context, endpoint: &Endpoint) -> Result<u128> {
     if !endpoint.route.takes_idempotency_key {
-        let text =
-            "a repetition would take what has come since: no Idempotency-Key is possible here";
+        let text = "this route takes no Idempotency-Key: a late retry could have a second effect";
         return Err(Problem::usage(text).hint("nothing was changed"));
     }
     let has_owner = endpoint.specs.iter().any(|spec| spec.name == "owner");

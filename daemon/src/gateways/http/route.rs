@@ -36,7 +36,7 @@ pub(super) struct Endpoint {
     pub(super) specs: &'static [Spec],
     /// The headers that it reads, with their meaning.
     pub(super) headers: &'static [(&'static str, &'static str)],
-    pub(super) responses: fn(&mut Responses<'_>),
+    pub(super) responses: fn(&mut Responses),
     pub(super) handler: Handler,
 }
 
@@ -69,7 +69,7 @@ impl Endpoint {
     /// A route with these parameters.
     pub(super) fn new<P: Parameters>(
         route: Route,
-        responses: fn(&mut Responses<'_>),
+        responses: fn(&mut Responses),
         handler: PrivateHandler,
     ) -> Self {
         let (about, specs, handler) = (P::ABOUT, P::specs(), Handler::Private(handler));
@@ -80,7 +80,7 @@ impl Endpoint {
     pub(super) fn public(
         route: Route,
         about: &'static str,
-        responses: fn(&mut Responses<'_>),
+        responses: fn(&mut Responses),
         handler: PublicHandler,
     ) -> Self {
         Self {

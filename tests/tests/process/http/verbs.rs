@@ -19,10 +19,12 @@ use serde_json::{Value, json};
 /// Operations that no step sends, because their answer is no document.
 const NO_DOCUMENT: [&str; 7] =
     ["welcome", "livez", "readyz", "openapi", "node_ca", "lock_events", "cache_get"];
+/// It succeeds only for a node that has lost its data, so its step is one that fails.
+const NEEDS_A_WIPED_NODE: &str = "raft_replace";
 /// Fields that differ between two clusters, or from one moment to the next: only their types are compared. So are
 /// those of times, which end in `_ms`, `_ms_ago` or `_us`.
 const VARYING: &str = "token last_token session receipt version incarnation epoch address listen pid \
-                       cluster";
+                       cluster index last_log_index flushed committed applied";
 
 /// One line of `verbs.txt`.
 struct Step {
@@ -94,7 +96,9 @@ impl Side {
 fn masked(value: &Value, except: &[&str]) -> Value {
     let field = |(name, value): (&String, &Value)| {
         let is_time = ["_ms", "_ms_ago", "_us"].iter().any(|unit| name.ends_with(unit));
-        let varies = is_time || VARYING.split_whitespace().any(|one| one == name);
+        let varies = is_time || VARYING.split_whitespace().any(|one| one == name)
+            // That of a Raft member, not that of a job.
+            || name == "id" && value.as_str().is_some_and(|id| id.parse::<u64>().is_ok());
         let value = match (value.is_string(), value.is_number()) {
             (true, _) if varies => json!("a string"),
             (_, true) if varies => json!("a number"),
@@ -182,7 +186,8 @@ fn assert_complete(contract: &Value, responses: &[Value]) {
         let mut parameters = operation["parameters"].as_array().unwrap().iter();
         let has_parameters = parameters.any(|one| one["in"] != "header" && one["name"] != "field");
         for (is_good, what) in [(true, "good"), (false, "bad")] {
-            let is_needed = (is_good || has_parameters) && !NO_DOCUMENT.iter().any(|one| id == one);
+            let is_needed = (if is_good { id != NEEDS_A_WIPED_NODE } else { has_parameters })
+                && !NO_DOCUMENT.iter().any(|one| id == one);
             if is_needed && !sent.contains(&(id.to_string(), is_good)) {
                 missing.push(format!("{id} with {what} input"));
             }

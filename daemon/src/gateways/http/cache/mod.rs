@@ -29,7 +29,7 @@ const CONDITIONS: &[(&str, &str)] = &[
 
 /// `GET` and `PUT` of a key.
 pub(super) fn key_endpoints() -> [Endpoint; 2] {
-    let responses = |to: &mut Responses<'_>| {
+    let responses = |to: &mut Responses| {
         to.bytes();
         to.document::<CacheValue>(200);
         to.empty(304);
@@ -77,7 +77,7 @@ fn is_only_json(accept: &str) -> bool {
 
 impl OwnEndpoint for Set {
     fn endpoint() -> Endpoint {
-        let responses = |to: &mut Responses<'_>| to.document::<CacheSet>(200);
+        let responses = |to: &mut Responses| to.document::<CacheSet>(200);
         let endpoint =
             Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(set(context)));
         Endpoint { headers: CONDITIONS, ..endpoint }
@@ -93,7 +93,7 @@ async fn set(context: Context) -> Result<Reply> {
 
 impl OwnEndpoint for DeleteKey {
     fn endpoint() -> Endpoint {
-        let responses = |to: &mut Responses<'_>| to.document::<CacheDeletion>(200);
+        let responses = |to: &mut Responses| to.document::<CacheDeletion>(200);
         let endpoint =
             Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(delete(context)));
         Endpoint { headers: CONDITIONS, ..endpoint }

@@ -9,6 +9,7 @@ use dsync_ops::raft::{Peers, RaftPeers};
 use dsync_ops::{Error, Operation as _, Parameters, Result, Route, logs};
 
 use super::context::Context;
+use super::openapi::Responses;
 use super::reply::Reply;
 use super::route::{Endpoint, OwnEndpoint};
 
@@ -32,11 +33,9 @@ pub(super) fn endpoints() -> [Endpoint; 6] {
         Endpoint::derived::<doctor::Explain>(),
         Endpoint::derived::<logs::Logs>(),
         Endpoint::derived::<logs::Events>(),
-        Endpoint::new::<Ready>(
-            Route::get("/readyz"),
-            |to| to.text(),
-            |context| Box::pin(readiness(context)),
-        ),
+        Endpoint::new::<Ready>(Route::get("/readyz"), Responses::text, |context| {
+            Box::pin(readiness(context))
+        }),
     ]
 }
 

@@ -49,7 +49,7 @@ impl OwnEndpoint for AcquireAll {
 }
 
 /// What was granted, or a ticket.
-pub(super) fn responses<Granted: Answer>(to: &mut Responses<'_>) {
+pub(super) fn responses<Granted: Answer>(to: &mut Responses) {
     to.document::<Granted>(200);
     to.document::<LockTicket>(202);
 }

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::gateways::http::context::{Context, WAIT_MAX};
 use crate::gateways::http::node::{ANSWER_TIMEOUT, Node};
+use crate::gateways::http::openapi::Responses;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::route::{Endpoint, OwnEndpoint};
 use crate::gateways::http::scope::NameScope;
@@ -64,7 +65,7 @@ impl OwnEndpoint for Events {
     fn endpoint() -> Endpoint {
         let endpoint = Endpoint::new::<Self>(
             Route::get("/v1/lock/events"),
-            |to| to.events::<LockEvent>(),
+            Responses::events::<LockEvent>,
             |context| Box::pin(watch(context)),
         );
         Endpoint {
