@@ -7,10 +7,10 @@ use dsync::api::NodeInfo;
 use dsync_core::Code;
 use dsync_core::node::Role;
 use dsync_ops::cluster::survey;
-use dsync_ops::documents::cluster as document;
 use dsync_ops::node::NodeReply;
 use dsync_ops::raft::group::{self, Group, no_raft_text};
 use dsync_ops::raft::{OfRole, verdict};
+use serde_json::json;
 
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
@@ -72,7 +72,7 @@ pub(crate) fn waited(goal: Goal, met: &str, waited_ms: u64) -> View {
         Goal::AllUp => "all-up".to_owned(),
         Goal::Nodes(count) => format!("nodes={count}"),
     };
-    View::from(document::waited(&goal, met, waited_ms))
+    View::document("ClusterWait", json!({"goal": goal, "found": met, "waited_ms": waited_ms}))
         .columns("GOAL:goal,FOUND:found,AFTER:waited_ms")
         .named("goal")
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest};
-use dsync_ops::documents::node as document;
 use dsync_ops::{Backend as _, Served};
+use serde_json::json;
 use tokio::time::Instant;
 
 use crate::ctx::{Ctx, unexpected};
@@ -71,14 +71,17 @@ async fn run(addr: &str, count: u32, ctx: &Ctx) -> Result<Exit> {
 
 /// The result of `node ping`: which node answered, and after how many microseconds.
 pub(crate) fn pings(addr: &str, pings: &[(String, u64)]) -> View {
-    View::from(document::pings(addr, pings))
-        .columns("NODE:node,ASKED AT:address,ROUND TRIP:rtt_us")
-        .named("node")
+    document(addr, pings).columns("NODE:node,ASKED AT:address,ROUND TRIP:rtt_us").named("node")
+}
+
+fn document(address: &str, pings: &[(String, u64)]) -> View {
+    let ping = |(node, us): &(String, u64)| json!({"node": node, "address": address, "rtt_us": us});
+    View::list("NodePings", "NodePing", pings.iter().map(ping))
 }
 
 /// One more result, below the table of the first one.
 fn next_ping(addr: &str, ping: (String, u64)) -> View {
-    let view = View::from(document::pings(addr, std::slice::from_ref(&ping))).named("node");
+    let view = document(addr, std::slice::from_ref(&ping)).named("node");
     let (node, us) = ping;
     let [first, second, last] = ["NODE", "ASKED AT", "ROUND TRIP"].map(str::len);
     // The time is aligned to the right.

@@ -11,10 +11,12 @@ use dsync::api::{AdminReply, AdminRequest};
 use dsync::backup;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
-use dsync_ops::documents::raft::{self as document, Restored};
+use dsync_ops::documents::Document;
 use dsync_ops::node::NodeRoute;
+use dsync_ops::raft::Restored;
 use dsync_ops::raft::group_route;
 use dsync_ops::{Backend as _, Served};
+use serde_json::json;
 
 use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
@@ -213,9 +215,14 @@ async fn ask_and_stay(
     Ok((reply, by))
 }
 
+fn document(kind: &'static str, file: &Path, bytes: u64, role: Role, by: &str) -> Document {
+    let (file, role) = (file.display().to_string(), role.as_str());
+    Document::new(kind, json!({"file": file, "bytes": bytes, "served_by": by, "role": role}))
+}
+
 /// The result of a save.
 pub(crate) fn saved(file: &Path, bytes: u64, role: Role, by: &str) -> View {
-    let document = document::snapshot("RaftSnapshot", &file.display().to_string(), bytes, role, by);
+    let document = document("RaftSnapshot", file, bytes, role, by);
     let table = Table::of(document.records(), "FILE:file,SIZE,SERVED BY:served_by,ROLE:role")
         .fill("SIZE", [Cell::text(human::bytes(bytes))]);
     View::from(document).table(table).named("file")
@@ -225,7 +232,7 @@ pub(crate) fn saved(file: &Path, bytes: u64, role: Role, by: &str) -> View {
 fn restored(file: &Path, bytes: u64, role: Role, report: &str, by: &str) -> View {
     let back = Restored::in_report(role, report);
     let count = back.map(|back| back.count);
-    let document = document::restored(&file.display().to_string(), bytes, role, count, by);
+    let document = document("RaftRestore", file, bytes, role, by).and(json!({"restored": count}));
     let table =
         Table::of(document.records(), "FILE:file,SIZE,RESTORED,SERVED BY:served_by,ROLE:role")
             .fill("SIZE", [Cell::text(human::bytes(bytes))])

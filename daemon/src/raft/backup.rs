@@ -15,7 +15,7 @@ use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
 use dsync_core::tunable_limit::TunableLimit;
 use dsync_core::{Code, Fault};
-use dsync_ops::documents::raft::Restored;
+use dsync_ops::raft::Restored;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 

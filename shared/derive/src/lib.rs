@@ -43,6 +43,7 @@ fn implement(input: &DeriveInput) -> Result<TokenStream> {
 #[derive(Default)]
 struct Options {
     name: Option<Expr>,
+    about: Option<Expr>,
     default: Option<Expr>,
     range: Option<Expr>,
     place: Option<TokenStream>,
@@ -61,7 +62,7 @@ enum Presence {
 /// The specs of a field, and the code that reads it.
 fn field(field: &Field) -> Result<(TokenStream, TokenStream)> {
     let (ident, ty) = (&field.ident, &field.ty);
-    let Options { name, default, range, place, presence } = options(&field.attrs)?;
+    let Options { name, about, default, range, place, presence } = options(&field.attrs)?;
     match presence {
         Presence::Skipped => return Ok((quote!(Vec::new()), quote!(#ident: Default::default()))),
         Presence::Flattened => {
@@ -71,7 +72,8 @@ fn field(field: &Field) -> Result<(TokenStream, TokenStream)> {
         Presence::ByType | Presence::Required => {}
     }
     let name = name.map_or_else(|| quote!(stringify!(#ident)), |name| quote!(#name));
-    let about = summary(&field.attrs);
+    let doc = summary(&field.attrs);
+    let about = about.map_or_else(|| quote!(#doc), |about| quote!(#about));
     let place = place.unwrap_or_else(|| quote!(Query));
     let default = default.map(|text| quote!(.with_default((#text).to_string())));
     let range = range.map(|range| quote!(.with_range(#range)));
@@ -102,10 +104,11 @@ fn options(attributes: &[Attribute]) -> Result<Options> {
                     ("command" | "param", "flatten") => options.presence = Presence::Flattened,
                     ("param", "skip") => options.presence = Presence::Skipped,
                     ("param", "name") => options.name = value,
+                    ("param", "about") => options.about = value,
                     ("param", "path") => options.place = Some(quote!(Path)),
                     ("param", "body") => options.place = Some(quote!(Body)),
                     ("param", _) => {
-                        let known = "path, body, name, default, required, flatten or skip";
+                        let known = "path, body, name, about, default, required, flatten or skip";
                         return Err(Error::new_spanned(meta, format!("expected {known}")));
                     }
                     _ => {}

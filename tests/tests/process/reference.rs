@@ -69,9 +69,9 @@ fn route_rows(contract: &Value) -> Vec<String> {
     for (path, methods) in contract["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
             let parameters = operation["parameters"].as_array().unwrap().iter();
-            let own = parameters.filter(|one| one["in"] == "query" && one["name"] != "field");
+            let own = parameters.filter(|one| one["in"] == "query");
             let names = own.map(|one| one["name"].as_str().unwrap().to_owned());
-            let route = format!("{} {}", method.to_uppercase(), path.replace("{name}", "NAME"));
+            let route = format!("{} {}", method.to_uppercase(), path);
             rows.push((path, row(&route, names, operation["summary"].as_str().unwrap())));
         }
     }

@@ -13,10 +13,12 @@ use serde_json::{Map, Value, json};
 
 use super::problem::ProblemDocument;
 use super::reply::Reply;
-use super::route::{self, Endpoint, Handler};
+use super::route::{self, Endpoint};
 
 const DESCRIPTION: &str = "Locks, job queues and a cache. Any node answers any request. Parameters \
-    are in the query or, unless the body is a payload, in a JSON object as the body.";
+    are in the query or, unless the body is a payload, in a JSON object as the body. Shell scripts \
+    can add field=NAME, to get one field of a document as text; it is not listed, because generated \
+    clients expect JSON.";
 const IDEMPOTENCY_KEY: &str = "Names the request: a retry has no second effect and gets the first \
     answer, as long as that is kept (8 s to 10 minutes; see Errors and retries in the manual).";
 const SCHEMAS: &str = "/components/schemas";
@@ -71,11 +73,10 @@ pub(super) struct Responses {
 }
 
 impl Responses {
-    /// A document with this status, or with `field` one of its fields as text.
+    /// A document with this status.
     pub(super) fn document<A: Answer>(&mut self, status: u16) {
         let schema = self.reference(A::schemas);
         self.add(status, "application/json", &schema);
-        self.add(status, "text/plain", &json!({"type": "string"}));
     }
 
     /// Server-sent events, each with such a document as its data.
@@ -98,6 +99,13 @@ impl Responses {
     /// A JSON object that has no schema here.
     pub(super) fn any_object(&mut self) {
         self.add(200, "application/json", &json!({"type": "object"}));
+    }
+
+    /// A header of the response with this status.
+    pub(super) fn header(&mut self, status: u16, name: &str, about: &str) {
+        let header = json!({ name: {"description": about, "schema": {"type": "string"}} });
+        let response = self.response(status);
+        *response = joined(response.take(), json!({"headers": header}));
     }
 
     /// A status without a body.
@@ -149,14 +157,12 @@ fn operation(endpoint: &Endpoint, responses: Map<String, Value>) -> Value {
     let id = route.id.map_or_else(|| words.replace(['/', '-'], "_"), str::to_owned);
     let tag = words.split_once('/').map_or("node", |(noun, _)| noun);
     let body = request_body(endpoint);
-    let has_document =
-        responses.values().any(|one| one.pointer("/content/application~1json").is_some());
     let problem = json!({"default": {"$ref": "#/components/responses/Problem"}});
     let mut operation = json!({
         "operationId": id,
         "summary": endpoint.about,
         "tags": [tag],
-        "parameters": parameters(endpoint, has_document),
+        "parameters": parameters(endpoint),
         "responses": joined(responses.into(), problem),
     });
     if let Some(alias) = route.alias {
@@ -184,14 +190,11 @@ fn request_body(endpoint: &Endpoint) -> Option<Value> {
     })
 }
 
-fn parameters(endpoint: &Endpoint, has_document: bool) -> Vec<Value> {
+fn parameters(endpoint: &Endpoint) -> Vec<Value> {
     let text = |name: &str, location: &str, about: &str| json!({"name": name, "in": location, "description": about, "schema": {"type": "string"}});
     let may_be_in_body = has_json_body(endpoint);
     let mut all: Vec<_> =
         endpoint.specs.iter().filter_map(|spec| parameter(spec, may_be_in_body)).collect();
-    if has_document && matches!(endpoint.handler, Handler::Private(_)) {
-        all.push(text("field", "query", "Return only this field of the document, as text"));
-    }
     all.extend(endpoint.headers.iter().map(|(name, about)| text(name, "header", about)));
     match (endpoint.route.method, endpoint.route.takes_idempotency_key) {
         (Method::Get, _) => {}

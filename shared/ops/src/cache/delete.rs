@@ -19,6 +19,7 @@ use crate::{Answer, Backend, Error, Method, Operation, Parameters, Result, Route
 pub struct Del {
     /// The keys
     #[arg(required = true, value_name = "KEY", value_parser = parse::name)]
+    #[param(about = "The keys, at most 256")]
     keys: Vec<Key>,
     /// Only if the key has this version; works with one key only
     #[arg(long, value_name = "VERSION", value_parser = parse::version, allow_negative_numbers = true)]

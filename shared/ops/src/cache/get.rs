@@ -67,6 +67,7 @@ impl Operation for Get {
 pub struct Mget {
     /// The keys
     #[arg(required = true, value_name = "KEY", value_parser = parse::name)]
+    #[param(about = "The keys, at most 256")]
     keys: Vec<Key>,
 }
 

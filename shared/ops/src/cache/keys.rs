@@ -22,7 +22,7 @@ pub struct Keys {
         conflicts_with = "tag"
     )]
     prefix: String,
-    /// Only keys that have this tag
+    /// Only keys that have this tag; not together with --prefix
     #[arg(long, value_name = "TAG", value_parser = parse::name)]
     tag: Option<Tag>,
     /// Only keys after this one: the last key of the previous page

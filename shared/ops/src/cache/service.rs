@@ -27,7 +27,7 @@ pub(super) async fn request<T>(
 /// Checks the number of keys of one request.
 pub(super) fn check_count(backend: &dyn Backend, count: usize) -> Result<()> {
     if backend.is_paged() && count > KEYS_MAX {
-        return Err(Error::usage(format!("{count} keys are given: 1 to {KEYS_MAX}")));
+        return Err(Error::usage(format!("at most {KEYS_MAX} keys go together, not {count}")));
     }
     Ok(())
 }

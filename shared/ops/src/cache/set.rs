@@ -81,7 +81,7 @@ pub struct ValueFields {
     /// Time until the key expires [default: never]
     #[arg(long, value_name = "DURATION", value_parser = parse::ttl_of_key, allow_hyphen_values = true)]
     ttl: Option<Duration>,
-    /// A tag, to invalidate keys together; may be repeated
+    /// A tag, to invalidate keys together; may be repeated, up to 16 times
     #[arg(long = "tag", value_name = "TAG", value_parser = parse::name)]
     #[param(name = "tag")]
     tags: Vec<Tag>,

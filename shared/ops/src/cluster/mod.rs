@@ -1,7 +1,7 @@
 //! The verbs about all nodes together.
 
 mod formats;
-#[doc(hidden)]
+#[cfg(any(test, feature = "testing"))]
 pub mod sample;
 mod status;
 pub mod survey;

@@ -1,17 +1,6 @@
-//! JSON documents as values, and those that have no route.
+//! JSON documents as values.
 
-/// `json!` for one object whose values are expressions. That macro writes out the insertion of each field, which for
-/// all documents takes longer to compile than anything else in this crate.
-macro_rules! object {
-    ({ $($name:tt : $value:expr),* $(,)? }) => {
-        $crate::documents::object_of(&[$(($name, &$value)),*])
-    };
-}
-
-pub mod cluster;
 pub mod ids;
-pub mod node;
-pub mod raft;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -19,22 +8,6 @@ use serde_json::{Value, json};
 
 /// Version of every document.
 pub const API_VERSION: &str = "dsync/v1";
-
-/// The value of a field.
-trait Field {
-    fn json(&self) -> Value;
-}
-
-impl<T: serde::Serialize> Field for T {
-    fn json(&self) -> Value {
-        json!(self)
-    }
-}
-
-#[inline(never)]
-fn object_of(fields: &[(&str, &dyn Field)]) -> Value {
-    Value::Object(fields.iter().map(|(name, value)| ((*name).to_owned(), value.json())).collect())
-}
 
 /// A document before it is text.
 #[derive(Debug, Clone)]
@@ -59,7 +32,7 @@ impl Document {
         item_kind: &'static str,
         items: impl IntoIterator<Item = Value>,
     ) -> Self {
-        let fields = object!({ "items": Value::from_iter(items) });
+        let fields = json!({ "items": Value::from_iter(items) });
         Self { kind, item_kind: Some(item_kind), fields }
     }
 
@@ -96,7 +69,7 @@ impl Document {
 }
 
 fn whole(kind: &str, fields: &Value) -> Value {
-    joined(object!({"apiVersion": API_VERSION, "kind": kind}), fields.clone())
+    joined(json!({"apiVersion": API_VERSION, "kind": kind}), fields.clone())
 }
 
 /// An object with the fields of another one after its own.

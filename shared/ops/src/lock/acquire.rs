@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use dsync::oneshot_acquire::{AcquireRequest, WAITING};
-use dsync_core::lock::{DAY_MS, Grant, LockSpec, Mode, Policy, SessionId};
+use dsync_core::lock::{DAY_MS, GROUP_MAX, Grant, LockSpec, Mode, Policy, SessionId};
 use dsync_core::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -42,11 +42,12 @@ pub struct AcquireAll {
 pub struct AcquireOptions {
     #[command(flatten)]
     mode: ModeArgs,
-    /// Lease: how long the lock is held unless renewed
+    /// Lease: how long the lock is held unless renewed, at most 24h
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::ttl, allow_hyphen_values = true)]
     ttl: Duration,
     /// Maximum time to wait
     #[arg(long, short = 'w', value_name = "DURATION", value_parser = parse::wait, allow_hyphen_values = true)]
+    #[param(about = "Maximum time to wait, at most 24h; see poll")]
     wait: Option<Duration>,
     /// A longer wait is answered with a ticket after this time; at most 20s [default: 20s]
     #[arg(skip)]
@@ -74,6 +75,12 @@ impl AcquireOptions {
     ) -> Result<AcquireRequest> {
         if self.mode.shared && self.mode.permits.is_some() {
             return Err(Error::usage("shared and permits exclude each other"));
+        }
+        if locks.len() > GROUP_MAX {
+            let count = locks.len();
+            return Err(Error::usage(format!(
+                "at most {GROUP_MAX} locks go together, not {count}"
+            )));
         }
         let (mode, wait) = (self.mode.mode(), self.wait.unwrap_or_default());
         if human::millis(wait) > DAY_MS {
@@ -125,9 +132,9 @@ pub enum PolicyArg {
     /// Wait; a request that would cause a deadlock fails
     #[default]
     Detect,
-    /// An older owner takes the lock away from a younger holder; needs --id
+    /// An older owner takes the lock away from a younger holder; without --id, a command is a new owner
     WoundWait,
-    /// A younger owner fails immediately; needs --id
+    /// A younger owner fails immediately; without --id, a command is a new owner
     WaitDie,
 }
 

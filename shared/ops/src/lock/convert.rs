@@ -35,6 +35,7 @@ pub struct Convert {
     to: ConvertTo,
     /// Maximum time to wait; the lease is renewed meanwhile
     #[arg(long, value_name = "DURATION", default_value = "0", value_parser = parse::wait, allow_hyphen_values = true)]
+    #[param(about = "Maximum time to wait, at most 20s; the lease is renewed meanwhile")]
     pub wait: Duration,
 }
 

@@ -24,6 +24,7 @@ pub struct Release {
     pub token: Option<Token>,
     /// Release the level of this session, as `lock acquire -o json` has printed it
     #[arg(long, value_parser = parse::session, requires = "token")]
+    #[param(about = "Release only the level of this session, which the answer to acquire has")]
     session: Option<SessionId>,
 }
 

@@ -22,6 +22,7 @@ use crate::Result;
 /// | `path` | the `{name}` in the path |
 /// | `body` | the body, whatever its type |
 /// | `name = "tag"` | a parameter with another name |
+/// | `about = "…"` | a parameter with another description, such as one with the limits of HTTP |
 /// | `default = "100"` | a parameter with another default |
 /// | `required` | required, although its type is an `Option` or a `Vec` |
 /// | `flatten` | a struct whose parameters are added, as with `#[command(flatten)]` |

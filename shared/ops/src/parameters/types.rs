@@ -66,9 +66,9 @@ scalars! {
     u32: {"type": "integer", "minimum": 0, "maximum": u32::MAX}, |name, value| number(name, value);
     u64: {"type": "integer", "minimum": 0}, |name, value| number(name, value);
     i64: {"type": "integer"}, |name, value| number(name, value);
-    Name: {"type": "string", "minLength": 1, "maxLength": 255},
+    Name: {"type": "string", "minLength": 1, "maxLength": 255, "description": "At most 255 bytes, without control characters"},
         |name, value| Ok(Self::parse(name, &text(name, value)?)?);
-    JobId: {"type": "string", "minLength": 1}, |name, value| Ok(Self::parse(&text(name, value)?)?);
+    JobId: {"type": "string", "pattern": "^\\S{1,128}$"}, |name, value| Ok(Self::parse(&text(name, value)?)?);
     Receipt: {"type": "string", "pattern": "^.+:[0-9]+$"},
         |name, value| Ok(Self::parse(&text(name, value)?)?);
     Token: {"type": "string", "pattern": "^[1-9][0-9]*$"},

@@ -21,7 +21,7 @@ pub struct Schedule {
     /// Priority, 0 to 9; 9 is delivered first
     #[arg(long, value_name = "0-9", default_value = "0", value_parser = parse::priority, allow_negative_numbers = true)]
     pub priority: Priority,
-    /// Delay before the first delivery
+    /// Delay before the first delivery, at most 30d
     #[arg(long, value_name = "DURATION", value_parser = parse::delay, conflicts_with = "at", allow_hyphen_values = true)]
     pub delay: Option<Duration>,
     /// Time before which it is not delivered: 2026-11-25T18:30:00Z, or seconds since 1970
@@ -35,6 +35,9 @@ pub struct Schedule {
     pub backoff: Option<Duration>,
     /// Time to live: a job that is not done by then moves to the dead letters
     #[arg(long, value_name = "DURATION", value_parser = parse::ttl_of_job, allow_hyphen_values = true)]
+    #[param(
+        about = "Time to live, at most 30d: a job that is not done by then moves to the dead letters; 0: none"
+    )]
     pub ttl: Option<Duration>,
 }
 
@@ -96,6 +99,7 @@ pub struct JobFields {
     /// Wait until the push is this durable; if it is not reached, the job is still pushed, and the
     /// exit code is 69
     #[arg(long, value_enum, value_name = "HOW")]
+    #[param(about = "Wait until the push is this durable; the answer says what was reached")]
     pub durability: Option<DurabilityArg>,
 }
 

@@ -38,7 +38,7 @@ pub struct Limit {
     /// Maximum deliveries per second, on average; 0: no limit
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1_000_000), allow_negative_numbers = true)]
     rate: Option<u32>,
-    /// Maximum burst of deliveries above --rate after a pause [default: a tenth of --rate, which follows when that changes]
+    /// Maximum burst of deliveries above --rate after an idle time [default: a tenth of --rate]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1_000_000), allow_negative_numbers = true)]
     burst: Option<u32>,
     /// How long the ids of acknowledged jobs are remembered, to detect duplicates

@@ -32,6 +32,7 @@ pub struct Peek {
     state: StateArg,
     /// Maximum number of jobs
     #[arg(short = 'n', long = "max", value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000), allow_negative_numbers = true)]
+    #[param(about = "Maximum number of jobs; a page has at most 100")]
     max: u32,
     /// Number of jobs to leave out at the beginning
     #[arg(skip)]

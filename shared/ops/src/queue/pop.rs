@@ -32,12 +32,14 @@ pub struct Pop {
     pub max: u32,
     /// Maximum time to wait for a job
     #[arg(long, value_name = "DURATION", default_value = "0", value_parser = parse::wait, allow_hyphen_values = true)]
+    #[param(about = "Maximum time to wait for a job, at most 20s")]
     pub wait: Duration,
-    /// Lease: time to acknowledge the jobs
+    /// Lease: time to acknowledge the jobs, 100ms to 24h
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::lease, allow_hyphen_values = true)]
     pub lease: Duration,
     /// Acknowledge immediately: a job is lost if this command or its reader fails
     #[arg(long, conflicts_with = "lease")]
+    #[param(about = "Acknowledge immediately: a job is lost if the response does not arrive")]
     pub ack: bool,
     /// Name of this consumer, shown to others [default: the caller's token and address]
     #[arg(skip)]

@@ -28,7 +28,7 @@ pub struct Push {
     #[arg(skip)]
     #[param(body)]
     pub payload: Vec<u8>,
-    /// Id of the job; pushing the same id again does not add a second job [default: a random id]
+    /// Id of the job, at most 128 bytes without spaces; pushing it again adds no second job [default: a random id]
     #[arg(long, value_parser = parse::job_id)]
     pub id: Option<JobId>,
     /// Its other properties.
@@ -77,7 +77,7 @@ struct BatchJob {
     payload: Option<String>,
     /// The payload, in base64
     payload_base64: Option<Base64>,
-    /// Id of the job; pushing the same id again does not add a second job [default: a random id]
+    /// Id of the job, at most 128 bytes without spaces; pushing it again adds no second job [default: a random id]
     id: Option<JobId>,
     #[param(flatten)]
     schedule: Schedule,

@@ -113,7 +113,7 @@ pub struct Extend {
     /// The deliveries.
     #[command(flatten)]
     of: Receipts,
-    /// Length of the lease, counted from now
+    /// Length of the lease, counted from now: 100ms to 24h
     #[arg(long, value_name = "DURATION", value_parser = parse::lease, allow_hyphen_values = true)]
     #[param(default = "30s")]
     lease: Duration,
@@ -138,7 +138,7 @@ struct Receipts {
     queue: Name,
     /// Receipts as `queue pop` printed them
     #[arg(required = true, value_name = "RECEIPT", value_parser = parse::receipt)]
-    #[param(name = "receipt")]
+    #[param(name = "receipt", about = "Receipts of jobs that were popped, at most 1000")]
     receipts: Vec<Receipt>,
 }
 

@@ -6,8 +6,9 @@ pub mod group_route;
 mod leader;
 mod peers;
 mod probe;
+mod restored;
 mod role;
-#[doc(hidden)]
+#[cfg(any(test, feature = "testing"))]
 pub mod sample;
 mod status;
 pub mod verdict;
@@ -16,6 +17,7 @@ pub use change::{Change, RaftReplacement, RaftTransfer, Replace, Transfer};
 pub use leader::{Leader, RaftLeader};
 pub use peers::{Peer, Peers, RaftPeers, peers_of};
 pub use probe::{Probe, RaftProbe, RaftProbes};
+pub use restored::Restored;
 pub use role::OfRole;
 pub(crate) use role::RoleArg;
 pub use status::{RaftDetails, Status};

@@ -11,6 +11,7 @@ use crate::parameters::word_parameters;
 pub struct OfRole {
     /// Role of the Raft group [default: that of the node or file, else the lock nodes]
     #[arg(long, value_name = "ROLE")]
+    #[param(about = "Role of the Raft group [default: that of the named node, else lock]")]
     role: Option<RoleArg>,
 }
 

@@ -42,6 +42,7 @@ async fn what_is_wrong_is_named() {
         ("POST /v1/lock/acquire?names=%E9", "", 400, "not UTF-8"),
         ("POST /v1/lock/release/a", "", 400, "token is missing"),
         ("POST /v1/lock/acquire", "", 400, "names is missing"),
+        (&format!("POST /v1/lock/acquire?names=a{}", "&names=b".repeat(64)), "", 400, "at most 64"),
         ("POST /v1/lock/aquire/a", "", 404, "openapi.json"),
         ("GET /v1/lock/acquire/a", "", 405, "this route wants POST"),
         ("POST /v1/queue/push/q", "x", 421, "no address of a queue node"),

@@ -184,7 +184,7 @@ fn assert_complete(contract: &Value, responses: &[Value]) {
     for operation in paths.flat_map(|methods| methods.as_object().unwrap().values()) {
         let id = &operation["operationId"];
         let mut parameters = operation["parameters"].as_array().unwrap().iter();
-        let has_parameters = parameters.any(|one| one["in"] != "header" && one["name"] != "field");
+        let has_parameters = parameters.any(|one| one["in"] != "header");
         for (is_good, what) in [(true, "good"), (false, "bad")] {
             let is_needed = (if is_good { id != NEEDS_A_WIPED_NODE } else { has_parameters })
                 && !NO_DOCUMENT.iter().any(|one| id == one);

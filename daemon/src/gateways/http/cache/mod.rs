@@ -21,6 +21,8 @@ const STATE: HeaderName = HeaderName::from_static("dsync-state");
 const TTL: HeaderName = HeaderName::from_static("dsync-ttl-ms");
 /// How long ago a stale value was last known to be current.
 const STALE: HeaderName = HeaderName::from_static("dsync-stale-ms");
+/// What the `ETag` is.
+const VERSION: &str = "The version of the key, in quotes";
 /// The headers of a change.
 const CONDITIONS: &[(&str, &str)] = &[
     ("If-Match", "Only if the key has this ETag, or with * if it exists"),
@@ -32,6 +34,7 @@ pub(super) fn key_endpoints() -> [Endpoint; 2] {
     let responses = |to: &mut Responses| {
         to.bytes();
         to.document::<CacheValue>(200);
+        to.header(200, "ETag", VERSION);
         to.empty(304);
     };
     let route = Route::get(KEY).id("cache_get");
@@ -77,7 +80,10 @@ fn is_only_json(accept: &str) -> bool {
 
 impl OwnEndpoint for Set {
     fn endpoint() -> Endpoint {
-        let responses = |to: &mut Responses| to.document::<CacheSet>(200);
+        let responses = |to: &mut Responses| {
+            to.document::<CacheSet>(200);
+            to.header(200, "ETag", VERSION);
+        };
         let endpoint =
             Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(set(context)));
         Endpoint { headers: CONDITIONS, ..endpoint }

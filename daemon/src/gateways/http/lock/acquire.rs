@@ -52,6 +52,7 @@ impl OwnEndpoint for AcquireAll {
 pub(super) fn responses<Granted: Answer>(to: &mut Responses) {
     to.document::<Granted>(200);
     to.document::<LockTicket>(202);
+    to.header(202, "Location", "The path to POST to, to go on waiting");
 }
 
 /// A request, and how it is answered.

@@ -21,6 +21,7 @@ pub struct List {
     /// Maximum number of dead letters
     #[arg(short = 'n', long = "max", value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000), allow_negative_numbers = true)]
     #[param(default = "10")]
+    #[param(about = "Maximum number of dead letters; a page has at most 100")]
     max: u32,
     /// Number of dead letters to leave out at the beginning
     #[arg(skip)]

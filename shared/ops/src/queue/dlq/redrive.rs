@@ -68,10 +68,11 @@ struct DeadLetters {
     queue: Name,
     /// Ids of the jobs, or --all
     #[arg(value_name = "ID", value_parser = parse::job_id)]
-    #[param(name = "id")]
+    #[param(name = "id", about = "Ids of the jobs, at most 1000")]
     ids: Vec<JobId>,
-    /// All dead letters; by HTTP the oldest 1000
+    /// All dead letters
     #[arg(long, conflicts_with = "ids")]
+    #[param(about = "The oldest 1000 dead letters, in place of ids")]
     all: bool,
 }
 

@@ -1,23 +1,8 @@
-//! Documents about snapshots, which only `dsctl` saves and restores.
+//! The result of a restore, as a node writes it and `dsctl` reads it.
 
 use std::fmt;
 
 use dsync_core::node::Role;
-
-use super::Document;
-
-/// Of `raft snapshot save`.
-pub fn snapshot(kind: &'static str, file: &str, bytes: u64, role: Role, by: &str) -> Document {
-    let role = role.as_str();
-    let fields = object!({"file": file, "bytes": bytes, "served_by": by, "role": role});
-    Document::new(kind, fields)
-}
-
-/// Of `raft snapshot restore`, with the number of locks, jobs or keys that came back, if the node
-/// says.
-pub fn restored(file: &str, bytes: u64, role: Role, count: Option<u64>, by: &str) -> Document {
-    snapshot("RaftRestore", file, bytes, role, by).and(object!({"restored": count}))
-}
 
 /// What a restore has brought back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
