@@ -72,6 +72,8 @@ impl From<Error> for Failure {
         match error.reason {
             // The data is bad, not the usage.
             Some(Reason::TooLarge) => failure.exit(Exit::Data),
+            // Its name stays `wrong_role`.
+            Some(Reason::NoRaftGroup) => failure,
             Some(Reason::NotANumber | Reason::Overflow) => {
                 Self { name, ..failure }.exit(Exit::Data)
             }

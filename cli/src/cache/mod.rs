@@ -1,6 +1,7 @@
 //! `dsctl cache …`: the verbs that read files, print bytes or stream. The others are in `dsync_ops`.
 
 mod get;
+mod invalidate;
 mod keys;
 mod set;
 pub(super) mod stats;
@@ -8,6 +9,7 @@ pub(super) mod stats;
 mod view_tests;
 
 use self::get::Get;
+use self::invalidate::Invalidate;
 use self::keys::Keys;
 use self::set::{Mset, Set};
 use self::stats::Stats;

@@ -33,7 +33,7 @@ pub(super) async fn events(verb: Events, ctx: &Ctx) -> Result<Exit> {
 
 /// Prints the last lines one by one, and then new ones.
 async fn run(tail: &Tail, filter: LogFilter, ctx: &Ctx) -> Result<Exit> {
-    let Latest { lines, sources } = tail.latest(filter, ctx).await?;
+    let Latest { lines, sources, .. } = tail.latest(filter, ctx).await?;
     let width = source::width(&sources);
     for one in &lines {
         ctx.out.show_next(&one.view(filter.kind, width))?;

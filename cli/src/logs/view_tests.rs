@@ -24,7 +24,10 @@ fn sample(node: &str, at_ms: u64, event: Option<&str>) -> Logged {
 fn lines_and_events_in_every_format() {
     let event = sample("node-lock-1", 1_769_879_109_250, Some("leader-changed"));
     let items = vec![event.clone(), sample("n2", 1_769_879_109_251, None)];
-    record("logs", &LogLineList { items, width: 11 }.view());
+    record("logs", &LogLineList { items, unreachable: Vec::new(), width: 11 }.view());
     record("event-next", &event.view(Kind::Events, 11));
-    record("events", &NodeEventList { items: vec![event], width: 11 }.view());
+    record(
+        "events",
+        &NodeEventList { items: vec![event], unreachable: Vec::new(), width: 11 }.view(),
+    );
 }

@@ -67,6 +67,12 @@ pub trait Backend: Send + Sync {
         Vec::new()
     }
 
+    /// Checks that the caller may use all of these names, before a verb changes some of them in a request of their
+    /// own. Only tokens for HTTP can be limited to names.
+    fn check_names(&self, _names: Vec<&str>) -> Result<()> {
+        Ok(())
+    }
+
     /// The id by which nodes recognise a retry of this run.
     fn request_id(&self) -> u128;
 

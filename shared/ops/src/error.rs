@@ -52,6 +52,8 @@ pub enum Reason {
     Overflow,
     /// The cache's store is full.
     MemoryFull,
+    /// The nodes of this role keep their state in Redis.
+    NoRaftGroup,
 }
 
 impl Reason {
@@ -68,6 +70,7 @@ impl Reason {
             Self::NotANumber => "not_a_number",
             Self::Overflow => "overflow",
             Self::MemoryFull => "memory_full",
+            Self::NoRaftGroup => "not_found",
         }
     }
 }

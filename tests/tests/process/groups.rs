@@ -8,6 +8,7 @@ use dsync::api::AdminRequest;
 use dsync_core::node::Role;
 use dsync_tests::jobs::wait_for_ring;
 use dsync_tests::process::redis::{Redis, RedisPlan};
+use dsync_tests::process::web::ask;
 use dsync_tests::process::{Cluster, Plan, Run, dsctl};
 use serde_json::Value;
 
@@ -158,5 +159,9 @@ async fn a_queue_in_redis_has_no_raft_and_hides_none() {
             message, "the queue nodes keep jobs in Redis and have no Raft group",
             "{words:?}"
         );
+    }
+    for route in ["peers?role=queue", "leader", "status", "status?node=node-queue-1"] {
+        let answer = ask(&jobs.nodes[0].listen, &format!("GET /v1/raft/{route}"), b"").await;
+        assert_eq!(answer.expect(404)["code"], "not_found", "{route}");
     }
 }

@@ -231,8 +231,10 @@ fn requests_and_replies() {
 /// A snapshot is on disk as it is for ever: what one version wrote the next one reads.
 #[test]
 fn log_entries_and_snapshots() {
+    // Those of the releases, so that a new command changes no line.
     let requests = commands_all()
         .into_iter()
+        .filter(|command| command.spec().since <= dsync_core::format::Format(2))
         .filter(|command| !matches!(command, Command::Purge | Command::Pause { .. }))
         .map(|command| Request { queue: name("q"), command });
     let batch = Batch { requests: requests.collect() };

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::node::{ANSWER_TIMEOUT, Dispatch, Node};
+use super::scope::NameScope;
 
 /// The backend of one HTTP request.
 #[derive(Clone)]
@@ -57,6 +58,14 @@ impl NodeBackend {
     /// True if the caller's token is only for some names.
     pub(super) fn is_limited(&self) -> bool {
         self.node.access.caller().admission.prefixes.is_some()
+    }
+
+    /// A node's warnings are lines of its log, which may have names that a limited token must not learn.
+    fn redacted(&self, mut served: Served<AdminReply>) -> Served<AdminReply> {
+        if let (AdminReply::Node(info), true) = (&mut served.reply, self.is_limited()) {
+            info.warnings.clear();
+        }
+        served
     }
 
     /// Sends a request to whichever node is in charge.
@@ -117,7 +126,7 @@ impl Backend for NodeBackend {
     ) -> Result<Served<AdminReply>> {
         let served = self.send_to(route.target.clone(), request, self.until).await?;
         self.served_by.lock().clone_from(&served.by);
-        Ok(served)
+        Ok(self.redacted(served))
     }
 
     async fn admin_within(
@@ -126,7 +135,12 @@ impl Backend for NodeBackend {
         request: AdminRequest,
         limit: Duration,
     ) -> Result<Served<AdminReply>> {
-        self.send_to(route.target.clone(), request, self.until.min(Instant::now() + limit)).await
+        let until = self.until.min(Instant::now() + limit);
+        Ok(self.redacted(self.send_to(route.target.clone(), request, until).await?))
+    }
+
+    fn check_names(&self, names: Vec<&str>) -> Result<()> {
+        Ok(self.node.permit(&NameScope::Names(names))?)
     }
 
     fn request_id(&self) -> u128 {

@@ -65,6 +65,8 @@ impl From<Error> for Problem {
         let Some(reason) = error.reason else { return problem };
         let status = match reason {
             Reason::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            // No other node could answer, so it is not misdirected.
+            Reason::NoRaftGroup => StatusCode::NOT_FOUND,
             Reason::NotGranted => StatusCode::LOCKED,
             Reason::ConditionUnmet => StatusCode::PRECONDITION_FAILED,
             Reason::RequestIdReused

@@ -22,13 +22,13 @@ use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, parse}
 pub struct Invalidate {
     /// Keys that begin with this text
     #[arg(long, value_name = "TEXT", conflicts_with = "tag")]
-    prefix: Option<String>,
+    pub prefix: Option<String>,
     /// Keys that have this tag
     #[arg(long, value_name = "TAG", value_parser = parse::name)]
     tag: Option<Tag>,
     /// All keys
     #[arg(long, conflicts_with = "tag")]
-    all: bool,
+    pub all: bool,
 }
 
 impl Invalidate {
@@ -37,9 +37,9 @@ impl Invalidate {
         let (prefix, tag, all) = (spell("prefix"), spell("tag"), spell("all"));
         match (self.prefix.as_deref(), self.tag, self.all) {
             (None, Some(tag), false) => Ok(Selector::Tag(tag)),
-            (None | Some(""), None, true) => Ok(Selector::Prefix(String::new())),
+            (None, None, true) => Ok(Selector::Prefix(String::new())),
             (Some(""), None, false) => Err(Error::usage("an empty prefix matches every key")
-                .hint(format!("add {all} if you mean that; nothing was deleted"))),
+                .hint(format!("use {all} if you mean that; nothing was deleted"))),
             (Some(text), None, false) => Ok(Selector::Prefix(text.to_owned())),
             (Some(text), None, true) => {
                 Err(Error::usage(format!("{all} and {prefix} {text:?} contradict each other"))
@@ -116,8 +116,9 @@ mod tests {
         let prefix = |text: &str| Ok(Selector::Prefix(text.to_owned()));
         assert_eq!(of(Some("user/"), false), prefix("user/"));
         assert_eq!(of(None, true), prefix(""));
-        assert_eq!(of(Some(""), true), prefix(""));
-        for (prefix, all) in [(Some(""), false), (Some("user/"), true), (None, false)] {
+        for (prefix, all) in
+            [(Some(""), false), (Some(""), true), (Some("user/"), true), (None, false)]
+        {
             assert_eq!(of(prefix, all), Err(Code::InvalidArgument), "{prefix:?} {all}");
         }
     }

@@ -7,8 +7,8 @@ use dsync::api::{CacheReply, CacheRequest, LostKey};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{request_at, survey, unreachable};
-use crate::node::{NodeRef, NodeReply};
+use super::service::{no_cache_node, request_at, survey, unreachable};
+use crate::node::{NodeRef, NodeReply, UnreachableNode};
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, Verdict, human};
 
@@ -65,6 +65,8 @@ pub struct CacheLostList {
     unreachable: Vec<UnreachableNode>,
     #[serde(skip)]
     now_ms: u64,
+    #[serde(skip)]
+    has_nodes: bool,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -79,12 +81,6 @@ struct CacheLost {
     certain: bool,
 }
 
-#[derive(Debug, Serialize, JsonSchema)]
-struct UnreachableNode {
-    node: String,
-    error: String,
-}
-
 impl CacheLostList {
     /// The document of these replies; `now_ms` is the time since 1970.
     pub fn of(replies: &[NodeReply<Vec<LostKey>>], now_ms: u64) -> Self {
@@ -95,9 +91,13 @@ impl CacheLostList {
             at_ms: one.at_ms,
             certain: one.certain,
         };
-        let node = |(node, error): (&str, String)| UnreachableNode { node: node.to_owned(), error };
         let items = merged(replies).into_iter().map(item).collect();
-        Self { items, unreachable: unreachable(replies).map(node).collect(), now_ms }
+        Self {
+            items,
+            unreachable: UnreachableNode::all(unreachable(replies)),
+            now_ms,
+            has_nodes: !replies.is_empty(),
+        }
     }
 }
 
@@ -134,6 +134,9 @@ impl Answer for CacheLostList {
     }
 
     fn verdict(&self) -> Verdict {
+        if !self.has_nodes {
+            return Verdict::Failed(no_cache_node());
+        }
         if self.unreachable.is_empty() { Verdict::Done } else { Verdict::Incomplete }
     }
 }

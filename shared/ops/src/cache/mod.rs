@@ -38,7 +38,7 @@ macro_rules! cache_verbs {
             Incr       derived  derived;
             Mget       derived  derived;
             Mset       own      derived;
-            Invalidate derived  derived;
+            Invalidate own      derived;
             Inspect    derived  derived;
             Stats      own      derived;
             Keys       own      derived;

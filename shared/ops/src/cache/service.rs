@@ -39,6 +39,7 @@ pub(super) async fn change(
 ) -> Result<Vec<ChangeResult>> {
     check_count(backend, changes.len())?;
     changes.iter().try_for_each(|(_, action)| check(action)).map_err(Error::unsent)?;
+    backend.check_names(changes.iter().map(|(key, _)| key.as_str()).collect())?;
     let was_answered = &AtomicBool::new(false);
     let send = |id, request| async move {
         let served = backend.cache(request, Call::with_id(id)).await;
@@ -141,17 +142,18 @@ pub async fn survey<T>(
 ) -> Result<Vec<NodeReply<T>>> {
     let mut nodes = backend.nodes().await?;
     nodes.retain(|node| node.role == Some(Role::Cache));
-    if nodes.is_empty() {
-        return Err(Error::new(Code::Unavailable, "no cache node is known")
-            .hint("`dsctl cluster status` lists all nodes")
-            .http_hint("GET /v1/cluster/status lists all nodes"));
-    }
     nodes.sort_by(|a, b| a.label().cmp(b.label()));
     let ask = |known: NodeRef| async {
         let answer = request_at(backend, &known, request.clone(), read).await;
         NodeReply { known, answer: answer.map_err(Error::into_fault) }
     };
     Ok(join_all(nodes.into_iter().map(ask)).await)
+}
+
+/// The error of `dsctl` for a survey without nodes. A program that polls gets an empty list.
+pub(super) fn no_cache_node() -> Error {
+    Error::new(Code::Unavailable, "no cache node is known")
+        .hint("`dsctl cluster status` lists all nodes")
 }
 
 /// Sends a request to one node.

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::service::{survey, unreachable};
+use super::service::{no_cache_node, survey, unreachable};
 use crate::documents::tenths;
 use crate::node::NodeReply;
 use crate::view::{Cell, Severity, Table, View};
@@ -20,11 +20,15 @@ use crate::{Answer, Backend, Operation, Parameters, Result, Route, Verdict};
 pub struct Stats;
 
 impl Stats {
-    /// The statistics, as the nodes report them.
+    /// The statistics, as the nodes report them; an error if there is no cache node.
     pub async fn fetch(backend: &dyn Backend) -> Result<Vec<NodeReply<CacheStats>>> {
-        let read = |reply| if let CacheReply::Stats(stats) = reply { Some(*stats) } else { None };
-        survey(backend, CacheRequest::Stats, read).await
+        let replies = survey(backend, CacheRequest::Stats, stats).await?;
+        if replies.is_empty() { Err(no_cache_node()) } else { Ok(replies) }
     }
+}
+
+fn stats(reply: CacheReply) -> Option<CacheStats> {
+    if let CacheReply::Stats(stats) = reply { Some(*stats) } else { None }
 }
 
 impl Operation for Stats {
@@ -32,7 +36,7 @@ impl Operation for Stats {
     type Answer = CacheStatsList;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheStatsList> {
-        Ok(CacheStatsList::of(&Self::fetch(backend).await?, None))
+        Ok(CacheStatsList::of(&survey(backend, CacheRequest::Stats, stats).await?, None))
     }
 }
 
@@ -217,6 +221,9 @@ impl Answer for CacheStatsList {
     }
 
     fn verdict(&self) -> Verdict {
+        if self.items.is_empty() {
+            return Verdict::Failed(no_cache_node());
+        }
         if self.items.iter().any(|one| one.reachable) { Verdict::Done } else { Verdict::Incomplete }
     }
 }

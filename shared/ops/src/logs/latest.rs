@@ -9,6 +9,7 @@ use futures::future::join_all;
 
 use super::source::{self, LogFilter, Source};
 use super::{Kind, LogLineList, Logged, NodeEventList};
+use crate::node::UnreachableNode;
 use crate::parameters::word_parameters;
 use crate::{Backend, Error, Operation, Parameters, Result, Route, parse};
 
@@ -47,8 +48,9 @@ impl Operation for Logs {
     type Answer = LogLineList;
 
     async fn run(self, backend: &dyn Backend) -> Result<LogLineList> {
-        let Latest { lines, sources } = self.tail.latest(self.filter(), backend).await?;
-        Ok(LogLineList { items: lines, width: source::width(&sources) })
+        let Latest { lines, sources, unreachable } =
+            self.tail.latest(self.filter(), backend).await?;
+        Ok(LogLineList { items: lines, unreachable, width: source::width(&sources) })
     }
 }
 
@@ -70,8 +72,9 @@ impl Operation for Events {
     type Answer = NodeEventList;
 
     async fn run(self, backend: &dyn Backend) -> Result<NodeEventList> {
-        let Latest { lines, sources } = self.tail.latest(Self::FILTER, backend).await?;
-        Ok(NodeEventList { items: lines, width: source::width(&sources) })
+        let Latest { lines, sources, unreachable } =
+            self.tail.latest(Self::FILTER, backend).await?;
+        Ok(NodeEventList { items: lines, unreachable, width: source::width(&sources) })
     }
 }
 
@@ -118,6 +121,8 @@ pub struct Latest {
     pub lines: Vec<Logged>,
     /// The nodes, each with its position after these lines.
     pub sources: Vec<Source>,
+    /// Those of them that did not answer.
+    pub unreachable: Vec<UnreachableNode>,
 }
 
 impl Tail {
@@ -147,7 +152,9 @@ impl Tail {
         for (node, fault) in &failures {
             backend.note(&format!("{node} does not answer: {}", fault.message));
         }
-        Ok(Latest { lines: past(lines, most(self)), sources })
+        let failures = failures.iter().map(|(node, fault)| (node.as_str(), fault.message.clone()));
+        let unreachable = UnreachableNode::all(failures);
+        Ok(Latest { lines: past(lines, most(self)), sources, unreachable })
     }
 
     async fn read(

@@ -6,6 +6,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use crate::documents::Document;
+use crate::node::UnreachableNode;
 use crate::view::{Cell, View};
 use crate::{Answer, Long, human};
 
@@ -102,9 +103,11 @@ impl Kind {
 /// The latest log lines of the nodes.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct LogLineList {
-    /// Oldest first. Those of nodes that did not answer are missing.
+    /// Oldest first.
     #[schemars(with = "Vec<LogEntry<'static>>")]
     pub items: Vec<Logged>,
+    /// The nodes whose lines are missing.
+    pub unreachable: Vec<UnreachableNode>,
     /// Width of the column with the nodes' names.
     #[serde(skip)]
     pub width: usize,
@@ -122,9 +125,11 @@ impl Answer for LogLineList {
 /// What happened to the nodes lately.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct NodeEventList {
-    /// Oldest first. Those of nodes that did not answer are missing.
+    /// Oldest first.
     #[schemars(with = "Vec<LogEntry<'static>>")]
     pub items: Vec<Logged>,
+    /// The nodes whose lines are missing.
+    pub unreachable: Vec<UnreachableNode>,
     /// Width of the column with the nodes' names.
     #[serde(skip)]
     pub width: usize,

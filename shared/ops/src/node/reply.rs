@@ -2,6 +2,8 @@
 
 use dsync_core::Fault;
 use dsync_core::node::Role;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// Longest reason beside a node, in characters.
 const REASON_MAX: usize = 80;
@@ -24,6 +26,22 @@ pub struct NodeReply<T> {
     pub known: NodeRef,
     /// Its answer, or why there is none.
     pub answer: Result<T, Fault>,
+}
+
+/// A node that did not answer.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct UnreachableNode {
+    /// Its NODE_ID, or its address.
+    pub node: String,
+    /// Why.
+    pub error: String,
+}
+
+impl UnreachableNode {
+    /// Those with these names and errors.
+    pub fn all<'a>(nodes: impl Iterator<Item = (&'a str, String)>) -> Vec<Self> {
+        nodes.map(|(node, error)| Self { node: node.to_owned(), error }).collect()
+    }
 }
 
 impl NodeRef {

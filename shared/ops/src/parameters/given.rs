@@ -59,8 +59,9 @@ impl Given {
             Location::Path => Some(&self.name),
             Location::Query => self.values.get(name).or(spec.default.as_ref()),
         };
-        let is_empty = |value: &Value| value.as_array().is_some_and(Vec::is_empty);
-        match value.filter(|value| !is_empty(value) || spec.shape == Shape::Scalar) {
+        // An empty list is the same as none.
+        let is_list = matches!(spec.shape, Shape::List | Shape::Pairs | Shape::Objects);
+        match value.filter(|value| !is_list || value.as_array().is_none_or(|all| !all.is_empty())) {
             Some(value) => T::parse(name, value),
             None => T::absent().filter(|_| !spec.is_required).ok_or_else(|| missing(spec)),
         }

@@ -96,6 +96,7 @@ fn what_is_wrong_is_named() {
         ("", "ttl=30s", "not JSON"),
         ("tag=%E9", "", "not UTF-8"),
         ("ttl=30", "", "write 500ms"),
+        ("", r#"{"ttl": []}"#, "is not a text"),
         ("ttl=400d", "", "longer than a year"),
         ("ttl_ms=99999999999999", "", "longer than a year"),
         ("shared=yes", "", "true or false"),

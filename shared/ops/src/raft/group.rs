@@ -10,7 +10,7 @@ use crate::cluster::survey::{
     ROUNDS, ask_itself, configured, learn, node_info, strangers, without_doubles,
 };
 use crate::node::{NodeRef, NodeReply};
-use crate::{Backend, Error, Result};
+use crate::{Backend, Error, Reason, Result};
 
 /// The roles whose nodes can have a Raft group.
 const ROLES: [Role; 3] = [Role::Lock, Role::Queue, Role::Cache];
@@ -53,6 +53,7 @@ impl Group {
 /// The failure for a Raft command to nodes without a Raft group.
 fn no_raft(role: Role) -> Error {
     Error::new(Code::WrongRole, no_raft_text(role))
+        .because(Reason::NoRaftGroup)
         .hint("lock nodes have a Raft group, and so do queue and cache nodes with STORE=raft")
 }
 

@@ -29,7 +29,7 @@ macro_rules! raft_verbs {
         $then! { raft:
             // verb  dsctl    HTTP
             Leader   derived  derived;
-            Peers    derived  own;
+            Peers    derived  derived;
             Status   derived  derived;
             Probe    own      derived;
             Transfer derived  derived;

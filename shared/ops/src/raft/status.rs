@@ -10,7 +10,9 @@ use serde::Serialize;
 use super::leader::RaftMember;
 use super::{OfRole, group, group_route, verdict};
 use crate::view::{Cell, Table, View};
-use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, Served, human};
+use crate::{
+    Answer, Backend, Error, Long, Operation, Parameters, Reason, Result, Route, Served, human,
+};
 
 /// Show the Raft status of one node
 #[derive(Debug, Args, Parameters)]
@@ -39,7 +41,10 @@ impl Operation for Status {
 async fn of_node(node: &str, role: Option<Role>, backend: &dyn Backend) -> Result<RaftStatus> {
     group_route::is_of(node, role, backend).await?;
     let route = backend.route_to_named(node)?;
-    let Served { reply, by } = backend.admin_at(&route, AdminRequest::RaftStatus).await?;
+    let served = backend.admin_at(&route, AdminRequest::RaftStatus).await;
+    let Served { reply, by } = served.map_err(|error| {
+        if error.fault.code == Code::WrongRole { error.because(Reason::NoRaftGroup) } else { error }
+    })?;
     if let AdminReply::Raft(status) = reply { Ok(*status) } else { Err(Error::unexpected(&by)) }
 }
 

@@ -68,6 +68,7 @@ async fn numbers_lists_and_tags() {
     assert_eq!(keys["items"].as_array().unwrap().len(), 2, "{keys}");
     assert_eq!(post("invalidate?tag=t", "").await.expect(200)["deleted"], 1);
     post("invalidate?prefix=", "").await.expect(400);
+    post("invalidate?prefix=&all", "").await.expect(400);
     let gone = post("del", r#"{"keys": ["a/1", "a/2"]}"#).await.expect(200);
     assert_eq!(
         (&gone["items"][0]["result"], &gone["items"][1]["result"]),

@@ -9,6 +9,7 @@ use dsync_core::access::Right;
 use dsync_tests::process::local::wait_until;
 use dsync_tests::process::web::ask;
 use dsync_tests::process::{Access, Cluster, Plan, dsctl};
+use serde_json::json;
 use tempfile::TempDir;
 
 use super::quick::is_there;
@@ -177,4 +178,40 @@ async fn slow_readers_leave_room_for_writers() {
         reader.kill().unwrap();
         reader.wait().unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_limited_token_learns_no_other_names_and_changes_no_part_of_a_denied_batch() {
+    let folder = TempDir::new().unwrap();
+    let [tokens, authority, batch] =
+        ["tokens", "dsync.pem", "batch"].map(|name| folder.path().join(name));
+    let make =
+        format!("token create web --role admin --prefix web/ -o json --file {}", tokens.display());
+    let made = dsctl::run("", &make.split(' ').collect::<Vec<_>>()).await.ok();
+    let cluster = closed(&format!("TOKENS_FILE={}", tokens.display())).await;
+    std::fs::write(&authority, &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
+    let ask_as = |token: &str, route: &str, more: &[&str]| {
+        let url = format!("https://{}/v1/{route}", cluster.nodes[0].listen);
+        curl(&authority, token, &[more, &[&url]].concat())
+    };
+    let (limited, reader) = (made["token"].as_str().unwrap(), secret().token(Right::Reader));
+    let held = cluster.dsctl(&["lock", "acquire", "hidden", "-o", "json"]).await.ok();
+    let token = held["token"].as_str().unwrap();
+    cluster
+        .dsctl(&["lock", "force-release", "hidden", "--token", token, "--reason", "x"])
+        .await
+        .expect(0);
+    assert!(ask_as(reader.expose(), "node/info", &[]).contains("hidden"), "it is a warning");
+    let info = ask_as(limited, "node/info", &[]);
+    assert!(info.ends_with("200") && !info.contains("hidden"), "{info}");
+    for (method, route) in [("GET", "logs"), ("GET", "events"), ("POST", "raft/probe")] {
+        assert!(ask_as(limited, route, &["-X", method]).ends_with("403"), "{route}");
+    }
+    // It is too large for one request to a node, and the first of those would be allowed.
+    let keys = (0..255).map(|at| format!("web/{at}")).chain(["other".to_owned()]);
+    let items: Vec<_> = keys.map(|key| json!({"key": key, "value": "x".repeat(4_000)})).collect();
+    std::fs::write(&batch, json!({"items": items}).to_string()).unwrap();
+    let denied =
+        ask_as(limited, "cache/mset", &["--data-binary", &format!("@{}", batch.display())]);
+    assert!(denied.ends_with("403"), "{denied}");
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use dsync_tests::process::Dev;
 use dsync_tests::process::local::wait_until;
 use dsync_tests::process::web::ask;
+use dsync_tests::process::{Cluster, Dev};
+use serde_json::json;
 
 #[tokio::test]
 async fn any_node_tells_of_all() {
@@ -37,4 +38,20 @@ async fn any_node_tells_of_all() {
     let peers = ask(&dev.cache, "GET /v1/raft/peers?role=queue", b"").await.expect(200);
     assert_eq!(peers["items"][0]["state"], "leader", "{peers}");
     ask(&dev.cache, "GET /v1/node/info?node=nobody", b"").await.expect(404);
+}
+
+#[tokio::test]
+async fn a_node_that_does_not_answer_is_named_and_a_role_without_nodes_is_empty() {
+    let mut cluster = Cluster::start(3).await;
+    let address = cluster.nodes[0].listen.clone();
+    for route in ["GET /v1/cache/stats", "GET /v1/cache/lost"] {
+        assert_eq!(ask(&address, route, b"").await.expect(200)["items"], json!([]), "{route}");
+    }
+    cluster.dsctl(&["cache", "stats"]).await.expect(69);
+    cluster.dsctl(&["cache", "lost"]).await.expect(69);
+    cluster.node(2).kill();
+    for route in ["GET /v1/logs", "GET /v1/events"] {
+        let lines = ask(&address, route, b"").await.expect(200);
+        assert_eq!(lines["unreachable"][0]["node"], "node-lock-3", "{lines}");
+    }
 }

@@ -1,17 +1,16 @@
-//! The routes about nodes that no table of verbs lists, or that add something to their verb.
+//! The routes about nodes that no table of verbs lists.
 
 mod health;
 
 use dsync_core::Code;
 use dsync_ops::doctor::{self, DoctorReport};
 use dsync_ops::node::WhichNode;
-use dsync_ops::raft::{Peers, RaftPeers};
-use dsync_ops::{Error, Operation as _, Parameters, Result, Route, logs};
+use dsync_ops::{Error, Parameters, Result, Route, logs};
 
 use super::context::Context;
 use super::openapi::Responses;
 use super::reply::Reply;
-use super::route::{Endpoint, OwnEndpoint};
+use super::route::Endpoint;
 
 /// Find out what is wrong with the cluster, and how to fix it
 #[derive(Parameters)]
@@ -37,28 +36,6 @@ pub(super) fn endpoints() -> [Endpoint; 6] {
             Box::pin(readiness(context))
         }),
     ]
-}
-
-impl OwnEndpoint for Peers {
-    fn endpoint() -> Endpoint {
-        Endpoint::new::<Self>(
-            Self::ROUTE,
-            |to| to.document::<RaftPeers>(200),
-            |context| Box::pin(peers(context)),
-        )
-    }
-}
-
-/// Answers 404 for a role whose state is in Redis: it has no such group, whichever node is asked.
-async fn peers(context: Context) -> Result<Reply> {
-    let peers =
-        context.parameters::<Peers>()?.run(&context.backend).await.map_err(|mut error| {
-            if error.fault.code == Code::WrongRole {
-                error.fault.code = Code::NotFound;
-            }
-            error
-        })?;
-    Ok(context.reply(&peers))
 }
 
 /// Whether this node serves requests, for load balancers.

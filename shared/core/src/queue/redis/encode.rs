@@ -23,7 +23,7 @@ pub(super) struct Operation {
     is_long: bool,
 }
 
-/// The operation of a command. [`encode_command`] adds its arguments.
+/// The operation of a command. [`encode_command`] adds its arguments. The letter `K` is taken too: it has request ids.
 pub(super) fn operation(command: &Command) -> Operation {
     let batched = |letter, kind| Operation { letter, kind, is_long: false };
     let single = |letter| batched(letter, Kind::Single);
