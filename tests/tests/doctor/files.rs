@@ -14,24 +14,16 @@ use tempfile::TempDir;
 fn project() -> TempDir {
     let folder = TempDir::with_prefix("dsync-docker-").expect("a temporary folder can be made");
     let at = |path: &str| folder.path().join(path);
-    for path in
-        ["docker", ".cargo", "shared/commit", "shared/core", "shared/rpc", "daemon", "cli", "tests"]
-    {
+    let shared = ["commit", "core", "derive", "ops", "rpc"].map(|name| format!("shared/{name}"));
+    let crates = || shared.iter().map(String::as_str).chain(["daemon", "cli", "tests"]);
+    for path in crates().chain(["docker", ".cargo"]) {
         fs::create_dir_all(at(path)).expect("the folder is writable");
     }
     for path in ["docker/Dockerfile.node", "docker/docker-compose.yml", ".dockerignore"] {
         fs::copy(root().join(path), at(path)).expect("the file is there");
     }
-    for path in [
-        "Cargo.toml",
-        "Cargo.lock",
-        "shared/commit/Cargo.toml",
-        "shared/core/Cargo.toml",
-        "shared/rpc/Cargo.toml",
-        "daemon/Cargo.toml",
-        "cli/Cargo.toml",
-        "tests/Cargo.toml",
-    ] {
+    let manifests: Vec<_> = crates().map(|folder| format!("{folder}/Cargo.toml")).collect();
+    for path in manifests.iter().map(String::as_str).chain(["Cargo.toml", "Cargo.lock"]) {
         fs::write(at(path), "").expect("the folder is writable");
     }
     folder

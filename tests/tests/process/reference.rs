@@ -1,5 +1,5 @@
 //! The tables of commands and routes in `docs/commands.md` are made from the programs.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 
