@@ -234,16 +234,16 @@ fn raft_group() -> Group {
         ..raft::sample::status("node-lock-2")
     };
     let refused = Fault::unavailable("127.0.0.1:8003: connection refused");
-    let said = vec![
+    let replies = vec![
         NodeReply { known: known(1), answer: Ok(leader) },
         NodeReply { known: known(2), answer: Ok(follower) },
         NodeReply { known: known(3), answer: Err(refused) },
     ];
-    Group { role: Role::Lock, said, elsewhere: false }
+    Group { role: Role::Lock, replies, elsewhere: false }
 }
 
 fn in_redis() -> Group {
-    Group { role: Role::Queue, said: Vec::new(), elsewhere: true }
+    Group { role: Role::Queue, replies: Vec::new(), elsewhere: true }
 }
 
 #[test]
@@ -254,7 +254,7 @@ fn raft_results() {
     record("raft-peers", &RaftPeers::of(&groups[..1]).unwrap().view());
     let troubled = dsync::api::RaftStatus {
         problems: vec!["node-lock-3 does not answer".to_owned()],
-        ..groups[0].said[0].answer.clone().unwrap()
+        ..groups[0].replies[0].answer.clone().unwrap()
     };
     record("raft-status", &RaftDetails::of(troubled).view());
     let probe = |index: u64, replied_us: u64| {
@@ -282,9 +282,9 @@ fn raft_results() {
 
 #[test]
 fn cluster_results() {
-    record("cluster-status", &ClusterStatus::of(&cluster::sample::said(), &[]).view());
+    record("cluster-status", &ClusterStatus::of(&cluster::sample::replies(), &[]).view());
     let group = raft_group();
-    let mut known: Vec<_> = group.said.iter().map(|one| one.known.clone()).collect();
+    let mut known: Vec<_> = group.replies.iter().map(|one| one.known.clone()).collect();
     known.push(NodeRef { node: None, role: None, address: "127.0.0.1:9001".to_owned() });
     let groups = [group, in_redis()];
     record("cluster-topology", &ClusterTopology::of(&known, &groups[..1], &known[..1]).view());
@@ -377,7 +377,7 @@ fn a_hostile_answer_cannot_drive_the_terminal() {
     let mut info = cluster::sample::info(1);
     info.state = "\u{1b}[2Jgone\nnode-lock-9  leader".to_owned();
     info.problems = vec!["\u{7}bell".to_owned()];
-    let said = vec![NodeReply {
+    let replies = vec![NodeReply {
         known: NodeRef {
             node: Some("a".to_owned()),
             role: Some(Role::Lock),
@@ -385,7 +385,7 @@ fn a_hostile_answer_cannot_drive_the_terminal() {
         },
         answer: Ok(info),
     }];
-    let text = text_for_test(&ClusterStatus::of(&said, &[]).view(), Format::Table);
+    let text = text_for_test(&ClusterStatus::of(&replies, &[]).view(), Format::Table);
     assert!(!text.contains('\u{1b}') && !text.contains('\u{7}'), "{text:?}");
     assert_eq!(text.lines().count(), 3, "{text}");
 }

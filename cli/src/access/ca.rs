@@ -57,7 +57,7 @@ async fn ask(ctx: &Ctx, endpoint: &str) -> std::result::Result<String, String> {
     stream.flush().await.map_err(words)?;
     let mut said = Vec::new();
     let read = stream.read_to_end(&mut said).await;
-    // Whoever closes a connection without a farewell has said all the same what it had to say.
+    // A server may close the connection without a TLS close_notify; its response still counts.
     if said.is_empty() {
         read.map_err(words)?;
     }

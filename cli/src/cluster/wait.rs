@@ -115,9 +115,9 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, String> {
         let groups = group::groups(ctx, args.of.role()).await;
         return leaders(&groups.map_err(|error| error.into_fault().message)?);
     }
-    let said = survey::node_infos(ctx).await.map_err(|error| error.into_fault().message)?;
-    let unheard = survey::unheard(&said);
-    let met = judge(args.goal, &of_role(said, args.of.role()))?;
+    let replies = survey::node_infos(ctx).await.map_err(|error| error.into_fault().message)?;
+    let unheard = survey::unheard(&replies);
+    let met = judge(args.goal, &of_role(replies, args.of.role()))?;
     // They may not exist yet, so they are not waited for.
     if args.goal == Goal::AllUp && args.of.role().is_none() && !unheard.is_empty() {
         return Ok(format!("{met}; nothing has answered yet at {}", unheard.join(", ")));
@@ -126,9 +126,9 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, String> {
 }
 
 /// The nodes of a role. Nodes that have never answered are included, because their role is unknown.
-fn of_role(mut said: Vec<NodeReply<NodeInfo>>, role: Option<Role>) -> Vec<NodeReply<NodeInfo>> {
-    said.retain(|one| role.is_none() || one.known.role.is_none() || one.known.role == role);
-    said
+fn of_role(mut replies: Vec<NodeReply<NodeInfo>>, role: Option<Role>) -> Vec<NodeReply<NodeInfo>> {
+    replies.retain(|one| role.is_none() || one.known.role.is_none() || one.known.role == role);
+    replies
 }
 
 /// Whether every Raft group has a leader. Pure.
@@ -146,19 +146,19 @@ fn leaders(groups: &[Group]) -> std::result::Result<String, String> {
         return one(first);
     }
     let all: Vec<_> = with_raft.iter().map(|group| (group.role, one(group))).collect();
-    let said = all.iter().map(|(role, led)| match led {
+    let replies = all.iter().map(|(role, led)| match led {
         Ok(text) | Err(text) => format!("{role}: {text}"),
     });
-    let said = said.collect::<Vec<_>>().join("; ");
-    if all.iter().all(|(_, led)| led.is_ok()) { Ok(said) } else { Err(said) }
+    let replies = replies.collect::<Vec<_>>().join("; ");
+    if all.iter().all(|(_, led)| led.is_ok()) { Ok(replies) } else { Err(replies) }
 }
 
 /// Whether the nodes have reached the goal. Pure.
-fn judge(goal: Goal, said: &[NodeReply<NodeInfo>]) -> std::result::Result<String, String> {
+fn judge(goal: Goal, replies: &[NodeReply<NodeInfo>]) -> std::result::Result<String, String> {
     let serves =
         |one: &NodeReply<NodeInfo>| one.answer.as_ref().is_ok_and(|i| i.state == "serving");
-    let serving = said.iter().filter(|one| serves(one)).count();
-    let missing: Vec<_> = said
+    let serving = replies.iter().filter(|one| serves(one)).count();
+    let missing: Vec<_> = replies
         .iter()
         .filter(|one| !serves(one))
         .map(|one| match one.error() {
@@ -166,7 +166,7 @@ fn judge(goal: Goal, said: &[NodeReply<NodeInfo>]) -> std::result::Result<String
             Some(why) => format!("{}: {why}", one.known.label()),
         })
         .collect();
-    let counted = format!("{serving} of {} nodes serve", said.len());
+    let counted = format!("{serving} of {} nodes serve", replies.len());
     let met = match goal {
         Goal::Nodes(wanted) => serving >= wanted,
         Goal::AllUp | Goal::Leader => serving > 0 && missing.is_empty(),
@@ -187,44 +187,44 @@ mod tests {
 
     #[test]
     fn all_up_means_that_every_known_node_serves() {
-        let said = sample::said();
-        let missing = judge(Goal::AllUp, &said).unwrap_err();
+        let replies = sample::replies();
+        let missing = judge(Goal::AllUp, &replies).unwrap_err();
         assert_eq!(missing, "2 of 3 nodes serve; node-lock-3: connection refused");
-        assert_eq!(judge(Goal::AllUp, &said[..2]).unwrap(), "2 of 2 nodes serve");
+        assert_eq!(judge(Goal::AllUp, &replies[..2]).unwrap(), "2 of 2 nodes serve");
         assert!(judge(Goal::AllUp, &[]).is_err());
     }
 
     #[test]
     fn nodes_of_other_roles_are_not_waited_for() {
-        let mut said = sample::said();
-        let mut queue = said[2].clone();
+        let mut replies = sample::replies();
+        let mut queue = replies[2].clone();
         (queue.known.role, queue.known.node) = (Some(Role::Queue), Some("node-queue-1".to_owned()));
-        said[2] = queue;
-        assert!(judge(Goal::AllUp, &said).is_err());
-        let locks = of_role(said.clone(), Some(Role::Lock));
+        replies[2] = queue;
+        assert!(judge(Goal::AllUp, &replies).is_err());
+        let locks = of_role(replies.clone(), Some(Role::Lock));
         assert_eq!(judge(Goal::AllUp, &locks).unwrap(), "2 of 2 nodes serve");
-        let queues = of_role(said.clone(), Some(Role::Queue));
+        let queues = of_role(replies.clone(), Some(Role::Queue));
         assert!(judge(Goal::Nodes(1), &queues).unwrap_err().starts_with("0 of 1 nodes serve"));
-        assert_eq!(of_role(said, None).len(), 3);
+        assert_eq!(of_role(replies, None).len(), 3);
     }
 
     #[test]
     fn a_number_of_nodes_is_enough_when_they_serve() {
-        let said = sample::said();
-        assert!(judge(Goal::Nodes(2), &said).is_ok());
+        let replies = sample::replies();
+        assert!(judge(Goal::Nodes(2), &replies).is_ok());
         assert_eq!(
-            judge(Goal::Nodes(3), &said).unwrap_err(),
+            judge(Goal::Nodes(3), &replies).unwrap_err(),
             "2 of 3 nodes serve, expected 3; node-lock-3: connection refused"
         );
         assert_eq!(
-            judge(Goal::Nodes(9), &said[..2]).unwrap_err(),
+            judge(Goal::Nodes(9), &replies[..2]).unwrap_err(),
             "2 of 2 nodes serve, expected 9"
         );
     }
 
     #[test]
     fn every_raft_must_have_a_leader_and_a_queue_in_redis_has_none() {
-        let empty = |role| Group { role, said: Vec::new(), elsewhere: false };
+        let empty = |role| Group { role, replies: Vec::new(), elsewhere: false };
         let redis = Group { elsewhere: true, ..empty(Role::Queue) };
         let missing = leaders(&[empty(Role::Lock), empty(Role::Queue)]).unwrap_err();
         assert!(missing.starts_with("lock: no leader") && missing.contains("queue: no leader"));

@@ -97,7 +97,7 @@ impl Security {
     }
 
     /// The certificates of the authorities by which HTTP clients know the nodes, in PEM, now and
-    /// after a change of the secret; `None`: the operator has his own.
+    /// after a change of the secret; `None`: the operator provides them.
     pub fn authorities(&self) -> Option<String> {
         self.made?;
         [Some(&self.secret), self.previous.as_ref()]

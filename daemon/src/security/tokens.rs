@@ -258,7 +258,7 @@ mod tests {
             what_is_left(&list, &[2; 32], (Right::Writer, &[]), u64::MAX),
             Validity::Forever
         );
-        // It was made anew with another right, or taken out.
+        // It was created again with another right, or removed.
         assert_eq!(what_is_left(&list, &[2; 32], (Right::Admin, &[]), 0), Validity::Nothing);
         assert_eq!(what_is_left(&list, &[3; 32], (Right::Writer, &[]), 0), Validity::Nothing);
     }

@@ -68,7 +68,7 @@ async fn visit<N: NodeHandler, P>(
         connection,
         open: OnceLock::new(),
     };
-    let door = http::HttpState {
+    let state = http::HttpState {
         authenticator: Arc::new(authenticator),
         node: Arc::clone(&shared.identity),
         limits: shared.limits,
@@ -76,7 +76,7 @@ async fn visit<N: NodeHandler, P>(
         intake: shared.intake.clone(),
         stop: shared.stop.clone(),
     };
-    if let Err(error) = Box::pin(http::serve(stream, head, door)).await {
+    if let Err(error) = Box::pin(http::serve(stream, head, state)).await {
         if error.kind() == io::ErrorKind::TimedOut {
             count(&shared.counters.stalled);
         }

@@ -336,7 +336,7 @@ mod tests {
         let nothing = lines.page("a", LogFilter { after: 2, ..ALL }, until).await;
         assert_eq!((nothing.lines.len(), nothing.next), (0, 2));
         assert!(Instant::now() >= until);
-        // Of an earlier run of the process: that is told at once.
+        // A position from an earlier run of the process is answered at once.
         let late = until + Duration::from_secs(60);
         assert_eq!(lines.page("a", LogFilter { after: 99, ..ALL }, late).await.next, 2);
         assert!(Instant::now() < late);

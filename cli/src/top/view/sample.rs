@@ -79,7 +79,7 @@ fn known(role: Role, number: u16) -> NodeRef {
 }
 
 /// The third node does not answer.
-fn said<T>(role: Role, number: u16, answer: T) -> NodeReply<T> {
+fn reply<T>(role: Role, number: u16, answer: T) -> NodeReply<T> {
     let known = known(role, number);
     let hangs = || Fault::unavailable(format!("{}: no answer in 1 s", known.address));
     let answer = if number == 3 { Err(hangs()) } else { Ok(answer) };
@@ -94,7 +94,7 @@ fn node(role: Role, number: u16) -> NodeReply<NodeInfo> {
         address: known.address,
         ..cluster::sample::info(number)
     };
-    said(role, number, info)
+    reply(role, number, info)
 }
 
 fn group(role: Role) -> Group {
@@ -108,9 +108,9 @@ fn group(role: Role) -> Group {
             last_log_index: 10_424 - u64::from(number),
             ..raft::sample::status("")
         };
-        said(role, number, status)
+        reply(role, number, status)
     };
-    Group { role, said: (1..=3).map(status).collect(), elsewhere: false }
+    Group { role, replies: (1..=3).map(status).collect(), elsewhere: false }
 }
 
 fn caches() -> Caches {
@@ -127,7 +127,7 @@ fn caches() -> Caches {
             policy: "tinylfu".to_owned(),
             ..CacheStats::default()
         };
-        said(Role::Cache, number, stats)
+        reply(Role::Cache, number, stats)
     };
     let view = ViewReport {
         epoch: 4,

@@ -1,4 +1,4 @@
-//! What a node says of itself to whoever has only its address.
+//! The routes that need no token: a welcome page, liveness, the CA certificates and `openapi.json`.
 
 use dsync_core::Code;
 use dsync_ops::{Error, Result, Route};
@@ -9,7 +9,7 @@ use super::openapi::{self, Responses};
 use super::reply::Reply;
 use super::route::Endpoint;
 
-/// The routes that need no token.
+/// The routes.
 pub(super) fn endpoints() -> [Endpoint; 4] {
     [
         Endpoint::public(

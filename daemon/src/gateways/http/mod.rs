@@ -1,9 +1,9 @@
 //! HTTP and JSON, on the port that all nodes have.
 //!
 //! The verbs are those of `dsync_ops`; this module only translates. Rules:
-//! - A request is answered by whichever node it reaches, within 10 s beside the time that it wants to wait.
+//! - Whichever node a request reaches answers it, within 10 s plus its `wait`.
 //! - What a caller was given is taken back if it disconnects before the response: [`rollback`].
-//! - No web page may use a node in the name of its visitor: [`origin`].
+//! - Web pages of other sites cannot use a node through a browser: [`origin`].
 //!
 //! ```text
 //! connection ── slow_client ──▶ request: origin, route, token, body ──▶ verb, over [`backend`] ──▶ reply
@@ -56,15 +56,15 @@ const HEADERS_MAX: usize = 64;
 
 /// What the requests on one connection need.
 pub(crate) struct HttpState {
-    /// Lets callers in.
+    /// Checks tokens.
     pub(crate) authenticator: Arc<dyn Authenticator>,
     /// The node.
     pub(crate) node: Arc<Identity>,
     /// Limits of connections.
     pub(crate) limits: Limits,
-    /// Requests that wait for something to happen, of all connections.
+    /// Permits for requests that wait, shared by all connections.
     pub(crate) waits: Arc<Semaphore>,
-    /// Memory for long bodies, of all connections.
+    /// Memory for long bodies, shared by all connections.
     pub(crate) intake: MessageBudget,
     /// Cancelled when the node stops.
     pub(crate) stop: CancellationToken,

@@ -17,19 +17,19 @@ use tokio_util::sync::CancellationToken;
 use super::scope::{self, NameScope};
 use crate::server::{Authenticator, NodeAccess};
 
-/// Maximum time for an answer, beside the time that a request wants to wait.
+/// Time limit of a request, not counting its `wait`.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause before a request is made again.
+/// Pause before a retry.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Minimum time for an attempt.
 const LAST_ATTEMPT: Duration = Duration::from_millis(200);
 
 /// A request that the node answers for this gateway.
 pub(super) trait Dispatch: ServiceRequest {
-    /// The names that it is about.
+    /// The names that it reads or changes.
     fn scope(&self) -> NameScope<'_>;
 
-    /// Asks the node.
+    /// Calls the handler of its service.
     fn ask(
         self,
         node: &dyn NodeAccess,
@@ -64,7 +64,7 @@ dispatch! {
     AdminRequest, AdminReply, admin, scope::of_nodes;
 }
 
-/// The node, as its caller may use it.
+/// The node's handlers, with the caller's rights.
 #[derive(Clone)]
 pub(super) struct Node {
     pub(super) access: Arc<dyn NodeAccess>,
@@ -75,7 +75,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Whether the caller would still be let in: its token may have been revoked.
+    /// Whether the caller's token is still valid: it may have been revoked.
     pub(super) fn is_authorized(&self) -> bool {
         self.authenticator.admit(self.token.as_deref()).is_ok()
     }
@@ -93,7 +93,7 @@ impl Node {
         }
     }
 
-    /// Asks the node, if the caller may.
+    /// Checks the names against the caller's token, and sends the request.
     pub(super) async fn ask<R: Dispatch>(
         &self,
         request: R,
@@ -104,7 +104,7 @@ impl Node {
         self.send(request, head, until).await
     }
 
-    /// Asks the node, and asks again while it is not available and that does no harm. The caller has permission.
+    /// Sends a request whose names were checked. Retries it while the service is unavailable, if that is safe.
     pub(super) async fn send<R: Dispatch>(
         &self,
         request: R,

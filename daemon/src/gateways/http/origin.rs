@@ -1,8 +1,8 @@
-//! Which web pages may use a node: none but its own.
+//! Protection against cross-site requests and DNS rebinding.
 //!
-//! A browser sends requests to any address, in the name of whoever looks at a page. So the page must come
-//! from this node (`Origin`), and the name by which the browser knows the node must be one that strangers
-//! cannot have (`Host`): else a page could give its own name the node's address, and be taken for the node's.
+//! A browser sends requests to any address on behalf of the page that it shows. So `Origin` must be this node.
+//! And `Host` must be a name that an outsider cannot register: otherwise a site could point its own name at the
+//! node's address, and pass as the same origin.
 
 use std::net::IpAddr;
 
@@ -19,7 +19,7 @@ pub(super) enum OriginError {
     Name(String),
 }
 
-/// Checks the headers of a request at a node that everybody may use. `own` has its names.
+/// Checks the headers of a request to a node without authentication. `own` has its host names.
 ///
 /// # Errors
 /// The header that is not right.
@@ -37,7 +37,7 @@ pub(super) fn check<'a>(
     check_page(host, origin)
 }
 
-/// Checks only where the request comes from: enough where it needs a token, which no other page has.
+/// Checks only `Origin`. That is enough if requests need a token, which other sites do not have.
 ///
 /// # Errors
 /// The header that is not right.

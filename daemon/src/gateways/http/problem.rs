@@ -1,4 +1,4 @@
-//! Errors as `application/problem+json` (RFC 9457), with what `dsctl -o json` says of them.
+//! Errors as `application/problem+json` (RFC 9457).
 
 use std::ops::{Deref, DerefMut};
 
@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-/// Why a request failed. In a box: most requests succeed.
+/// Why a request failed. Boxed, because most succeed.
 #[derive(Debug)]
 pub(super) struct Problem(Box<Details>);
 
@@ -23,7 +23,7 @@ pub(super) struct Details {
     pub(super) fault: Fault,
     /// Further fields.
     more: Map<String, Value>,
-    /// The methods that the path has, if the request had another one.
+    /// For a 405: the methods that the path allows.
     pub(super) allow: Option<String>,
 }
 
@@ -47,7 +47,7 @@ pub(super) type Result<T> = std::result::Result<T, Problem>;
 impl From<Fault> for Problem {
     fn from(fault: Fault) -> Self {
         let (status, code) = named(fault.code);
-        // Nobody knows whether it took effect: that is more than that a node is not available.
+        // 503 promises that nothing has happened; if the outcome is unknown, it is 504.
         let lost = fault.effect == Effect::Unknown && status == StatusCode::SERVICE_UNAVAILABLE;
         let status = if lost { StatusCode::GATEWAY_TIMEOUT } else { status };
         Self(Box::new(Details { status, code, fault, more: Map::new(), allow: None }))

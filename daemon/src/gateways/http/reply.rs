@@ -1,4 +1,4 @@
-//! Answers: documents, single fields of them, and bytes.
+//! Responses: documents, single fields of them, and bytes.
 
 use std::convert::Infallible;
 
@@ -38,17 +38,17 @@ pub(super) struct Reply {
     /// NODE_ID of the node that answered.
     served_by: Option<String>,
     headers: Vec<(HeaderName, HeaderValue)>,
-    /// What must be done if the caller does not get it.
+    /// It runs if the response cannot be written.
     pub(super) rollback: Option<Rollback>,
 }
 
-/// A response on its way.
+/// A response that is ready to be written.
 #[derive(Debug)]
-pub(super) struct Sent {
+pub(super) struct Outgoing {
     pub(super) response: Response<Body>,
-    /// What must be done if it does not arrive.
+    /// It runs if the response cannot be written.
     pub(super) rollback: Option<Rollback>,
-    /// It has no end, and the client has nothing more to say.
+    /// It is a stream, which lasts until the client disconnects.
     pub(super) endless: bool,
 }
 
@@ -81,7 +81,7 @@ impl Reply {
         Self::new(StatusCode::OK, Content::Bytes(of, bytes.into()))
     }
 
-    /// Answers with events as they happen, until the client has enough.
+    /// Answers with server-sent events, until the client disconnects.
     pub(super) fn events(
         events: impl hyper::body::Body<Data = Bytes, Error = Infallible> + Send + 'static,
     ) -> Self {
@@ -93,21 +93,21 @@ impl Reply {
         Self::new(status, Content::Nothing)
     }
 
-    /// With another status than 200.
+    /// Sets another status than 200.
     #[must_use]
     pub(super) fn status(mut self, status: StatusCode) -> Self {
         self.status = status;
         self
     }
 
-    /// By that node.
+    /// Sets the node that answered.
     #[must_use]
     pub(super) fn by(mut self, served_by: impl Into<String>) -> Self {
         self.served_by = Some(served_by.into());
         self
     }
 
-    /// With a header. A value that no header can have is left out.
+    /// Adds a header. A value that is not valid in a header is left out.
     #[must_use]
     pub(super) fn header(mut self, name: HeaderName, value: &str) -> Self {
         if let Ok(value) = HeaderValue::from_str(value) {
@@ -116,18 +116,18 @@ impl Reply {
         self
     }
 
-    /// With what must be done if the caller does not get it.
+    /// Adds a rollback, which runs if the response cannot be written.
     #[must_use]
     pub(super) fn with_rollback(mut self, rollback: Option<Rollback>) -> Self {
         self.rollback = rollback;
         self
     }
 
-    /// The response; of a document only `field`, if one is named.
+    /// The response. If `field` is given, it has only that field of the document.
     ///
     /// # Errors
-    /// The document has no such field. Then nobody hears of the answer.
-    pub(super) fn respond(self, field: Option<&str>, request_id: u128) -> Result<Sent> {
+    /// The document has no such field. The rollback then runs.
+    pub(super) fn respond(self, field: Option<&str>, request_id: u128) -> Result<Outgoing> {
         let Self { status, content, served_by, headers, rollback } = self;
         let endless = matches!(content, Content::Events(_));
         let (of, body) = match (content, field) {
@@ -148,7 +148,7 @@ impl Reply {
         if endless {
             into.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        Ok(Sent { response, rollback, endless })
+        Ok(Outgoing { response, rollback, endless })
     }
 }
 

@@ -1,4 +1,4 @@
-//! One request, from its head to its answer.
+//! Handles one request: origin, route, authentication, body, handler.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -24,28 +24,28 @@ use super::context::Context;
 use super::node::Node;
 use super::origin::{self, OriginError};
 use super::problem::{Problem, Result};
-use super::reply::{Body, Sent, failed};
+use super::reply::{Body, Outgoing, failed};
 use super::route::{self, Endpoint, Handler};
 use super::slow_client::Progress;
 use crate::server::NodeAccess;
 
 /// Maximum size of a body.
 const BODY_MAX: usize = 1024 * 1024;
-/// Names a request, so that a repetition has one effect.
+/// The client's key for deduplicating retries.
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// Maximum length of that name.
+/// Maximum length of that key.
 const KEY_MAX: usize = 255;
 
-/// Answers one request. What was given in it is taken back if the answer does not arrive.
+/// Answers one request. If the response cannot be written, its rollback runs.
 pub(super) async fn serve(
     state: &HttpState,
     progress: &Progress,
     request: Request<Incoming>,
 ) -> Response<Body> {
     if request.body().is_end_stream() {
-        progress.is_whole();
+        progress.request_received();
     } else {
-        progress.has_begun();
+        progress.head_received();
     }
     let mut id = rand::random::<u128>().max(1);
     let answered = AssertUnwindSafe(answer(state, progress, request, &mut id)).catch_unwind().await;
@@ -55,13 +55,13 @@ pub(super) async fn serve(
         Err(Fault { effect: Effect::Unknown, ..fault }.into())
     });
     match response {
-        Ok(Sent { response, endless: true, .. }) => response,
-        Ok(Sent { response, rollback, .. }) => {
-            progress.is_answered(rollback);
+        Ok(Outgoing { response, endless: true, .. }) => response,
+        Ok(Outgoing { response, rollback, .. }) => {
+            progress.response_ready(rollback);
             response
         }
         Err(problem) => {
-            progress.is_answered(None);
+            progress.response_ready(None);
             failed(&problem, id)
         }
     }
@@ -72,7 +72,7 @@ async fn answer(
     progress: &Progress,
     request: Request<Incoming>,
     id: &mut u128,
-) -> Result<Sent> {
+) -> Result<Outgoing> {
     let (head, body) = request.into_parts();
     check_origin(state, &head.headers)?;
     let (endpoint, name) = route::find(&head.method, head.uri.path())?;
@@ -87,7 +87,7 @@ async fn answer(
     let key = key(&head.headers)?;
     let arrivals = state.intake.of(node.access.caller().admission.right);
     let (body, _space) = receive(&arrivals, &head.headers, body).await?;
-    progress.is_whole();
+    progress.request_received();
     let query = head.uri.query().unwrap_or_default();
     let given = Given::of_request(endpoint.specs, name, query, &body)?;
     let (field, backend) = (given.field()?, NodeBackend::new(node, *id));
@@ -130,7 +130,7 @@ fn check_origin(state: &HttpState, headers: &HeaderMap) -> Result<()> {
     })
 }
 
-/// Lets the caller in by its token.
+/// Authenticates the caller by its token.
 fn admit(state: &HttpState, token: Option<&str>) -> Result<Arc<dyn NodeAccess>> {
     state.authenticator.admit(token).map_err(|refusal| {
         state.authenticator.turned_away(&refusal);
@@ -140,7 +140,7 @@ fn admit(state: &HttpState, token: Option<&str>) -> Result<Arc<dyn NodeAccess>> 
     })
 }
 
-/// The token: as such, or as the password of any user.
+/// The bearer token, or the password of basic authentication with any user.
 fn token(headers: &HeaderMap) -> Option<String> {
     let shown = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, value) = shown.split_once(' ')?;
@@ -154,7 +154,7 @@ fn token(headers: &HeaderMap) -> Option<String> {
     pair.split_once(':').map(|(_, password)| password.to_owned())
 }
 
-/// The caller's name for the request.
+/// The `Idempotency-Key`, if there is one.
 fn key(headers: &HeaderMap) -> Result<Option<String>> {
     let Some(key) = headers.get(KEY) else { return Ok(None) };
     let text = key.to_str().ok().filter(|text| (1..=KEY_MAX).contains(&text.len()));
@@ -200,7 +200,7 @@ async fn receive(
     while let Some(frame) = body.frame().await {
         let frame =
             frame.map_err(|error| Problem::usage(format!("the body is broken: {error}")))?;
-        // Trailers say nothing to us.
+        // Trailers are ignored.
         let Ok(chunk) = frame.into_data() else { continue };
         if all.is_empty() && length == Some(chunk.len()) {
             return Ok((chunk, space));
@@ -208,7 +208,7 @@ async fn receive(
         if all.len() + chunk.len() > BODY_MAX {
             return Err(too_large());
         }
-        // Its length is not known before its end.
+        // A chunked body has no length in advance, so the maximum is reserved.
         if space.is_none() && all.len() + chunk.len() > LONG {
             space = arrivals.space(BODY_MAX).await;
         }

@@ -1,5 +1,5 @@
-//! What requests are about, for tokens that are limited to some names. Every request is named: a new one must be
-//! thought of.
+//! Which names a request touches, for tokens that are limited to a prefix. The matches are exhaustive, so a new
+//! kind of request does not compile until it is classified.
 
 use dsync::api::{AdminRequest, CacheRequest, LockRequest, QueueRequest};
 use dsync::cache::Selector;
@@ -8,16 +8,16 @@ use dsync_core::queue::Query;
 /// The names that a request reads or changes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum NameScope<'a> {
-    /// None.
+    /// No name.
     Nothing,
-    /// These.
+    /// These names.
     Names(Vec<&'a str>),
-    /// All that begin with this text.
+    /// All names with this prefix.
     All(&'a str),
 }
 
 impl NameScope<'_> {
-    /// Whether each of the names begins with one of these texts.
+    /// Whether every name has one of these prefixes.
     pub(super) fn is_within(&self, prefixes: &[String]) -> bool {
         let is_in = |name: &str| prefixes.iter().any(|prefix| name.starts_with(prefix));
         match self {
@@ -28,7 +28,7 @@ impl NameScope<'_> {
     }
 }
 
-/// Of the lock service. Sessions have no names: a caller that continues one must show that it is its own.
+/// The scope of a lock request. Sessions have no names: the routes of tickets check that a session is the caller's.
 pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
     match request {
         LockRequest::Do(request) => {
@@ -45,7 +45,7 @@ pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
     }
 }
 
-/// Of the queue service.
+/// The scope of a queue request.
 pub(super) fn of_queue(request: &QueueRequest) -> NameScope<'_> {
     match request {
         QueueRequest::Do { queue, .. } => NameScope::Names(vec![queue.as_str()]),
@@ -57,7 +57,7 @@ pub(super) fn of_queue(request: &QueueRequest) -> NameScope<'_> {
     }
 }
 
-/// Of the cache.
+/// The scope of a cache request.
 pub(super) fn of_cache(request: &CacheRequest) -> NameScope<'_> {
     match request {
         CacheRequest::Get { keys, .. } => {
@@ -79,7 +79,7 @@ pub(super) fn of_cache(request: &CacheRequest) -> NameScope<'_> {
     }
 }
 
-/// Of nodes. A log or a snapshot may hold any name, and whoever writes to a Raft group or changes it affects all.
+/// The scope of an admin request. A log or a snapshot may hold any name, and a change of a Raft group affects all.
 pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
     match request {
         AdminRequest::Ping

@@ -1,8 +1,8 @@
-//! A connection that ends if its client is too slow, and knows whether an answer could be sent.
+//! Times out slow clients, and tracks whether a response was written.
 //!
-//! A client may be silent between requests for `IDLE_TIMEOUT_MS`; once a request has begun, its head must be
-//! there within `GREET_TIMEOUT_MS`, and its body within [`WHOLE`]. While a request is being answered the
-//! client has nothing to say, and only its end counts.
+//! A connection may be idle between requests for `IDLE_TIMEOUT_MS`. Once a request has begun, its head must
+//! arrive within `GREET_TIMEOUT_MS`, and its body within [`WHOLE`]. While the node handles a request no read
+//! timeout applies; only a disconnect matters.
 
 use std::io;
 use std::pin::Pin;
@@ -43,9 +43,9 @@ enum Phase {
 /// The state that a connection shares with its requests.
 #[derive(Debug)]
 pub(super) struct Progress {
-    /// The phase, and the number of phases so far.
+    /// The phase, and a counter of phase changes.
     phase: Mutex<(Phase, u64)>,
-    /// What must be undone if the answers so far cannot be sent.
+    /// Rollbacks of the responses that are not written yet.
     unheard: Mutex<Vec<Rollback>>,
     /// A time limit has ended the connection.
     overdue: AtomicBool,
@@ -72,18 +72,18 @@ impl Progress {
         *now = (phase, now.1 + 1);
     }
 
-    /// The head of a request is complete.
-    pub(super) fn has_begun(&self) {
+    /// The head of a request has arrived.
+    pub(super) fn head_received(&self) {
         self.enter(Phase::Body);
     }
 
-    /// A request is complete, and being answered.
-    pub(super) fn is_whole(&self) {
+    /// The whole request has arrived.
+    pub(super) fn request_received(&self) {
         self.enter(Phase::Working);
     }
 
-    /// An answer was made; `rollback` if it cannot be sent.
-    pub(super) fn is_answered(&self, rollback: Option<Rollback>) {
+    /// The response is ready. `rollback` runs if it cannot be written.
+    pub(super) fn response_ready(&self, rollback: Option<Rollback>) {
         if self.phase() == Phase::Body {
             self.early.store(true, Ordering::Relaxed);
         }
@@ -91,16 +91,16 @@ impl Progress {
         self.enter(Phase::Sending);
     }
 
-    /// Everything was sent. What the client does with it is its own matter: many end a connection in ways that
-    /// look like a failure once they have what they want.
-    fn is_sent(&self) {
+    /// All responses are written, so their rollbacks are disarmed. A later reset does not count: many clients
+    /// close a connection abruptly once they have their response.
+    fn responses_written(&self) {
         std::mem::take(&mut *self.unheard.lock()).into_iter().for_each(Rollback::disarm);
         if self.phase() == Phase::Sending {
             self.enter(Phase::Idle);
         }
     }
 
-    /// The connection has ended. An answer that is not sent by now never will be.
+    /// The connection has ended, so the rollbacks of unwritten responses run.
     pub(super) fn end(&self) {
         drop(std::mem::take(&mut *self.unheard.lock()));
     }
@@ -118,18 +118,18 @@ impl Progress {
 /// The stream of a connection.
 pub(super) struct TimeoutStream {
     stream: Stream,
-    /// What was read before.
+    /// Bytes that were read to detect the protocol.
     head: BytesMut,
     progress: Arc<Progress>,
     limits: Limits,
-    /// Number of the phase for which the time is taken.
+    /// The phase change that the read deadline belongs to.
     timed: u64,
-    /// When the client is too late in that phase.
+    /// The read deadline.
     late: Pin<Box<Sleep>>,
-    /// Until when the client must accept more.
+    /// The write deadline.
     stalled: Option<Pin<Box<Sleep>>>,
     accepted: usize,
-    /// The client knows that nothing follows.
+    /// The write side was shut down.
     shut: bool,
 }
 
@@ -188,7 +188,7 @@ impl TimeoutStream {
     }
 
     /// Notes bytes from the client.
-    fn has_read(&self, count: usize) {
+    fn count_read(&self, count: usize) {
         if count > 0 && self.progress.phase() == Phase::Idle {
             self.progress.enter(Phase::Head);
         }
@@ -222,14 +222,14 @@ impl AsyncRead for TimeoutStream {
             let count = self.head.len().min(buffer.remaining());
             buffer.put_slice(self.head.get(..count).unwrap_or_default());
             self.head.advance(count);
-            self.has_read(count);
+            self.count_read(count);
             return Poll::Ready(Ok(()));
         }
         let before = buffer.filled().len();
         match Pin::new(&mut self.stream).poll_read(cx, buffer) {
             Poll::Pending => self.poll_overdue(cx).map(Err),
             Poll::Ready(Ok(())) => {
-                self.has_read(buffer.filled().len() - before);
+                self.count_read(buffer.filled().len() - before);
                 Poll::Ready(Ok(()))
             }
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
@@ -258,7 +258,7 @@ impl AsyncWrite for TimeoutStream {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         let flushed = ready!(self.watch(cx, flushed));
         if flushed.is_ok() {
-            self.progress.is_sent();
+            self.progress.responses_written();
             // From now on the client may be silent, and nothing but its time limit wakes the connection.
             if let Poll::Ready(late) = self.poll_overdue(cx) {
                 return Poll::Ready(Err(late));

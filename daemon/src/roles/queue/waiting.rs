@@ -228,7 +228,7 @@ mod tests {
         assert!(second.woken().now_or_never().is_none());
     }
 
-    /// Whoever stays looks again by itself; when it leaves, with a job or without, another must.
+    /// A waiter that stays polls again by itself; when it leaves, with a job or without, another must.
     #[tokio::test(start_paused = true)]
     async fn an_alarm_that_was_used_is_handed_on() {
         let waiting = Waiting::default();

@@ -26,22 +26,22 @@ pub(super) struct UpgradeReport {
 /// the result is the fault of the first.
 pub(super) async fn upgrades(
     backend: &dyn Backend,
-    said: &[NodeReply<NodeInfo>],
+    replies: &[NodeReply<NodeInfo>],
     only: Option<Role>,
 ) -> Vec<Result<UpgradeReport, Fault>> {
     let roles = [Role::Lock, Role::Queue, Role::Cache].into_iter();
     let roles = roles.filter(|role| only.is_none_or(|only| only == *role));
-    let reports = join_all(roles.map(|role| report(backend, said, role))).await;
+    let reports = join_all(roles.map(|role| report(backend, replies, role))).await;
     reports.into_iter().flatten().collect()
 }
 
 async fn report(
     backend: &dyn Backend,
-    said: &[NodeReply<NodeInfo>],
+    replies: &[NodeReply<NodeInfo>],
     role: Role,
 ) -> Option<Result<UpgradeReport, Fault>> {
     let has_role = |one: &&NodeReply<NodeInfo>| one.answer.as_ref().is_ok_and(|i| i.role == role);
-    let its: Vec<_> = said.iter().filter(has_role).collect();
+    let its: Vec<_> = replies.iter().filter(has_role).collect();
     let mut failed = None;
     for one in its {
         match ask(backend, &one.known, AdminRequest::Formats).await {

@@ -44,7 +44,7 @@ pub fn info(n: u16) -> NodeInfo {
 }
 
 /// The answers of all three.
-pub fn said() -> Vec<NodeReply<NodeInfo>> {
+pub fn replies() -> Vec<NodeReply<NodeInfo>> {
     let known = |n: u16| NodeRef {
         node: Some(format!("node-lock-{n}")),
         role: Some(Role::Lock),

@@ -24,10 +24,10 @@ impl Operation for Status {
     type Answer = ClusterStatus;
 
     async fn run(self, backend: &dyn Backend) -> Result<ClusterStatus> {
-        let said = survey::node_infos(backend).await?;
-        let told = formats::upgrades(backend, &said, None).await;
+        let replies = survey::node_infos(backend).await?;
+        let told = formats::upgrades(backend, &replies, None).await;
         let upgrades: Vec<_> = told.into_iter().flatten().map(|one| one.upgrade).collect();
-        Ok(ClusterStatus::of(&said, &upgrades))
+        Ok(ClusterStatus::of(&replies, &upgrades))
     }
 }
 
@@ -78,7 +78,7 @@ struct NodeStatus {
 
 impl ClusterStatus {
     /// The document of these replies, and of the upgrades that the nodes reported.
-    pub fn of(said: &[NodeReply<NodeInfo>], upgrades: &[Upgrade]) -> Self {
+    pub fn of(replies: &[NodeReply<NodeInfo>], upgrades: &[Upgrade]) -> Self {
         let item = |one: &NodeReply<NodeInfo>| {
             let info = one.answer.as_ref().ok();
             NodeStatus {
@@ -93,10 +93,10 @@ impl ClusterStatus {
         };
         let open = upgrades.iter().filter(|one| one.is_left_open());
         Self {
-            items: said.iter().map(item).collect(),
+            items: replies.iter().map(item).collect(),
             unfinished_upgrades: open.map(|one| RoleUpgrade::of(one, None)).collect(),
-            labels: said.iter().map(|one| one.known.label().to_owned()).collect(),
-            summary: summary(said),
+            labels: replies.iter().map(|one| one.known.label().to_owned()).collect(),
+            summary: summary(replies),
         }
     }
 }
@@ -144,13 +144,15 @@ pub fn state_cell(state: &str) -> Cell {
 }
 
 /// How many nodes answer, as a sentence.
-pub fn summary(said: &[NodeReply<NodeInfo>]) -> String {
-    let up = said.iter().filter(|one| one.answer.is_ok()).count();
-    let with_problems =
-        said.iter().filter(|one| one.answer.as_ref().is_ok_and(|i| !i.problems.is_empty())).count();
+pub fn summary(replies: &[NodeReply<NodeInfo>]) -> String {
+    let up = replies.iter().filter(|one| one.answer.is_ok()).count();
+    let with_problems = replies
+        .iter()
+        .filter(|one| one.answer.as_ref().is_ok_and(|i| !i.problems.is_empty()))
+        .count();
     let problems = match with_problems {
         0 => String::new(),
         n => format!(", {n} with problems"),
     };
-    format!("{up} of {} nodes answer{problems}.", said.len())
+    format!("{up} of {} nodes answer{problems}.", replies.len())
 }

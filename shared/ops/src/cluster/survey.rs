@@ -36,10 +36,10 @@ pub async fn node_infos(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>
 pub async fn node_infos_of(backend: &dyn Backend, known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
     let others = strangers(backend, &known);
     let others = join_all(others.into_iter().map(|one| node_info(backend, one)));
-    let (mut said, others) = futures::join!(infos_around(backend, known), others);
-    said.extend(others.into_iter().filter(|one| one.answer.is_ok()));
-    said.sort_by_key(|one| (one.known.role, one.known.label().to_owned()));
-    without_doubles(said)
+    let (mut replies, others) = futures::join!(infos_around(backend, known), others);
+    replies.extend(others.into_iter().filter(|one| one.answer.is_ok()));
+    replies.sort_by_key(|one| (one.known.role, one.known.label().to_owned()));
+    without_doubles(replies)
 }
 
 /// The endpoints that nobody names. One that does not answer may be another address of a known node.
@@ -50,9 +50,9 @@ pub(crate) fn strangers(backend: &dyn Backend, known: &[NodeRef]) -> Vec<NodeRef
 }
 
 async fn infos_around(backend: &dyn Backend, mut known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
-    let mut said: Vec<NodeReply<NodeInfo>> = Vec::new();
+    let mut replies: Vec<NodeReply<NodeInfo>> = Vec::new();
     for _ in 0..ROUNDS {
-        let asked = said.len();
+        let asked = replies.len();
         let unasked = known.get(asked..).unwrap_or_default().to_vec();
         if unasked.is_empty() {
             break;
@@ -64,16 +64,16 @@ async fn infos_around(backend: &dyn Backend, mut known: Vec<NodeRef>) -> Vec<Nod
                     learn(&mut known, peer);
                 }
             }
-            said.push(one);
+            replies.push(one);
         }
     }
-    said
+    replies
 }
 
 /// Removes duplicates: nodes that were found both by address and by name.
-pub(crate) fn without_doubles<T>(said: Vec<NodeReply<T>>) -> Vec<NodeReply<T>> {
+pub(crate) fn without_doubles<T>(replies: Vec<NodeReply<T>>) -> Vec<NodeReply<T>> {
     let mut kept: Vec<NodeReply<T>> = Vec::new();
-    for one in said {
+    for one in replies {
         match kept.iter_mut().find(|old| old.known.same(&one.known)) {
             Some(old) if old.answer.is_err() && one.answer.is_ok() => *old = one,
             Some(_) => {}
@@ -118,10 +118,10 @@ fn is_there(one: &NodeRef) -> bool {
 }
 
 /// Addresses of other roles at which nothing has answered yet.
-pub fn unheard(said: &[NodeReply<NodeInfo>]) -> Vec<String> {
-    let infos = said.iter().filter_map(|one| one.answer.as_ref().ok());
+pub fn unheard(replies: &[NodeReply<NodeInfo>]) -> Vec<String> {
+    let infos = replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let planned = infos.flat_map(configured).filter(|one| !is_there(one));
-    let is_known = |one: &NodeRef| said.iter().any(|met| met.known.address == one.address);
+    let is_known = |one: &NodeRef| replies.iter().any(|met| met.known.address == one.address);
     let mut unheard: Vec<String> =
         planned.filter(|one| !is_known(one)).map(|one| one.address).collect();
     unheard.sort_unstable();
@@ -153,18 +153,18 @@ pub(crate) async fn ask_itself<T>(
 ) -> std::result::Result<T, Fault> {
     let read =
         |reply: AdminReply| of(reply).ok_or_else(|| Error::unexpected(known.label()).into_fault());
-    let said = ask(backend, known, request.clone()).await.and_then(read);
-    let is_it = match &said {
+    let replies = ask(backend, known, request.clone()).await.and_then(read);
+    let is_it = match &replies {
         Ok((address, _)) => *address == known.address,
         Err(fault) => fault.code != Code::WrongRole,
     };
     let by_name = backend.route_to(known).target.is_some() && known.node.is_some();
     if is_it || !by_name {
-        return said.map(|(_, answer)| answer);
+        return replies.map(|(_, answer)| answer);
     }
     let there = NodeRef { node: None, ..known.clone() };
     let there = ask(backend, &there, request).await.and_then(read);
-    there.or(said).map(|(_, answer)| answer)
+    there.or(replies).map(|(_, answer)| answer)
 }
 
 /// Asks one node, for at most a second.
@@ -245,7 +245,7 @@ mod tests {
         assert_eq!(all, [peer.clone(), queue, cache.clone()]);
         let there: Vec<NodeRef> = all.into_iter().filter(is_there).collect();
         assert_eq!(there, [peer.clone(), cache]);
-        let said = [NodeReply { known: peer, answer: Ok(lock_node()) }];
-        assert_eq!(unheard(&said), ["h:9001"]);
+        let replies = [NodeReply { known: peer, answer: Ok(lock_node()) }];
+        assert_eq!(unheard(&replies), ["h:9001"]);
     }
 }

@@ -25,7 +25,7 @@ impl Operation for Topology {
     async fn run(self, backend: &dyn Backend) -> Result<ClusterTopology> {
         let mut known = survey::planned(backend).await?;
         let groups = group::groups(backend, None).await?;
-        for one in groups.iter().flat_map(|group| &group.said) {
+        for one in groups.iter().flat_map(|group| &group.replies) {
             survey::learn(&mut known, one.known.clone());
         }
         Ok(ClusterTopology::of(&known, &groups, &backend.expected()))
@@ -44,7 +44,7 @@ struct Part<'a> {
 
 fn part(group: &Group) -> Part<'_> {
     let leader = led(group).ok();
-    let answers = group.said.iter().filter_map(|one| one.answer.as_ref().ok());
+    let answers = group.replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let newest = leader.or_else(|| answers.max_by_key(|status| status.term));
     Part { role: group.role, raft: !group.elsewhere, leader, newest }
 }

@@ -76,9 +76,9 @@ impl Operation for FinishUpgrade {
 
 /// Finds out which formats the nodes support, or activates the latest one.
 async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
-    let said = survey::node_infos(backend).await?;
+    let replies = survey::node_infos(backend).await?;
     let (mut told, mut refused) = (Vec::new(), Vec::new());
-    for answer in upgrades(backend, &said, args.only.role).await {
+    for answer in upgrades(backend, &replies, args.only.role).await {
         match answer {
             Ok(one) => told.push(one),
             Err(fault) => refused.push(Error::from(fault)),
@@ -110,12 +110,12 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
         return Err(first);
     }
     let upgrades: Vec<_> = told.into_iter().map(|one| one.upgrade).collect();
-    Ok(ClusterUpgrade::of(upgrades, &pending(&said)))
+    Ok(ClusterUpgrade::of(upgrades, &pending(&replies)))
 }
 
 /// The raises that are in the logs of the nodes that answered, but not committed.
-fn pending(said: &[NodeReply<NodeInfo>]) -> Vec<Pending<'_>> {
-    let infos = said.iter().filter_map(|one| one.answer.as_ref().ok());
+fn pending(replies: &[NodeReply<NodeInfo>]) -> Vec<Pending<'_>> {
+    let infos = replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let pending = infos.filter_map(|info| {
         let format = info.problems.iter().find_map(|problem| Format::pending_in(problem))?;
         Some(Pending { role: info.role, node: &info.node, format })

@@ -21,32 +21,34 @@ pub struct Group {
     /// Their role.
     pub role: Role,
     /// The Raft status of each node.
-    pub said: Vec<NodeReply<RaftStatus>>,
+    pub replies: Vec<NodeReply<RaftStatus>>,
     /// Their state is in Redis, so they have no Raft group.
     pub elsewhere: bool,
 }
 
 impl Group {
-    fn of(role: Role, mut said: Vec<NodeReply<RaftStatus>>) -> Self {
+    fn of(role: Role, mut replies: Vec<NodeReply<RaftStatus>>) -> Self {
         let no_raft = |one: &NodeReply<RaftStatus>| matches!(&one.answer, Err(fault) if fault.code == Code::WrongRole);
-        let elsewhere = said.iter().any(no_raft) && said.iter().all(|one| one.answer.is_err());
-        said.retain(|one| elsewhere || !no_raft(one));
-        Self { role, said, elsewhere }
+        let elsewhere =
+            replies.iter().any(no_raft) && replies.iter().all(|one| one.answer.is_err());
+        replies.retain(|one| elsewhere || !no_raft(one));
+        Self { role, replies, elsewhere }
     }
 
     /// Whether a node belongs to the group.
     pub(super) fn has(&self, node: &str) -> bool {
-        self.said.iter().any(|one| one.known.node.as_deref() == Some(node))
+        self.replies.iter().any(|one| one.known.node.as_deref() == Some(node))
     }
 
     /// Whether there is anything to show.
     fn is_there(&self) -> bool {
-        self.elsewhere || !self.said.is_empty()
+        self.elsewhere || !self.replies.is_empty()
     }
 
     /// Whether at least one of its nodes is known to have this role.
     fn is_known(&self) -> bool {
-        self.elsewhere || self.said.iter().any(|one| one.known.role.is_some() || one.answer.is_ok())
+        self.elsewhere
+            || self.replies.iter().any(|one| one.known.role.is_some() || one.answer.is_ok())
     }
 }
 
@@ -93,7 +95,7 @@ pub async fn groups(backend: &dyn Backend, only: Option<Role>) -> Result<Vec<Gro
         groups.retain(|group| if others { group.is_known() } else { group.is_there() });
     }
     if groups.is_empty() {
-        groups.push(Group { role: Role::Lock, said: Vec::new(), elsewhere: false });
+        groups.push(Group { role: Role::Lock, replies: Vec::new(), elsewhere: false });
     }
     Ok(groups)
 }
@@ -116,45 +118,45 @@ async fn ask_group(backend: &dyn Backend, role: Role, known: &[NodeRef]) -> Grou
     // A node whose role is unknown may be a lock node.
     let is_one = |one: &&NodeRef| one.role.map_or(role == Role::Lock, |its| its == role);
     let mut known: Vec<NodeRef> = known.iter().filter(is_one).cloned().collect();
-    let mut said: Vec<NodeReply<RaftStatus>> = Vec::new();
+    let mut replies: Vec<NodeReply<RaftStatus>> = Vec::new();
     for _ in 0..ROUNDS {
-        let unasked = known.get(said.len()..).unwrap_or_default().to_vec();
+        let unasked = known.get(replies.len()..).unwrap_or_default().to_vec();
         if unasked.is_empty() {
             break;
         }
         let answers = join_all(unasked.into_iter().map(|one| status(backend, one))).await;
-        let first = said.len();
-        said.extend(answers);
-        for one in members(role, said.get(first..).unwrap_or_default()) {
+        let first = replies.len();
+        replies.extend(answers);
+        for one in members(role, replies.get(first..).unwrap_or_default()) {
             learn(&mut known, one);
         }
-        if said.iter().all(|one| one.answer.as_ref().map_or(true, |s| s.voters.is_empty())) {
-            for one in configured_peers(backend, role, &said).await {
+        if replies.iter().all(|one| one.answer.as_ref().map_or(true, |s| s.voters.is_empty())) {
+            for one in configured_peers(backend, role, &replies).await {
                 learn(&mut known, one);
             }
         }
     }
-    let members = members(role, &said);
+    let members = members(role, &replies);
     if !members.is_empty() {
-        let mut peers = configured_peers(backend, role, &said).await;
+        let mut peers = configured_peers(backend, role, &replies).await;
         peers.extend(members);
         let planned = backend.expected();
         let expected = |one: &NodeRef| planned.iter().any(|plan| plan.address == one.address);
-        said.retain(|one| belongs(&one.known, &peers) || expected(&one.known));
+        replies.retain(|one| belongs(&one.known, &peers) || expected(&one.known));
     }
-    let mut said = without_doubles(said);
-    said.extend(hidden_voters(backend, role, &said).await);
-    said.sort_by_key(|one| one.known.label().to_owned());
-    Group::of(role, said)
+    let mut replies = without_doubles(replies);
+    replies.extend(hidden_voters(backend, role, &replies).await);
+    replies.sort_by_key(|one| one.known.label().to_owned());
+    Group::of(role, replies)
 }
 
 /// Voters that still answer at their own address, although another process answered to their name.
 async fn hidden_voters(
     backend: &dyn Backend,
     role: Role,
-    said: &[NodeReply<RaftStatus>],
+    replies: &[NodeReply<RaftStatus>],
 ) -> Vec<NodeReply<RaftStatus>> {
-    let voters = shadowed(said);
+    let voters = shadowed(replies);
     let ask = |(_, address)| status(backend, NodeRef { node: None, role: Some(role), address });
     let answers = join_all(voters.clone().into_iter().map(ask)).await;
     let is_it = |one: &NodeReply<RaftStatus>, id| one.answer.as_ref().is_ok_and(|s| s.id == id);
@@ -163,8 +165,8 @@ async fn hidden_voters(
 }
 
 /// The ids and addresses of voters to whose name another process answered.
-fn shadowed(said: &[NodeReply<RaftStatus>]) -> Vec<(RaftId, String)> {
-    let answers = || said.iter().filter_map(|one| one.answer.as_ref().ok());
+fn shadowed(replies: &[NodeReply<RaftStatus>]) -> Vec<(RaftId, String)> {
+    let answers = || replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let newest = answers().max_by_key(|status| (status.term, status.voters.len()));
     let hidden = newest.into_iter().flat_map(|status| &status.voters).filter(|(node, at, id)| {
         answers().any(|other| other.node == *node && other.id != *id && other.address != *at)
@@ -179,8 +181,9 @@ fn belongs(one: &NodeRef, members_and_peers: &[NodeRef]) -> bool {
 }
 
 /// The voters and learners in the answers.
-fn members(role: Role, said: &[NodeReply<RaftStatus>]) -> Vec<NodeRef> {
-    said.iter()
+fn members(role: Role, replies: &[NodeReply<RaftStatus>]) -> Vec<NodeRef> {
+    replies
+        .iter()
         .filter_map(|one| one.answer.as_ref().ok())
         .flat_map(|status| status.voters.iter().chain(&status.learners))
         .map(|(node, address, _)| NodeRef {
@@ -196,9 +199,9 @@ fn members(role: Role, said: &[NodeReply<RaftStatus>]) -> Vec<NodeRef> {
 async fn configured_peers(
     backend: &dyn Backend,
     role: Role,
-    said: &[NodeReply<RaftStatus>],
+    replies: &[NodeReply<RaftStatus>],
 ) -> Vec<NodeRef> {
-    let Some(one) = said.iter().find(|one| one.answer.is_ok()) else { return Vec::new() };
+    let Some(one) = replies.iter().find(|one| one.answer.is_ok()) else { return Vec::new() };
     match node_info(backend, one.known.clone()).await.answer {
         Ok(info) => configured(&info).filter(|one| one.role == Some(role)).collect(),
         Err(_) => Vec::new(),
@@ -230,7 +233,7 @@ mod tests {
         NodeRef { node: node.map(str::to_owned), role: None, address: address.to_owned() }
     }
 
-    fn said(
+    fn reply(
         role: Option<Role>,
         answer: std::result::Result<RaftStatus, Fault>,
     ) -> NodeReply<RaftStatus> {
@@ -238,7 +241,7 @@ mod tests {
     }
 
     fn in_redis() -> NodeReply<RaftStatus> {
-        said(Some(Role::Queue), Err(Fault::new(Code::WrongRole, "it has no Raft")))
+        reply(Some(Role::Queue), Err(Fault::new(Code::WrongRole, "it has no Raft")))
     }
 
     #[test]
@@ -251,17 +254,17 @@ mod tests {
 
     #[test]
     fn nodes_with_redis_are_no_raft_group_and_hide_none() {
-        let silent = said(Some(Role::Queue), Err(Fault::unavailable("refused")));
+        let silent = reply(Some(Role::Queue), Err(Fault::unavailable("refused")));
         let redis = Group::of(Role::Queue, vec![in_redis(), silent]);
         assert!(redis.elsewhere);
-        let mixed = Group::of(Role::Queue, vec![in_redis(), said(None, Ok(sample::status("b")))]);
+        let mixed = Group::of(Role::Queue, vec![in_redis(), reply(None, Ok(sample::status("b")))]);
         assert!(!mixed.elsewhere);
-        assert_eq!(mixed.said.len(), 1);
+        assert_eq!(mixed.replies.len(), 1);
     }
 
     #[test]
     fn the_main_group_is_the_first_that_has_a_raft() {
-        let group = |role, elsewhere| Group { role, said: Vec::new(), elsewhere };
+        let group = |role, elsewhere| Group { role, replies: Vec::new(), elsewhere };
         let (lock, queue) = (group(Role::Lock, false), group(Role::Queue, false));
         assert_eq!(main(&[lock, queue]).unwrap().role, Role::Lock);
         assert_eq!(main(&[group(Role::Queue, false)]).unwrap().role, Role::Queue);

@@ -71,11 +71,11 @@ fn place(group: &Group, backend: &dyn Backend) -> Result<GroupRoute> {
 fn chosen(group: &Group) -> Result<&NodeRef> {
     let leader = verdict::leader(group);
     let name = leader.as_ref().ok().map(|status| status.node.as_str());
-    let answering = || group.said.iter().filter(|one| one.answer.is_ok());
+    let answering = || group.replies.iter().filter(|one| one.answer.is_ok());
     let known = answering().find(|one| one.known.node.as_deref() == name);
     match (known.or_else(|| answering().next()), leader) {
         (Some(one), _) => Ok(&one.known),
-        (None, Err(why)) if !group.said.is_empty() => Err(Error::new(Code::Unavailable, why)),
+        (None, Err(why)) if !group.replies.is_empty() => Err(Error::new(Code::Unavailable, why)),
         (None, _) => {
             let role = group.role;
             let why = format!("no {role} node is known to the endpoints");
@@ -113,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    fn said(node: &str, leads: bool) -> NodeReply<RaftStatus> {
+    fn reply(node: &str, leads: bool) -> NodeReply<RaftStatus> {
         let (state, ack) = if leads { ("leader", Some(5)) } else { ("follower", None) };
         let status = RaftStatus { state: state.to_owned(), quorum_ack_age_ms: ack, ..status(node) };
         NodeReply { known: known(node), answer: Ok(status) }
@@ -128,15 +128,15 @@ mod tests {
         NodeRef { node: Some(node.to_owned()), role: Some(Role::Queue), address }
     }
 
-    fn group(said: Vec<NodeReply<RaftStatus>>) -> Group {
-        Group { role: Role::Queue, said, elsewhere: false }
+    fn group(replies: Vec<NodeReply<RaftStatus>>) -> Group {
+        Group { role: Role::Queue, replies, elsewhere: false }
     }
 
     #[test]
     fn the_leader_is_asked_or_anyone_that_answers() {
-        let led = group(vec![silent("a"), said("b", false), said("c", true)]);
+        let led = group(vec![silent("a"), reply("b", false), reply("c", true)]);
         assert_eq!(chosen(&led).unwrap().label(), "c");
-        let leaderless = group(vec![silent("a"), said("b", false)]);
+        let leaderless = group(vec![silent("a"), reply("b", false)]);
         assert_eq!(chosen(&leaderless).unwrap().label(), "b");
         let down = chosen(&group(vec![silent("a")])).unwrap_err();
         assert!(down.fault.message.contains("0 of 1 queue nodes answered"), "{down:?}");

@@ -57,8 +57,8 @@ pub fn peers_of<'a>(group: &'a Group) -> Vec<Peer<'a>> {
     if group.elsewhere {
         return Vec::new();
     }
-    let (role, said) = (group.role, &group.said);
-    let answers = || said.iter().filter_map(|one| one.answer.as_ref().ok());
+    let (role, replies) = (group.role, &group.replies);
+    let answers = || replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let newest = answers().max_by_key(|status| (status.term, status.voters.len()));
     let voters = newest.map(|status| status.voters.as_slice()).unwrap_or_default();
     let learners = newest.map(|status| status.learners.as_slice()).unwrap_or_default();
@@ -82,7 +82,7 @@ pub fn peers_of<'a>(group: &'a Group) -> Vec<Peer<'a>> {
             error: one.error(),
         }
     };
-    let mut rows: Vec<_> = said.iter().map(peer).collect();
+    let mut rows: Vec<_> = replies.iter().map(peer).collect();
     // Of two processes with one name, only one votes.
     let up: Vec<&str> = rows.iter().filter(|row| row.up).map(|row| row.node).collect();
     for row in rows.iter_mut().filter(|row| !row.up && up.contains(&row.node)) {
@@ -110,7 +110,7 @@ fn line(group: &Group, one_of_several: bool) -> String {
     if group.elsewhere {
         return format!("{}.", group::no_raft_text(group.role));
     }
-    let answers = group.said.iter().filter_map(|one| one.answer.as_ref().ok());
+    let answers = group.replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let clusters: BTreeSet<_> = answers.filter_map(|status| status.cluster).collect();
     if clusters.len() > 1 {
         let (role, count) = (group.role, clusters.len());

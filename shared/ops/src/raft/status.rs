@@ -55,7 +55,7 @@ async fn of_leader(role: Option<Role>, backend: &dyn Backend) -> Result<RaftStat
         Ok(leader) => return Ok(leader.clone()),
         Err(why) => why,
     };
-    let any = group.said.into_iter().find_map(|one| one.answer.ok());
+    let any = group.replies.into_iter().find_map(|one| one.answer.ok());
     any.ok_or_else(|| Error::new(Code::Unavailable, why))
 }
 

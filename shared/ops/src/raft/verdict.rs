@@ -11,9 +11,9 @@ use crate::human;
 
 /// The leader, or a sentence that says why there is none.
 pub fn leader(group: &Group) -> Result<&RaftStatus, String> {
-    let said = &group.said;
+    let replies = &group.replies;
     let answers: Vec<&RaftStatus> =
-        said.iter().filter_map(|one| one.answer.as_ref().ok()).collect();
+        replies.iter().filter_map(|one| one.answer.as_ref().ok()).collect();
     // A node with the data of another cluster counts other terms, and may lead that one.
     let size = |of: &RaftStatus| answers.iter().filter(|one| one.cluster == of.cluster).count();
     let most = answers.iter().filter(|one| one.cluster.is_some()).map(|one| size(one)).max();
@@ -26,12 +26,12 @@ pub fn leader(group: &Group) -> Result<&RaftStatus, String> {
     }
     let mut parts: Vec<String> =
         claims.iter().filter_map(|claim| objection(claim, highest)).collect();
-    if answers.len() < said.len() || claims.is_empty() {
-        let (answered, all, role) = (answers.len(), said.len(), group.role);
+    if answers.len() < replies.len() || claims.is_empty() {
+        let (answered, all, role) = (answers.len(), replies.len(), group.role);
         parts.push(format!("{answered} of {all} {role} nodes answered"));
     }
     parts.extend(
-        said.iter().filter_map(|one| Some(format!("{}: {}", one.known.label(), one.error()?))),
+        replies.iter().filter_map(|one| Some(format!("{}: {}", one.known.label(), one.error()?))),
     );
     Err(format!("no leader; {}", parts.join("; ")))
 }
@@ -97,8 +97,8 @@ mod tests {
 
     use super::*;
 
-    fn leader(said: &[NodeReply<RaftStatus>]) -> Result<RaftStatus, String> {
-        let group = Group { role: Role::Lock, said: said.to_vec(), elsewhere: false };
+    fn leader(replies: &[NodeReply<RaftStatus>]) -> Result<RaftStatus, String> {
+        let group = Group { role: Role::Lock, replies: replies.to_vec(), elsewhere: false };
         super::leader(&group).cloned()
     }
 
@@ -120,34 +120,34 @@ mod tests {
 
     #[test]
     fn a_leader_with_a_fresh_quorum_in_the_highest_term_counts() {
-        let said = [says("a", "leader", 3, Some(12)), says("b", "follower", 3, None), down("c")];
-        assert_eq!(leader(&said).unwrap().node, "a");
+        let replies = [says("a", "leader", 3, Some(12)), says("b", "follower", 3, None), down("c")];
+        assert_eq!(leader(&replies).unwrap().node, "a");
     }
 
     #[test]
     fn an_isolated_leader_does_not_count() {
-        let said = [says("a", "leader", 3, Some(4_600)), down("b"), down("c")];
+        let replies = [says("a", "leader", 3, Some(4_600)), down("b"), down("c")];
         assert_eq!(
-            leader(&said).unwrap_err(),
+            leader(&replies).unwrap_err(),
             "no leader; a claims to lead, but its last quorum acknowledgement is 4.6 s old; 1 of 3 lock nodes answered; b: connection refused; c: connection refused"
         );
     }
 
     #[test]
     fn an_old_term_does_not_count() {
-        let said = [says("a", "leader", 3, Some(10)), says("b", "leader", 4, Some(10))];
-        assert_eq!(leader(&said).unwrap().node, "b");
-        let said = [says("a", "leader", 3, Some(10)), says("b", "candidate", 4, None)];
+        let replies = [says("a", "leader", 3, Some(10)), says("b", "leader", 4, Some(10))];
+        assert_eq!(leader(&replies).unwrap().node, "b");
+        let replies = [says("a", "leader", 3, Some(10)), says("b", "candidate", 4, None)];
         assert_eq!(
-            leader(&said).unwrap_err(),
+            leader(&replies).unwrap_err(),
             "no leader; a claims to lead term 3, but term 4 has begun"
         );
     }
 
     #[test]
     fn a_leader_that_nobody_acknowledged_does_not_count() {
-        let said = [says("a", "leader", 3, None)];
-        assert!(leader(&said).unwrap_err().contains("no quorum has acknowledged it yet"));
+        let replies = [says("a", "leader", 3, None)];
+        assert!(leader(&replies).unwrap_err().contains("no quorum has acknowledged it yet"));
         assert_eq!(leader(&[]).unwrap_err(), "no leader; 0 of 0 lock nodes answered");
     }
 

@@ -1,5 +1,5 @@
-//! What is wrong with the cluster, by the rules of the doctor. All nodes are asked at the same time, and each
-//! asks those around it; nothing is written.
+//! The doctor's health check, run by a node. All nodes are asked at the same time, and each checks its own
+//! connections; nothing is written.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -23,14 +23,14 @@ use crate::gateways::http::context::Context;
 use crate::gateways::http::reply::Reply;
 use crate::task::join_few;
 
-/// Maximum time for what a node has to ask another one for.
+/// Time limit of one request to another node.
 const EACH: Duration = Duration::from_millis(1_300);
-/// Time between two looks at a node where something moves, or should.
+/// Time between two samples of a node whose Raft state is changing, or should be.
 const BETWEEN: Duration = Duration::from_millis(1_500);
 /// Maximum number of queues whose jobs are counted.
 const QUEUES: u32 = 100;
 
-/// Looks, and tells what is wrong.
+/// Collects the observations, and applies the rules of the doctor.
 pub(super) async fn health(context: Context) -> Result<Reply> {
     let backend = &context.backend;
     let (known, by) = (backend.nodes().await?, backend.served_by());
@@ -74,7 +74,7 @@ async fn node_infos(backend: &NodeBackend, known: Vec<NodeRef>) -> Vec<NodeReply
     join_few(known.into_iter().map(ask)).await
 }
 
-/// Addresses in the lists of nodes at which none was met: the directory has only one node of each name.
+/// Configured addresses at which no node was found yet: the directory has only one node of each name.
 fn unmet(served: &[NodeReply<NodeInfo>]) -> Vec<NodeRef> {
     let infos = served.iter().filter_map(|one| one.answer.as_ref().ok());
     let listed: VecSet<&String> =
@@ -105,7 +105,7 @@ fn met<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a
     met
 }
 
-/// What a node answers within its time.
+/// A node's reply, if it comes in time.
 async fn ask(backend: &NodeBackend, known: &NodeRef, request: AdminRequest) -> Option<AdminReply> {
     let target = Some(known.label().to_owned());
     let served = backend.send_to(target, request, Instant::now() + EACH).await;
@@ -124,7 +124,7 @@ async fn reach(backend: &NodeBackend, one: &NodeReply<NodeInfo>, by: &str) -> Di
             let served = backend.send_to(None, request, Instant::now() + EACH).await;
             let dial = match served.map(|served| served.reply) {
                 Ok(AdminReply::Dial(report)) => observations::dial(report),
-                // Only admins may have addresses dialed.
+                // Only admins may make a node dial an address.
                 _ => None,
             };
             dial.unwrap_or_else(|| {
@@ -147,7 +147,7 @@ async fn raft(
     if let AdminReply::Raft(status) = reply { Some(observations::raft(*status)) } else { None }
 }
 
-/// All that one node sees.
+/// The observations of one node.
 async fn view(backend: &NodeBackend, known: &NodeRef, info: &NodeInfo) -> NodeObservation {
     let mut node = observations::node(&known.address, info);
     let dial = |address: &String| {

@@ -1,4 +1,4 @@
-//! Events of locks, as server-sent events that go on where a client has stopped.
+//! Events of locks, as server-sent events that a client can resume.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -27,7 +27,7 @@ use crate::gateways::http::scope::NameScope;
 const LAST: HeaderName = HeaderName::from_static("last-event-id");
 /// Maximum wait of one request to a node.
 const SLICE: Duration = Duration::from_secs(5);
-/// How often a quiet stream shows that it lives.
+/// Interval of keep-alive comments on a quiet stream.
 const ALIVE: Duration = Duration::from_secs(15);
 
 /// A position between two events: `INDEX.N` is after the N-th event of that log entry, counted from 0, and `INDEX` before
@@ -53,10 +53,10 @@ struct Watch {
     node: Node,
     head: RequestHeader,
     prefix: String,
-    /// Where to go on; index 0: from now on.
+    /// Where to continue; index 0: from now on.
     next: Cursor,
     last_sent: Instant,
-    /// Texts that are ready.
+    /// Events that are ready to be sent.
     ready: VecDeque<String>,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -86,7 +86,7 @@ async fn watch(mut context: Context) -> Result<Reply> {
             Error::usage(format!("{text:?} is not the id of an event, such as 4711.0"))
         })?,
     };
-    // The node tells of all locks, and this route only of those.
+    // The node returns the events of all locks, and they are filtered here, so the prefix is checked here too.
     context.backend.node.permit(&NameScope::All(&prefix))?;
     let permit = context.wait(WAIT_MAX)?;
     let head = RequestHeader { request_id: context.backend.id, hops: 0, target: None };
@@ -99,10 +99,10 @@ async fn watch(mut context: Context) -> Result<Reply> {
         ready: VecDeque::from([": events of locks\n\n".to_owned()]),
         _permit: permit,
     };
-    // The first page shows whether events can be told at all, and where they begin.
+    // The first page shows whether events are available, and where they begin.
     watch.fetch(Duration::ZERO).await?;
     if watch.ready.len() == 1 {
-        // Without an id, a client would not know where to go on if the stream ends before the first event.
+        // Without an id, a client could not resume a stream that ends before its first event.
         watch.ready.push_back(format!("id: {}\n\n", watch.next.index));
     }
     let texts = stream::unfold(watch, |mut watch| async move {
@@ -143,7 +143,7 @@ impl Watch {
             return Err(Error::unexpected(&served.by));
         };
         if gap {
-            // Whoever follows locks by events has to list them anew.
+            // The client has missed events, and must list the locks again.
             self.ready.push_back("event: gap\ndata: {}\n\n".to_owned());
         }
         self.ready.extend(texts(&items, self.next, &self.prefix));

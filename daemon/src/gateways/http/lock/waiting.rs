@@ -15,7 +15,7 @@ use super::refusal;
 
 /// Maximum wait of one request to a node.
 const SLICE: Duration = Duration::from_secs(5);
-/// How often a node is asked again that does not know the request yet.
+/// Maximum number of retries while a node does not know the request yet.
 const UNKNOWN_MAX: u32 = 20;
 /// Pause before that.
 const SOON: Duration = Duration::from_millis(5);
@@ -68,7 +68,7 @@ pub(super) async fn wait(
     until: Instant,
 ) -> Result<Wait> {
     let mut unknown = 0;
-    // The pace stays, for a conversion renews other levels too, whose leases may be shorter.
+    // The interval never grows: a conversion renews other levels too, whose leases may be shorter.
     let pace = session.lease.ttl / 3;
     loop {
         let left = until.saturating_duration_since(Instant::now());
@@ -92,7 +92,7 @@ pub(super) async fn wait(
         if (is_over || session.lease.confirmed.elapsed() > pace.min(session.lease.ttl / 3))
             && let Err(error) = session.lease.renew(backend, session.id, "the request").await
         {
-            // With its only request, a session is over too.
+            // A session ends with its only request, so the request may have been decided.
             let outcome = decided(backend, key).await?;
             return outcome.map(Wait::Decided).ok_or(error);
         }

@@ -218,7 +218,7 @@ mod tests {
         assert_eq!((last.number("redis a:1"), last.number("redis b:1")), (None, Some(9)));
     }
 
-    /// Else whoever restores a backup is told that all data is lost, and restores it again.
+    /// Otherwise a restore of a backup would be reported as a loss of all data.
     #[test]
     fn a_restored_store_replaces_nothing() {
         let last = LastUsed::new(Arc::new(SimFs::new()), "/data");
