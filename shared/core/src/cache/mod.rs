@@ -6,7 +6,7 @@
 //! line is valid only while the lease of its session is valid. So a disconnected node stops reading
 //! by itself, and a home never waits longer than a lease for a node that does not answer.
 //!
-//! - [`mod@line`]: a key at a node; [`told`]: its inputs and effects.
+//! - [`mod@line`]: a key at a node; [`line_events`]: its inputs and effects.
 //! - [`directory`]: a key at its home.
 //! - [`session`]: leases, on both sides.
 //! - [`store`]: the local store of a node, with its eviction policy.
