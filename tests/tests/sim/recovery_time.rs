@@ -14,7 +14,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 fn a_majority_serves_within_five_seconds() {
     let folder = tempfile::TempDir::new().unwrap();
     for seed in 0..seeds(2 * WAY_BACK_KINDS) {
-        let took: Duration = check_apart("way_back", "", seed, folder.path());
+        let took: Duration = check_apart("recovery_time", "", seed, folder.path());
         println!("seed {seed}: {took:?}");
     }
 }
