@@ -75,7 +75,7 @@ pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
     let descriptors = fd_limit::raise() / nodes.max(1);
     let full = Limits::configured(asked);
     let limits = full.within(descriptors);
-    if limits != full {
+    if limits.clients < full.clients || limits.nodes < full.nodes {
         tracing::warn!(
             descriptors,
             clients = limits.clients,

@@ -136,6 +136,9 @@ impl Security {
     /// # Errors
     /// The reason, for the client.
     pub fn admit_web(&self, token: Option<&str>) -> Result<Admission, Refusal> {
+        if token.is_none() {
+            return Err(Refusal::new("denied", "a token is required in the header Authorization"));
+        }
         admission::of_client(self.shown(token))
     }
 

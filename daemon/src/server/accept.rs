@@ -21,6 +21,7 @@ use super::handler::{Handlers, NodeHandler, PeerHandler};
 use super::handshake_slots::{HandshakeSlots, Slot};
 use super::limits::Limits;
 use super::log_throttle::LogThrottle;
+use crate::gateways::http::UsedKeys;
 use crate::security::Security;
 
 /// A server on one listener.
@@ -111,6 +112,7 @@ pub(super) struct Shared<N, P> {
     pub(super) handshake_slots: Arc<HandshakeSlots>,
     pub(super) connection_slots: ConnectionSlots,
     pub(super) intake: MessageBudget,
+    pub(super) used_keys: Arc<UsedKeys>,
     pub(super) log_throttle: Arc<LogThrottle>,
     /// Cancelled when the server should stop.
     pub(super) stop: CancellationToken,
@@ -153,6 +155,7 @@ impl Server {
                 peers: Arc::new(Semaphore::new(limits.nodes.div_ceil(2))),
                 waits: Arc::new(Semaphore::new(limits.clients.div_ceil(2))),
             },
+            used_keys: Arc::default(),
             log_throttle,
             stop: stop.clone(),
             kill,

@@ -115,6 +115,9 @@ pub(crate) trait Authenticator: Send + Sync {
     /// The reason, for the caller.
     fn admit(&self, token: Option<&str>) -> Result<Arc<dyn NodeAccess>, Refusal>;
 
+    /// The node, for a load balancer that has no token. Nothing that it answers may be passed on.
+    fn for_probe(&self) -> Arc<dyn NodeAccess>;
+
     /// Notes that a caller was not let in.
     fn turned_away(&self, refusal: &Refusal);
 
@@ -169,6 +172,10 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
             return Ok(Arc::clone(open));
         };
         Ok(self.access(security.admit_web(token)?))
+    }
+
+    fn for_probe(&self) -> Arc<dyn NodeAccess> {
+        self.access(Admission::OPEN)
     }
 
     fn turned_away(&self, refusal: &Refusal) {

@@ -13,6 +13,8 @@ use dsync::transport::StallTimeouts;
 use dsync::transport::serve::{ConnectionLimits, Link};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
 
 use super::accept::Shared;
 use super::access::NodeAuthenticator;
@@ -73,6 +75,7 @@ async fn visit<N: NodeHandler, P>(
         node: Arc::clone(&shared.identity),
         limits: shared.limits,
         waits: Arc::clone(&shared.connection_slots.waits),
+        used_keys: Arc::clone(&shared.used_keys),
         intake: shared.intake.clone(),
         stop: shared.stop.clone(),
     };
@@ -163,9 +166,8 @@ struct RpcConnection {
 /// Reads the greeting, and accepts the connection if it is valid, the caller is authorised, and
 /// there is a free slot.
 async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) -> Option<Accepted> {
-    let received = receive(shared, stream);
     let handshake = tokio::select! {
-        handshake = tokio::time::timeout(shared.limits.greet, received) => handshake,
+        handshake = receive(shared, stream) => handshake,
         () = shared.stop.cancelled() => return None,
     };
     let refused = match handshake {
@@ -220,19 +222,24 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
     None
 }
 
-/// Does the TLS handshake if the cluster is closed, then reads the greeting.
-async fn receive<N, P>(shared: &Shared<N, P>, stream: Stream) -> (Option<Stream>, HandshakeResult) {
-    let unlocked = match &shared.lock {
-        Some(lock) => greeting::unlock(&lock.acceptor, stream).await,
-        None => Ok(stream),
-    };
-    match unlocked {
-        Ok(mut stream) => {
-            let handshake = greeting::receive(&mut stream, &shared.identity.node).await;
-            (Some(stream), handshake)
-        }
-        Err(handshake) => (None, handshake),
+/// Does the TLS handshake if the cluster is closed, then reads the greeting. Each step has its own
+/// time limit: in a burst of handshakes, every one of them waits for all the others.
+async fn receive<N, P>(
+    shared: &Shared<N, P>,
+    mut stream: Stream,
+) -> Result<(Option<Stream>, HandshakeResult), Elapsed> {
+    let limit = shared.limits.greet;
+    if let Some(lock) = &shared.lock {
+        let Some(head) = timeout(limit, greeting::first_bytes(&mut stream)).await? else {
+            return Ok((None, HandshakeResult::Gone));
+        };
+        stream = match timeout(limit, greeting::unlock(&lock.acceptor, head, stream)).await? {
+            Ok(stream) => stream,
+            Err(handshake) => return Ok((None, handshake)),
+        };
     }
+    let handshake = timeout(limit, greeting::receive(&mut stream, &shared.identity.node)).await?;
+    Ok((Some(stream), handshake))
 }
 
 fn admit<N, P>(

@@ -69,20 +69,22 @@ pub(super) enum HandshakeResult {
 const CLOSED: &str = "this cluster requires TLS and a token: run `dsctl context export` on a node, and pass its \
      output to `dsctl context import` here";
 
-/// Does the TLS handshake. A client that does not use TLS is told to use it, and gets no other
+/// The first bytes of a connection; `None`: it was closed.
+pub(super) async fn first_bytes(stream: &mut Stream) -> Option<BytesMut> {
+    let mut head = BytesMut::with_capacity(1_024);
+    (stream.read_buf(&mut head).await.ok()? > 0).then_some(head)
+}
+
+/// Does the TLS handshake, which begins with `head`. A client that does not use TLS is told to use it, and gets no other
 /// information.
 ///
 /// # Cancel safety
 /// The connection is closed.
 pub(super) async fn unlock(
     acceptor: &Acceptor,
+    head: BytesMut,
     mut stream: Stream,
 ) -> Result<Stream, HandshakeResult> {
-    let mut head = BytesMut::with_capacity(1_024);
-    match stream.read_buf(&mut head).await {
-        Ok(0) | Err(_) => return Err(HandshakeResult::Gone),
-        Ok(_) => {}
-    }
     if protocol_sniff::begins_tls(&head) {
         return acceptor.accept(head, stream).await.map_err(|error| {
             HandshakeResult::Refused(Refusal::new("tls", TlsError::explain(&error)))
@@ -98,10 +100,16 @@ pub(super) async fn unlock(
     Err(HandshakeResult::Foreign(protocol))
 }
 
+/// Maximum length of the empty lines before the first request.
+const BLANKS_MAX: usize = 8;
+
 /// Reads on while this may be the head of an HTTP request; false: it is none.
 async fn is_http(stream: &mut Stream, buffer: &mut BytesMut) -> std::io::Result<bool> {
     loop {
-        match protocol_sniff::http_head(buffer, HEAD_MAX) {
+        // Empty lines before a request are allowed (RFC 9112, section 2.2).
+        let blanks = buffer.iter().take(BLANKS_MAX).take_while(|byte| b"\r\n".contains(byte));
+        let request = buffer.get(blanks.count()..).unwrap_or_default();
+        match protocol_sniff::http_head(request, HEAD_MAX) {
             HttpHead::No => return Ok(false),
             HttpHead::Whole => return Ok(true),
             HttpHead::Partial if stream.read_buf(buffer).await? == 0 => return Ok(false),

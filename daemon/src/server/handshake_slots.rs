@@ -52,6 +52,14 @@ impl SlotsState {
         true
     }
 
+    /// The index of the connection that has to go: the oldest one, of the address that has most of
+    /// the slots if there is one. So one address cannot displace the others.
+    fn next_to_go(&self) -> usize {
+        let most = self.by_address.iter().find(|(_, count)| **count > self.slots.len() / 2);
+        let oldest = |(address, _)| self.slots.iter().position(|one| &one.address == address);
+        most.and_then(oldest).unwrap_or(0)
+    }
+
     fn left(&mut self, address: IpAddr) {
         if let Some(from_there) = self.by_address.get_mut(&address) {
             *from_there -= 1;
@@ -92,10 +100,11 @@ impl HandshakeSlots {
                 if inside.slots.len() < self.limit {
                     return false;
                 }
-                if inside.evict(0, self.grace) {
+                let at = inside.next_to_go();
+                if inside.evict(at, self.grace) {
                     return true;
                 }
-                let Some(first) = inside.slots.front() else { return false };
+                let Some(first) = inside.slots.get(at) else { return false };
                 self.grace.saturating_sub(first.since.elapsed())
             };
             tokio::select! {
@@ -205,6 +214,16 @@ mod tests {
         drop((first, second, third));
         let inside = handshake_slots.inside.lock();
         assert!(inside.slots.is_empty() && inside.by_address.is_empty());
+    }
+
+    #[tokio::test]
+    async fn the_address_with_most_slots_makes_place() {
+        let handshake_slots = HandshakeSlots::new(3, 3, Duration::ZERO);
+        let [oldest, second, third] =
+            [HERE, THERE, THERE].map(|from| handshake_slots.enter(from).unwrap());
+        assert!(handshake_slots.make_slot().await);
+        let gone = [oldest, second, third].map(|slot| slot.leave.is_cancelled());
+        assert_eq!(gone, [false, true, false]);
     }
 
     #[test]

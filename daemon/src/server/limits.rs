@@ -10,6 +10,8 @@ use dsync_core::config::LimitsConfig;
 const OWN_DESCRIPTORS: usize = 128;
 /// Minimum number of descriptors for accepted connections, however low the limit of the process is.
 const DESCRIPTORS_MIN: usize = 32;
+/// If descriptors are short, handshakes beyond this number get only those that clients leave.
+const UNGREETED_RESERVED: usize = 256;
 
 /// Limits of the server. The defaults apply if there are enough file descriptors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +27,7 @@ pub struct Limits {
     /// Maximum number of connections from nodes: for Raft, and for requests that they forward.
     /// Clients cannot use them.
     pub nodes: usize,
-    /// Timeout of the greeting.
+    /// Timeout of each step until a connection has greeted: its first bytes, TLS, the greeting.
     pub greet: Duration,
     /// Pause after a failed accept.
     pub accept_pause: Duration,
@@ -73,9 +75,10 @@ impl Limits {
     #[must_use]
     pub fn within(self, descriptors: usize) -> Self {
         let left = descriptors.saturating_sub(OWN_DESCRIPTORS).max(DESCRIPTORS_MIN);
-        let ungreeted = self.ungreeted.min(left / 4);
+        let reserved = self.ungreeted.min(UNGREETED_RESERVED).min(left / 4);
         let nodes = self.nodes.min(left / 4);
-        let clients = self.clients.min(left - ungreeted - nodes);
+        let clients = self.clients.min(left - reserved - nodes);
+        let ungreeted = self.ungreeted.min(left - clients - nodes);
         Self { ungreeted, clients, nodes, ..self }
     }
 }
@@ -102,6 +105,7 @@ mod tests {
                 assert!(connections + OWN_DESCRIPTORS <= descriptors, "{descriptors}: {limits:?}");
             }
         }
+        assert_eq!(usual.within(5_000).clients, usual.clients, "clients come before handshakes");
         let fewest = usual.within(0);
         assert!(fewest.ungreeted.min(fewest.clients).min(fewest.nodes) > 0, "{fewest:?}");
     }

@@ -7,8 +7,8 @@
 //! ```
 //! Rules, each with a limit in [`Limits`]:
 //! - S1 A connection that has not greeted yet occupies a handshake slot for at most
-//!   `greet`. If all are taken, the connection that has been silent for the longest time is
-//!   closed. So silent connections, however many, never keep out a client that greets.
+//!   `greet` per step. If all are taken, the connection that has been silent for the longest time
+//!   is closed. So silent connections, however many, never keep out a client that greets.
 //! - S2 After a failed `accept` (too many open files) the server pauses and continues. It neither
 //!   spins nor exits.
 //! - S3 HTTP requests are answered by `gateways::http`, within the same limits. Clients of

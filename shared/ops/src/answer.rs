@@ -30,6 +30,11 @@ pub trait Answer: Serialize + JsonSchema + Send {
         Verdict::Done
     }
 
+    /// For a batch of which nothing was done: why. HTTP answers with this error; see [`crate::batch`].
+    fn batch_error(&self) -> Option<Error> {
+        None
+    }
+
     /// The JSON document.
     fn document(&self) -> Document {
         // Serializing fails only for maps whose keys are not strings, and answers have none.

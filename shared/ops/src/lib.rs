@@ -21,6 +21,7 @@ extern crate self as dsync_ops;
 
 mod answer;
 mod backend;
+pub mod batch;
 pub mod cache;
 pub mod cluster;
 pub mod doctor;

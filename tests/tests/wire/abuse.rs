@@ -48,7 +48,8 @@ async fn until(done: impl Fn() -> bool) {
 async fn silent_connections_keep_nobody_out() {
     many_descriptors();
     // Nobody is thrown out for being slow here: only for making place.
-    let server = TestServer::with(Limits { greet: LONG * 10, ..Limits::default() }).await;
+    let server =
+        TestServer::with(Limits { greet: LONG * 10, ungreeted: 256, ..Limits::default() }).await;
     let mut silent = Vec::new();
     for _ in 0..2_000 {
         silent.push(Raw::silent(&server.address).await.unwrap());

@@ -15,8 +15,8 @@ use dsync_ops::{Backend, Call, Error, Result, Served};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::node::scope::NameScope;
 use super::node::{ANSWER_TIMEOUT, Dispatch, Node};
-use super::scope::NameScope;
 
 /// The backend of one HTTP request.
 #[derive(Clone)]
@@ -57,15 +57,7 @@ impl NodeBackend {
 
     /// True if the caller's token is only for some names.
     pub(super) fn is_limited(&self) -> bool {
-        self.node.access.caller().admission.prefixes.is_some()
-    }
-
-    /// A node's warnings are lines of its log, which may have names that a limited token must not learn.
-    fn redacted(&self, mut served: Served<AdminReply>) -> Served<AdminReply> {
-        if let (AdminReply::Node(info), true) = (&mut served.reply, self.is_limited()) {
-            info.warnings.clear();
-        }
-        served
+        self.node.prefixes().is_some()
     }
 
     /// Sends a request to whichever node is in charge.
@@ -126,7 +118,7 @@ impl Backend for NodeBackend {
     ) -> Result<Served<AdminReply>> {
         let served = self.send_to(route.target.clone(), request, self.until).await?;
         self.served_by.lock().clone_from(&served.by);
-        Ok(self.redacted(served))
+        Ok(served)
     }
 
     async fn admin_within(
@@ -136,7 +128,7 @@ impl Backend for NodeBackend {
         limit: Duration,
     ) -> Result<Served<AdminReply>> {
         let until = self.until.min(Instant::now() + limit);
-        Ok(self.redacted(self.send_to(route.target.clone(), request, until).await?))
+        self.send_to(route.target.clone(), request, until).await
     }
 
     fn check_names(&self, names: Vec<&str>) -> Result<()> {

@@ -1,4 +1,4 @@
-//! The routes that need no token: a welcome page, liveness, the CA certificates and `openapi.json`.
+//! The routes that need no token: a welcome page, the CA certificates and `openapi.json`.
 
 use dsync_core::Code;
 use dsync_ops::{Error, Result, Route};
@@ -10,7 +10,7 @@ use super::reply::Reply;
 use super::route::Endpoint;
 
 /// The routes.
-pub(super) fn endpoints() -> [Endpoint; 4] {
+pub(super) fn endpoints() -> [Endpoint; 3] {
     [
         Endpoint::public(
             Route::get("/").id("welcome"),
@@ -29,12 +29,6 @@ pub(super) fn endpoints() -> [Endpoint; 4] {
             "Get the certificates by which clients verify the nodes",
             Responses::text,
             authorities,
-        ),
-        Endpoint::public(
-            Route::get("/livez"),
-            "Check that the process runs",
-            Responses::text,
-            |_, _| Ok(Reply::text("ok\n")),
         ),
     ]
 }

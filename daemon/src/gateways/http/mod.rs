@@ -3,6 +3,7 @@
 //! The verbs are those of `dsync_ops`; this module only translates. Rules:
 //! - Whichever node a request reaches answers it, within 10 s plus its `wait`.
 //! - What a caller was given is taken back if it disconnects before the response: [`rollback`].
+//! - A token with a prefix neither changes nor learns anything outside it: [`node`].
 //! - Web pages of other sites cannot use a node through a browser: [`origin`].
 //!
 //! ```text
@@ -18,35 +19,39 @@ mod lock;
 mod node;
 mod openapi;
 mod origin;
+mod probes;
 mod problem;
 mod queue;
 mod reply;
 mod request;
 mod rollback;
 mod route;
-mod scope;
 mod slow_client;
+mod used_keys;
 
 use std::convert::Infallible;
 use std::io;
-use std::pin::pin;
+use std::pin::Pin;
+
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use dsync::net::Stream;
 use dsync::preamble::Refusal;
 use dsync::transport::serve::finish_within;
-use dsync_core::Code;
-use http::Request;
+use dsync_core::{Code, Effect, Fault};
+use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use self::problem::Problem;
 use self::slow_client::{Progress, TimeoutStream};
+pub(crate) use self::used_keys::UsedKeys;
 use crate::server::{Authenticator, Identity, Limits, MessageBudget};
 
 /// Maximum size of the first line and the headers of a request.
@@ -64,6 +69,8 @@ pub(crate) struct HttpState {
     pub(crate) limits: Limits,
     /// Permits for requests that wait, shared by all connections.
     pub(crate) waits: Arc<Semaphore>,
+    /// The latest idempotency keys, shared by all connections.
+    pub(crate) used_keys: Arc<UsedKeys>,
     /// Memory for long bodies, shared by all connections.
     pub(crate) intake: MessageBudget,
     /// Cancelled when the node stops.
@@ -86,27 +93,48 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: HttpState) -> i
     });
     let mut http = http1::Builder::new();
     http.max_headers(HEADERS_MAX).max_header_size(HEAD_MAX).header_read_timeout(None);
-    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
+    let mut connection = http.serve_connection(TokioIo::new(stream), service);
+    let mut serving = Pin::new(&mut connection);
     let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
+        ended = serving.as_mut() => ended,
         () = stop.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            finish_within(drain, connection).await
+            serving.as_mut().graceful_shutdown();
+            finish_within(drain, serving).await
         }
     };
+    // This drops the request in progress.
+    let mut stream = connection.into_parts().io.into_inner();
     progress.end();
+    if ended.as_ref().is_err_and(hyper::Error::is_incomplete_message) && progress.owes_response() {
+        stream.write_all(&last_response(&abandoned())).await?;
+        stream.shutdown().await?;
+    }
     ended.map_err(|error| progress.why(&error))
+}
+
+/// The answer to a client that has closed only its sending side. It cannot be told from one that has
+/// gone, whose request must not be executed late.
+fn abandoned() -> Problem {
+    let text = "the request was abandoned, because the client closed its side of the connection";
+    let fault = Fault { effect: Effect::Unknown, ..Fault::new(Code::InvalidArgument, text) };
+    Problem::from(fault)
+        .named(StatusCode::BAD_REQUEST, "connection_closed")
+        .hint("keep the connection open until the answer has come")
 }
 
 /// The answer to a client that is not served. `busy`: there may be room soon, but a denied caller stays denied.
 pub(crate) fn refuse(refusal: &Refusal, busy: bool) -> Vec<u8> {
-    let problem = if busy {
+    last_response(&if busy {
         Problem::new(Code::Unavailable, &*refusal.text).retryable()
     } else {
         Problem::new(Code::Denied, &*refusal.text)
-    };
+    })
+}
+
+/// A response after which the connection ends.
+fn last_response(problem: &Problem) -> Vec<u8> {
     let body = format!("{}\n", problem.document(rand::random::<u128>().max(1)));
-    let again = if busy { "Retry-After: 1\r\n" } else { "" };
+    let again = if problem.fault.retryable { "Retry-After: 1\r\n" } else { "" };
     format!(
         "HTTP/1.1 {}\r\nContent-Type: application/problem+json\r\nContent-Length: {}\r\n\
          {again}Connection: close\r\n\r\n{body}",

@@ -7,8 +7,20 @@
 use std::net::IpAddr;
 
 /// Endings of names that only exist inside a network.
-const PRIVATE: [&str; 8] =
-    [".localhost", ".local", ".internal", ".home.arpa", ".lan", ".test", ".svc", ".consul"];
+const PRIVATE: [&str; 12] = [
+    ".localhost",
+    ".local",
+    ".internal",
+    ".home.arpa",
+    ".lan",
+    ".test",
+    ".corp",
+    ".home",
+    ".svc",
+    ".consul",
+    ".default",
+    ".dsync",
+];
 
 /// Why a request is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +76,14 @@ fn is_ours<'a>(name: &str, own: impl IntoIterator<Item = &'a str>) -> bool {
     name.parse::<IpAddr>().is_ok()
         || !name.contains('.')
         || PRIVATE.iter().any(|ending| name.ends_with(ending))
+        || name.rsplit('.').next().is_some_and(is_no_top_level_domain)
         || own.into_iter().any(|own| name_of(own).eq_ignore_ascii_case(&name))
+}
+
+/// Top-level domains have only letters, or begin with `xn--`. Many namespaces of Kubernetes and all
+/// services of a Swarm stack have other characters.
+fn is_no_top_level_domain(label: &str) -> bool {
+    !label.starts_with("xn--") && label.contains(|c: char| c.is_ascii_digit() || "-_".contains(c))
 }
 
 #[cfg(test)]
@@ -84,6 +103,10 @@ mod tests {
             "dsync.default.svc.cluster.local:8001",
             "dsync.default.svc:8001",
             "dsync.service.consul",
+            "dsync.default",
+            "dsync.team-a:8001",
+            "tasks.dsync",
+            "tasks.shop_dsync",
             "locks.example.org:8001",
             "Locks.Example.org.",
         ] {
@@ -93,8 +116,9 @@ mod tests {
             "evil.example:8001",
             "127.0.0.1.evil.example",
             "x.example.org",
-            "1.2.3.4.5",
-            "dsync.default",
+            "evil-1.xn--p1ai",
+            "dsync.prod",
+            "tasks.com",
         ] {
             let refused = check(Some(host), None, own);
             assert_eq!(refused, Err(OriginError::Name(host.to_owned())), "{host}");

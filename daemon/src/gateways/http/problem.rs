@@ -3,6 +3,7 @@
 use std::ops::{Deref, DerefMut};
 
 use dsync_core::{Code, Effect, Fault};
+use dsync_ops::batch::BatchItem;
 use dsync_ops::documents::ids::hex_id;
 use dsync_ops::{Error, Reason};
 use http::StatusCode;
@@ -102,6 +103,13 @@ pub(super) struct ProblemDocument<'a> {
     outcome: &'a str,
     /// Id of the request, as in the logs of nodes.
     request_id: String,
+    /// Of a batch of which nothing was done: the number of its items.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failed: Option<u64>,
+    /// Of such a batch: the result for each item.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Vec<BatchItem>>")]
+    items: Option<Value>,
     #[serde(flatten)]
     more: &'a Map<String, Value>,
 }
@@ -175,6 +183,7 @@ impl Problem {
             Effect::Done => "done",
             Effect::Unknown => "unknown",
         };
+        let mut more = self.more.clone();
         json!(ProblemDocument {
             r#type: format!("urn:dsync:problem:{}", self.code),
             title: self.code.replace('_', " "),
@@ -185,7 +194,9 @@ impl Problem {
             retryable: fault.retryable,
             outcome,
             request_id: hex_id(request_id),
-            more: &self.more,
+            failed: more.remove("failed").and_then(|failed| failed.as_u64()),
+            items: more.remove("items"),
+            more: &more,
         })
     }
 }

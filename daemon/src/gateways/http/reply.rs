@@ -23,6 +23,9 @@ const SERVED_BY: HeaderName = HeaderName::from_static("dsync-served-by");
 /// Id of the request, as in the logs of nodes.
 const REQUEST_ID: HeaderName = HeaderName::from_static("dsync-request-id");
 
+/// Tells nginx to pass on a response as it comes.
+const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+
 /// What follows the headers.
 pub(super) type Body = UnsyncBoxBody<Bytes, Infallible>;
 
@@ -147,6 +150,7 @@ impl Reply {
         }
         if endless {
             into.insert(header::CONNECTION, HeaderValue::from_static("close"));
+            into.insert(BUFFERING, HeaderValue::from_static("no"));
         }
         Ok(Outgoing { response, rollback, endless })
     }
@@ -203,8 +207,10 @@ pub(super) fn failed(problem: &Problem, request_id: u128) -> Response<Body> {
         headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
     }
     if problem.status == StatusCode::UNAUTHORIZED {
-        let how = HeaderValue::from_static("Bearer realm=\"dsync\"");
-        headers.insert(header::WWW_AUTHENTICATE, how);
+        // Some clients, such as wget, send a password only when they are offered `Basic`.
+        for how in ["Bearer realm=\"dsync\"", "Basic realm=\"dsync\""] {
+            headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(how));
+        }
     }
     let allow = problem.allow.as_ref().and_then(|methods| HeaderValue::from_str(methods).ok());
     if let Some(allow) = allow {

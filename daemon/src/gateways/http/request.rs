@@ -27,6 +27,7 @@ use super::problem::{Problem, Result};
 use super::reply::{Body, Outgoing, failed};
 use super::route::{self, Endpoint, Handler};
 use super::slow_client::Progress;
+use super::used_keys::KeyUsage;
 use crate::server::NodeAccess;
 
 /// Maximum size of a body.
@@ -35,6 +36,9 @@ const BODY_MAX: usize = 1024 * 1024;
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Maximum length of that key.
 const KEY_MAX: usize = 255;
+/// Headers that make a change conditional or partial.
+const RESTRICTIONS: [&str; 4] =
+    ["If-Match", "If-None-Match", "If-Unmodified-Since", "Content-Range"];
 
 /// Answers one request. If the response cannot be written, its rollback runs.
 pub(super) async fn serve(
@@ -55,7 +59,10 @@ pub(super) async fn serve(
         Err(Fault { effect: Effect::Unknown, ..fault }.into())
     });
     match response {
-        Ok(Outgoing { response, endless: true, .. }) => response,
+        Ok(Outgoing { response, endless: true, .. }) => {
+            progress.stream_ready();
+            response
+        }
         Ok(Outgoing { response, rollback, .. }) => {
             progress.response_ready(rollback);
             response
@@ -74,17 +81,21 @@ async fn answer(
     id: &mut u128,
 ) -> Result<Outgoing> {
     let (head, body) = request.into_parts();
-    check_origin(state, &head.headers)?;
-    let (endpoint, name) = route::find(&head.method, head.uri.path())?;
+    let found = route::find(&head.method, head.uri.path());
+    let is_probe = matches!(found, Ok((Endpoint { handler: Handler::Probe(_), .. }, _)));
+    check_origin(state, &head.headers, !is_probe)?;
+    let (endpoint, name) = found?;
     let handler = match endpoint.handler {
         Handler::Private(handler) => handler,
         Handler::Public(handler) => return handler(state, &head.headers)?.respond(None, *id),
+        Handler::Probe(handler) => return handler(state, &head.headers).await?.respond(None, *id),
     };
     let token = token(&head.headers);
     let access = admit(state, token.as_deref())?;
     let (authenticator, stop) = (Arc::clone(&state.authenticator), state.stop.clone());
     let node = Node { access, authenticator, token: token.map(Arc::from), stop };
     let key = key(&head.headers)?;
+    check_conditions(endpoint, &head.headers)?;
     let arrivals = state.intake.of(node.access.caller().admission.right);
     let (body, _space) = receive(&arrivals, &head.headers, body).await?;
     progress.request_received();
@@ -93,11 +104,13 @@ async fn answer(
     let (field, backend) = (given.field()?, NodeBackend::new(node, *id));
     let mut context =
         Context { backend, given, headers: head.headers, waits: Arc::clone(&state.waits) };
+    let mut usage = None;
     if let Some(key) = key {
         *id = id_of(&key, &context, endpoint)?;
         (context.backend.id, context.backend.has_key) = (*id, true);
+        usage = KeyUsage::of(endpoint, &context);
     }
-    let reply = handler(context).await?;
+    let reply = state.used_keys.guard(usage, handler(context)).await?;
     let stays = endpoint.route.method != Method::Get && reply.rollback.is_none();
     reply.respond(field.as_deref(), *id).map_err(|mut problem| {
         if stays {
@@ -107,11 +120,30 @@ async fn answer(
     })
 }
 
+/// Refuses a change with a header that restricts it, unless the route obeys that header.
+fn check_conditions(endpoint: &Endpoint, headers: &HeaderMap) -> Result<()> {
+    let is_obeyed = |name: &str| endpoint.headers.iter().any(|(own, _)| *own == name);
+    let ignored = RESTRICTIONS.iter().find(|name| headers.contains_key(**name) && !is_obeyed(name));
+    match ignored {
+        Some(name) if endpoint.route.method != Method::Get => {
+            Err(Problem::usage(format!("this route takes no {name}")).hint("nothing was changed"))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Whether the caller would be let in to a route that needs a token for all names.
+pub(super) fn is_trusted(state: &HttpState, headers: &HeaderMap) -> bool {
+    let access = state.authenticator.admit(token(headers).as_deref());
+    access.is_ok_and(|access| access.caller().admission.prefixes.is_none())
+        && check_origin(state, headers, true).is_ok()
+}
+
 /// Refuses what a web page of another site may have sent.
-fn check_origin(state: &HttpState, headers: &HeaderMap) -> Result<()> {
+fn check_origin(state: &HttpState, headers: &HeaderMap, needs_own_name: bool) -> Result<()> {
     let header = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let (host, origin) = (header(header::HOST), header(header::ORIGIN));
-    let checked = if state.authenticator.is_open() {
+    let checked = if needs_own_name && state.authenticator.is_open() {
         let own = std::iter::once(&state.node.address).chain(&state.node.names);
         origin::check(host, origin, own.map(String::as_str))
     } else {

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use dsync_core::Code;
 use dsync_ops::parameters::Spec;
-use dsync_ops::{Operation, Parameters, Route};
+use dsync_ops::{Answer as _, Operation, Parameters, Route};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::percent_decode_str;
@@ -14,7 +14,7 @@ use super::context::Context;
 use super::openapi::Responses;
 use super::problem::{Problem, Result};
 use super::reply::Reply;
-use super::{HttpState, cache, cluster, index};
+use super::{HttpState, cache, cluster, index, probes};
 
 /// Answers a caller that the node has let in.
 pub(super) type PrivateHandler = fn(Context) -> BoxFuture<'static, dsync_ops::Result<Reply>>;
@@ -22,11 +22,16 @@ pub(super) type PrivateHandler = fn(Context) -> BoxFuture<'static, dsync_ops::Re
 /// Answers everybody. The answer says nothing of the cluster.
 pub(super) type PublicHandler = fn(&HttpState, &HeaderMap) -> dsync_ops::Result<Reply>;
 
+/// Answers everybody, under any host name: load balancers send whatever they were configured with.
+pub(super) type ProbeHandler =
+    for<'a> fn(&'a HttpState, &'a HeaderMap) -> BoxFuture<'a, dsync_ops::Result<Reply>>;
+
 /// What answers a route.
 #[derive(Clone, Copy)]
 pub(super) enum Handler {
     Private(PrivateHandler),
     Public(PublicHandler),
+    Probe(ProbeHandler),
 }
 
 /// A route with its handler, and all that `openapi.json` says of it.
@@ -60,7 +65,7 @@ impl Endpoint {
             |context| {
                 Box::pin(async move {
                     let answer = context.parameters::<O>()?.run(&context.backend).await?;
-                    Ok(context.reply(&answer))
+                    answer.batch_error().map_or_else(|| Ok(context.reply(&answer)), Err)
                 })
             },
         )
@@ -91,6 +96,12 @@ impl Endpoint {
             responses,
             handler: Handler::Public(handler),
         }
+    }
+
+    /// A route for load balancers, whose answer is text.
+    pub(super) fn probe(route: Route, about: &'static str, handler: ProbeHandler) -> Self {
+        let (responses, handler) = (Responses::text, Handler::Probe(handler));
+        Self { route, about, specs: &[], headers: &[], responses, handler }
     }
 
     fn paths(&self) -> impl Iterator<Item = &'static str> {
@@ -133,6 +144,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
             .chain(cache::key_endpoints())
             .chain(cluster::endpoints())
             .chain(index::endpoints())
+            .chain(probes::endpoints())
             .collect()
     });
     ALL.iter()
@@ -143,6 +155,10 @@ pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
 /// # Errors
 /// There is no such path, or none with that method.
 pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Endpoint, String)> {
+    if method == Method::OPTIONS && matches!(path, "/" | "*") {
+        // That is what the health checks of HAProxy and others send by default.
+        return find(&Method::GET, probes::READY);
+    }
     let wanted = if method == Method::HEAD { "GET" } else { method.as_str() };
     let mut others = Vec::new();
     for endpoint in all() {
@@ -154,7 +170,9 @@ pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Endpoint, St
     }
     if others.is_empty() {
         let shown: String = path.chars().take(100).collect();
-        return Err(Problem::new(Code::NotFound, format!("there is no {shown}")).hint(
+        let problem = Problem::new(Code::NotFound, format!("there is no {shown}"));
+        // With the code `not_found`, a client would take a wrong path for a missing key.
+        return Err(problem.named(StatusCode::NOT_FOUND, "no_route").hint(
             "GET /v1/openapi.json lists all routes; a name follows its verb: /v1/lock/acquire/NAME",
         ));
     }

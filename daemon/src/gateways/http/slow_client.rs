@@ -36,6 +36,8 @@ enum Phase {
     Body,
     /// The node.
     Working,
+    /// Nothing: the response is a stream without an end.
+    Streaming,
     /// The answer was made, and is being sent.
     Sending,
 }
@@ -89,6 +91,16 @@ impl Progress {
         }
         self.unheard.lock().extend(rollback);
         self.enter(Phase::Sending);
+    }
+
+    /// The response is a stream, which lasts until the client disconnects.
+    pub(super) fn stream_ready(&self) {
+        self.enter(Phase::Streaming);
+    }
+
+    /// Whether a request has begun, and nothing of its response was sent.
+    pub(super) fn owes_response(&self) -> bool {
+        matches!(self.phase(), Phase::Head | Phase::Body | Phase::Working)
     }
 
     /// All responses are written, so their rollbacks are disarmed. A later reset does not count: many clients
@@ -162,7 +174,7 @@ impl TimeoutStream {
             Phase::Idle => self.limits.idle,
             Phase::Head => self.limits.greet,
             Phase::Body => WHOLE,
-            Phase::Working | Phase::Sending => return Poll::Pending,
+            Phase::Working | Phase::Streaming | Phase::Sending => return Poll::Pending,
         };
         if self.timed != number {
             self.timed = number;

@@ -38,8 +38,9 @@ impl Default for LimitsConfig {
         Self {
             clients: 4_096,
             nodes: 256,
-            ungreeted: 256,
-            ungreeted_per_address: 16,
+            ungreeted: 4_096,
+            // HTTP clients and proxies open one connection for each request, and many at once.
+            ungreeted_per_address: 2_048,
             in_flight: 128,
             arriving_bytes: 16 * MIB,
             greet_ms: 3_000,

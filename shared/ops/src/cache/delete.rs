@@ -109,4 +109,8 @@ impl Answer for CacheDeletionList {
     fn verdict(&self) -> Verdict {
         self.results.verdict.clone()
     }
+
+    fn batch_error(&self) -> Option<Error> {
+        self.results.batch_error()
+    }
 }

@@ -2,6 +2,7 @@
 
 use dsync::cache::batch::ChangeResult;
 use dsync::cache::{CacheError, Key};
+use dsync_core::Effect;
 use dsync_core::cache::op::{Action, Condition, Outcome};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -9,7 +10,7 @@ use serde::Serialize;
 use super::service::{change, error};
 use crate::documents::Document;
 use crate::view::{Cell, Severity, Table, View};
-use crate::{Backend, Long, Result, Verdict};
+use crate::{Backend, Error, Long, Result, Verdict, batch};
 
 /// The result for one key.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -70,13 +71,15 @@ impl KeyResult {
 #[derive(Debug, Default, Serialize, JsonSchema)]
 pub struct KeyResults {
     items: Vec<KeyResult>,
+    /// Number of keys whose result is `failed`, `unknown` or `not-tried`.
+    failed: usize,
     #[serde(skip)]
     pub(super) verdict: Verdict,
 }
 
 impl From<Vec<KeyResult>> for KeyResults {
     fn from(items: Vec<KeyResult>) -> Self {
-        Self { items, verdict: Verdict::Done }
+        Self { items, failed: 0, verdict: Verdict::Done }
     }
 }
 
@@ -96,7 +99,12 @@ impl KeyResults {
         let first = causes.find(|why| !matches!(why, CacheError::NotTried { .. }));
         let verdict = match first.map(|why| error(why, Condition::Always, backend.request_id())) {
             None => Verdict::Done,
-            Some(error) if failed == all => Verdict::Failed(error),
+            Some(mut error) if failed == all => {
+                if items.iter().any(|one| one.result == "unknown") {
+                    error.fault.effect = Effect::Unknown;
+                }
+                Verdict::Failed(error)
+            }
             Some(mut error) => {
                 let why = &error.fault.message;
                 error.fault.message = format!("{failed} of {all} keys were not {done}: {why}");
@@ -104,7 +112,13 @@ impl KeyResults {
                 Verdict::Partly(error.done())
             }
         };
-        Ok(Self { items, verdict })
+        Ok(Self { items, failed, verdict })
+    }
+
+    /// The error if no key was changed.
+    pub(super) fn batch_error(&self) -> Option<Error> {
+        let Verdict::Failed(error) = &self.verdict else { return None };
+        Some(batch::with_items(error.clone(), &self.items))
     }
 
     pub(super) fn view(&self, document: Document) -> View {

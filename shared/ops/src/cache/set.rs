@@ -195,4 +195,8 @@ impl Answer for CacheSetList {
     fn verdict(&self) -> Verdict {
         self.results.verdict.clone()
     }
+
+    fn batch_error(&self) -> Option<Error> {
+        self.results.batch_error()
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::hash::{Hash as _, Hasher};
 
 use dsync_core::text::utf8;
 use percent_encoding::percent_decode_str;
@@ -32,8 +33,13 @@ impl Given {
             return Err(Error::usage("the query is not UTF-8"));
         }
         let mut given = Self { name: name.into(), ..Self::default() };
-        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-            given.add(specs, &name, value.into_owned().into(), true)?;
+        for pair in query.split('&') {
+            let is_literal =
+                |spec: &Spec| spec.has_no_blanks && pair.split('=').next() == Some(spec.name);
+            let pair = if specs.iter().any(is_literal) { &pair.replace('+', "%2B") } else { pair };
+            for (name, value) in form_urlencoded::parse(pair.as_bytes()) {
+                given.add(specs, &name, value.into_owned().into(), true)?;
+            }
         }
         if specs.iter().any(|spec| spec.location == Location::Body) {
             given.body = body.to_vec();
@@ -70,6 +76,20 @@ impl Given {
     /// A parameter as a string, for the gateway's own use.
     pub fn text(&self, name: &str) -> Result<Option<String>> {
         self.values.get(name).map(|value| text(name, value)).transpose()
+    }
+
+    /// The name in the path; empty if the route has none.
+    pub fn name(&self) -> &str {
+        self.name.as_str().unwrap_or_default()
+    }
+
+    /// Feeds what the request asks for to a hasher. Left out is what a repetition may change: how long it waits, and
+    /// for what.
+    pub fn hash_request(&self, hasher: &mut impl Hasher) {
+        let asked =
+            self.values.iter().filter(|(name, _)| ![FIELD, "wait", "durability"].contains(name));
+        asked.for_each(|parameter| parameter.hash(hasher));
+        self.body.hash(hasher);
     }
 
     /// The only field of the answer that the caller wants.

@@ -46,6 +46,9 @@ pub trait Parameter: Sized {
     /// How it is written.
     const SHAPE: Shape = Shape::Scalar;
 
+    /// No value has a blank, so a `+` in a query stands for itself.
+    const HAS_NO_BLANKS: bool = false;
+
     /// Its JSON schema.
     fn schema() -> Value;
 
@@ -102,6 +105,7 @@ pub struct Spec {
     pub shape: Shape,
     /// A request without it is refused.
     pub is_required: bool,
+    has_no_blanks: bool,
     default: Option<Value>,
     range: Option<RangeInclusive<i64>>,
     schema: fn() -> Value,
@@ -112,7 +116,8 @@ impl Spec {
     pub fn of<T: Parameter>(name: &'static str, about: &'static str, location: Location) -> Self {
         let (shape, is_required) = (T::SHAPE, T::absent().is_none());
         let (default, range, schema) = (None, None, T::schema);
-        Self { name, about, location, shape, is_required, default, range, schema }
+        let has_no_blanks = T::HAS_NO_BLANKS;
+        Self { name, about, location, shape, is_required, has_no_blanks, default, range, schema }
     }
 
     /// Sets the default.

@@ -48,8 +48,10 @@ fn parsed<T>(
 
 /// Implements [`Parameter`] for types that are one string or number.
 macro_rules! scalars {
-    ($($type:ty: $schema:tt, |$name:ident, $value:ident| $parse:expr;)*) => {$(
+    ($($type:ty: $schema:tt, $(no_blanks: $no_blanks:literal,)? |$name:ident, $value:ident| $parse:expr;)*) => {$(
         impl Parameter for $type {
+            $(const HAS_NO_BLANKS: bool = $no_blanks;)?
+
             fn schema() -> Value {
                 json!($schema)
             }
@@ -68,8 +70,9 @@ scalars! {
     i64: {"type": "integer"}, |name, value| number(name, value);
     Name: {"type": "string", "minLength": 1, "maxLength": 255, "description": "At most 255 bytes, without control characters"},
         |name, value| Ok(Self::parse(name, &text(name, value)?)?);
-    JobId: {"type": "string", "pattern": "^\\S{1,128}$"}, |name, value| Ok(Self::parse(&text(name, value)?)?);
-    Receipt: {"type": "string", "pattern": "^.+:[0-9]+$"},
+    JobId: {"type": "string", "pattern": "^\\S{1,128}$"}, no_blanks: true,
+        |name, value| Ok(Self::parse(&text(name, value)?)?);
+    Receipt: {"type": "string", "pattern": "^.+:[0-9]+$"}, no_blanks: true,
         |name, value| Ok(Self::parse(&text(name, value)?)?);
     Token: {"type": "string", "pattern": "^[1-9][0-9]*$"},
         |name, value| parsed(name, value, parse::token);
@@ -130,12 +133,12 @@ impl Parameter for bool {
         json!({"type": "boolean"})
     }
 
-    /// In a query, its name alone is enough.
+    /// In a query, its name alone is enough. Python writes `True` there, and PHP `1`.
     fn parse(name: &str, value: &Value) -> Result<Self> {
         match (value.as_bool(), value.as_str()) {
             (Some(flag), _) => Ok(flag),
-            (_, Some("" | "true")) => Ok(true),
-            (_, Some("false")) => Ok(false),
+            (_, Some("" | "true" | "True" | "1")) => Ok(true),
+            (_, Some("false" | "False" | "0")) => Ok(false),
             _ => Err(wrong(name, value, "true or false")),
         }
     }
@@ -166,6 +169,7 @@ impl Parameter for Duration {
 
 impl<T: Parameter> Parameter for Option<T> {
     const SHAPE: Shape = T::SHAPE;
+    const HAS_NO_BLANKS: bool = T::HAS_NO_BLANKS;
 
     fn schema() -> Value {
         T::schema()
@@ -185,6 +189,7 @@ impl<T: Parameter> Parameter for Vec<T> {
         Shape::Scalar | Shape::Duration | Shape::List => Shape::List,
         Shape::Pairs | Shape::Objects => T::SHAPE,
     };
+    const HAS_NO_BLANKS: bool = T::HAS_NO_BLANKS;
 
     fn schema() -> Value {
         json!({"type": "array", "items": T::schema()})

@@ -10,6 +10,7 @@ mod peek;
 mod pop;
 mod purge;
 mod push;
+mod repetition;
 mod ring;
 pub mod service;
 mod settle;
@@ -23,9 +24,11 @@ pub use pause::{Pause, QueuePause, Resume};
 pub use peek::{JobSummary, Peek, QueueJobView, QueueJobViewList, is_truncated};
 pub use pop::{Pop, QueueJobList};
 pub use purge::{Delete, Purge, QueueChange};
-pub use push::{Push, PushBatch, QueuePush, QueuePushList, durability_not_reached, queue_full};
+pub use push::{
+    Push, PushBatch, QueuePush, QueuePushItem, QueuePushList, durability_not_reached, queue_full,
+};
 pub use ring::{QueueRing, Ring};
-pub use settle::{Ack, Extend, Nack, QueueReceiptList, Reject, Release};
+pub use settle::{Ack, Extend, Nack, QueueReceipt, QueueReceiptList, Reject, Release};
 pub use stats::{Queue, QueueStats, Rate, Rates, Show, Stats, state_cell};
 
 /// The verbs of `queue`, in the order of `--help`: see the [crate's documentation](crate).

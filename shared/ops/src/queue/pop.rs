@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::job::{Payload, headers};
+use super::repetition;
 use super::service::execute_as;
 use crate::view::{Table, View};
 use crate::{Answer, Backend, Call, Operation, Parameters, Result, Route, human, parse};
@@ -62,6 +63,7 @@ impl Operation for Pop {
         };
         let reply = execute_as(backend, &self.queue, command, call, None).await?;
         let Outcome::Popped(popped) = &reply.outcome else { return Err(reply.unexpected()) };
+        repetition::check_pop(&self.queue, self.max, self.ack, popped)?;
         Ok(QueueJobList::of(&self.queue, popped))
     }
 }

@@ -90,6 +90,9 @@ pub struct QueueChange {
     action: &'static str,
     /// Number of jobs.
     jobs: u64,
+    /// If jobs were asked for by id: how many of them were not found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) failed: Option<u64>,
     /// Names the jobs that were asked for and not found.
     #[serde(skip)]
     pub(super) missing: Option<Error>,
@@ -98,7 +101,7 @@ pub struct QueueChange {
 impl QueueChange {
     /// The document of this many jobs.
     pub fn of(queue: &Name, action: &'static str, jobs: u64) -> Self {
-        Self { queue: queue.to_string(), action, jobs, missing: None }
+        Self { queue: queue.to_string(), action, jobs, failed: None, missing: None }
     }
 }
 
@@ -111,5 +114,10 @@ impl Answer for QueueChange {
 
     fn verdict(&self) -> Verdict {
         self.missing.clone().map_or(Verdict::Done, Verdict::Failed)
+    }
+
+    fn batch_error(&self) -> Option<Error> {
+        let error = self.missing.clone().filter(|_| self.jobs == 0)?;
+        Some(error.with("failed", self.failed.into()))
     }
 }

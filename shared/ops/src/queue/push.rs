@@ -9,12 +9,14 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::job::{DurabilityArg, JobFields, Schedule};
+use super::repetition;
 use super::service::execute_as;
 use crate::documents::ids::hex_id;
 use crate::parameters::{Base64, Object};
 use crate::view::View;
 use crate::{
-    Answer, Backend, Call, Error, Operation, Parameters, Reason, Result, Route, Verdict, parse,
+    Answer, Backend, Call, Error, Operation, Parameters, Reason, Result, Route, Verdict, batch,
+    parse,
 };
 
 /// Push a job
@@ -103,8 +105,9 @@ impl Operation for PushBatch {
             push: QueuePush::of(&self.queue, id, one, reached),
             error: if let Pushed::Refused(limit) = one { Some(limit.clone()) } else { None },
         };
-        let items = ids.iter().zip(&pushed).map(item).collect();
-        Ok(QueuePushList { items, queue: self.queue.into() })
+        let items: Vec<_> = ids.iter().zip(&pushed).map(item).collect();
+        let failed = items.iter().filter(|item| item.error.is_some()).count();
+        Ok(QueuePushList { items, queue: self.queue, failed })
     }
 }
 
@@ -114,11 +117,13 @@ async fn push(
     jobs: Vec<NewJob>,
     durability: Option<Durability>,
 ) -> Result<(Vec<Pushed>, Durability)> {
+    let named_by_request = repetition::named_by_request(backend, &jobs);
     let (count, command) = (jobs.len(), Command::Push { jobs });
     let reply = execute_as(backend, queue, command, Call::of(backend), durability).await?;
     if let Outcome::Pushed(pushed) = reply.outcome
         && pushed.len() == count
     {
+        repetition::check_push(backend, queue, &named_by_request, &pushed).await?;
         return Ok((pushed, reply.durability));
     }
     Err(Error::unexpected(&reply.served_by))
@@ -204,11 +209,15 @@ impl Answer for QueuePush {
 pub struct QueuePushList {
     items: Vec<QueuePushItem>,
     /// Name of the queue.
-    queue: String,
+    #[schemars(with = "String")]
+    queue: Name,
+    /// Number of jobs that were refused.
+    failed: usize,
 }
 
+/// The result for one job of a batch.
 #[derive(Debug, Serialize, JsonSchema)]
-struct QueuePushItem {
+pub struct QueuePushItem {
     #[serde(flatten)]
     push: QueuePush,
     /// Why it was refused.
@@ -221,6 +230,12 @@ impl Answer for QueuePushList {
 
     fn view(&self) -> View {
         View::from(self.document()).columns(COLUMNS).named("id")
+    }
+
+    fn batch_error(&self) -> Option<Error> {
+        let limit =
+            self.items.first()?.error.as_ref().filter(|_| self.failed == self.items.len())?;
+        Some(batch::with_items(queue_full(&self.queue, limit), &self.items))
     }
 }
 

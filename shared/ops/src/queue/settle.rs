@@ -12,7 +12,8 @@ use serde::Serialize;
 use super::service::execute;
 use crate::view::{Cell, Severity, Table, View};
 use crate::{
-    Answer, Backend, Error, Operation, Parameters, Reason, Result, Route, Verdict, human, parse,
+    Answer, Backend, Error, Operation, Parameters, Reason, Result, Route, Verdict, batch, human,
+    parse,
 };
 
 /// Maximum number of stale receipts that a message names.
@@ -143,8 +144,7 @@ struct Receipts {
 }
 
 impl Receipts {
-    /// Sends the command for all receipts. A stale one does not affect the others, so it is an error only if it
-    /// is the only one.
+    /// Sends the command for all receipts. A stale one does not affect the others.
     async fn settle(
         &self,
         backend: &dyn Backend,
@@ -163,11 +163,7 @@ impl Receipts {
             batches.push(batch.iter().zip(results.clone()));
         }
         let results: Vec<_> = batches.into_iter().rev().flatten().collect();
-        let answer = QueueReceiptList::of(&self.queue, verb, &results);
-        match answer.stale() {
-            Some(error) if results.len() == 1 => Err(error),
-            Some(_) | None => Ok(answer),
-        }
+        Ok(QueueReceiptList::of(&self.queue, verb, &results))
     }
 }
 
@@ -179,10 +175,13 @@ pub struct QueueReceiptList {
     queue: String,
     /// `ack`, `nack`, `reject`, `release` or `extend`.
     verb: &'static str,
+    /// Number of stale receipts.
+    failed: usize,
 }
 
+/// The result for one receipt.
 #[derive(Debug, Serialize, JsonSchema)]
-struct QueueReceipt {
+pub struct QueueReceipt {
     /// Id of the job.
     id: String,
     receipt: String,
@@ -201,12 +200,13 @@ impl QueueReceiptList {
             };
             QueueReceipt { id: receipt.id.to_string(), receipt: receipt.to_string(), result }
         };
-        Self { items: results.iter().map(item).collect(), queue: queue.to_string(), verb }
+        let failed = results.iter().filter(|(_, settled)| *settled == Settled::Stale).count();
+        Self { items: results.iter().map(item).collect(), queue: queue.to_string(), verb, failed }
     }
 
     /// The error that names the stale receipts, if there are any.
     fn stale(&self) -> Option<Error> {
-        let Self { items, queue, verb } = self;
+        let Self { items, queue, verb, .. } = self;
         let stale: Vec<_> = items.iter().filter(|one| one.result == "stale").collect();
         let mut names: Vec<_> = stale.iter().take(NAMED).map(|one| one.receipt.clone()).collect();
         if let Some(more @ 1..) = stale.len().checked_sub(NAMED) {
@@ -248,6 +248,11 @@ impl Answer for QueueReceiptList {
 
     fn verdict(&self) -> Verdict {
         self.stale().map_or(Verdict::Done, Verdict::Failed)
+    }
+
+    fn batch_error(&self) -> Option<Error> {
+        let error = self.stale().filter(|_| self.failed == self.items.len())?;
+        Some(batch::with_items(error, &self.items))
     }
 }
 

@@ -9,9 +9,11 @@ pub(super) fn tag(version: u64) -> String {
     format!("\"{version}\"")
 }
 
+/// All lines of a header as one list. Whatever its bytes are, a condition must not get lost.
 fn given(headers: &HeaderMap, name: HeaderName) -> Option<String> {
-    let value = headers.get(name)?.to_str().ok()?.trim();
-    Some(value.to_owned())
+    let lines = headers.get_all(name).into_iter();
+    let lines: Vec<_> = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
+    (!lines.is_empty()).then(|| lines.join(",").trim().to_owned())
 }
 
 /// Whether the caller has that version already (`If-None-Match`).

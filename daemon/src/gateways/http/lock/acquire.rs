@@ -81,7 +81,7 @@ pub(super) struct Session {
 
 /// The description of the sessions of a caller. By it a limited token finds its own.
 pub(super) fn meta(backend: &NodeBackend) -> String {
-    format!("http {}", backend.node.access.caller().admission.who)
+    backend.node.session_meta()
 }
 
 async fn serve(

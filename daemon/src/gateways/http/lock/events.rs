@@ -17,11 +17,11 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::gateways::http::context::{Context, WAIT_MAX};
+use crate::gateways::http::node::scope::NameScope;
 use crate::gateways::http::node::{ANSWER_TIMEOUT, Node};
 use crate::gateways::http::openapi::Responses;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::route::{Endpoint, OwnEndpoint};
-use crate::gateways::http::scope::NameScope;
 
 /// The last event that a client has seen.
 const LAST: HeaderName = HeaderName::from_static("last-event-id");
@@ -86,8 +86,8 @@ async fn watch(mut context: Context) -> Result<Reply> {
             Error::usage(format!("{text:?} is not the id of an event, such as 4711.0"))
         })?,
     };
-    // The node returns the events of all locks, and they are filtered here, so the prefix is checked here too.
-    context.backend.node.permit(&NameScope::All(&prefix))?;
+    // The stream for a prefix outside the token's would stay empty for ever.
+    context.backend.node.permit(&NameScope::Visible(&prefix))?;
     let permit = context.wait(WAIT_MAX)?;
     let head = RequestHeader { request_id: context.backend.id, hops: 0, target: None };
     let mut watch = Watch {
@@ -138,7 +138,7 @@ impl Watch {
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(0);
         let request = LockRequest::Events { from_index: self.next.index, wait_ms };
         let until = Instant::now() + wait + ANSWER_TIMEOUT;
-        let served = self.node.send(request, &self.head, until).await?;
+        let served = self.node.ask(request, &self.head, until).await?;
         let LockReply::Events { items, next_index, gap } = served.reply else {
             return Err(Error::unexpected(&served.by));
         };

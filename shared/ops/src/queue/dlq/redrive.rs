@@ -116,7 +116,9 @@ impl DeadLetters {
             }
         }
         let mut answer = QueueChange::of(&self.queue, action, moved);
-        if moved < u64::try_from(self.ids.len()).unwrap_or(u64::MAX) {
+        let failed = u64::try_from(self.ids.len()).unwrap_or(u64::MAX).saturating_sub(moved);
+        answer.failed = Some(failed);
+        if failed > 0 {
             answer.missing = Some(self.missing(action, moved, &missed));
         }
         Ok(answer)
@@ -143,7 +145,8 @@ impl DeadLetters {
             }
         };
         let error = Error::new(Code::NotFound, message)
-            .hint("`dsctl queue dlq list QUEUE` lists the dead letters");
+            .hint("`dsctl queue dlq list QUEUE` lists the dead letters")
+            .http_hint("GET /v1/queue/dlq-list/QUEUE lists the dead letters");
         if moved > 0 { error.done() } else { error }
     }
 }

@@ -1,12 +1,20 @@
 //! The node, with the rights of one caller: sends requests, and retries them while that is safe.
+//!
+//! Every request of every route passes [`Node::ask`], which keeps a token with a prefix within it: [`limited`].
+
+mod limited;
+mod own_sessions;
+mod redaction;
+pub(super) mod scope;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{
     AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader, ServiceRequest,
+    QueueRequest, RequestHeader,
 };
+use dsync_core::lock::SessionView;
 use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect, Fault};
 use dsync_ops::Served;
@@ -14,7 +22,8 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::scope::{self, NameScope};
+use self::limited::{Confined, Limited};
+use self::scope::NameScope;
 use crate::server::{Authenticator, NodeAccess};
 
 /// Time limit of a request, not counting its `wait`.
@@ -25,10 +34,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 const LAST_ATTEMPT: Duration = Duration::from_millis(200);
 
 /// A request that the node answers for this gateway.
-pub(super) trait Dispatch: ServiceRequest {
-    /// The names that it reads or changes.
-    fn scope(&self) -> NameScope<'_>;
-
+pub(super) trait Dispatch: Confined {
     /// Calls the handler of its service.
     fn ask(
         self,
@@ -39,12 +45,8 @@ pub(super) trait Dispatch: ServiceRequest {
 }
 
 macro_rules! dispatch {
-    ($($request:ty, $reply:ty, $method:ident, $scope:path;)+) => {$(
+    ($($request:ty, $reply:ty, $method:ident;)+) => {$(
         impl Dispatch for $request {
-            fn scope(&self) -> NameScope<'_> {
-                $scope(self)
-            }
-
             fn ask(
                 self,
                 node: &dyn NodeAccess,
@@ -58,10 +60,10 @@ macro_rules! dispatch {
 }
 
 dispatch! {
-    LockRequest, LockReply, lock, scope::of_lock;
-    QueueRequest, QueueReply, queue, scope::of_queue;
-    CacheRequest, CacheReply, cache, scope::of_cache;
-    AdminRequest, AdminReply, admin, scope::of_nodes;
+    LockRequest, LockReply, lock;
+    QueueRequest, QueueReply, queue;
+    CacheRequest, CacheReply, cache;
+    AdminRequest, AdminReply, admin;
 }
 
 /// The node's handlers, with the caller's rights.
@@ -80,9 +82,24 @@ impl Node {
         self.authenticator.admit(self.token.as_deref()).is_ok()
     }
 
+    /// The description of the sessions that this caller opens. By it a limited token finds its own.
+    pub(super) fn session_meta(&self) -> String {
+        format!("http {}", self.access.caller().admission.who)
+    }
+
+    /// Whether the caller's token has opened this session.
+    fn has_opened(&self, session: &SessionView) -> bool {
+        session.meta == self.session_meta()
+    }
+
+    /// The prefixes of the caller's token, if it is only for some names.
+    pub(super) fn prefixes(&self) -> Option<&[String]> {
+        self.access.caller().admission.prefixes.as_deref()
+    }
+
     /// Checks that the caller's token is for these names.
     pub(super) fn permit(&self, scope: &NameScope<'_>) -> Result<(), Fault> {
-        match &self.access.caller().admission.prefixes {
+        match self.prefixes() {
             Some(prefixes) if !scope.is_within(prefixes) => {
                 self.authenticator.denied();
                 let names = prefixes.join(", ");
@@ -93,19 +110,20 @@ impl Node {
         }
     }
 
-    /// Checks the names against the caller's token, and sends the request.
+    /// Sends a request. This is the only way to the node, so no route can forget the limits of a token.
     pub(super) async fn ask<R: Dispatch>(
         &self,
         request: R,
         head: &RequestHeader,
         until: Instant,
     ) -> Result<Served<R::Reply>, Fault> {
-        self.permit(&request.scope())?;
-        self.send(request, head, until).await
+        let Some(prefixes) = self.prefixes() else { return self.send(request, head, until).await };
+        let limited = Limited { node: self, prefixes, head, until };
+        Box::pin(limited.ask(request)).await
     }
 
-    /// Sends a request whose names were checked. Retries it while the service is unavailable, if that is safe.
-    pub(super) async fn send<R: Dispatch>(
+    /// Sends a request without checking its names. Retries it while the service is unavailable, if that is safe.
+    async fn send<R: Dispatch>(
         &self,
         request: R,
         head: &RequestHeader,

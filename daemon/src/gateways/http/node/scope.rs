@@ -7,13 +7,15 @@ use dsync_core::queue::Query;
 
 /// The names that a request reads or changes.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum NameScope<'a> {
+pub(in crate::gateways::http) enum NameScope<'a> {
     /// No name.
     Nothing,
     /// These names.
     Names(Vec<&'a str>),
     /// All names with this prefix.
     All(&'a str),
+    /// Those names with this prefix that the token is for; there must be some.
+    Visible(&'a str),
 }
 
 impl NameScope<'_> {
@@ -24,11 +26,24 @@ impl NameScope<'_> {
             Self::Nothing => true,
             Self::Names(names) => names.iter().all(|name| is_in(name)),
             Self::All(prefix) => is_in(prefix),
+            Self::Visible(prefix) => !narrowed(prefix, prefixes).is_empty(),
         }
     }
 }
 
-/// The scope of a lock request. Sessions have no names: the routes of tickets check that a session is the caller's.
+/// The prefixes of the names that begin with `wanted` and with one of `prefixes`: sorted, and without overlap.
+pub(super) fn narrowed<'a>(wanted: &'a str, prefixes: &'a [String]) -> Vec<&'a str> {
+    let both = |own: &'a String| {
+        let own = own.as_str();
+        if own.starts_with(wanted) { Some(own) } else { wanted.starts_with(own).then_some(wanted) }
+    };
+    let mut all: Vec<&str> = prefixes.iter().filter_map(both).collect();
+    all.sort_unstable();
+    all.dedup_by(|later, earlier| later.starts_with(*earlier));
+    all
+}
+
+/// The scope of a lock request. Sessions have no names: [`super::own_sessions`] checks those.
 pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
     match request {
         LockRequest::Do(request) => {
@@ -40,8 +55,9 @@ pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
         LockRequest::Get { lock }
         | LockRequest::Validate { lock, .. }
         | LockRequest::Holding { lock, .. } => NameScope::Names(vec![lock.as_str()]),
-        LockRequest::List { prefix, .. } => NameScope::All(prefix),
-        LockRequest::WaitGraph | LockRequest::Events { .. } => NameScope::All(""),
+        LockRequest::List { prefix, .. } => NameScope::Visible(prefix),
+        LockRequest::Events { .. } => NameScope::Visible(""),
+        LockRequest::WaitGraph => NameScope::All(""),
     }
 }
 
@@ -49,7 +65,7 @@ pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
 pub(super) fn of_queue(request: &QueueRequest) -> NameScope<'_> {
     match request {
         QueueRequest::Do { queue, .. } => NameScope::Names(vec![queue.as_str()]),
-        QueueRequest::Read(Query::Queues { prefix, .. }) => NameScope::All(prefix),
+        QueueRequest::Read(Query::Queues { prefix, .. }) => NameScope::Visible(prefix),
         QueueRequest::Read(query) => {
             query.queue().map_or(NameScope::All(""), |queue| NameScope::Names(vec![queue.as_str()]))
         }
@@ -66,6 +82,7 @@ pub(super) fn of_cache(request: &CacheRequest) -> NameScope<'_> {
         CacheRequest::Do { changes } => {
             NameScope::Names(changes.iter().map(|(key, _)| key.as_str()).collect())
         }
+        CacheRequest::Keys { of: Selector::Prefix(prefix), .. } => NameScope::Visible(prefix),
         CacheRequest::Invalidate { of } | CacheRequest::Keys { of, .. } => match of {
             Selector::Prefix(prefix) => NameScope::All(prefix),
             // Keys of any name may have it.
@@ -80,16 +97,17 @@ pub(super) fn of_cache(request: &CacheRequest) -> NameScope<'_> {
 }
 
 /// The scope of an admin request. A log or a snapshot may hold any name, and a change of a Raft group affects all.
+/// The machines of the nodes and their Redis are the operator's business.
 pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
     match request {
         AdminRequest::Ping
         | AdminRequest::NodeInfo
         | AdminRequest::Directory
         | AdminRequest::RaftStatus
-        | AdminRequest::DialCheck { .. }
-        | AdminRequest::Surroundings { .. }
         | AdminRequest::Formats => NameScope::Nothing,
         AdminRequest::Logs { .. }
+        | AdminRequest::DialCheck { .. }
+        | AdminRequest::Surroundings { .. }
         | AdminRequest::SnapshotRead { .. }
         | AdminRequest::SnapshotWrite { .. }
         | AdminRequest::RaftProbe
@@ -116,6 +134,15 @@ mod tests {
         ] {
             assert_eq!(about.is_within(&limits), is, "{about:?}");
         }
+    }
+
+    #[test]
+    fn a_listing_is_narrowed_to_the_names_of_the_token() {
+        let limits = ["web/b", "mails", "web/", "web/a"].map(str::to_owned);
+        assert_eq!(narrowed("", &limits), ["mails", "web/"]);
+        assert_eq!(narrowed("w", &limits), ["web/"]);
+        assert_eq!(narrowed("web/a/1", &limits), ["web/a/1"]);
+        assert!(narrowed("other", &limits).is_empty());
     }
 
     #[test]

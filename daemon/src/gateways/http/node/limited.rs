@@ -1,0 +1,178 @@
+//! The requests of a token that is only for names with some prefixes. Each passes four steps:
+//!
+//! 1. The names that it touches must be within the prefixes: [`scope`].
+//! 2. A lease covers locks of any name, so only the token's own sessions are changed: [`own_sessions`].
+//! 3. A listing is narrowed to the prefixes.
+//! 4. What the reply says of other names is removed: [`redaction`].
+
+use dsync::api::{
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest, RequestHeader, ServiceRequest,
+};
+use dsync::cache::Selector;
+use dsync_core::Fault;
+use dsync_core::queue::{Query, QueryResult};
+use dsync_ops::Served;
+use tokio::time::Instant;
+
+use super::scope::{self, NameScope};
+use super::{Dispatch, Node, own_sessions, redaction};
+
+/// The result of a request.
+pub(super) type Asked<R> = Result<Served<<R as ServiceRequest>::Reply>, Fault>;
+
+/// One request of a limited token, on its way.
+pub(in crate::gateways::http) struct Limited<'a> {
+    pub(super) node: &'a Node,
+    pub(super) prefixes: &'a [String],
+    pub(super) head: &'a RequestHeader,
+    pub(super) until: Instant,
+}
+
+/// How the requests of a service are kept within the prefixes of a token.
+pub(in crate::gateways::http) trait Confined: ServiceRequest {
+    /// The names that it reads or changes.
+    fn scope(&self) -> NameScope<'_>;
+
+    /// Sends it, after its names were checked.
+    fn send(self, limited: &Limited<'_>) -> impl Future<Output = Asked<Self>> + Send;
+
+    /// Removes what the caller must not learn.
+    fn redact(reply: &mut Self::Reply, limited: &Limited<'_>);
+}
+
+impl Limited<'_> {
+    /// Sends a request through all steps.
+    pub(super) async fn ask<R: Confined>(&self, request: R) -> Asked<R> {
+        self.node.permit(&request.scope())?;
+        let mut served = request.send(self).await?;
+        R::redact(&mut served.reply, self);
+        Ok(served)
+    }
+
+    /// Sends a request as it is.
+    pub(super) async fn send<R: Dispatch>(&self, request: R) -> Asked<R> {
+        self.node.send(request, self.head, self.until).await
+    }
+
+    /// Whether the token is for this name.
+    pub(super) fn sees(&self, name: impl AsRef<str>) -> bool {
+        NameScope::All(name.as_ref()).is_within(self.prefixes)
+    }
+
+    /// One page of a listing, from the listings of the token's prefixes. `page` finds the items of a reply, and
+    /// whether more follow.
+    async fn list<R: Dispatch, T: Send>(
+        &self,
+        (wanted, limit): (&str, u32),
+        request: impl Fn(String) -> R + Send,
+        page: fn(&mut R::Reply) -> Option<(&mut Vec<T>, &mut bool)>,
+    ) -> Asked<R> {
+        let limit = usize::try_from(limit).unwrap_or(usize::MAX).max(1);
+        let mut prefixes = scope::narrowed(wanted, self.prefixes).into_iter().peekable();
+        let mut earlier = Vec::new();
+        while let Some(prefix) = prefixes.next() {
+            let mut served = self.send(request(prefix.to_owned())).await?;
+            let Some((items, more)) = page(&mut served.reply) else { return Ok(served) };
+            earlier.append(items);
+            *more |= earlier.len() > limit;
+            if *more || prefixes.peek().is_none() {
+                earlier.truncate(limit);
+                *items = earlier;
+                return Ok(served);
+            }
+        }
+        Err(Fault::new(dsync_core::Code::Denied, "this token is for none of these names"))
+    }
+}
+
+impl Confined for LockRequest {
+    fn scope(&self) -> NameScope<'_> {
+        scope::of_lock(self)
+    }
+
+    async fn send(self, limited: &Limited<'_>) -> Asked<Self> {
+        let Self::List { prefix, waiting, after, limit } = self else {
+            return own_sessions::send(limited, self).await;
+        };
+        let request = |prefix| Self::List { prefix, waiting, after: after.clone(), limit };
+        limited
+            .list((&prefix, limit), request, |reply| {
+                if let LockReply::Locks { items, more } = reply {
+                    Some((items, more))
+                } else {
+                    None
+                }
+            })
+            .await
+    }
+
+    fn redact(reply: &mut LockReply, limited: &Limited<'_>) {
+        redaction::of_lock(reply, limited);
+    }
+}
+
+impl Confined for QueueRequest {
+    fn scope(&self) -> NameScope<'_> {
+        scope::of_queue(self)
+    }
+
+    async fn send(self, limited: &Limited<'_>) -> Asked<Self> {
+        let Self::Read(Query::Queues { prefix, after, limit }) = self else {
+            return limited.send(self).await;
+        };
+        let request = |prefix| Self::Read(Query::Queues { prefix, after: after.clone(), limit });
+        limited
+            .list((&prefix, limit), request, |reply| {
+                let QueueReply::Seen { seen: QueryResult::Queues { items, more }, .. } = reply
+                else {
+                    return None;
+                };
+                Some((items, more))
+            })
+            .await
+    }
+
+    /// No queue refers to another one.
+    fn redact(_: &mut QueueReply, _: &Limited<'_>) {}
+}
+
+impl Confined for CacheRequest {
+    fn scope(&self) -> NameScope<'_> {
+        scope::of_cache(self)
+    }
+
+    async fn send(self, limited: &Limited<'_>) -> Asked<Self> {
+        let Self::Keys { of: Selector::Prefix(prefix), after, limit } = self else {
+            return limited.send(self).await;
+        };
+        let request =
+            |prefix| Self::Keys { of: Selector::Prefix(prefix), after: after.clone(), limit };
+        limited
+            .list((&prefix, limit), request, |reply| {
+                if let CacheReply::Keys { items, more } = reply {
+                    Some((items, more))
+                } else {
+                    None
+                }
+            })
+            .await
+    }
+
+    /// No key refers to another one.
+    fn redact(_: &mut CacheReply, _: &Limited<'_>) {}
+}
+
+impl Confined for AdminRequest {
+    fn scope(&self) -> NameScope<'_> {
+        scope::of_nodes(self)
+    }
+
+    async fn send(self, limited: &Limited<'_>) -> Asked<Self> {
+        limited.send(self).await
+    }
+
+    fn redact(reply: &mut AdminReply, _: &Limited<'_>) {
+        redaction::of_nodes(reply);
+    }
+}

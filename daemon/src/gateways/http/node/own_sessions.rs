@@ -1,0 +1,165 @@
+//! Keeps a limited token away from the sessions of others.
+//!
+//! A session has one lease for all of its locks, whatever their names, and anybody who is refused a lock learns its
+//! fencing token. So the name in a request does not say what a renewal changes. For a limited token, the sessions that
+//! it has not opened do not exist.
+
+use dsync::api::{LockReply, LockRequest};
+use dsync_core::lock::{Command, Holder, Lookup, Outcome, Request, RequestKey, SessionId, Token};
+use dsync_core::name::Name;
+use dsync_core::{Code, Fault};
+use dsync_ops::{Error, Served};
+
+use super::limited::{Asked, Limited};
+
+/// Who has opened a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Opener {
+    /// The caller's token.
+    Caller,
+    /// Another client.
+    Other,
+    /// There is no such session. A request for it is not sent: it might arrive just after one was opened.
+    Nobody,
+}
+
+/// Sends a request, unless it concerns the session of another client.
+pub(super) async fn send(limited: &Limited<'_>, request: LockRequest) -> Asked<LockRequest> {
+    let instead = match &request {
+        LockRequest::Do(request) => refusal(limited, request).await?.map(LockReply::Outcome),
+        LockRequest::KeepAlive { session }
+            if opener(limited, *session).await? != Opener::Caller =>
+        {
+            return Err(Fault::new(
+                Code::SessionExpired,
+                format!("session {} has ended", session.0),
+            ));
+        }
+        LockRequest::Await { key: key @ RequestKey::Session { session, .. }, .. } => {
+            match opener(limited, *session).await? {
+                Opener::Caller => None,
+                Opener::Other => Some(LockReply::Lookup(Lookup::Unknown)),
+                Opener::Nobody => {
+                    let ending = ending(limited, *key).await?;
+                    Some(LockReply::Lookup(ending.map_or(Lookup::Unknown, Lookup::Done)))
+                }
+            }
+        }
+        // A detached key follows from the caller's token, or is random.
+        LockRequest::Await { key: RequestKey::Detached(_), .. }
+        | LockRequest::KeepAlive { .. }
+        | LockRequest::Get { .. }
+        | LockRequest::List { .. }
+        | LockRequest::Validate { .. }
+        | LockRequest::WaitGraph
+        | LockRequest::Sessions { .. }
+        | LockRequest::Events { .. }
+        | LockRequest::Holding { .. } => None,
+    };
+    match instead {
+        Some(reply) => Ok(Served { reply, by: String::new() }),
+        None => limited.send(request).await,
+    }
+}
+
+/// The outcome of a command that must not be sent.
+async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outcome>, Fault> {
+    let key = if let Command::Cancel { target } = request.command { target } else { request.key };
+    if let RequestKey::Session { session, .. } = key {
+        return Ok(match opener(limited, session).await? {
+            Opener::Caller => None,
+            Opener::Other => Some(Outcome::SessionExpired),
+            Opener::Nobody => Some(ending(limited, key).await?.unwrap_or(Outcome::SessionExpired)),
+        });
+    }
+    let (lock, session) = match &request.command {
+        Command::RenewLevel { lock, session, .. } | Command::ReleaseLevel { lock, session, .. } => {
+            (lock, Some(*session))
+        }
+        // A conversion that waits renews the lease.
+        Command::Renew { lock, token, .. } | Command::Convert { lock, token, .. } => {
+            (lock, holder(limited, lock, *token).await?.map(|holder| holder.session))
+        }
+        // The release of one of several levels extends the leases of the others.
+        Command::Release { lock, token: Some(token), .. } => {
+            match holder(limited, lock, *token).await? {
+                Some(holder) if holder.count > 1 => (lock, Some(holder.session)),
+                Some(_) | None => return Ok(None),
+            }
+        }
+        // These open a session, need the key of one, or change one lock alone.
+        Command::OpenSession { .. }
+        | Command::Take { .. }
+        | Command::TakeAndKeep { .. }
+        | Command::CloseSession
+        | Command::CloseLater { .. }
+        | Command::Acquire { .. }
+        | Command::Acknowledge { .. }
+        | Command::Cancel { .. }
+        | Command::Release { token: None, .. }
+        | Command::ForceRelease { .. }
+        | Command::RaiseToken { .. } => return Ok(None),
+    };
+    let opener = match session {
+        Some(session) => opener(limited, session).await?,
+        None => Opener::Nobody,
+    };
+    match opener {
+        Opener::Caller => Ok(None),
+        Opener::Other => {
+            limited.node.authenticator.denied();
+            let text =
+                format!("{lock} was acquired by another client, whose lease may cover other names");
+            Err(Fault::new(Code::Denied, text)
+                .hint("a token with a prefix can do this only with locks that it has acquired"))
+        }
+        // A repetition gets its first answer, although the grant has ended or has a new token since.
+        Opener::Nobody if lookup(limited, key).await? != Lookup::Unknown => Ok(None),
+        Opener::Nobody => not_holder(limited, lock).await.map(Some),
+    }
+}
+
+/// How the wait of a session that is over has ended. Nobody knows any more whose it was, so no names are left.
+async fn ending(limited: &Limited<'_>, key: RequestKey) -> Result<Option<Outcome>, Fault> {
+    let Lookup::Done(outcome) = lookup(limited, key).await? else { return Ok(None) };
+    Ok(if matches!(outcome, Outcome::Timeout | Outcome::Cancelled) {
+        Some(outcome)
+    } else if let Outcome::Wounded { .. } = outcome {
+        let (lock, by) = (Name::parse("lock", "the lock")?, Name::parse("owner", "another owner")?);
+        Some(Outcome::Wounded { lock, by })
+    } else {
+        matches!(outcome, Outcome::Deadlock(_)).then(|| Outcome::Deadlock(Vec::new()))
+    })
+}
+
+async fn opener(limited: &Limited<'_>, id: SessionId) -> Result<Opener, Fault> {
+    let request = LockRequest::Sessions { after: SessionId(id.0.saturating_sub(1)), limit: 1 };
+    let Served { reply, by } = limited.send(request).await?;
+    let LockReply::Sessions { items, .. } = reply else { return Err(unexpected(&by)) };
+    Ok(match items.iter().find(|view| view.session == id) {
+        Some(view) if limited.node.has_opened(view) => Opener::Caller,
+        Some(_) => Opener::Other,
+        None => Opener::Nobody,
+    })
+}
+
+async fn holder(limited: &Limited<'_>, lock: &Name, token: Token) -> Result<Option<Holder>, Fault> {
+    let Served { reply, by } =
+        limited.send(LockRequest::Validate { lock: lock.clone(), token }).await?;
+    if let LockReply::Valid(holder) = reply { Ok(holder) } else { Err(unexpected(&by)) }
+}
+
+async fn lookup(limited: &Limited<'_>, key: RequestKey) -> Result<Lookup, Fault> {
+    let Served { reply, by } = limited.send(LockRequest::Await { key, wait_ms: 0 }).await?;
+    if let LockReply::Lookup(found) = reply { Ok(found) } else { Err(unexpected(&by)) }
+}
+
+async fn not_holder(limited: &Limited<'_>, lock: &Name) -> Result<Outcome, Fault> {
+    let Served { reply, by } = limited.send(LockRequest::Get { lock: lock.clone() }).await?;
+    let LockReply::Lock(view) = reply else { return Err(unexpected(&by)) };
+    Ok(Outcome::NotHolder { current: view.map(|view| view.holders).unwrap_or_default() })
+}
+
+fn unexpected(served_by: &str) -> Fault {
+    Error::unexpected(served_by).into_fault()
+}

@@ -1,0 +1,108 @@
+//! Removes from replies what a limited token must not learn. The matches are exhaustive, so a new kind of reply
+//! does not compile until it is classified.
+//!
+//! Who holds or waits for a lock within the prefixes is no secret. Their other locks are.
+
+use dsync::api::{AdminReply, LockReply};
+use dsync_core::config::Key;
+use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
+
+use super::limited::Limited;
+
+/// The settings from which verbs derive the roles and the state of nodes.
+const VISIBLE_SETTINGS: [Key; 3] = [Key::Store, Key::PeerAddresses, Key::ClusterAddresses];
+
+/// Redacts a reply of the lock service.
+pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
+    match reply {
+        LockReply::Outcome(outcome) | LockReply::Lookup(Lookup::Done(outcome)) => {
+            of_outcome(outcome, limited);
+        }
+        LockReply::Lock(view) => view.iter_mut().for_each(|view| of_view(view, limited)),
+        LockReply::Locks { items, .. } => items.iter_mut().for_each(|view| of_view(view, limited)),
+        LockReply::WaitGraph { steps, .. } => steps.retain(|step| limited.sees(&step.lock)),
+        LockReply::Sessions { items, .. } => items.retain(|view| limited.node.has_opened(view)),
+        LockReply::Events { items, .. } => {
+            items.retain_mut(|event| of_event(&mut event.kind, limited));
+        }
+        // These are about the locks that the request has named.
+        LockReply::Lookup(Lookup::Pending { .. } | Lookup::Unknown)
+        | LockReply::KeptAlive { .. }
+        | LockReply::Valid(_)
+        | LockReply::Holding(_) => {}
+    }
+}
+
+fn of_view(view: &mut LockView, limited: &Limited<'_>) {
+    for waiter in &mut view.waiters {
+        waiter.group.retain(|lock| limited.sees(lock));
+    }
+}
+
+/// Only the caller's own requests get here, but a cycle may lead through any lock.
+fn of_outcome(outcome: &mut Outcome, limited: &Limited<'_>) {
+    match outcome {
+        Outcome::Deadlock(steps) => steps.retain(|step| limited.sees(&step.lock)),
+        Outcome::SessionOpened { .. }
+        | Outcome::SessionClosed
+        | Outcome::Granted(_)
+        | Outcome::Queued { .. }
+        | Outcome::WouldBlock { .. }
+        | Outcome::Timeout
+        | Outcome::Wounded { .. }
+        | Outcome::Cancelled
+        | Outcome::Released { .. }
+        | Outcome::Renewed { .. }
+        | Outcome::Converted(_)
+        | Outcome::SessionExpired
+        | Outcome::NotHolder { .. }
+        | Outcome::LimitReached(_)
+        | Outcome::StaleSeq
+        | Outcome::Invalid(_)
+        | Outcome::Acknowledged
+        | Outcome::TokenRaised { .. }
+        | Outcome::Taken { .. }
+        | Outcome::Waits { .. } => {}
+    }
+}
+
+/// Returns whether anything is left of the event.
+fn of_event(event: &mut EventKind, limited: &Limited<'_>) -> bool {
+    match event {
+        EventKind::Granted { grant, .. } => limited.sees(&grant.lock),
+        EventKind::Released { lock, .. } | EventKind::Revoke { lock, .. } => limited.sees(lock),
+        EventKind::SessionExpired { .. } => false,
+        EventKind::Deadlock(steps) => {
+            steps.retain(|step| limited.sees(&step.lock));
+            !steps.is_empty()
+        }
+    }
+}
+
+/// Redacts a reply about a node. Its state is no secret; its log, its files and its Redis are.
+pub(super) fn of_nodes(reply: &mut AdminReply) {
+    match reply {
+        AdminReply::Node(info) => {
+            info.warnings.clear();
+            info.settings.retain(|one| VISIBLE_SETTINGS.iter().any(|key| key.name() == one.key));
+            info.settings.iter_mut().for_each(|setting| setting.source.clear());
+            of_problems(&mut info.problems);
+        }
+        AdminReply::Raft(status) => of_problems(&mut status.problems),
+        AdminReply::Pong | AdminReply::Directory(_) | AdminReply::Formats(_) => {}
+        // The requests for these are denied.
+        AdminReply::Probe(_)
+        | AdminReply::Done(_)
+        | AdminReply::Snapshot { .. }
+        | AdminReply::Dial(_)
+        | AdminReply::Surroundings(_)
+        | AdminReply::Logs(_) => *reply = AdminReply::Pong,
+    }
+}
+
+fn of_problems(problems: &mut Vec<String>) {
+    if !problems.is_empty() {
+        *problems =
+            vec!["it has problems, which only a token without a prefix can read".to_owned()];
+    }
+}

@@ -1,0 +1,122 @@
+//! Refuses an `Idempotency-Key` that this node has lately seen with another request.
+//!
+//! The stores recognise repetitions, at whichever node they arrive. But they do not keep what was asked: the
+//! cache executes another change with the same key, and a queue takes it for a job that is done already. The lock
+//! service compares requests by itself.
+
+use std::collections::{HashMap, VecDeque};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::time::Duration;
+
+use dsync_core::Effect;
+use dsync_ops::lock::refusal::id_reused;
+use dsync_ops::{Method, Result};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::context::Context;
+use super::route::Endpoint;
+
+/// How long a key is remembered: the default dedup window of a queue.
+const KEPT_FOR: Duration = Duration::from_secs(120);
+/// Maximum number of keys, which take about 100 bytes each.
+const KEPT_MAX: usize = 50_000;
+
+/// One use of a key, as hashes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct KeyUsage {
+    /// The request id, the route and the name: one key may serve several queues, or a pop and its ack.
+    subject: u64,
+    /// What was asked for.
+    request: u64,
+}
+
+impl KeyUsage {
+    /// The usage by a request that has a key; `None` if its route needs no check.
+    pub(super) fn of(endpoint: &Endpoint, context: &Context) -> Option<Self> {
+        let route = &endpoint.route;
+        if route.method == Method::Get || route.path.starts_with("/v1/lock/") {
+            return None;
+        }
+        let (mut subject, mut request) = (DefaultHasher::new(), DefaultHasher::new());
+        (context.backend.id, route.method.as_str(), route.path, context.given.name())
+            .hash(&mut subject);
+        context.given.hash_request(&mut request);
+        for (name, _) in endpoint.headers {
+            context.headers.get(*name).hash(&mut request);
+        }
+        Some(Self { subject: subject.finish(), request: request.finish() })
+    }
+}
+
+/// The latest keys with which requests had an effect.
+#[derive(Debug, Default)]
+pub(crate) struct UsedKeys(Mutex<Recent>);
+
+#[derive(Debug, Default)]
+struct Recent {
+    requests: HashMap<u64, u64>,
+    /// The subjects, oldest first.
+    order: VecDeque<(Instant, u64)>,
+}
+
+impl Recent {
+    fn forget_old(&mut self) {
+        while let Some(&(since, subject)) = self.order.front()
+            && (since.elapsed() > KEPT_FOR || self.order.len() > KEPT_MAX)
+        {
+            self.order.pop_front();
+            self.requests.remove(&subject);
+        }
+    }
+}
+
+impl UsedKeys {
+    /// Executes a request, unless its key belongs to another one.
+    pub(super) async fn guard<T>(
+        &self,
+        usage: Option<KeyUsage>,
+        execute: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let Some(usage) = usage else { return execute.await };
+        if self.is_of_another(usage) {
+            return Err(id_reused("Idempotency-Key"));
+        }
+        let result = execute.await;
+        // After a refusal the key is free for the corrected request.
+        if !result.as_ref().is_err_and(|error| error.fault.effect == Effect::None) {
+            self.remember(usage);
+        }
+        result
+    }
+
+    fn is_of_another(&self, usage: KeyUsage) -> bool {
+        let mut recent = self.0.lock();
+        recent.forget_old();
+        recent.requests.get(&usage.subject).is_some_and(|first| *first != usage.request)
+    }
+
+    fn remember(&self, usage: KeyUsage) {
+        let mut recent = self.0.lock();
+        if recent.requests.insert(usage.subject, usage.request).is_none() {
+            recent.order.push_back((Instant::now(), usage.subject));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn keys_are_forgotten_by_age_and_by_number() {
+        let keys = UsedKeys::default();
+        let usage = |subject, request| KeyUsage { subject, request };
+        keys.remember(usage(0, 1));
+        assert!(keys.is_of_another(usage(0, 2)) && !keys.is_of_another(usage(0, 1)));
+        (1..).take(KEPT_MAX).for_each(|subject| keys.remember(usage(subject, 1)));
+        assert!(!keys.is_of_another(usage(0, 2)) && keys.is_of_another(usage(1, 2)));
+        tokio::time::advance(KEPT_FOR * 2).await;
+        assert!(!keys.is_of_another(usage(1, 2)));
+    }
+}
