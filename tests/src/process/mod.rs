@@ -8,6 +8,7 @@ pub mod compose;
 pub mod dev;
 pub mod doctor;
 pub mod dsctl;
+pub mod load_balancer;
 pub mod local;
 pub mod meter;
 pub mod namespace;
@@ -29,6 +30,7 @@ pub use access::Access;
 pub use cluster::{Cluster, Leader, Plan};
 pub use dev::Dev;
 pub use dsctl::{Background, Run};
+pub use load_balancer::{Balancer, BalancerPlan, LoadBalancer};
 pub use node::Node;
 pub use redis::{Redis, RedisPlan};
 
