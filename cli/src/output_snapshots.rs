@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use dsync::api::Probe;
 use dsync_core::lock::{
-    CycleStep, Delay, Event, EventKind, Grant, Holder, LockView, Mode, SessionId, Token, Waiter,
+    CycleStep, Delay, Event, EventKind, Grant, Holder, HolderDetails, LockView, Mode, SessionId,
+    Token, Waiter,
 };
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect, Fault};
 use dsync_ops::cluster::{self, ClusterStatus, ClusterTopology};
 use dsync_ops::lock::{
-    Lock, LockConversion, LockEvent, LockForceRelease, LockGrant, LockList, LockRelease,
+    Holders, Lock, LockConversion, LockEvent, LockForceRelease, LockGrant, LockList, LockRelease,
     LockRenewal, LockValidation, LockWaitGraph,
 };
 use dsync_ops::node::{NodeConfig, NodeDetails, NodeRef, NodeReply, NodeVersion};
@@ -93,6 +94,14 @@ fn holder(owner: &str, token: u64, mode: Mode) -> Holder {
         count: 1,
         expires_in_ms: 20_000,
     }
+}
+
+fn noted() -> Holders {
+    let LockView { name: lock, holders, .. } = held();
+    let (note, held_ms) = (Some("build 4711\n\u{1b}[31m".to_owned()), Some(185_000));
+    let details =
+        |holder| HolderDetails { lock: lock.clone(), holder, note: note.clone(), held_ms };
+    Holders(holders.into_iter().map(details).collect())
 }
 
 fn held() -> LockView {
@@ -179,13 +188,13 @@ fn lock_results() {
         "lock-force-release",
         &LockForceRelease { name: lock(), released: true, token, reason }.view(),
     );
-    record("lock-show", &Lock::of(&held()).view());
-    record("lock-show-more", &Lock::of(&crowded()).view());
-    record("lock-list-more", &LockList::of(&[crowded()], false).view());
+    record("lock-show", &Lock::of(&held(), &noted()).view());
+    record("lock-show-more", &Lock::of(&crowded(), &Holders::default()).view());
+    record("lock-list-more", &LockList::of(&[crowded()], false, &noted()).view());
     record("lock-deadlocks-more", &LockWaitGraph::of(&steps(), true).view());
-    record("lock-show-delayed", &Lock::of(&delayed()).view());
-    record("lock-list", &LockList::of(&[held(), shared(), delayed()], false).view());
-    record("lock-list-empty", &LockList::of(&[], false).view());
+    record("lock-show-delayed", &Lock::of(&delayed(), &Holders::default()).view());
+    record("lock-list", &LockList::of(&[held(), shared(), delayed()], false, &noted()).view());
+    record("lock-list-empty", &LockList::of(&[], false, &noted()).view());
     record("lock-deadlocks", &LockWaitGraph::of(&steps(), false).view());
     record("lock-deadlocks-empty", &LockWaitGraph::of(&[], false).view());
 }

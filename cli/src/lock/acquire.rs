@@ -13,7 +13,7 @@ use crate::signals::Signals;
 use crate::verbs::Execute;
 
 use super::args::Acquire;
-use super::lease::renewer::LeaseRenewer;
+use super::lease::renewer::{LeaseRenewer, MAX_HOLD_IS_OVER};
 use super::lease::take::{AcquireOptions, Acquired, give_back, take};
 use super::{BY_KEEPALIVE, Ctx, owner};
 
@@ -98,8 +98,12 @@ async fn hold(ctx: &Ctx, held: &Acquired, signals: &mut Signals) -> Result<Exit>
         LeaseRenewer::start(ctx.client(), ctx.net(), held.session, held.lease, &held.grants);
     ctx.out.note("held until interrupted");
     let end = loop {
-        let kept = renewer.now();
-        let left = kept.lease.left(ctx.net().boot_time());
+        let now = ctx.net().boot_time();
+        let kept = renewer.now().until(held, None, now);
+        let left = kept.lease.left(now);
+        if kept.is_at_max_hold && left.is_zero() {
+            return Err(lost(MAX_HOLD_IS_OVER));
+        }
         if let Some(why) = kept.lost {
             return Err(lost(&why));
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync_core::name::Name;
-use dsync_ops::lock::{self, ModeArgs, PolicyArg};
+use dsync_ops::lock::{self, GrantArgs, ModeArgs, PolicyArg};
 use dsync_ops::parse;
 
 /// Arguments of all commands that acquire locks.
@@ -97,6 +97,8 @@ pub(crate) struct Run {
     /// What to do if the lock is held
     #[arg(long, value_enum, default_value_t, value_name = "POLICY")]
     pub(crate) policy: PolicyArg,
+    #[command(flatten)]
+    pub(crate) grant: GrantArgs,
     /// The command and its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,

@@ -5,13 +5,12 @@
 //! commands beside each other, as `make -j` starts them, exclude each other as always. `--id` gives
 //! separate commands one id.
 
-use dsync_core::lock::LINE_MAX;
+use dsync_core::lock::{LINE_MAX, owner_id};
 use dsync_core::name::Name;
-use xxhash_rust::xxh3::xxh3_128;
 
 /// Ids of the commands around this one, from the outermost on, and its own.
 pub(super) fn line(around: &str, id: Option<&Name>, own: u128) -> Vec<u128> {
-    let own = id.map_or(own, |id| xxh3_128(id.as_str().as_bytes()));
+    let own = id.map_or(own, |id| owner_id(id.as_str()));
     let around = around.split(',').filter_map(|id| u128::from_str_radix(id, 16).ok());
     let mut line: Vec<u128> = around.filter(|id| *id != own).collect();
     line.drain(..line.len().saturating_sub(LINE_MAX - 1));

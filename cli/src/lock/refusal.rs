@@ -11,9 +11,8 @@ pub(crate) fn of(outcome: &Outcome, what: &str) -> Failure {
     refusal::of(outcome, what).into()
 }
 
-/// The same for a request of this owner. If it holds the lock itself, it may expect to get it again.
-pub(crate) fn of_owner(outcome: &Outcome, what: &str, owner: &Name) -> Failure {
-    let failure = of(outcome, what);
+/// Adds a hint for an owner that holds the lock itself, and may expect to get it again.
+pub(crate) fn for_owner(failure: Failure, outcome: &Outcome, owner: &Name) -> Failure {
     let Outcome::WouldBlock { holders, .. } = outcome else { return failure };
     if holders.iter().all(|holder| holder.owner != *owner) {
         return failure;
@@ -48,7 +47,8 @@ mod tests {
     #[test]
     fn an_owner_that_blocks_itself_is_told_about_ids() {
         let outcome = Outcome::WouldBlock { holders: vec![holder(4711)], delay: None };
-        let hint = |owner| of_owner(&outcome, "deploy", &name(owner)).fault.hint.unwrap();
+        let hint =
+            |owner| for_owner(of(&outcome, "deploy"), &outcome, &name(owner)).fault.hint.unwrap();
         assert!(hint("ci@build7").contains("the same --id"));
         assert_eq!(hint("other@x"), "wait for it with --wait 30s");
     }

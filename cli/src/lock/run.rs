@@ -19,7 +19,7 @@ use crate::verbs::Execute;
 
 use super::args::Run;
 use super::lease::deadline::{self, Phase};
-use super::lease::renewer::{LeaseRenewer, LeaseState};
+use super::lease::renewer::{LeaseRenewer, LeaseState, MAX_HOLD_IS_OVER};
 use super::lease::take::{AcquireOptions, Acquired, give_back, take};
 use super::{BY_RUN, Ctx, hold, owner};
 
@@ -132,6 +132,10 @@ fn options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
     } else {
         args.wait.unwrap_or(Duration::from_millis(DAY_MS))
     };
+    let (note, max_hold) = args.grant.clone().checked(ctx)?;
+    if args.hold_at_least.zip(max_hold).is_some_and(|(least, most)| least > most) {
+        return Err(Failure::usage("--hold-at-least is longer than --max-hold"));
+    }
     let ask = AcquireRequest {
         wants,
         owner: ctx.settings.owner(args.owner.as_ref())?,
@@ -142,6 +146,8 @@ fn options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
         policy: args.policy.into(),
         line: owner::line(&ctx.settings.lock_ids, args.common.id.as_ref(), random_id()),
         self_renewing: true,
+        note,
+        max_hold,
     };
     // Never the id from --request-id, because two commands must not share a grant.
     Ok(AcquireOptions { ask, id: random_id(), once: true })
@@ -187,7 +193,7 @@ async fn supervise(
     let (mut ending, mut slept) = (ChildEnd::No, false);
     loop {
         let now = ctx.net().boot_time();
-        let lease_state = renewer.now();
+        let lease_state = renewer.now().until(held, grace, now);
         let (next, pause) = step(ending, &lease_state, now, grace);
         if next != ending {
             act(ctx, &mut child, next, &lease_state);
@@ -248,6 +254,13 @@ fn step(
 ) -> (ChildEnd, Duration) {
     let deadline = lease_state.lease.deadline();
     let grace = deadline::grace(lease_state.lease, grace);
+    if ending == ChildEnd::No
+        && lease_state.is_at_max_hold
+        && lease_state.lost.is_none()
+        && now < deadline
+    {
+        return (ChildEnd::Asked(deadline), deadline.saturating_sub(now));
+    }
     if let (ChildEnd::No, None, Some(revoked)) = (ending, &lease_state.lost, &lease_state.revoked) {
         let until = revoked.until.saturating_sub(REVOKED_MARGIN).min(deadline);
         return (ChildEnd::Asked(until), until.saturating_sub(now));
@@ -283,6 +296,7 @@ fn act(ctx: &Ctx, child: &mut Child, next: ChildEnd, lease_state: &LeaseState) {
         }
         ChildEnd::Killed => {
             let is_taken = lease_state.lost.is_some() || lease_state.revoked.is_some();
+            let is_taken = is_taken || lease_state.is_at_max_hold;
             let why = if is_taken { "the time to stop is over" } else { "the lease has expired" };
             ctx.out.note_aside(format!("{why}; killing the command"));
             child.kill();
@@ -295,6 +309,7 @@ fn why(lease_state: &LeaseState) -> String {
         (Some(revoked), ..) => {
             format!("{} goes to an older request from {}", revoked.lock, revoked.by)
         }
+        (None, ..) if lease_state.is_at_max_hold => MAX_HOLD_IS_OVER.to_owned(),
         (None, Some(why), _) => why.clone(),
         (None, None, Some(trouble)) => format!("the lease could not be renewed: {trouble}"),
         (None, None, None) => "the lease could not be renewed in time".to_owned(),
@@ -333,7 +348,7 @@ mod tests {
     fn kept(confirmed: u64, lost: bool) -> LeaseState {
         let lease = Lease { confirmed: ms(confirmed), ttl: ms(15_000) };
         let lost = lost.then(|| "gone".to_owned());
-        LeaseState { lease, lost, revoked: None, trouble: None }
+        LeaseState { lease, lost, revoked: None, trouble: None, is_at_max_hold: false }
     }
 
     #[test]

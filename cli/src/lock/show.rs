@@ -36,7 +36,7 @@ async fn watch(name: Name, ctx: &Ctx) -> Result<Exit> {
     let mut concerned = LockWithSessions { name, sessions: BTreeSet::new() };
     loop {
         if let Some(lock) = find(ctx, &concerned.name).await? {
-            ctx.out.show_next(&Lock::of(&lock).view())?;
+            ctx.out.show_next(&Lock::read(ctx, &lock).await.view())?;
         }
         match follow(ctx, next, &mut concerned).await? {
             Some(anew) => next = anew,

@@ -19,9 +19,9 @@ pub mod lock {
     /// The former name of [`LockSpec`].
     pub use crate::lock::LockSpec as Want;
     pub use crate::lock::{
-        Command, CycleStep, Delay, Event, EventKind, Grant, GrantStatus, Holder, LockSpec,
-        LockView, Lookup, Mode, Outcome, Policy, Request, RequestKey, SessionId, SessionView,
-        Token, Waiter,
+        Command, CycleStep, Delay, Event, EventKind, Grant, GrantStatus, Holder, HolderDetails,
+        LockSpec, LockView, Lookup, Mode, Outcome, Policy, Request, RequestKey, SessionId,
+        SessionView, Token, Waiter,
     };
 }
 

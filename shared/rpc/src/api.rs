@@ -5,8 +5,8 @@
 use dsync_core::Fault;
 use dsync_core::format::Upgrade;
 use dsync_core::lock::{
-    CycleStep, Event, GrantStatus, Holder, LockView, Lookup, Outcome, Request, RequestKey,
-    SessionId, SessionView, Token,
+    CycleStep, Event, GrantStatus, Holder, HolderDetails, LockView, Lookup, Outcome, Request,
+    RequestKey, SessionId, SessionView, Token,
 };
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DirectoryEntry, RaftId, Role};
@@ -136,6 +136,13 @@ pub enum LockRequest {
         /// Maximum wait (up to 5 s).
         wait_ms: u64,
     },
+    /// The holders of some locks, with the notes and ages of their grants. Since format 3.
+    Holders {
+        /// The locks (up to 1 000).
+        locks: Vec<Name>,
+        /// Maximum number of holders of each (up to 1 000).
+        each: u32,
+    },
 }
 
 /// Replies of the lock service.
@@ -186,6 +193,8 @@ pub enum LockReply {
     },
     /// Reply to `GrantStatus`.
     Holding(GrantStatus),
+    /// Reply to `Holders`, in the order of the locks. It ends after about 512 KiB.
+    Holders(Vec<HolderDetails>),
 }
 
 /// Requests about nodes.

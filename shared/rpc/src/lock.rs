@@ -30,7 +30,8 @@
 //!
 //! Nothing stays locked that nobody uses: a dropped future withdraws its request, a dropped guard
 //! releases its lock, and a dropped session closes. If the runtime ends first, as at the end of
-//! `main`, its end waits for the cluster, at most a second.
+//! `main`, its end waits for the cluster, at most a second. A program that dies while it waits holds up
+//! others for at most 15 s, however long its lease is.
 //!
 //! A lock alone cannot guarantee more. A program can be paused *after* it checked the lock, by the
 //! scheduler, a garbage collector or a virtual machine, and then continue to write without it. So
@@ -42,22 +43,26 @@
 //! Leases counted from the send time: C. Gray, D. Cheriton, "Leases" (SOSP 1989). Fencing tokens:
 //! M. Burrows, "The Chubby lock service" (OSDI 2006), where they are called sequencers.
 
+mod acquire;
 mod close_on_drop;
 #[doc(hidden)]
 pub mod cycle;
 mod error;
 mod fencing;
 mod guard;
+mod holders;
 mod inner;
 mod keepalive;
 mod pending;
 mod seqs;
 mod session;
+mod waiting_lease;
 
 pub use dsync_core::public_api::lock::{
-    CycleStep, Delay, Grant, Holder, Mode, Policy, SessionId, Token,
+    CycleStep, Delay, Grant, Holder, HolderDetails, Mode, Policy, SessionId, Token,
 };
 pub use error::LockError;
 pub use fencing::{FencingGuard, StaleToken};
 pub use guard::{LockGuard, Loss};
+pub use holders::holders;
 pub use session::{Acquire, Session, SessionOptions};

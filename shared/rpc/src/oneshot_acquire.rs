@@ -35,6 +35,15 @@ pub trait Service {
     /// The failure for an unsuccessful outcome of a request for these locks.
     fn refusal(&self, outcome: &Outcome, what: &str) -> Self::Failure;
 
+    /// The same for a request that was not granted, with what else is known of the holders.
+    fn not_granted(
+        &self,
+        outcome: &Outcome,
+        request: &AcquireRequest,
+    ) -> impl Future<Output = Self::Failure> {
+        std::future::ready(self.refusal(outcome, &request.what()))
+    }
+
     /// The failure for a reply of this node that does not match the request.
     fn unexpected(&self, served_by: &str) -> Self::Failure;
 }
@@ -99,6 +108,10 @@ pub struct AcquireRequest {
     pub line: Vec<u128>,
     /// The caller renews the session itself, until it closes it.
     pub self_renewing: bool,
+    /// What others can read with the grant; empty: nothing.
+    pub note: String,
+    /// The grant ends after this time, however often it is renewed.
+    pub max_hold: Option<Duration>,
 }
 
 /// A request that was granted or queued.
@@ -139,6 +152,21 @@ impl AcquireRequest {
         names.join(", ")
     }
 
+    /// True if these grants can be the answer to this request. If not, its id belongs to another one.
+    pub fn is_answered_by(&self, grants: &[Grant]) -> bool {
+        // A grant that is entered keeps its own mode.
+        let fits = |(grant, want): (&Grant, &LockSpec)| {
+            grant.lock == want.lock
+                && (grant.mode == want.mode || grant.count > 1 && grant.mode.covers(want.mode))
+        };
+        grants.len() == self.wants.len() && grants.iter().zip(&self.wants).all(fits)
+    }
+
+    /// True if it needs format 3.
+    fn has_options(&self) -> bool {
+        !self.note.is_empty() || self.max_hold.is_some()
+    }
+
     /// Sends the request with this id. `opened` gets the session before anything else can fail.
     ///
     /// # Errors
@@ -150,15 +178,30 @@ impl AcquireRequest {
         id: u128,
         opened: impl Fn(SessionId),
     ) -> Result<PendingAcquire, S::Failure> {
+        if self.has_options() {
+            return self.begin_in_session(service, id, opened).await;
+        }
+        let key = RequestKey::Detached(id);
         // Fall back to older commands for a cluster that has not finished its upgrade.
         let ways: &[bool] = if self.self_renewing { &[true, false] } else { &[false] };
         for self_renewing in ways {
-            match self.begin_at_once(service, id, *self_renewing).await {
+            match change(service, key, self.command(*self_renewing)).await {
                 Err(failure) if failure.as_ref().code == Code::Incompatible => {}
-                pending => return pending.inspect(|pending| opened(pending.session)),
+                // An earlier attempt has asked for a longer wait, and so for a ticket.
+                Ok((Outcome::SessionOpened { session, ttl_ms }, _)) => {
+                    opened(session);
+                    return self.ask_in(service, (session, ttl_ms)).await;
+                }
+                answer => {
+                    let pending = self.pending(service, key, answer?).await;
+                    return pending.inspect(|pending| opened(pending.session));
+                }
             }
         }
-        self.begin_in_steps(service, id, opened).await
+        let lease = if self.wait.is_zero() { self.ttl } else { self.waiting };
+        let session = self.open(service, id, lease).await?;
+        opened(session.0);
+        self.ask_plainly(service, session).await
     }
 
     fn command(&self, self_renewing: bool) -> Command {
@@ -180,38 +223,49 @@ impl AcquireRequest {
         }
     }
 
-    async fn begin_at_once<S: Service>(
+    /// What the outcome of a `Take` says.
+    async fn pending<S: Service>(
         &self,
         service: &S,
-        id: u128,
-        self_renewing: bool,
+        key: RequestKey,
+        (outcome, served_by): (Outcome, String),
     ) -> Result<PendingAcquire, S::Failure> {
-        let key = RequestKey::Detached(id);
-        let (outcome, served_by) = change(service, key, self.command(self_renewing)).await?;
         let (session, ttl_ms, grants) = if let Outcome::Taken { session, ttl_ms, grants } = outcome
         {
             (session, ttl_ms, Ok(grants))
         } else if let Outcome::Waits { session, ttl_ms, position, blockers } = outcome {
             (session, ttl_ms, Err(Waiting { position, blockers }))
         } else {
-            return Err(service.refusal(&outcome, &self.what()));
+            return Err(service.not_granted(&outcome, self).await);
         };
         let ttl = Duration::from_millis(ttl_ms);
         Ok(PendingAcquire { key, session, ttl, by_itself: true, grants, served_by })
     }
 
-    /// Like [`Self::begin`], with two commands that all versions support. The request's key derives
-    /// from its session, so any caller that knows the session can resume the wait.
+    /// Like [`Self::begin`], with two commands. The request's key derives from its session, so any
+    /// caller that knows the session can resume the wait. Until an upgrade is finished, the request
+    /// waits with the whole lease, because that caller would not know which one to begin.
     ///
     /// # Errors
     /// See [`Self::begin`].
-    pub async fn begin_in_steps<S: Service>(
+    pub async fn begin_in_session<S: Service>(
         &self,
         service: &S,
         id: u128,
         opened: impl Fn(SessionId),
     ) -> Result<PendingAcquire, S::Failure> {
-        let lease = if self.wait.is_zero() { self.ttl } else { self.waiting };
+        let session = self.open(service, id, self.ttl).await?;
+        opened(session.0);
+        self.ask_in(service, session).await
+    }
+
+    /// Opens the session for the request, and returns it with its lease in milliseconds.
+    async fn open<S: Service>(
+        &self,
+        service: &S,
+        id: u128,
+        lease: Duration,
+    ) -> Result<(SessionId, u64), S::Failure> {
         let command = Command::OpenSession {
             ttl_ms: millis(lease),
             owner: self.owner.clone(),
@@ -222,7 +276,46 @@ impl AcquireRequest {
         let Outcome::SessionOpened { session, ttl_ms } = outcome else {
             return Err(service.refusal(&outcome, &self.what()));
         };
-        opened(session);
+        Ok((session, ttl_ms))
+    }
+
+    async fn ask_in<S: Service>(
+        &self,
+        service: &S,
+        (session, ttl_ms): (SessionId, u64),
+    ) -> Result<PendingAcquire, S::Failure> {
+        let key = only_request(session);
+        let command = Command::TakeInSession {
+            wants: self.wants.clone(),
+            waiting_ttl_ms: millis(self.waiting),
+            wait_ms: millis(self.wait),
+            policy: self.policy,
+            line: self.line.clone(),
+            self_renewing: self.self_renewing,
+            max_hold_ms: self.max_hold.map_or(0, millis),
+            note: self.note.clone(),
+        };
+        match change(service, key, command).await {
+            Err(failure) if failure.as_ref().code == Code::Incompatible && self.has_options() => {
+                // If this fails, the session ends with its lease, and holds nothing meanwhile.
+                drop(close(service, session).await);
+                Err(failure)
+            }
+            Err(failure) if failure.as_ref().code != Code::Incompatible => Err(failure),
+            // The first attempt may have come before the upgrade was finished.
+            Err(_) | Ok((Outcome::Granted(_) | Outcome::Queued { .. }, _)) => {
+                self.ask_plainly(service, (session, ttl_ms)).await
+            }
+            Ok(answer) => self.pending(service, key, answer).await,
+        }
+    }
+
+    /// Makes the request with a command that all versions have.
+    async fn ask_plainly<S: Service>(
+        &self,
+        service: &S,
+        (session, ttl_ms): (SessionId, u64),
+    ) -> Result<PendingAcquire, S::Failure> {
         let key = only_request(session);
         let command = Command::Acquire {
             wants: self.wants.clone(),
@@ -238,10 +331,17 @@ impl AcquireRequest {
         } else if let Outcome::Queued { position, blockers } = outcome {
             Err(Waiting { position, blockers })
         } else {
-            return Err(service.refusal(&outcome, &self.what()));
+            return Err(service.not_granted(&outcome, self).await);
         };
         let ttl = Duration::from_millis(ttl_ms);
-        Ok(PendingAcquire { key, session, ttl, by_itself: lease == self.ttl, grants, served_by })
+        Ok(PendingAcquire {
+            key,
+            session,
+            ttl,
+            by_itself: ttl_ms >= millis(self.ttl),
+            grants,
+            served_by,
+        })
     }
 
     /// Starts the requested lease after a queued request was granted, and returns its length;
@@ -269,7 +369,7 @@ impl AcquireRequest {
     }
 }
 
-/// The key of the only request in a session that [`AcquireRequest::begin_in_steps`] has opened.
+/// The key of the only request in a session that [`AcquireRequest::begin_in_session`] has opened.
 pub const fn only_request(session: SessionId) -> RequestKey {
     RequestKey::Session { session, seq: 1 }
 }

@@ -21,7 +21,7 @@ variants! {
     Command {
         OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease
         Acknowledge RaiseToken Take;
-        never: TakeAndKeep ReleaseLevel RenewLevel CloseLater // since format 3
+        never: TakeAndKeep ReleaseLevel RenewLevel CloseLater AcquireWith TakeInSession // since format 3
     }
     Outcome {
         SessionOpened SessionClosed Granted Queued WouldBlock Timeout Deadlock Wounded Cancelled

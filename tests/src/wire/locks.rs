@@ -155,6 +155,8 @@ impl State {
             | Command::RaiseToken { .. }
             | Command::Take { .. }
             | Command::TakeAndKeep { .. }
+            | Command::AcquireWith { .. }
+            | Command::TakeInSession { .. }
             | Command::ReleaseLevel { .. }
             | Command::RenewLevel { .. }
             | Command::CloseLater { .. } => Outcome::Invalid("not in this test".into()),
@@ -343,6 +345,7 @@ impl NodeHandler for Locks {
             LockRequest::Validate { lock, token } => Ok(self.validate(&lock, token)),
             LockRequest::Get { .. }
             | LockRequest::List { .. }
+            | LockRequest::Holders { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }

@@ -132,6 +132,7 @@ impl Service {
             }
             LockRequest::KeepAlive { .. }
             | LockRequest::Validate { .. }
+            | LockRequest::Holders { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dsync::lock::{
-    Acquire, CycleStep, Delay, FencingGuard, Grant, Holder, LockError, LockGuard, Loss, Mode,
-    Policy, Session, SessionId, SessionOptions, StaleToken, Token,
+    Acquire, CycleStep, Delay, FencingGuard, Grant, Holder, HolderDetails, LockError, LockGuard,
+    Loss, Mode, Policy, Session, SessionId, SessionOptions, StaleToken, Token, holders,
 };
 use dsync::{Client, Fault, Name};
 
@@ -22,6 +22,9 @@ async fn session(client: &Client) -> Result<(), LockError> {
     let guard: LockGuard = session.acquire("invoices", &how).await?;
     let holder: Option<Holder> = session.validate("invoices", guard.token()).await?;
     drop(holder);
+    let leader: Session = session.with_note("10.0.0.7:443");
+    drop(leader.acquire("leader", &Acquire::exclusive().max_hold(Duration::from_secs(60))).await?);
+    drop::<Vec<HolderDetails>>(holders(client, "leader").await?);
     let tried: Option<LockGuard> = session.try_acquire("letters", &Acquire::exclusive()).await?;
     drop(tried);
     let both = [("a", Mode::Shared), ("b", Mode::Exclusive)];

@@ -101,6 +101,7 @@ pub(super) fn lock_requests_all() -> Vec<LockRequest> {
             known: GrantStatus::Revoked { by: name("b"), grace_ms: 9 },
             wait_ms: 2,
         },
+        LockRequest::Holders { locks: vec![name("l")], each: 2 },
     ]
 }
 
@@ -109,7 +110,8 @@ fn lock_requests() {
     let samples = lock_requests_all();
     insta::assert_snapshot!(golden(
         &samples,
-        variants!(LockRequest: Do KeepAlive Await Get List Validate WaitGraph Sessions Events Holding)
+        variants!(LockRequest: Do KeepAlive Await Get List Validate WaitGraph Sessions Events Holding
+            Holders)
     ));
 }
 
@@ -118,7 +120,7 @@ pub(super) fn commands_all() -> Vec<Command> {
     let (lock, token, wait_ms) = (name("l"), Token(7), 1_000);
     let owner = name("o");
     let wants = vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }];
-    vec![
+    [
         Command::OpenSession {
             ttl_ms: 15_000,
             owner: owner.clone(),
@@ -165,6 +167,34 @@ pub(super) fn commands_all() -> Vec<Command> {
         Command::RenewLevel { lock: name("l"), token, session: SessionId(3), ttl_ms: Some(2_000) },
         Command::CloseLater { after_ms: 2_000, meta: "m".into() },
     ]
+    .into_iter()
+    .chain(commands_with_notes())
+    .collect()
+}
+
+fn commands_with_notes() -> [Command; 2] {
+    [
+        Command::AcquireWith {
+            wants: vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
+            owner: name("o"),
+            wait_ms: 1_000,
+            policy: Policy::Detect,
+            age: 9,
+            max_hold_ms: 10,
+            note: "n".into(),
+            waiting_ttl_ms: 5_000,
+        },
+        Command::TakeInSession {
+            wants: vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
+            waiting_ttl_ms: 5_000,
+            wait_ms: 1_000,
+            policy: Policy::Detect,
+            line: vec![1, 300],
+            self_renewing: true,
+            max_hold_ms: 10,
+            note: "n".into(),
+        },
+    ]
 }
 
 #[test]
@@ -173,7 +203,8 @@ fn commands() {
     insta::assert_snapshot!(golden(
         &samples,
         variants!(Command: OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease
-            Acknowledge RaiseToken Take TakeAndKeep ReleaseLevel RenewLevel CloseLater)
+            Acknowledge RaiseToken Take TakeAndKeep ReleaseLevel RenewLevel CloseLater
+            AcquireWith TakeInSession)
     ));
 }
 
@@ -254,11 +285,17 @@ fn lock_replies() {
         LockReply::Holding(GrantStatus::Held),
         LockReply::Holding(GrantStatus::Revoked { by: name("b"), grace_ms: 9 }),
         LockReply::Holding(GrantStatus::Gone),
+        LockReply::Holders(vec![HolderDetails {
+            lock: name("l"),
+            holder: holder(),
+            note: Some("n".into()),
+            held_ms: Some(9),
+        }]),
     ];
     insta::assert_snapshot!(golden(
         &samples,
         variants!(LockReply: Outcome KeptAlive Lookup Lock Locks Valid WaitGraph Sessions Events
-            Holding)
+            Holding Holders)
     ));
 }
 

@@ -17,10 +17,16 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::deadline;
+use super::take::Acquired;
+
 /// Maximum pause: tokio's timers stop while the machine is suspended, but the lease does not.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause after a failed request.
 const RETRY: Duration = Duration::from_millis(100);
+
+/// By about this much the lease ends before the maximum hold time, as this process counts them.
+const MARGIN: Duration = Duration::from_millis(250);
 
 /// The current state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +39,21 @@ pub(crate) struct LeaseState {
     pub(crate) revoked: Option<Revoked>,
     /// The last failure since the last success.
     pub(crate) trouble: Option<String>,
+    /// The maximum hold time ends within the grace period, so no renewal helps.
+    pub(crate) is_at_max_hold: bool,
+}
+
+/// The reason of such a loss.
+pub(crate) const MAX_HOLD_IS_OVER: &str = "the time of --max-hold is over";
+
+impl LeaseState {
+    /// The state at `now`, with regard to the maximum hold time of these grants.
+    pub(crate) fn until(self, held: &Acquired, grace: Option<Duration>, now: Duration) -> Self {
+        // By the first lease: the later ones get shorter towards the end.
+        let grace = deadline::grace(held.lease, grace);
+        let is_at_max_hold = held.hold_ends.is_some_and(|ends| now + grace.max(MARGIN) >= ends);
+        Self { is_at_max_hold, ..self }
+    }
 }
 
 /// A lock that an older request gets.
@@ -68,8 +89,13 @@ impl LeaseRenewer {
         lease: Lease,
         grants: &[Grant],
     ) -> Self {
-        let (sender, state) =
-            watch::channel(LeaseState { lease, lost: None, revoked: None, trouble: None });
+        let (sender, state) = watch::channel(LeaseState {
+            lease,
+            lost: None,
+            revoked: None,
+            trouble: None,
+            is_at_max_hold: false,
+        });
         let work = Work {
             client: client.clone(),
             net: net.clone(),

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dsync::CallOptions;
 use dsync::api::{LockReply, LockRequest};
-use dsync::oneshot_acquire::Service;
+use dsync::oneshot_acquire::{AcquireRequest, Service};
 use dsync_core::lock::Outcome;
-use dsync_core::name::Name;
+use dsync_ops::lock::refusal::not_granted;
 
 use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
@@ -24,27 +24,9 @@ impl Service for Ctx {
         refusal::of(outcome, what).of_request(self.request_id)
     }
 
-    fn unexpected(&self, served_by: &str) -> Failure {
-        unexpected(served_by)
-    }
-}
-
-/// The lock service for a request of this owner.
-#[derive(Debug)]
-pub(super) struct LockService<'a> {
-    pub(super) ctx: &'a Ctx,
-    pub(super) owner: &'a Name,
-}
-
-impl Service for LockService<'_> {
-    type Failure = Failure;
-
-    async fn ask(&self, request: LockRequest) -> Result<(LockReply, String)> {
-        self.ctx.ask(request).await
-    }
-
-    fn refusal(&self, outcome: &Outcome, what: &str) -> Failure {
-        refusal::of_owner(outcome, what, self.owner).of_request(self.ctx.request_id)
+    async fn not_granted(&self, outcome: &Outcome, request: &AcquireRequest) -> Failure {
+        let failure = not_granted(self, outcome, request).await.into();
+        refusal::for_owner(failure, outcome, &request.owner)
     }
 
     fn unexpected(&self, served_by: &str) -> Failure {

@@ -12,6 +12,7 @@ use futures::FutureExt as _;
 
 use dsync_ops::Reason;
 use dsync_ops::lock::refusal::id_reused;
+use dsync_ops::lock::service::time_left;
 
 use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
@@ -20,7 +21,7 @@ use crate::output::{human, progress};
 use crate::signals::{INTERRUPTED, Signals, interrupted};
 
 use super::renewer::LeaseRenewer;
-use super::service::{CleanupService, LockService};
+use super::service::CleanupService;
 
 /// Maximum wait of one long poll.
 const SLICE: Duration = Duration::from_secs(5);
@@ -47,6 +48,9 @@ pub(crate) struct Acquired {
     pub(crate) grants: Vec<Grant>,
     pub(crate) session: SessionId,
     pub(crate) lease: Lease,
+    /// When the maximum hold time is over, on the boot clock. This is late by the time that the answer has
+    /// needed; the lease is not.
+    pub(crate) hold_ends: Option<Duration>,
     pub(crate) served_by: String,
 }
 
@@ -133,8 +137,7 @@ async fn acquire(
 ) -> Result<Acquired> {
     let (ask, what) = (&options.ask, options.ask.what());
     let sent = ctx.net().boot_time();
-    let service = LockService { ctx, owner: &ask.owner };
-    let pending = ask.begin(&service, options.id, |opened| session.set(Some(opened))).await?;
+    let pending = ask.begin(ctx, options.id, |opened| session.set(Some(opened))).await?;
     let mut lease = Lease { confirmed: sent, ttl: pending.ttl };
     let (grants, served_by) = match &pending.grants {
         Ok(grants) => (grants.clone(), pending.served_by.clone()),
@@ -148,13 +151,14 @@ async fn acquire(
             spinner.finish_and_clear();
             match decided? {
                 (Outcome::Granted(grants) | Outcome::Taken { grants, .. }, by) => (grants, by),
-                (other, _) => return Err(ctx.refusal(&other, &what)),
+                (other, _) => return Err(ctx.not_granted(&other, ask).await),
             }
         }
     };
-    if !grants.iter().map(|grant| &grant.lock).eq(ask.wants.iter().map(|want| &want.lock)) {
+    if !ask.is_answered_by(&grants) {
         return Err(id_reused(&what).into());
     }
+    let hold_ends = ask.max_hold.map(|max_hold| ctx.net().boot_time() + max_hold);
     let repeated = ctx.settings.request_id == Some(options.id);
     let short = lease.ttl < ask.ttl;
     // The machine may have been suspended meanwhile.
@@ -162,7 +166,7 @@ async fn acquire(
     if pending.grants.is_err() || repeated || short || late {
         lease = confirm(ctx, ask, &pending, &grants, repeated).await?;
     }
-    Ok(Acquired { grants, session: pending.session, lease, served_by })
+    Ok(Acquired { grants, session: pending.session, lease, hold_ends, served_by })
 }
 
 /// Begins the lease that was asked for, and checks that the locks are still held: the machine may
@@ -191,6 +195,10 @@ async fn confirm(
         failure
     })?;
     let lease = Lease { confirmed: sent, ttl: left.ok_or_else(lost)? };
+    // A session outlasts all but the last of its grants.
+    if grants.len() > 1 && time_left(ctx, grants).await?.is_none() {
+        return Err(lost());
+    }
     if lease.left(ctx.net().boot_time()).is_zero() { Err(lost()) } else { Ok(lease) }
 }
 

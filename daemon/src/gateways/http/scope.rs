@@ -40,6 +40,9 @@ pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
         LockRequest::Get { lock }
         | LockRequest::Validate { lock, .. }
         | LockRequest::Holding { lock, .. } => NameScope::Names(vec![lock.as_str()]),
+        LockRequest::Holders { locks, .. } => {
+            NameScope::Names(locks.iter().map(AsRef::as_ref).collect())
+        }
         LockRequest::List { prefix, .. } => NameScope::All(prefix),
         LockRequest::WaitGraph | LockRequest::Events { .. } => NameScope::All(""),
     }

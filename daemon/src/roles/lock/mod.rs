@@ -108,6 +108,7 @@ impl LockRole {
             | LockRequest::Get { .. }
             | LockRequest::List { .. }
             | LockRequest::Validate { .. }
+            | LockRequest::Holders { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }

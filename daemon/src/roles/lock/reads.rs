@@ -42,6 +42,7 @@ impl LockRole {
             LockRequest::Get { .. }
             | LockRequest::List { .. }
             | LockRequest::Validate { .. }
+            | LockRequest::Holders { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. } => {
                 let look = |state: &LockState| query(&state.machine, now, request);
@@ -133,6 +134,10 @@ fn query(machine: &LockMachine, now: u64, request: &LockRequest) -> Option<LockR
         LockRequest::Sessions { after, limit } => {
             let (items, more) = machine.sessions(*after, page(*limit));
             Some(LockReply::Sessions { items: items.aged(age), more })
+        }
+        LockRequest::Holders { locks, each } => {
+            let locks = locks.get(..page(PAGE)).unwrap_or(locks);
+            Some(LockReply::Holders(machine.holders(locks, page(*each)).aged(age)))
         }
         LockRequest::WaitGraph => {
             let (steps, more) = machine.wait_graph();

@@ -2,7 +2,7 @@
 
 use super::grant::Grantee;
 use super::machine::{LockMachine, Step};
-use super::state::{Ticket, TicketLock, TicketStatus};
+use super::state::{Ticket, TicketLease, TicketLock, TicketOptions, TicketStatus};
 use super::{
     Command, GRANTS_MAX, Grant, LOCKS_MAX, LockSpec, Mode, Outcome, Policy, RequestKey, SessionId,
     WITH_LEVELS,
@@ -20,10 +20,12 @@ pub(super) struct AcquireRequest<'a> {
     pub(super) policy: Policy,
     pub(super) age: u64,
     pub(super) max_hold_ms: u64,
+    pub(super) note: &'a str,
+    pub(super) lease: TicketLease,
 }
 
 impl LockMachine {
-    /// Handles an `Acquire`.
+    /// Handles an `Acquire` or an `AcquireWith`.
     pub(super) fn acquire_in_session(
         &mut self,
         step: &mut Step,
@@ -31,8 +33,9 @@ impl LockMachine {
         command: &Command,
     ) -> Outcome {
         let (
-            RequestKey::Session { session, .. },
-            Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms },
+            RequestKey::Session { session, seq },
+            Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms }
+            | Command::AcquireWith { wants, owner, wait_ms, policy, age, max_hold_ms, .. },
         ) = (key, command)
         else {
             return Outcome::SessionExpired;
@@ -42,12 +45,30 @@ impl LockMachine {
             let text = "a Take with ids makes no other request in its session: send another Take";
             return Outcome::Invalid(text.to_owned());
         }
-        let age = if *age == 0 { session.0 } else { *age };
-        let (wait_ms, policy, max_hold_ms) = (*wait_ms, *policy, *max_hold_ms);
-        self.acquire(
-            step,
-            &AcquireRequest { key, session, owner, wants, wait_ms, policy, age, max_hold_ms },
-        )
+        let (note, waiting_ttl_ms) =
+            if let Command::AcquireWith { note, waiting_ttl_ms, .. } = command {
+                (note.as_str(), *waiting_ttl_ms)
+            } else {
+                ("", 0)
+            };
+        let is_short = waiting_ttl_ms > 0 && !self.is_ephemeral(session);
+        let request = AcquireRequest {
+            key,
+            session,
+            owner,
+            wants,
+            wait_ms: *wait_ms,
+            policy: *policy,
+            age: if *age == 0 { session.0 } else { *age },
+            max_hold_ms: *max_hold_ms,
+            note,
+            lease: if is_short { TicketLease::Short } else { TicketLease::Session },
+        };
+        let outcome = self.acquire(step, &request);
+        if is_short && matches!(outcome, Outcome::Queued { .. }) {
+            self.begin_waiting_lease(step, session, seq, waiting_ttl_ms);
+        }
+        outcome
     }
 
     /// Grants the locks, starts to wait, or returns why neither is possible.
@@ -68,6 +89,7 @@ impl LockMachine {
                 owner: request.owner,
                 age: request.age,
                 max_hold_ms: request.max_hold_ms,
+                note: request.note,
             };
             let grants = self.grant_all(step, &wants, to);
             for grant in &grants {
@@ -89,6 +111,7 @@ impl LockMachine {
             until_ms: step.now_ms.saturating_add(request.wait_ms),
             age: request.age,
             max_hold_ms: request.max_hold_ms,
+            options: TicketOptions { note: request.note.into(), lease: request.lease },
         };
         self.wait(step, ticket, request.policy)
     }

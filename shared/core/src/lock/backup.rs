@@ -156,7 +156,7 @@ impl LockMachine {
 impl State {
     /// Sets the cluster time to `now_ms`, and shifts all times by the same difference.
     pub(super) fn move_to(&mut self, now_ms: u64) {
-        let moved = moved(self.now_ms, now_ms);
+        let (before_ms, moved) = (self.now_ms, moved(self.now_ms, now_ms));
         self.now_ms = now_ms;
         self.no_expiry_before_ms = moved(self.no_expiry_before_ms);
         for session in self.sessions.values_mut() {
@@ -165,6 +165,7 @@ impl State {
         for lock in self.locks.values_mut() {
             for held in lock.holders.values_mut() {
                 held.hold_until_ms = held.hold_until_ms.map(moved);
+                held.note.move_time(before_ms, now_ms);
                 if let Some(wound) = &mut held.wound {
                     wound.until_ms = moved(wound.until_ms);
                 }
@@ -176,6 +177,9 @@ impl State {
         for ticket in self.tickets.values_mut() {
             ticket.since_ms = moved(ticket.since_ms);
             ticket.until_ms = moved(ticket.until_ms);
+        }
+        for lease in self.waiting_leases.values_mut() {
+            lease.until_ms = moved(lease.until_ms);
         }
         self.remembered.move_times(moved);
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::{
     AWAITED_MAX, Command, DAY_MS, GROUP_MAX, LINE_MAX, LockSpec, META_MAX, MIN_TTL_MS, Mode,
-    Request, RequestKey, TOKEN_MAX,
+    NOTE_MAX, Request, RequestKey, TOKEN_MAX,
 };
 use crate::fault::{Code, Fault};
 use crate::name::Name;
@@ -51,6 +51,8 @@ pub(super) fn check_key(request: &Request) -> Result<(), Fault> {
         (
             RequestKey::Detached(_),
             Command::Acquire { .. }
+            | Command::AcquireWith { .. }
+            | Command::TakeInSession { .. }
             | Command::CloseSession
             | Command::CloseLater { .. }
             | Command::Acknowledge { .. },
@@ -79,11 +81,22 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
             check_ttl(*waiting_ttl_ms)?;
             check_text("the session's description", meta)?;
             check_wait(*wait_ms)?;
-            if line.len() > LINE_MAX {
-                let message = format!("{} commands inside each other", line.len());
-                return Err(Fault::new(Code::LimitReached, message)
-                    .hint(format!("name at most {LINE_MAX} of them")));
+            check_line(line)?;
+            check_wants(wants)
+        }
+        Command::AcquireWith { wants, wait_ms, note, waiting_ttl_ms, .. } => {
+            if *waiting_ttl_ms > 0 {
+                check_ttl(*waiting_ttl_ms)?;
             }
+            check_wait(*wait_ms)?;
+            check_note(note)?;
+            check_wants(wants)
+        }
+        Command::TakeInSession { wants, waiting_ttl_ms, wait_ms, line, note, .. } => {
+            check_ttl(*waiting_ttl_ms)?;
+            check_wait(*wait_ms)?;
+            check_line(line)?;
+            check_note(note)?;
             check_wants(wants)
         }
         Command::Renew { ttl_ms: Some(ttl_ms), .. }
@@ -94,13 +107,7 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
         }
         Command::Convert { to, wait_ms, .. } => {
             check_wait(*wait_ms)?;
-            if matches!(to, Mode::Permits { .. }) {
-                return Err(invalid(
-                    "a grant cannot be converted to permits",
-                    "convert to shared or exclusive, or release and acquire",
-                ));
-            }
-            Ok(())
+            check_conversion(*to)
         }
         Command::Release { token: None, owner: None, .. } => Err(invalid(
             "a release names neither a token nor an owner",
@@ -125,6 +132,36 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
         | Command::Acknowledge { .. }
         | Command::RaiseToken { .. } => Ok(()),
     }
+}
+
+fn check_conversion(to: Mode) -> Result<(), Fault> {
+    if !matches!(to, Mode::Permits { .. }) {
+        return Ok(());
+    }
+    Err(invalid(
+        "a grant cannot be converted to permits",
+        "convert to shared or exclusive, or release and acquire",
+    ))
+}
+
+fn check_line(line: &[u128]) -> Result<(), Fault> {
+    if line.len() <= LINE_MAX {
+        return Ok(());
+    }
+    let message = format!("{} commands inside each other", line.len());
+    Err(Fault::new(Code::LimitReached, message).hint(format!("name at most {LINE_MAX} of them")))
+}
+
+/// Checks the length of a grant's note.
+///
+/// # Errors
+/// `InvalidArgument`: no retry can help.
+pub fn check_note(note: &str) -> Result<(), Fault> {
+    if note.len() <= NOTE_MAX {
+        return Ok(());
+    }
+    let message = format!("the note is {} bytes long", note.len());
+    Err(invalid(message, format!("at most {NOTE_MAX} bytes")))
 }
 
 fn check_wants(wants: &[LockSpec]) -> Result<(), Fault> {

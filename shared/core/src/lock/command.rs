@@ -6,11 +6,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Event, Outcome, REMEMBER_MS};
-use crate::access::Right;
-use crate::format::Format;
+use super::{Event, Outcome};
+#[cfg(doc)]
+use super::{WITH_ACKNOWLEDGE, WITH_LEVELS, WITH_NOTES, WITH_TAKE};
 use crate::name::Name;
-use crate::spec::{Idempotency, RequestKind, Spec};
 
 /// Maximum wait and maximum lease: 24 h.
 pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -41,6 +40,8 @@ pub const AWAITED_MAX: usize = 8_192;
 pub const TOKEN_MAX: Token = Token(1 << 53);
 /// Maximum length of a session's description in bytes.
 pub const META_MAX: usize = 4_096;
+/// Maximum length of a grant's note in bytes.
+pub const NOTE_MAX: usize = 1_024;
 
 /// Id of a session: the log index of its `OpenSession`, or the next free number if one entry opens
 /// several. Ids increase and are never reused.
@@ -284,111 +285,49 @@ pub enum Command {
         /// The description of the session from now on, at most [`META_MAX`] bytes.
         meta: String,
     },
-}
-
-/// The first format with `Acknowledge` and `RaiseToken`.
-#[doc(hidden)]
-pub const WITH_ACKNOWLEDGE: Format = Format(2);
-/// The first format with `Take`.
-#[doc(hidden)]
-pub const WITH_TAKE: Format = Format(2);
-/// The first format in which each level of a grant has its own lease and its own release.
-#[doc(hidden)]
-pub const WITH_LEVELS: Format = Format(3);
-
-impl Command {
-    /// The description of the command. Its idempotency is that with a detached key.
-    #[inline]
-    #[doc(hidden)]
-    pub const fn spec(&self) -> Spec {
-        use RequestKind as Kind;
-        use Right::{Admin, Writer};
-        const FIRST: Format = Format::FIRST;
-        const fn spec(name: &'static str, right: Right, kind: Kind, since: Format) -> Spec {
-            Spec::new(name, right, kind, Idempotency::for_ms(REMEMBER_MS), since)
-        }
-        match self {
-            Self::OpenSession { .. } => {
-                spec("lock open-session", Writer, Kind::OpenSession, FIRST).adds_data()
-            }
-            Self::CloseSession => spec("lock close-session", Writer, Kind::CloseSession, FIRST),
-            Self::CloseLater { .. } => {
-                spec("lock close-session", Writer, Kind::CloseSession, WITH_LEVELS)
-            }
-            Self::Acquire { .. } => spec("lock acquire", Writer, Kind::Acquire, FIRST).adds_data(),
-            Self::Take { .. } => spec("lock acquire", Writer, Kind::Acquire, WITH_TAKE).adds_data(),
-            Self::TakeAndKeep { .. } => {
-                spec("lock acquire", Writer, Kind::Acquire, WITH_LEVELS).adds_data()
-            }
-            Self::Cancel { .. } => spec("lock cancel", Writer, Kind::Cancel, FIRST),
-            Self::Release { .. } => spec("lock release", Writer, Kind::Release, FIRST),
-            Self::ReleaseLevel { .. } => spec("lock release", Writer, Kind::Release, WITH_LEVELS),
-            Self::Renew { .. } => spec("lock renew", Writer, Kind::Renew, FIRST),
-            Self::RenewLevel { .. } => spec("lock renew", Writer, Kind::Renew, WITH_LEVELS),
-            Self::Convert { .. } => spec("lock convert", Writer, Kind::Convert, FIRST),
-            Self::Acknowledge { .. } => {
-                spec("lock acknowledge", Writer, Kind::Acknowledge, WITH_ACKNOWLEDGE)
-            }
-            Self::ForceRelease { .. } => spec("force-release", Admin, Kind::ForceRelease, FIRST),
-            Self::RaiseToken { .. } => {
-                spec("lock raise-token", Admin, Kind::RaiseToken, WITH_ACKNOWLEDGE)
-            }
-        }
-    }
-
-    /// The locks that it names. `None`: it affects all locks.
-    #[doc(hidden)]
-    pub fn locks(&self) -> Option<Vec<&str>> {
-        Some(match self {
-            Self::OpenSession { .. }
-            | Self::CloseSession
-            | Self::CloseLater { .. }
-            | Self::Cancel { .. }
-            | Self::Acknowledge { .. } => Vec::new(),
-            Self::Acquire { wants, .. }
-            | Self::Take { wants, .. }
-            | Self::TakeAndKeep { wants, .. } => {
-                wants.iter().map(|want| want.lock.as_str()).collect()
-            }
-            Self::Release { lock, .. }
-            | Self::ReleaseLevel { lock, .. }
-            | Self::Renew { lock, .. }
-            | Self::RenewLevel { lock, .. }
-            | Self::Convert { lock, .. }
-            | Self::ForceRelease { lock, .. } => vec![lock.as_str()],
-            Self::RaiseToken { .. } => return None,
-        })
-    }
-
-    /// Approximate size in a log entry.
-    #[doc(hidden)]
-    pub fn size(&self) -> usize {
-        let sizes = |wants: &[LockSpec]| -> usize {
-            wants.iter().map(|want| want.lock.as_str().len() + 12).sum()
-        };
-        let variable = match self {
-            Self::OpenSession { owner, meta, .. } => owner.as_str().len() + meta.len(),
-            Self::Acquire { wants, owner, .. } => sizes(wants) + owner.as_str().len(),
-            Self::Take { wants, owner, meta, line, .. }
-            | Self::TakeAndKeep { wants, owner, meta, line, .. } => {
-                sizes(wants) + owner.as_str().len() + meta.len() + line.len() * 19
-            }
-            Self::Release { lock, owner, .. } => {
-                lock.as_str().len() + owner.as_ref().map_or(0, |o| o.as_str().len())
-            }
-            Self::CloseLater { meta, .. } => meta.len(),
-            Self::Renew { lock, .. }
-            | Self::RenewLevel { lock, .. }
-            | Self::ReleaseLevel { lock, .. }
-            | Self::Convert { lock, .. } => lock.as_str().len(),
-            Self::ForceRelease { lock, actor, reason, .. } => {
-                lock.as_str().len() + actor.as_str().len() + reason.len()
-            }
-            Self::Acknowledge { awaited } => awaited.len() * 5,
-            Self::CloseSession | Self::Cancel { .. } | Self::RaiseToken { .. } => 0,
-        };
-        variable + 64
-    }
+    /// An `Acquire` with a note, or with a short lease while it waits (session key). Since
+    /// [`WITH_NOTES`].
+    AcquireWith {
+        /// The locks.
+        wants: Vec<LockSpec>,
+        /// Owner label.
+        owner: Name,
+        /// Maximum wait.
+        wait_ms: u64,
+        /// What to do if the request would have to wait.
+        policy: Policy,
+        /// Age for wound-wait and wait-die; 0: that of the session.
+        age: u64,
+        /// The grant ends after this time even if the session is alive; 0: no limit.
+        max_hold_ms: u64,
+        /// Any text that others can read with the grant, at most [`NOTE_MAX`] bytes.
+        note: String,
+        /// If the request waits, it is cancelled after this time without a keep-alive, until one has
+        /// followed its grant. Such a grant is `Taken`, not `Granted`. 0, or in an ephemeral session:
+        /// the session's lease counts.
+        waiting_ttl_ms: u64,
+    },
+    /// A `Take` in an ephemeral session that was opened for it, so that whoever knows the session can
+    /// find the request (session key). The owner is that of the session, and the session's lease begins
+    /// anew with the grant. Since [`WITH_NOTES`].
+    TakeInSession {
+        /// The locks.
+        wants: Vec<LockSpec>,
+        /// Lease while the request waits; it replaces a longer one of the session.
+        waiting_ttl_ms: u64,
+        /// Maximum wait.
+        wait_ms: u64,
+        /// What to do if the request would have to wait.
+        policy: Policy,
+        /// Ids of the commands around this one, and its own.
+        line: Vec<u128>,
+        /// Its client stays, as that of a `TakeAndKeep`.
+        self_renewing: bool,
+        /// The grant ends after this time, and no renewal promises more; 0: no limit.
+        max_hold_ms: u64,
+        /// Any text that others can read with the grant, at most [`NOTE_MAX`] bytes.
+        note: String,
+    },
 }
 
 /// Durations that all nodes must agree on: those of the leader, included in each entry, so that

@@ -3,7 +3,7 @@
 use super::acquire::words;
 use super::machine::{LockMachine, Step};
 use super::mode_compatibility::Occupancy;
-use super::state::{Ticket, TicketLock, TicketStatus};
+use super::state::{Ticket, TicketLock, TicketOptions, TicketStatus};
 use super::{Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token};
 use crate::name::Name;
 
@@ -42,6 +42,7 @@ impl LockMachine {
                     until_ms: step.now_ms.saturating_add(wait_ms),
                     age: held.age,
                     max_hold_ms: 0,
+                    options: TicketOptions::default(),
                 };
                 self.ask_upgrade(step, lock, token, ticket)
             }

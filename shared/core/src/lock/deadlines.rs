@@ -15,6 +15,8 @@ pub(super) enum Deadline {
     Hold(Name, Token),
     /// The grace period of a wounded grant.
     Wound(Name, Token),
+    /// The short lease of the waiting requests of a session.
+    WaitingLease(SessionId),
     /// The lock delay after a lost grant.
     Delay(Name, Token),
     /// The maximum wait of a ticket.
@@ -26,7 +28,7 @@ impl Deadline {
     /// term (T2).
     fn takes_a_grant(&self) -> bool {
         match self {
-            Self::Session(_) | Self::Hold(..) | Self::Wound(..) => true,
+            Self::Session(_) | Self::Hold(..) | Self::Wound(..) | Self::WaitingLease(_) => true,
             Self::Delay(..) | Self::Wait(_) => false,
         }
     }

@@ -2,6 +2,7 @@
 
 use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
+use super::release::session_of;
 use super::{Lookup, Outcome, Request, RequestKey, WITH_ACKNOWLEDGE};
 
 impl LockMachine {
@@ -101,19 +102,31 @@ impl LockMachine {
                 ));
             }
         }
+        self.withdraw(step, target, &EndReason::released())
+    }
+
+    /// Cancels a request, whoever has asked for that.
+    pub(super) fn withdraw(
+        &mut self,
+        step: &mut Step,
+        target: RequestKey,
+        end: &EndReason,
+    ) -> Outcome {
         if let Some(ticket) = self.pending.get(&target) {
             self.settle(step, *ticket, Outcome::Cancelled);
             return Outcome::Cancelled;
         }
+        // A session that is not ephemeral has other requests too.
+        let is_take = session_of(target).is_none_or(|session| self.is_ephemeral(session));
         match self.lookup(&target) {
-            Lookup::Done(Outcome::Taken { session, .. }) => {
+            Lookup::Done(Outcome::Taken { session, .. }) if is_take => {
                 self.end_session(step, session);
                 self.save(target, Outcome::Cancelled);
                 Outcome::Cancelled
             }
-            Lookup::Done(Outcome::Granted(grants)) => {
+            Lookup::Done(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => {
                 for grant in grants {
-                    self.leave(step, &grant.lock, grant.token, false, &EndReason::released());
+                    self.leave(step, &grant.lock, grant.token, false, end);
                 }
                 self.save(target, Outcome::Cancelled);
                 Outcome::Cancelled

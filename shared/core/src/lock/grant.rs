@@ -3,6 +3,7 @@
 use super::deadlines::Deadline;
 use super::levels::Expired;
 use super::machine::{LockMachine, Step};
+use super::notes::GrantNote;
 use super::state::{HeldGrant, LostGrant};
 use super::{EventKind, Grant, LockSpec, MAX_HOLD, Mode, SessionId, Token, WITH_LEVELS};
 use crate::format::Format;
@@ -18,6 +19,7 @@ pub(super) struct Grantee<'a> {
     pub(super) owner: &'a Name,
     pub(super) age: u64,
     pub(super) max_hold_ms: u64,
+    pub(super) note: &'a str,
 }
 
 /// How a grant ends.
@@ -58,6 +60,7 @@ impl LockMachine {
                 hold_until_ms,
                 wound: None,
                 expired: Expired::default(),
+                note: GrantNote::new(to.note, step.now_ms, self.format),
             };
             lock.holders.insert(token, held);
             lock.occupancy.add(want.mode);

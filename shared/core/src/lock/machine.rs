@@ -156,6 +156,7 @@ impl LockMachine {
                 Deadline::Session(session) => self.expire_session(step, session),
                 Deadline::Hold(lock, token) => self.end_hold(step, &lock, token),
                 Deadline::Wound(lock, token) => self.end_wound(step, &lock, token),
+                Deadline::WaitingLease(session) => self.end_waiting_lease(step, session),
                 Deadline::Delay(lock, token) => self.end_delay(step, lock, token),
                 Deadline::Wait(ticket) => self.settle(step, ticket, Outcome::Timeout),
             }
@@ -198,7 +199,10 @@ impl LockMachine {
                 self.open_session(step, *ttl_ms, owner, meta, *ephemeral)
             }
             Command::CloseSession => self.close_session(step, key),
-            Command::Acquire { .. } => self.acquire_in_session(step, key, command),
+            Command::Acquire { .. } | Command::AcquireWith { .. } => {
+                self.acquire_in_session(step, key, command)
+            }
+            Command::TakeInSession { .. } => self.take_in_session(step, key, command),
             Command::Cancel { target } => self.cancel(step, key, *target),
             Command::Release { lock, token, owner, all } => {
                 self.release(step, key, lock, (*token, owner.as_ref()), *all)

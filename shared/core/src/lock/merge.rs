@@ -191,6 +191,7 @@ impl State {
         }
         let replaced = replaced.into_iter().map(|(here, one)| {
             self.nesting.remove(&here);
+            self.waiting_leases.remove(&here);
             self.history.restored_from.remove(&here);
             let session = self.sessions.remove(&here);
             (one.session, session.map(|session| (here, session.expires_at_ms)))

@@ -33,7 +33,8 @@
 //! is short; the one that it asks for begins with the first keep-alive after the grant. An owner can
 //! span several takes, which run inside each other (`nested_owners.rs`): the inner ones enter the locks of the
 //! outer ones. Each has a **level** of the grant, with its own lease and its own release, and the
-//! grant lasts while any level does (`levels.rs`).
+//! grant lasts while any level does (`levels.rs`). A request in any other session can have a short
+//! lease while it waits too (`waiting_lease.rs`).
 //!
 //! # Granting
 //! - **Modes.** Shared holders can hold a lock together. Permits `k` of `n` are granted while there
@@ -54,6 +55,7 @@
 //! - **Convert.** A downgrade is immediate. An upgrade is granted when there is no other shared
 //!   holder, and otherwise waits at the head of the queue; a second upgrade fails immediately with
 //!   `Deadlock`.
+//! - **Note and maximum hold time** belong to the grant: entering it changes neither.
 //! - **Lost grants.** A grant that was taken away (expiry, force, maximum hold time) still blocks
 //!   the lock in its mode until the lock delay is over. A released grant does not, nor does a
 //!   wounded one after its grace period.
@@ -101,6 +103,7 @@ mod acquire;
 mod backup;
 mod check;
 mod command;
+mod command_spec;
 mod convert;
 mod deadlines;
 mod deadlock;
@@ -116,6 +119,7 @@ mod merge;
 mod mode_compatibility;
 mod nested_owners;
 mod nested_waiters;
+mod notes;
 mod outcome;
 mod page;
 mod policy;
@@ -124,17 +128,23 @@ mod release;
 mod session;
 mod session_replies;
 mod snapshot;
+mod snapshot_format3;
 mod state;
+mod take;
 mod view;
 mod view_age;
+mod waiting_lease;
 
-pub use check::check;
+pub use check::{check, check_note};
 pub use command::*;
+pub use command_spec::{WITH_ACKNOWLEDGE, WITH_LEVELS, WITH_NOTES, WITH_TAKE};
 pub use detached_replies::{REMEMBER_MAX, REMEMBER_MS};
 pub use grant_status::GrantStatus;
 pub use lease::Lease;
 pub use levels_format2::SELF_RENEWING_LABELS;
 pub use machine::LockMachine;
+pub use nested_owners::owner_id;
+pub use notes::HolderDetails;
 pub use outcome::*;
 pub use page::{PAGE_BYTES, PageBudget, Weight};
 pub use session_replies::SAVED_MAX;

@@ -59,7 +59,8 @@ impl Occupancy {
 
 impl Mode {
     /// True if a holder of this mode can re-enter with the mode `wanted`.
-    pub(super) fn covers(self, wanted: Self) -> bool {
+    #[doc(hidden)]
+    pub fn covers(self, wanted: Self) -> bool {
         match (self, wanted) {
             (Self::Exclusive, _) | (Self::Shared, Self::Shared) => true,
             (Self::Permits { take, of }, Self::Permits { take: less, of: same }) => {
@@ -70,7 +71,8 @@ impl Mode {
     }
 
     /// True if the two modes are incompatible, or (for permits) not always compatible.
-    pub(super) fn conflicts(self, other: Self) -> bool {
+    #[doc(hidden)]
+    pub fn conflicts(self, other: Self) -> bool {
         (self, other) != (Self::Shared, Self::Shared)
     }
 

@@ -9,13 +9,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
 
-use super::acquire::AcquireRequest;
 use super::grant::EndReason;
 use super::levels::Renewer;
 use super::machine::{LockMachine, Step};
 use super::state::{Session, TicketId};
-use super::{Command, DAY_MS, Grant, Outcome, RequestKey, SessionId, Token, WITH_LEVELS};
+use super::{Grant, SessionId, Token, WITH_LEVELS};
 use crate::format::Format;
 use crate::name::Name;
 use crate::tree::Tree;
@@ -32,6 +32,14 @@ pub(super) struct Nesting {
     /// Since format 3, stored after the rest of the state.
     #[serde(skip)]
     pub(super) renewer: Renewer,
+    /// Its grants have a maximum hold time. Since format 3, stored after the rest of the state.
+    #[serde(skip)]
+    pub(super) has_max_hold: bool,
+}
+
+/// The id of the owner that users call so, as with `dsctl lock acquire --id`.
+pub fn owner_id(name: &str) -> u128 {
+    xxh3_128(name.as_bytes())
 }
 
 /// The indexes of [`Nesting`].
@@ -106,6 +114,11 @@ fn take_out<K: Ord>(index: &mut BTreeMap<K, BTreeSet<SessionId>>, key: &K, sessi
 }
 
 impl Nesting {
+    /// That of a request which asks for this lease.
+    pub(super) fn new(line: &[u128], ttl_ms: u64) -> Self {
+        Self { ancestors: line.to_vec(), ttl_ms, ..Self::default() }
+    }
+
     /// Drops entries whose grants no longer exist.
     pub(super) fn keep(&mut self, exists: impl Fn(&Name, Token) -> bool) {
         let entered = std::mem::take(&mut self.entered);
@@ -142,69 +155,12 @@ impl Nesting {
 }
 
 impl LockMachine {
-    /// Opens a session and makes its only request. Nothing remains after a refusal.
-    pub(super) fn take(&mut self, step: &mut Step, key: RequestKey, command: &Command) -> Outcome {
-        let (Command::Take {
-            wants,
-            owner,
-            meta,
-            ttl_ms,
-            waiting_ttl_ms,
-            wait_ms,
-            policy,
-            line: ancestors,
-        }
-        | Command::TakeAndKeep {
-            wants,
-            owner,
-            meta,
-            ttl_ms,
-            waiting_ttl_ms,
-            wait_ms,
-            policy,
-            line: ancestors,
-        }) = command
-        else {
-            return Outcome::SessionExpired;
-        };
-        let opened = self.open_session(step, *waiting_ttl_ms, owner, meta, true);
-        let Outcome::SessionOpened { session, .. } = opened else { return opened };
-        let ttl_ms = (*ttl_ms).max(step.settings.min_ttl_ms).min(DAY_MS);
-        let mut nesting = Nesting { ancestors: ancestors.clone(), ttl_ms, ..Nesting::default() };
-        if self.format < WITH_LEVELS {
-            nesting.read_renewer(meta);
-        } else if matches!(command, Command::TakeAndKeep { .. }) {
-            nesting.renewer = Renewer::Client;
-        }
+    /// Makes a session that of a `Take`. Returns the age of its owner, which is that of the owner's oldest
+    /// session.
+    pub(super) fn nest(&mut self, session: SessionId, nesting: Nesting) -> u64 {
         self.nested.add(session, &nesting);
         self.state.nesting.insert(session, nesting);
-        // An owner is as old as its oldest session.
-        let age = self.enclosing(session).min().map_or(session, |oldest| oldest.min(session)).0;
-        let request = AcquireRequest {
-            key,
-            session,
-            owner,
-            wants,
-            wait_ms: *wait_ms,
-            policy: *policy,
-            age,
-            max_hold_ms: 0,
-        };
-        let outcome = self.acquire(step, &request);
-        if let Outcome::Granted(grants) = outcome {
-            self.keep_alive(session);
-            return self.taken(session, grants);
-        }
-        if !matches!(outcome, Outcome::Waits { .. }) {
-            self.remove_session(step, session, &Outcome::Cancelled);
-        }
-        outcome
-    }
-
-    /// The outcome of a granted `Take`.
-    pub(super) fn taken(&self, session: SessionId, grants: Vec<Grant>) -> Outcome {
-        let ttl_ms = self.state.sessions.get(&session).map_or(0, |session| session.ttl_ms);
-        Outcome::Taken { session, ttl_ms, grants }
+        self.enclosing(session).min().map_or(session, |oldest| oldest.min(session)).0
     }
 
     /// Begins the lease that a `Take` asked for, with the first keep-alive after the grant: the

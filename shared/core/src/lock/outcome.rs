@@ -171,7 +171,8 @@ pub enum Outcome {
         /// All later tokens are larger than this one.
         last: Token,
     },
-    /// The locks of a `Take` were granted, in the requested order.
+    /// The locks of a `Take` were granted, in the requested order; or those of an `AcquireWith` that has
+    /// waited under a short lease, and needs a keep-alive now.
     Taken {
         /// Its session.
         session: SessionId,
@@ -224,7 +225,8 @@ pub enum EventKind {
         token: Token,
         /// The previous holder.
         owner: Name,
-        /// "released", "lease expired", "force-released by …", "wounded by …", "max hold reached".
+        /// "released", "lease expired", "force-released by …", "wounded by …", "max hold reached",
+        /// "not confirmed by its waiter".
         why: String,
     },
     /// An older request wants a lock that this session holds: release it within the grace period.

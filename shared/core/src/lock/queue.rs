@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::deadlines::Deadline;
 use super::grant::{Grantee, WITH_WOUNDING};
 use super::machine::{LockMachine, Step};
-use super::state::{Ticket, TicketId, TicketStatus};
+use super::state::{Ticket, TicketId, TicketLease, TicketStatus};
 use super::{
     EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, SessionId, Token, WAITERS_MAX,
     WITH_LEVELS,
@@ -216,9 +216,10 @@ impl LockMachine {
                 owner: &ticket.owner,
                 age: ticket.age,
                 max_hold_ms: ticket.max_hold_ms,
+                note: &ticket.options.note,
             };
             let grants = self.grant_all(step, &ticket.wants, to);
-            if ticket.is_take() {
+            if ticket.is_take() || ticket.options.lease == TicketLease::Short {
                 self.taken(ticket.session, grants)
             } else {
                 Outcome::Granted(grants)

@@ -53,12 +53,19 @@ impl LockMachine {
     /// promised earlier, even if it has been shortened since, because its holder may not know this.
     pub(super) fn keep_alive(&mut self, id: SessionId) -> Option<u64> {
         self.begin_lease(id);
+        self.renew_waiting_lease(id);
         let session = self.state.sessions.get_mut(&id)?;
         self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));
         let anew = self.state.now_ms.saturating_add(session.ttl_ms);
         session.expires_at_ms = session.expires_at_ms.max(anew);
         self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
-        Some(session.expires_at_ms.saturating_sub(self.state.now_ms))
+        let left_ms = session.expires_at_ms.saturating_sub(self.state.now_ms);
+        Some(self.within_max_hold(id, left_ms))
+    }
+
+    /// True if a session ends with its last grant or waiting request.
+    pub(super) fn is_ephemeral(&self, id: SessionId) -> bool {
+        self.state.sessions.get(&id).is_some_and(|session| session.ephemeral)
     }
 
     /// Renews the lease with a new length. Others may rely on the old one, unless the request surely
@@ -151,6 +158,7 @@ impl LockMachine {
     ) -> Option<Session> {
         let session = self.state.sessions.remove(&id)?;
         self.state.history.restored_from.remove(&id);
+        self.remove_waiting_lease(id);
         self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));
         for ticket in session.tickets.values() {
             self.settle(step, *ticket, outcome.clone());

@@ -7,15 +7,14 @@ use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::WITH_LEVELS;
 use super::deadlines::{Deadline, Deadlines};
-use super::levels::{Expired, Renewer};
 use super::machine::LockMachine;
 use super::nested_owners::{Nesting, NestingIndex};
+use super::snapshot_format3::Format3;
 use super::state::State;
-use super::{SessionId, Token, WITH_LEVELS};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
-use crate::name::Name;
 
 /// The highest version of the snapshot format.
 pub const SNAPSHOT_VERSION: u16 = 4;
@@ -43,39 +42,6 @@ impl Serialize for Frozen {
     }
 }
 
-/// What format 3 adds to sessions and grants, for those that have any of it.
-#[derive(Serialize, Deserialize)]
-struct Levels {
-    renewers: Vec<(SessionId, Renewer)>,
-    expired: Vec<(Name, Token, Expired)>,
-}
-
-impl Levels {
-    fn of(state: &State) -> Self {
-        let renewers = state.nesting.iter().map(|(id, nesting)| (*id, nesting.renewer));
-        let expired = state.locks.iter().flat_map(|(name, lock)| {
-            let grants = lock.holders.iter().filter(|(_, held)| held.expired != Expired::default());
-            grants.map(|(token, held)| (name.clone(), *token, held.expired.clone()))
-        });
-        let renewers = renewers.filter(|(_, renewer)| *renewer != Renewer::default()).collect();
-        Self { renewers, expired: expired.collect() }
-    }
-
-    fn add_to(self, state: &mut State) {
-        for (id, renewer) in self.renewers {
-            if let Some(nesting) = state.nesting.get_mut(&id) {
-                nesting.renewer = renewer;
-            }
-        }
-        for (name, token, expired) in self.expired {
-            let lock = state.locks.get_mut(&name);
-            if let Some(held) = lock.and_then(|lock| lock.holders.get_mut(&token)) {
-                held.expired = expired;
-            }
-        }
-    }
-}
-
 /// The version, the state, and the additions to the state: two since version 2, and one more with each
 /// later version.
 impl Serialize for Snapshot {
@@ -97,7 +63,7 @@ impl Serialize for Snapshot {
             parts.serialize_element(&history.restored_from)?;
         }
         if self.version > 3 {
-            parts.serialize_element(&Levels::of(&self.state))?;
+            parts.serialize_element(&Format3::of(&self.state))?;
         }
         parts.end()
     }
@@ -131,8 +97,8 @@ impl<'de> Visitor<'de> for Parts {
             state.history.restored_from = parts.next_element()?.ok_or_else(|| missing(4))?;
         }
         if version == 4 {
-            let levels: Levels = parts.next_element()?.ok_or_else(|| missing(5))?;
-            levels.add_to(&mut state);
+            let additions: Format3 = parts.next_element()?.ok_or_else(|| missing(5))?;
+            additions.add_to(&mut state);
         } else {
             state.read_renewers();
         }
@@ -214,6 +180,9 @@ impl LockMachine {
         self.state.remembered.reindex();
         for (id, session) in &self.state.sessions {
             deadlines.add(session.expires_at_ms, Deadline::Session(*id));
+        }
+        for (id, lease) in &self.state.waiting_leases {
+            deadlines.add(lease.until_ms, Deadline::WaitingLease(*id));
         }
         for (name, lock) in self.state.locks.iter_mut() {
             for (token, held) in &lock.holders {
@@ -301,6 +270,7 @@ mod tests {
         Batch, Command, LockSpec, LogPosition, Mode, Outcome, Policy, Request, RequestKey,
         SessionId, Settings, Token,
     };
+    use crate::name::Name;
     use crate::tree::Tree;
 
     /// One session that holds `x`, and another owner of it that waits.

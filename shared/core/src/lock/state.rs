@@ -8,7 +8,9 @@ use super::detached_replies::DetachedReplies;
 use super::levels::Expired;
 use super::mode_compatibility::Occupancy;
 use super::nested_owners::Nesting;
+use super::notes::GrantNote;
 use super::session_replies::SessionReplies;
+use super::waiting_lease::WaitingLease;
 use super::{LockSpec, Mode, RequestKey, SessionId, Token};
 use crate::name::Name;
 use crate::tree::Tree;
@@ -40,6 +42,9 @@ pub(super) struct State {
     /// Since format 2, stored after that.
     #[serde(skip)]
     pub(super) nesting: Tree<SessionId, Nesting>,
+    /// Since format 3, stored after that.
+    #[serde(skip)]
+    pub(super) waiting_leases: Tree<SessionId, WaitingLease>,
 }
 
 /// Origin of the sessions, because different clusters use the same ids.
@@ -132,6 +137,9 @@ pub(super) struct HeldGrant {
     /// Since format 3, stored after the rest of the state.
     #[serde(skip)]
     pub(super) expired: Expired,
+    /// The same.
+    #[serde(skip)]
+    pub(super) note: GrantNote,
 }
 
 /// A grant that an older request wants to take.
@@ -160,6 +168,29 @@ pub(super) struct Ticket {
     pub(super) until_ms: u64,
     pub(super) age: u64,
     pub(super) max_hold_ms: u64,
+    /// Since format 3, stored after the rest of the state.
+    #[serde(skip)]
+    pub(super) options: TicketOptions,
+}
+
+/// What a request of format 3 adds to its ticket.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct TicketOptions {
+    /// The note of its grants.
+    pub(super) note: Box<str>,
+    pub(super) lease: TicketLease,
+}
+
+/// Which lease a request with a session's key has while it waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) enum TicketLease {
+    /// That of its session.
+    #[default]
+    Session,
+    /// A short one beside that of its session.
+    Short,
+    /// That of its session, which is short until the grant.
+    Take,
 }
 
 /// One lock of a ticket.
@@ -211,6 +242,7 @@ impl State {
             remembered: self.remembered.canonical(),
             history: self.history.clone(),
             nesting: self.nesting.clone(),
+            waiting_leases: self.waiting_leases.clone(),
             ..*self
         }
     }
@@ -302,7 +334,8 @@ impl Ticket {
 
     /// True when it is the request of a `Take`.
     pub(super) fn is_take(&self) -> bool {
-        matches!(self.key, RequestKey::Detached(_)) && !self.is_upgrade()
+        self.options.lease == TicketLease::Take
+            || matches!(self.key, RequestKey::Detached(_)) && !self.is_upgrade()
     }
 
     /// The waiter: (session, owner label).

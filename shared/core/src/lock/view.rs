@@ -195,7 +195,8 @@ impl LockMachine {
         }
     }
 
-    fn holder_view(&self, lock: &Name, token: Token, held: &HeldGrant) -> Holder {
+    /// The view of a grant.
+    pub(super) fn holder_view(&self, lock: &Name, token: Token, held: &HeldGrant) -> Holder {
         let mut lease = self.lease_left(held.session);
         if held.count > 1 && self.format >= WITH_LEVELS {
             lease =

@@ -41,7 +41,7 @@ fn delay() -> Delay {
 
 fn commands() -> Vec<Command> {
     let lock = || name("lock");
-    vec![
+    [
         Command::OpenSession {
             ttl_ms: 15_000,
             owner: name("ci"),
@@ -101,6 +101,34 @@ fn commands() -> Vec<Command> {
             ttl_ms: Some(2_000),
         },
         Command::CloseLater { after_ms: 2_000, meta: "m".into() },
+    ]
+    .into_iter()
+    .chain(commands_with_notes())
+    .collect()
+}
+
+fn commands_with_notes() -> [Command; 2] {
+    [
+        Command::AcquireWith {
+            wants: vec![want(Mode::Exclusive)],
+            owner: name("o"),
+            wait_ms: 1_000,
+            policy: Policy::Detect,
+            age: 9,
+            max_hold_ms: 10,
+            note: "n".into(),
+            waiting_ttl_ms: 5_000,
+        },
+        Command::TakeInSession {
+            wants: vec![want(Mode::Exclusive)],
+            waiting_ttl_ms: 5_000,
+            wait_ms: 1_000,
+            policy: Policy::Detect,
+            line: vec![1, 300],
+            self_renewing: true,
+            max_hold_ms: 10,
+            note: "n".into(),
+        },
     ]
 }
 
@@ -262,6 +290,7 @@ fn snapshot(format: Format) -> Snapshot {
     if format > Format(2) {
         script
             .replay("d6 take w line=1,300 keeps\nd7 take w line=300 ttl=1000\n+1000\ntick\n---\n");
+        script.replay("1.2 acquire w owner=t wait=9000 note=n waiting=2000\n---\n");
     }
     script.snapshot()
 }
@@ -293,7 +322,7 @@ fn every_variant_has_its_golden_bytes() {
         assert_eq!(number(postcard::to_stdvec(outcome).unwrap()), place);
         assert_eq!(outcome_number(outcome), place);
     }
-    assert_eq!((commands().len(), outcomes().len(), events().len()), (15, 21, 5));
+    assert_eq!((commands().len(), outcomes().len(), events().len()), (17, 21, 5));
 }
 
 fn command_number(command: &Command) -> usize {
@@ -313,6 +342,8 @@ fn command_number(command: &Command) -> usize {
         Command::ReleaseLevel { .. } => 12,
         Command::RenewLevel { .. } => 13,
         Command::CloseLater { .. } => 14,
+        Command::AcquireWith { .. } => 15,
+        Command::TakeInSession { .. } => 16,
     }
 }
 

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use dsync::oneshot_acquire::{AcquireRequest, WAITING};
-use dsync_core::lock::{DAY_MS, GROUP_MAX, Grant, LockSpec, Mode, Policy, SessionId};
+use dsync_core::lock::{
+    DAY_MS, GROUP_MAX, Grant, LockSpec, MIN_TTL_MS, Mode, Policy, SessionId, check_note,
+};
 use dsync_core::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -49,7 +51,7 @@ pub struct AcquireOptions {
     #[arg(long, short = 'w', value_name = "DURATION", value_parser = parse::wait, allow_hyphen_values = true)]
     #[param(about = "Maximum time to wait, at most 24h; see poll")]
     wait: Option<Duration>,
-    /// A longer wait is answered with a ticket after this time; at most 20s [default: 20s]
+    /// A longer wait is answered with a ticket after this time, unless field is given; at most 20s [default: 20s]
     #[arg(skip)]
     pub poll: Option<Duration>,
     /// Owner: a label for the holder [default: the caller's token and address]
@@ -63,6 +65,35 @@ pub struct AcquireOptions {
     /// What to do if the lock is held
     #[arg(long, value_enum, default_value = "detect", value_name = "POLICY")]
     policy: PolicyArg,
+    /// Requests with one id are one owner: they can acquire again what one of them holds, and count as one when deadlocks are detected
+    #[arg(skip)]
+    pub id: Option<Name>,
+    #[command(flatten)]
+    grant: GrantArgs,
+}
+
+/// What a grant has besides its lease.
+#[derive(Debug, Clone, Args, Parameters)]
+pub struct GrantArgs {
+    /// Any text that others see with the holder, such as its address; at most 1024 bytes
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    note: Option<String>,
+    /// The lock is taken away this long after its grant, however often it is renewed; at least 1s
+    #[arg(long, value_name = "DURATION", value_parser = parse::positive, allow_hyphen_values = true)]
+    max_hold: Option<Duration>,
+}
+
+impl GrantArgs {
+    /// The note, and the maximum hold time.
+    pub fn checked(self, backend: &dyn Backend) -> Result<(String, Option<Duration>)> {
+        let note = self.note.unwrap_or_default();
+        check_note(&note)?;
+        if self.max_hold.is_some_and(|hold| human::millis(hold) < MIN_TTL_MS) {
+            let name = backend.spell("max_hold");
+            return Err(Error::usage(format!("{name} is shorter than 1s, the shortest lease")));
+        }
+        Ok((note, self.max_hold))
+    }
 }
 
 impl AcquireOptions {
@@ -86,6 +117,7 @@ impl AcquireOptions {
         if human::millis(wait) > DAY_MS {
             return Err(Error::usage("wait is longer than 24h, the longest wait"));
         }
+        let (note, max_hold) = self.grant.checked(backend)?;
         Ok(AcquireRequest {
             wants: locks.into_iter().map(|lock| LockSpec { lock, mode }).collect(),
             owner: self.owner.map_or_else(|| backend.default_owner(), Ok)?,
@@ -96,6 +128,8 @@ impl AcquireOptions {
             policy: self.policy.into(),
             line: Vec::new(),
             self_renewing: false,
+            note,
+            max_hold,
         })
     }
 }

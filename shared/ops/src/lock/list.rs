@@ -7,6 +7,7 @@ use dsync_core::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::holders::{Holders, NoteFields};
 use super::service::query;
 use crate::documents::ids::mode;
 use crate::view::{Cell, Table, View};
@@ -57,7 +58,8 @@ impl Operation for List {
             self.after = items.last().map(|lock| lock.name.clone());
             all.extend(items);
             if !more || self.after.is_none() || backend.is_paged() {
-                return Ok(LockList::of(&all, more));
+                let names: Vec<_> = all.iter().map(|lock| lock.name.clone()).collect();
+                return Ok(LockList::of(&all, more, &Holders::read(backend, &names, 1).await));
             }
         }
     }
@@ -109,13 +111,16 @@ struct LockSummary {
     owners: Vec<String>,
     /// Time until it can be granted again, after it was lost or taken away.
     delayed_until_ms: Option<u64>,
+    /// Of the first holder.
+    #[serde(flatten)]
+    note: NoteFields,
     #[serde(skip)]
     cells: (Cell, Cell),
 }
 
 impl LockList {
     /// The document of these locks.
-    pub fn of(locks: &[LockView], more: bool) -> Self {
+    pub fn of(locks: &[LockView], more: bool, holders: &Holders) -> Self {
         let item = |lock: &LockView| LockSummary {
             name: lock.name.to_string(),
             mode: lock.mode.map(mode),
@@ -123,11 +128,15 @@ impl LockList {
             waiters: waiter_count(lock),
             owners: lock.holders.iter().map(|holder| holder.owner.to_string()).collect(),
             delayed_until_ms: lock.delay.as_ref().map(|delay| delay.remaining_ms),
+            note: (lock.holders.first())
+                .map_or_else(NoteFields::default, |first| holders.note(&lock.name, first.token)),
             cells: (mode_cell(lock), owners_cell(lock)),
         };
         Self { items: locks.iter().map(item).collect(), more }
     }
 }
+
+const COLUMNS: &str = "NAME:name,MODE,OWNER,HOLDERS:holders,WAITERS:waiters,HELD:held_ms,NOTE";
 
 impl Answer for LockList {
     const KIND: &'static str = "LockList";
@@ -135,10 +144,13 @@ impl Answer for LockList {
 
     fn view(&self) -> View {
         let document = self.document();
-        let table =
-            Table::of(document.records(), "NAME:name,MODE,OWNER,HOLDERS:holders,WAITERS:waiters")
-                .fill("MODE", self.items.iter().map(|lock| lock.cells.0.clone()))
-                .fill("OWNER", self.items.iter().map(|lock| lock.cells.1.clone()));
+        let note = |lock: &LockSummary| {
+            Cell::or_none(lock.note.note.as_deref(), |note| Cell::shortened(note, false))
+        };
+        let table = Table::of(document.records(), COLUMNS)
+            .fill("MODE", self.items.iter().map(|lock| lock.cells.0.clone()))
+            .fill("OWNER", self.items.iter().map(|lock| lock.cells.1.clone()))
+            .fill("NOTE", self.items.iter().map(note));
         View::from(document).table(table).named("name")
     }
 }

@@ -8,6 +8,7 @@ mod convert;
 mod deadlocks;
 mod events;
 mod force_release;
+mod holders;
 mod list;
 mod raise_token;
 pub mod refusal;
@@ -19,12 +20,13 @@ mod ticket;
 mod validate;
 
 pub use acquire::{
-    Acquire, AcquireAll, AcquireOptions, LockGrant, LockGrantList, ModeArgs, PolicyArg,
+    Acquire, AcquireAll, AcquireOptions, GrantArgs, LockGrant, LockGrantList, ModeArgs, PolicyArg,
 };
 pub use convert::{Convert, LockConversion};
 pub use deadlocks::{Deadlocks, LockWaitGraph};
 pub use events::{Events, LockEvent, lock_of};
 pub use force_release::{ForceRelease, LockForceRelease};
+pub use holders::Holders;
 pub use list::{List, LockList, holder_count, mode_cell, owners_cell, waiter_count};
 pub use raise_token::{LockToken, RaiseToken};
 pub use release::{LockRelease, Release};

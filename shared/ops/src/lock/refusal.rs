@@ -1,17 +1,21 @@
 //! Turns the outcomes of lock requests into errors.
 
 use dsync::lock::cycle::describe_cycle;
+use dsync::oneshot_acquire::AcquireRequest;
 use dsync_core::Code;
-use dsync_core::lock::{CycleStep, Delay, Holder, Outcome, SessionId, Token};
+use dsync_core::lock::{CycleStep, Delay, Holder, HolderDetails, Outcome, SessionId, Token};
 use dsync_core::name::Name;
 use serde_json::{Value, json};
 
 use super::deadlocks::LockWait;
+use super::holders::{Holders, NoteFields};
 use crate::documents::ids::mode;
-use crate::{Error, Long, Reason, human};
+use crate::{Backend, Error, Long, Reason, human};
 
 /// Maximum number of holders that a message names.
 const NAMED: usize = 3;
+/// Maximum number of holders that an error lists.
+const LISTED: u16 = 16;
 
 /// The error for an unsuccessful outcome; `what` is the lock, or the locks.
 pub fn of(outcome: &Outcome, what: &str) -> Error {
@@ -59,6 +63,40 @@ pub fn of(outcome: &Outcome, what: &str) -> Error {
         | Outcome::Taken { .. }
         | Outcome::Waits { .. } => id_reused(what),
     }
+}
+
+/// The same for a request that was not granted. If others hold its locks, the error has their notes, and how
+/// long they have held them.
+pub async fn not_granted(
+    backend: &dyn Backend,
+    outcome: &Outcome,
+    request: &AcquireRequest,
+) -> Error {
+    let what = request.what();
+    let mut error = of(outcome, &what).of_request(backend.request_id());
+    let blockers =
+        if let Outcome::WouldBlock { holders, .. } = outcome { Some(holders) } else { None };
+    if blockers.map_or(*outcome != Outcome::Timeout, Vec::is_empty) {
+        return error;
+    }
+    let locks: Vec<_> = request.wants.iter().map(|want| want.lock.clone()).collect();
+    let Holders(now) = Holders::read(backend, &locks, LISTED.into()).await;
+    let holders: Vec<_> = if let Some(blockers) = blockers {
+        let note = |token| now.iter().find(|one| one.holder.token == token).map(NoteFields::of);
+        blockers.iter().map(|one| (one, note(one.token).unwrap_or_default())).collect()
+    } else {
+        let blocks = |one: &&HolderDetails| {
+            let mut wants = request.wants.iter();
+            wants.any(|want| want.lock == one.lock && want.mode.conflicts(one.holder.mode))
+        };
+        let blockers = now.iter().filter(blocks).take(LISTED.into());
+        blockers.map(|one| (&one.holder, NoteFields::of(one))).collect()
+    };
+    if !holders.is_empty() {
+        let begin = if blockers.is_some() { "is" } else { "was not granted in time: it is" };
+        error.fault.message = format!("{what} {begin} held by {}", noted_list(&holders));
+    }
+    error.with("holders", holders.iter().map(|(one, note)| fields(one, note)).collect())
 }
 
 /// The same for a request by token. If that token still holds the lock, several commands have shared the grant,
@@ -130,9 +168,17 @@ fn deadlock(what: &str, steps: &[CycleStep]) -> Error {
 
 /// The first holders by name, and the number of the others.
 pub fn holder_list(holders: &[Holder]) -> String {
-    let one = |holder: &Holder| {
+    noted_list(&holders.iter().map(|one| (one, NoteFields::default())).collect::<Vec<_>>())
+}
+
+fn noted_list(holders: &[(&Holder, NoteFields)]) -> String {
+    let one = |(holder, NoteFields { note, held_ms }): &(&Holder, NoteFields)| {
         let left = human::ms(holder.expires_in_ms);
-        format!("{} (token {}, expires in {left})", holder.owner, holder.token.0)
+        let held =
+            held_ms.map(|held| format!(", granted {} ago", human::ms(held))).unwrap_or_default();
+        // Quoted and escaped, so that it cannot be taken for a part of the message.
+        let note = note.as_ref().map(|note| format!(", note {note:?}")).unwrap_or_default();
+        format!("{} (token {}, expires in {left}{held}{note})", holder.owner, holder.token.0)
     };
     let mut parts: Vec<_> = holders.iter().take(NAMED).map(one).collect();
     if let Some(more @ 1..) = holders.len().checked_sub(NAMED) {
@@ -142,13 +188,16 @@ pub fn holder_list(holders: &[Holder]) -> String {
 }
 
 fn holder_fields(holders: &[Holder]) -> Value {
-    let one = |holder: &Holder| {
-        json!({
-            "owner": holder.owner,
-            "token": Long(holder.token.0),
-            "mode": mode(holder.mode),
-            "expires_in_ms": holder.expires_in_ms,
-        })
-    };
-    holders.iter().map(one).collect()
+    holders.iter().map(|one| fields(one, &NoteFields::default())).collect()
+}
+
+fn fields(holder: &Holder, note: &NoteFields) -> Value {
+    json!({
+        "owner": holder.owner,
+        "token": Long(holder.token.0),
+        "mode": mode(holder.mode),
+        "expires_in_ms": holder.expires_in_ms,
+        "note": note.note,
+        "held_ms": note.held_ms,
+    })
 }

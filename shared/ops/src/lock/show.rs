@@ -7,6 +7,7 @@ use dsync_core::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::holders::{Holders, NoteFields};
 use super::service::find;
 use crate::documents::Document;
 use crate::documents::ids::mode;
@@ -31,7 +32,7 @@ impl Operation for Show {
         let lock = find(backend, &self.name).await?.ok_or_else(|| {
             Error::new(Code::NotFound, format!("{} is free: nobody holds it or waits", self.name))
         })?;
-        Ok(Lock::of(&lock))
+        Ok(Lock::read(backend, &lock).await)
     }
 }
 
@@ -65,6 +66,8 @@ struct LockHolder {
     fields: HolderFields,
     /// Number of levels: how often its owner has acquired it.
     count: u32,
+    #[serde(flatten)]
+    note: NoteFields,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -103,9 +106,18 @@ pub struct Lock {
 }
 
 impl Lock {
+    /// The document of a lock, with the notes of its holders.
+    pub async fn read(backend: &dyn Backend, lock: &LockView) -> Self {
+        Self::of(lock, &Holders::read(backend, std::slice::from_ref(&lock.name), u32::MAX).await)
+    }
+
     /// The document of a lock.
-    pub fn of(lock: &LockView) -> Self {
-        let holder = |one: &Holder| LockHolder { fields: HolderFields::of(one), count: one.count };
+    pub fn of(lock: &LockView, holders: &Holders) -> Self {
+        let holder = |one: &Holder| LockHolder {
+            fields: HolderFields::of(one),
+            count: one.count,
+            note: holders.note(&lock.name, one.token),
+        };
         let waiter = |one: &Waiter| LockWaiter {
             owner: one.owner.to_string(),
             session: Long(one.session.0),
@@ -135,7 +147,7 @@ impl Lock {
         let states = self.holders.iter().map(|_| "holds".to_owned());
         let states = states.chain(self.waiters.iter().map(waits));
         let columns = "NAME,STATE,MODE:mode,OWNER:owner,SESSION:session,TOKEN:token,COUNT:count,\
-                       EXPIRES:expires_in_ms,WAITING:waiting_ms";
+                       EXPIRES:expires_in_ms,WAITING:waiting_ms,HELD:held_ms,NOTE:note";
         let rows = document.each("holders").iter().chain(document.each("waiters"));
         let name = Cell::text(&self.name);
         let mut table = Table::of(rows, columns)

@@ -45,6 +45,7 @@ impl ServiceRequest for LockRequest {
             Self::Get { .. } => read("lock get", Kind::Read, FIRST),
             Self::List { .. } => read("lock list", Kind::Read, FIRST),
             Self::Validate { .. } => read("lock validate", Kind::Read, FIRST),
+            Self::Holders { .. } => read("lock holders", Kind::Read, lock::WITH_NOTES),
             Self::WaitGraph => read("lock wait-graph", Kind::Read, FIRST),
             Self::Sessions { .. } => read("lock sessions", Kind::Read, FIRST),
         }
@@ -60,6 +61,7 @@ impl ServiceRequest for LockRequest {
             | Self::Get { .. }
             | Self::List { .. }
             | Self::Validate { .. }
+            | Self::Holders { .. }
             | Self::WaitGraph
             | Self::Sessions { .. } => Duration::ZERO,
         }

@@ -8,7 +8,7 @@ use dsync_core::lock::{Command, Grant, GrantStatus, Mode, Outcome, Request, Toke
 use dsync_core::name::Name;
 
 use super::error::LockError;
-use super::inner::{COMMAND_TIMEOUT, Inner, ask};
+use super::inner::{CLOCK_CHECK_INTERVAL, COMMAND_TIMEOUT, Inner, ask};
 use super::pending::decide;
 use crate::dial::millis;
 use crate::lease::await_change;
@@ -40,6 +40,8 @@ pub struct LockGuard {
     /// The release request, if it was sent: a repetition must be the same request.
     releasing: Option<Request>,
     released: bool,
+    /// The end of its `max_hold`, on the boot clock.
+    ends_at: Option<Duration>,
 }
 
 impl fmt::Debug for LockGuard {
@@ -53,7 +55,16 @@ impl fmt::Debug for LockGuard {
 
 impl LockGuard {
     pub(super) fn new(session: Arc<Inner>, grant: Grant) -> Self {
-        Self { session, grant, releasing: None, released: false }
+        Self { session, grant, releasing: None, released: false, ends_at: None }
+    }
+
+    /// Records the end of its `max_hold`.
+    pub(super) const fn end_at(&mut self, at: Duration) {
+        self.ends_at = Some(at);
+    }
+
+    fn hold_left(&self) -> Duration {
+        self.ends_at.map_or(Duration::MAX, |at| at.saturating_sub(self.session.now()))
     }
 
     /// The lock's name.
@@ -76,11 +87,11 @@ impl LockGuard {
         self.grant.count
     }
 
-    /// Whether the session's lease is valid; see [`Session::is_valid`](super::Session::is_valid). A
+    /// Whether the [session's lease is valid](super::Session::is_valid), and the `max_hold` is not over. A
     /// lock can also be taken away from a valid session, by force or by wound-wait.
     /// [`LockGuard::lost`] reports that.
     pub fn is_valid(&self) -> bool {
-        self.session.is_valid()
+        self.session.is_valid() && !self.hold_left().is_zero()
     }
 
     /// Waits until the lock is lost or will be soon: stop using what it protects.
@@ -95,7 +106,18 @@ impl LockGuard {
     pub async fn lost(&self) -> Loss {
         tokio::select! {
             () = self.session.lost() => Loss::Session,
+            () = self.hold_is_over() => Loss::Taken,
             loss = self.taken() => loss,
+        }
+    }
+
+    /// Needs no node: the one that is asked may be cut off.
+    async fn hold_is_over(&self) {
+        if self.ends_at.is_none() {
+            return std::future::pending().await;
+        }
+        while !self.hold_left().is_zero() {
+            tokio::time::sleep(self.hold_left().min(CLOCK_CHECK_INTERVAL)).await;
         }
     }
 

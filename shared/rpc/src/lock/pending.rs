@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::lock::{Command, DAY_MS, Lookup, Outcome, Request};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::error::LockError;
 use super::inner::{COMMAND_TIMEOUT, Inner, ask};
+use super::waiting_lease::WaitingLease;
 use crate::api::{LockReply, LockRequest};
 use crate::client::CallOptions;
 use crate::dial::millis;
@@ -70,7 +71,7 @@ pub(super) async fn decide(
     let request = session.request(command);
     let mut pending = Pending { session, request, decided: false };
     let outcome = tokio::select! {
-        outcome = settle(session, &pending.request, end) => outcome?,
+        outcome = confirmed(session, &pending.request, end) => outcome?,
         () = session.lost() => return Err(LockError::SessionLost),
     };
     // After the machine was suspended, the answer and the loss are there at the same time.
@@ -82,6 +83,31 @@ pub(super) async fn decide(
         session.end();
     }
     Ok(outcome)
+}
+
+/// The outcome of a request. If it has a short lease, that is renewed meanwhile, and its grant is confirmed.
+async fn confirmed(
+    session: &Arc<Inner>,
+    request: &Request,
+    end: Instant,
+) -> Result<Outcome, LockError> {
+    if !matches!(request.command, Command::AcquireWith { waiting_ttl_ms: 1.., .. }) {
+        return settle(session, request, end).await;
+    }
+    let lease = WaitingLease::begin(session);
+    let outcome = tokio::select! {
+        outcome = settle(session, request, end) => outcome?,
+        never = lease.keep() => match never {},
+    };
+    if !matches!(outcome, Outcome::Taken { .. }) {
+        return Ok(outcome);
+    }
+    match timeout_at(end, lease.renew()).await {
+        Ok(true) => Ok(outcome),
+        // The grant was confirmed or cancelled for good, and the saved outcome tells which.
+        Ok(false) => ask(&session.client, request.clone(), COMMAND_TIMEOUT).await,
+        Err(_) => Err(LockError::Timeout),
+    }
 }
 
 async fn settle(

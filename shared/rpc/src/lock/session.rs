@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::lock::{
-    Command, DEFAULT_TTL_MS, Grant, Holder, Lease, LockSpec, Mode, Outcome, Policy, Request,
-    RequestKey, SessionId, Token,
+    Command, DEFAULT_TTL_MS, Holder, Lease, Mode, Outcome, Policy, Request, RequestKey, SessionId,
+    Token,
 };
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
@@ -16,7 +16,6 @@ use super::error::LockError;
 use super::guard::LockGuard;
 use super::inner::{COMMAND_TIMEOUT, Inner, ask};
 use super::keepalive::keep_alive;
-use super::pending::decide;
 use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
 use crate::dial::millis;
@@ -97,6 +96,14 @@ impl Acquire {
         self
     }
 
+    /// Sets the time after which the lock is taken away, however long the session lasts: a task that
+    /// hangs does not hold it for ever.
+    #[must_use]
+    pub const fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.max_hold = Some(max_hold);
+        self
+    }
+
     /// Sets the policy.
     #[must_use]
     pub const fn policy(mut self, policy: Policy) -> Self {
@@ -115,6 +122,8 @@ impl Acquire {
 #[derive(Clone)]
 pub struct Session {
     pub(super) inner: Arc<Inner>,
+    /// The note of the locks that this handle acquires.
+    pub(super) note: Arc<str>,
 }
 
 impl fmt::Debug for Session {
@@ -156,7 +165,15 @@ impl Session {
         let lease = Lease { confirmed: sent, ttl: Duration::from_millis(ttl_ms) };
         let inner = Arc::new(Inner::new(client.clone(), id, owner, lease));
         tokio::spawn(keep_alive(Arc::downgrade(&inner)));
-        Ok(Self { inner })
+        Ok(Self { inner, note: Arc::default() })
+    }
+
+    /// A clone that acquires its locks with a note, such as the address of a leader. Others read it with
+    /// [`holders`](super::holders) or `dsctl lock show`. A note has at most 1 024 bytes; until an upgrade to
+    /// format 3 is finished, requests with one fail with `Incompatible`.
+    #[must_use]
+    pub fn with_note(&self, note: &str) -> Self {
+        Self { inner: Arc::clone(&self.inner), note: note.into() }
     }
 
     /// Its id.
@@ -235,8 +252,7 @@ impl Session {
     /// Dropping the future withdraws the request in the background, or releases the lock if it was
     /// already granted.
     pub async fn acquire(&self, lock: &str, how: &Acquire) -> Result<LockGuard, LockError> {
-        let mut grants = self.request_locks(&[(lock, how.mode)], how).await?;
-        grants.pop().map(|grant| self.guard(grant)).ok_or_else(no_grant)
+        self.acquire_many(&[(lock, how.mode)], how).await?.pop().ok_or_else(no_grant)
     }
 
     /// Acquires a lock without waiting; `None`: someone else holds it.
@@ -273,8 +289,7 @@ impl Session {
         locks: &[(&str, Mode)],
         how: &Acquire,
     ) -> Result<Vec<LockGuard>, LockError> {
-        let grants = self.request_locks(locks, how).await?;
-        Ok(grants.into_iter().map(|grant| self.guard(grant)).collect())
+        self.request_locks(locks, how).await
     }
 
     /// The holder of the lock with this token; `None`: the token is not valid, or no longer.
@@ -290,38 +305,6 @@ impl Session {
         let reply = self.inner.client.lock(request, options).await?.result?;
         let LockReply::Valid(holder) = reply else { return Err(unexpected(&reply).into()) };
         Ok(holder)
-    }
-
-    fn guard(&self, grant: Grant) -> LockGuard {
-        LockGuard::new(Arc::clone(&self.inner), grant)
-    }
-
-    async fn request_locks(
-        &self,
-        locks: &[(&str, Mode)],
-        how: &Acquire,
-    ) -> Result<Vec<Grant>, LockError> {
-        let wants: Result<Vec<_>, Fault> = locks
-            .iter()
-            .map(|(lock, mode)| Ok(LockSpec { lock: Name::parse("lock", lock)?, mode: *mode }))
-            .collect();
-        let owner = match &how.owner {
-            Some(label) => Name::parse("owner", label)?,
-            None => self.inner.owner.clone(),
-        };
-        let command = Command::Acquire {
-            wants: wants?,
-            owner,
-            wait_ms: millis(how.wait),
-            policy: how.policy,
-            age: how.age,
-            max_hold_ms: how.max_hold.map_or(0, millis),
-        };
-        let outcome = decide(&self.inner, command, how.wait).await?;
-        if let Outcome::Granted(grants) = outcome {
-            return Ok(grants);
-        }
-        Err(LockError::of(outcome))
     }
 }
 

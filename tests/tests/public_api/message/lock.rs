@@ -2,9 +2,9 @@
 
 use dsync::Name;
 use dsync::message::lock::{
-    Command, CycleStep, Delay, Event, EventKind, Grant, GrantStatus, Holder, LockReply,
-    LockRequest, LockSpec, LockView, Lookup, Mode, Outcome, Policy, Request, RequestKey, SessionId,
-    SessionView, Token, Waiter,
+    Command, CycleStep, Delay, Event, EventKind, Grant, GrantStatus, Holder, HolderDetails,
+    LockReply, LockRequest, LockSpec, LockView, Lookup, Mode, Outcome, Policy, Request, RequestKey,
+    SessionId, SessionView, Token, Waiter,
 };
 
 use crate::public_api::any;
@@ -13,7 +13,7 @@ fn numbers(token: Token, SessionId(session): SessionId) -> [u64; 2] {
     [token.0, session]
 }
 
-fn lock_reply() -> [LockReply; 10] {
+fn lock_reply() -> [LockReply; 11] {
     [
         LockReply::Outcome(any::<Outcome>()),
         LockReply::KeptAlive { expires_in_ms: any::<u64>() },
@@ -29,10 +29,11 @@ fn lock_reply() -> [LockReply; 10] {
             gap: any::<bool>(),
         },
         LockReply::Holding(any::<GrantStatus>()),
+        LockReply::Holders(any::<Vec<HolderDetails>>()),
     ]
 }
 
-fn lock_request() -> [LockRequest; 10] {
+fn lock_request() -> [LockRequest; 11] {
     [
         LockRequest::Do(any::<Request>()),
         LockRequest::KeepAlive { session: any::<SessionId>() },
@@ -46,6 +47,7 @@ fn lock_request() -> [LockRequest; 10] {
         },
         LockRequest::Validate { lock: any::<Name>(), token: any::<Token>() },
         LockRequest::WaitGraph,
+        LockRequest::Holders { locks: any::<Vec<Name>>(), each: any::<u32>() },
         LockRequest::Sessions { after: any::<SessionId>(), limit: any::<u32>() },
         LockRequest::Events { from_index: any::<u64>(), wait_ms: any::<u64>() },
         LockRequest::Holding {
@@ -134,6 +136,40 @@ fn command_of_levels() -> [Command; 4] {
         },
         Command::CloseLater { after_ms: any::<u64>(), meta: any::<String>() },
     ]
+}
+
+fn command_with_a_note() -> [Command; 2] {
+    [
+        Command::AcquireWith {
+            wants: any::<Vec<LockSpec>>(),
+            owner: any::<Name>(),
+            wait_ms: any::<u64>(),
+            policy: any::<Policy>(),
+            age: any::<u64>(),
+            max_hold_ms: any::<u64>(),
+            note: any::<String>(),
+            waiting_ttl_ms: any::<u64>(),
+        },
+        Command::TakeInSession {
+            wants: any::<Vec<LockSpec>>(),
+            waiting_ttl_ms: any::<u64>(),
+            wait_ms: any::<u64>(),
+            policy: any::<Policy>(),
+            line: any::<Vec<u128>>(),
+            self_renewing: any::<bool>(),
+            max_hold_ms: any::<u64>(),
+            note: any::<String>(),
+        },
+    ]
+}
+
+fn holder_details() -> HolderDetails {
+    HolderDetails {
+        lock: any::<Name>(),
+        holder: any::<Holder>(),
+        note: any::<Option<String>>(),
+        held_ms: any::<Option<u64>>(),
+    }
 }
 
 fn cycle_step() -> CycleStep {

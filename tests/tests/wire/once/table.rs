@@ -231,9 +231,9 @@ async fn lock_change(client: &Client, key: RequestKey, command: lock::Command) -
     outcome
 }
 
-fn open() -> lock::Command {
+fn open(ephemeral: bool) -> lock::Command {
     let (owner, meta) = (name("o"), String::new());
-    lock::Command::OpenSession { ttl_ms: HOUR_MS, owner, meta, ephemeral: false }
+    lock::Command::OpenSession { ttl_ms: HOUR_MS, owner, meta, ephemeral }
 }
 
 fn acquire(lock: &Name) -> lock::Command {
@@ -254,7 +254,7 @@ fn lock_row(
     let (owner, meta, policy, line) = (name("o"), String::new(), Policy::Detect, Vec::new());
     let (ttl_ms, waiting_ttl_ms, wait_ms) = (HOUR_MS, HOUR_MS, 0);
     match kind {
-        C::OpenSession { .. } => (detached, open()),
+        C::OpenSession { .. } => (detached, open(false)),
         C::CloseSession => (own, C::CloseSession),
         C::Acquire { .. } => (own, acquire(&lock)),
         C::Cancel { .. } => (own, C::Cancel { target: RequestKey::Session { session, seq: 8 } }),
@@ -276,6 +276,7 @@ fn lock_row(
             detached,
             C::TakeAndKeep { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line },
         ),
+        C::AcquireWith { .. } | C::TakeInSession { .. } => (own, kind.clone()),
         C::ReleaseLevel { .. } => (detached, C::ReleaseLevel { lock, token, session }),
         C::RenewLevel { .. } => (detached, C::RenewLevel { lock, token, session, ttl_ms: None }),
         C::CloseLater { .. } => (own, C::CloseLater { after_ms: HOUR_MS, meta }),
@@ -298,6 +299,7 @@ async fn locks(client: &Client) {
             | LockRequest::Get { .. }
             | LockRequest::List { .. }
             | LockRequest::Validate { .. }
+            | LockRequest::Holders { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }
@@ -307,11 +309,21 @@ async fn locks(client: &Client) {
     }
     for (number, kind) in golden::commands_all().iter().enumerate() {
         let lock = name(&format!("lock{number}"));
-        let opened = lock_change(client, RequestKey::Detached(rand::random()), open()).await;
+        let opened = lock_change(client, RequestKey::Detached(rand::random()), open(false)).await;
         let lock::Outcome::SessionOpened { session, .. } = opened else { panic!("{opened:?}") };
         lock_change(client, RequestKey::Session { session, seq: 1 }, acquire(&lock)).await;
         let (token, ..) = holders(client, &lock).await.remove(0);
-        let (key, command) = lock_row(kind, (lock.clone(), token, session));
+        let (mut key, mut command) = lock_row(kind, (lock.clone(), token, session));
+        if let lock::Command::AcquireWith { wants, max_hold_ms, .. }
+        | lock::Command::TakeInSession { wants, max_hold_ms, .. } = &mut command
+        {
+            *wants = vec![LockSpec { lock: name(&format!("{lock}/other")), mode: Mode::Exclusive }];
+            *max_hold_ms = HOUR_MS;
+            let opened =
+                lock_change(client, RequestKey::Detached(rand::random()), open(true)).await;
+            let lock::Outcome::SessionOpened { session, .. } = opened else { panic!("{opened:?}") };
+            key = RequestKey::Session { session, seq: 1 };
+        }
         let first = lock_change(client, key, command.clone()).await;
         let is_refused =
             matches!(first, lock::Outcome::Invalid(_) | lock::Outcome::NotHolder { .. });

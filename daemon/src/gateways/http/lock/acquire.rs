@@ -3,19 +3,19 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dsync::oneshot_acquire::{self, AcquireRequest, Waiting};
+use dsync::oneshot_acquire::{self, AcquireRequest, Service as _, Waiting};
 use dsync_core::Effect;
 use dsync_core::lock::{Grant, Outcome, SessionId};
 use dsync_core::name::Name;
 use dsync_ops::human::millis;
 use dsync_ops::lock::service::Locks;
 use dsync_ops::lock::{Acquire, AcquireAll, AcquireOptions, LockGrant, LockGrantList, LockTicket};
-use dsync_ops::{Answer, Error, Long, Result, Route};
+use dsync_ops::{Answer, Long, Result, Route};
 use http::{StatusCode, header};
 use tokio::time::Instant;
 
-use super::refusal;
 use super::waiting::{Lease, Wait, wait};
+use super::{caller, refusal, repeated};
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::{Context, WAIT_MAX};
 use crate::gateways::http::node::ANSWER_TIMEOUT;
@@ -79,11 +79,6 @@ pub(super) struct Session {
     pub(super) single: bool,
 }
 
-/// The description of the sessions of a caller. By it a limited token finds its own.
-pub(super) fn meta(backend: &NodeBackend) -> String {
-    format!("http {}", backend.node.access.caller().admission.who)
-}
-
 async fn serve(
     mut context: Context,
     names: Vec<Name>,
@@ -91,19 +86,15 @@ async fn serve(
     single: bool,
 ) -> Result<Reply> {
     let poll = options.poll.unwrap_or(WAIT_MAX).min(WAIT_MAX);
-    let request = options.request(&context.backend, names, meta(&context.backend))?;
-    let mut plan = Plan { request, single, poll };
-    if !plan.is_final() {
-        if context.given.field()?.is_some() {
-            return Err(Error::usage("with field, wait is at most 20s, or as long as poll")
-                .hint("a longer wait may be answered with a ticket, which has other fields"));
-        }
-        // Between two polls nobody renews the lease.
-        plan.request.waiting = plan.request.ttl;
-    }
+    // A caller that takes one field would take that of a ticket for a grant.
+    let poll = if context.given.field()?.is_some() { Duration::MAX } else { poll };
+    let line = options.id.iter().map(|id| caller::owner(&context.backend, id)).collect();
+    let request = options.request(&context.backend, names, caller::meta(&context.backend))?;
+    caller::warn_of_shared_key(&context);
+    let plan = Plan { request: AcquireRequest { line, ..request }, single, poll };
     let _permit = context.wait(plan.request.wait.min(poll))?;
     let (backend, opened) = (&context.backend, Arc::new(OnceLock::new()));
-    // A caller with a key may retry, and then gets the same grant.
+    // A caller with a key may retry, and then gets the same grant. If it does not, the short lease ends.
     let mut rollback =
         (!backend.has_key).then(|| Rollback::by(give_back(backend.clone(), Arc::clone(&opened))));
     let acquired = acquire(&context, &plan, &opened).await;
@@ -131,7 +122,7 @@ async fn acquire(context: &Context, plan: &Plan, opened: &OnceLock<SessionId>) -
         request.begin(locks, backend.id, on_open).await?
     } else {
         // A ticket names the session, by which any node finds the request.
-        request.begin_in_steps(locks, backend.id, on_open).await?
+        request.begin_in_session(locks, backend.id, on_open).await?
     };
     let lease = Lease { confirmed: sent, ttl: pending.ttl };
     let (id, owner, single) = (pending.session, request.owner.clone(), plan.single);
@@ -139,35 +130,36 @@ async fn acquire(context: &Context, plan: &Plan, opened: &OnceLock<SessionId>) -
     let grants = match &pending.grants {
         Ok(grants) => grants.clone(),
         Err(Waiting { position, .. }) => {
+            if backend.has_key {
+                repeated::check_place(backend, request, &pending).await?;
+                // If this is a repetition, nobody has renewed the lease since the first attempt ended.
+                session.lease.confirmed = sent.checked_sub(pending.ttl / 2).unwrap_or(sent);
+            }
             let time = if plan.is_final() { request.wait + ANSWER_TIMEOUT / 2 } else { plan.poll };
             match wait(backend, pending.key, &mut session, *position, sent + time).await? {
-                Wait::Decided(outcome) => granted(outcome, &what)?,
+                Wait::Decided(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => grants,
+                Wait::Decided(outcome) => return Err(locks.not_granted(&outcome, request).await),
                 Wait::Pending(_) if plan.is_final() => {
-                    return Err(refusal::of(&Outcome::Timeout, &what));
+                    return Err(locks.not_granted(&Outcome::Timeout, request).await);
                 }
                 Wait::Pending(position) => return Ok(ticket(context, &session, position)),
             }
         }
     };
-    if !grants.iter().map(|grant| &grant.lock).eq(request.wants.iter().map(|want| &want.lock)) {
+    if !request.is_answered_by(&grants) {
         return Err(refusal::id_reused(&what));
     }
     // An answer that is remembered says nothing about the lease.
     if pending.grants.is_err() || backend.has_key || session.lease.ttl < request.ttl {
+        // The request may have waited for hours, and an answer has its time from now on.
+        let backend = &backend.clone().renewed();
+        repeated::check_grants(backend, &grants, &what).await?;
         let sent = Instant::now();
-        let ttl = request.begin_lease(locks, &pending, &grants).await?;
+        let ttl = request.begin_lease(&Locks(backend), &pending, &grants).await?;
         let ttl = ttl.ok_or_else(|| refusal::expired(&what))?;
         session.lease = Lease { confirmed: sent, ttl };
     }
     Ok(held(context, &session, &grants))
-}
-
-/// The grants of a request that has waited.
-pub(super) fn granted(outcome: Outcome, what: &str) -> Result<Vec<Grant>> {
-    let (Outcome::Granted(grants) | Outcome::Taken { grants, .. }) = outcome else {
-        return Err(refusal::of(&outcome, what));
-    };
-    Ok(grants)
 }
 
 /// The reply with what is held.

@@ -25,6 +25,21 @@ pub(super) fn expired(what: &str) -> Error {
     Error::new(Code::SessionExpired, text).hint("acquire the lock again")
 }
 
+/// One of several locks that were granted together is not held any more.
+pub(super) fn partly_lost(what: &str) -> Error {
+    let text = format!("{what}: these were granted, but not all of them are still held");
+    Error::new(Code::SessionExpired, text)
+        .hint("the others end with their lease, unless they are released; acquire them again")
+}
+
+/// The number in the path of a ticket is that of a session of another client.
+pub(super) fn no_ticket(what: &str) -> Error {
+    let text = format!("{what} is no ticket: dsctl or a program with the library has that session");
+    Error::new(Code::Conflict, text).hint(
+        "give the session of a ticket, not a token; force-release takes a lock from its holder",
+    )
+}
+
 /// The error of a request with an `Idempotency-Key` that the cluster has queued: unless it was refused, it goes on.
 pub(super) fn still_queued(mut error: Error) -> Error {
     if error.fault.code != Code::Unavailable || error.fault.effect != Effect::None {

@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use dsync::oneshot_acquire::{close, only_request};
+use dsync_core::Code;
 use dsync_core::lock::{Outcome, SessionId, SessionView};
-use dsync_ops::lock::service::{Locks, decided, session};
+use dsync_ops::lock::service::{Locks, decided, session, time_left};
 use dsync_ops::lock::{Cancel, LockCancellation, LockGrant, LockGrantList, Ticket};
-use dsync_ops::{Either, Long, Result, Route};
+use dsync_ops::{Either, Error, Long, Result, Route};
 use tokio::time::Instant;
 
-use super::acquire::{Session, granted, held, meta, responses, ticket};
-use super::refusal;
+use super::acquire::{Session, held, responses, ticket};
 use super::waiting::{Lease, Wait, wait};
+use super::{caller, refusal, repeated};
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::{Context, WAIT_MAX};
 use crate::gateways::http::reply::Reply;
@@ -25,42 +26,57 @@ impl OwnEndpoint for Ticket {
     }
 }
 
-/// The session of a ticket. A limited token does not see those of others, which may be for other names.
-async fn own(backend: &NodeBackend, id: SessionId, what: &str) -> Result<SessionView> {
-    let is_own = |view: &SessionView| !backend.is_limited() || view.meta == meta(backend);
-    session(backend, id).await?.filter(is_own).ok_or_else(|| refusal::expired(what))
+/// The session of a ticket; `None`: it has ended.
+async fn own(backend: &NodeBackend, id: SessionId, what: &str) -> Result<Option<SessionView>> {
+    match session(backend, id).await? {
+        Some(view) if caller::may_use(backend, &view) => Ok(Some(view)),
+        // A limited token does not learn which sessions exist.
+        Some(_) if !backend.is_limited() => Err(refusal::no_ticket(what)),
+        Some(_) => Err(refusal::expired(what)),
+        None => Ok(None),
+    }
+}
+
+/// Why a ticket has ended: with its only request, its session is over too.
+async fn end_of(backend: &NodeBackend, id: SessionId, what: &str) -> Result<Error> {
+    let error = match decided(backend, only_request(id)).await? {
+        Some(outcome) if backend.is_limited() => refusal::without_names(&outcome, what),
+        Some(Outcome::Granted(_) | Outcome::Taken { .. }) | None => None,
+        Some(outcome) => Some(refusal::of(&outcome, what)),
+    };
+    Ok(error.unwrap_or_else(|| refusal::expired(what)))
 }
 
 async fn wait_on(mut context: Context) -> Result<Reply> {
-    let Ticket { session: id, wait: time } = context.parameters()?;
+    let Ticket { session: id, wait: time, confirm } = context.parameters()?;
     let time = time.min(WAIT_MAX);
     let _permit = context.wait(time)?;
     let (backend, what, until) =
         (&context.backend, format!("ticket {}", id.0), Instant::now() + time);
-    let view = match own(backend, id, &what).await {
-        Err(error) => {
-            // With its only request, the session is over too.
-            return Err(match decided(backend, only_request(id)).await? {
-                Some(outcome) if backend.is_limited() => refusal::without_names(&outcome, &what),
-                Some(Outcome::Granted(_)) | None => None,
-                Some(outcome) => Some(refusal::of(&outcome, &what)),
-            }
-            .unwrap_or(error));
-        }
-        Ok(view) => view,
+    let Some(view) = own(backend, id, &what).await? else {
+        return Err(end_of(backend, id, &what).await?);
     };
-    let mut lease = Lease { confirmed: Instant::now(), ttl: Duration::ZERO };
-    lease.renew(backend, id, &what).await?;
-    lease.ttl = Duration::from_millis(view.ttl_ms);
-    let mut session = Session { id, owner: view.owner, lease, single: true };
-    match wait(backend, only_request(id), &mut session, 0, until).await? {
-        Wait::Decided(outcome) => {
-            let grants = granted(outcome, &what)?;
-            session.lease.renew(backend, id, &what).await?;
-            Ok(held(&context, &session, &grants))
-        }
-        Wait::Pending(position) => Ok(ticket(&context, &session, position)),
+    let mut lease = Lease { confirmed: Instant::now(), ttl: Duration::from_millis(view.ttl_ms) };
+    if let Err(error) = lease.renew(backend, id, &what).await {
+        let has_ended = error.fault.code == Code::SessionExpired;
+        return Err(if has_ended { end_of(backend, id, &what).await? } else { error });
     }
+    let mut session = Session { id, owner: view.owner, lease, single: true };
+    let grants = match wait(backend, only_request(id), &mut session, 0, until).await? {
+        Wait::Decided(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => grants,
+        Wait::Decided(outcome) => return Err(refusal::of(&outcome, &what)),
+        Wait::Pending(position) => return Ok(ticket(&context, &session, position)),
+    };
+    if confirm {
+        let confirmed = Instant::now();
+        let left = time_left(backend, &grants).await?.ok_or_else(|| refusal::expired(&what))?;
+        // With other levels, a grant may outlast this session.
+        session.lease = Lease { confirmed, ttl: left.min(session.lease.left()) };
+    } else {
+        repeated::check_grants(backend, &grants, &what).await?;
+        session.lease.renew(backend, id, &what).await?;
+    }
+    Ok(held(&context, &session, &grants))
 }
 
 impl OwnEndpoint for Cancel {
@@ -76,8 +92,9 @@ impl OwnEndpoint for Cancel {
 async fn cancel(context: Context) -> Result<Reply> {
     let Cancel { session: id } = context.parameters()?;
     let (backend, what) = (&context.backend, format!("ticket {}", id.0));
-    if backend.is_limited() {
-        own(backend, id, &what).await?;
+    // One that has ended may have been cancelled by an earlier attempt, which gets its answer again.
+    if own(backend, id, &what).await?.is_none() && backend.is_limited() {
+        return Err(refusal::expired(&what));
     }
     let (was_open, _) = close(&Locks(backend), id).await?;
     if !was_open {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
 use dsync::oneshot_acquire::keep_alive;
+use dsync_core::Effect;
 use dsync_core::lock::{Lookup, Outcome, RequestKey, SessionId};
 use dsync_ops::human::millis;
 use dsync_ops::lock::service::{Locks, decided};
@@ -12,9 +13,17 @@ use tokio::time::Instant;
 
 use super::acquire::Session;
 use super::refusal;
+use crate::gateways::http::backend::NodeBackend;
+use crate::gateways::http::node::ANSWER_TIMEOUT;
 
 /// Maximum wait of one request to a node.
-const SLICE: Duration = Duration::from_secs(5);
+const SLICE: Duration = Duration::from_secs(3);
+/// Time for a node to answer, besides that wait. Then another one is asked, while the lease still lasts.
+const ATTEMPT: Duration = Duration::from_secs(2);
+/// Pause after a failed attempt.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The subject of errors.
+const WHAT: &str = "the request";
 /// Maximum number of retries while a node does not know the request yet.
 const UNKNOWN_MAX: u32 = 20;
 /// Pause before that.
@@ -61,43 +70,92 @@ pub(super) enum Wait {
 
 /// Waits for the decision until that time, and renews the session's lease by then.
 pub(super) async fn wait(
-    backend: &dyn Backend,
+    backend: &NodeBackend,
     key: RequestKey,
     session: &mut Session,
+    position: u32,
+    until: Instant,
+) -> Result<Wait> {
+    // Side by side: a poll of a node that has frozen must not hold up the renewal.
+    let error = tokio::select! {
+        polled = poll(backend, key, position, until) => match polled? {
+            Wait::Pending(position) => {
+                match session.lease.renew(&backend.clone().renewed(), session.id, WHAT).await {
+                    Ok(()) => return Ok(Wait::Pending(position)),
+                    Err(error) => error,
+                }
+            }
+            decided @ Wait::Decided(_) => return Ok(decided),
+        },
+        error = keep(backend, session) => error,
+    };
+    // A session ends with its only request, so the request may have been decided.
+    let outcome = decided(&backend.clone().renewed(), key).await?;
+    outcome.map(Wait::Decided).ok_or(error)
+}
+
+/// Renews the lease whenever that is due, and returns why that has failed for good.
+async fn keep(backend: &NodeBackend, session: &mut Session) -> Error {
+    // The interval never grows: a conversion renews other levels too, whose leases may be shorter.
+    let mut pace = session.lease.ttl / 3;
+    loop {
+        pace = pace.min(session.lease.ttl / 3);
+        tokio::time::sleep_until(session.lease.confirmed + pace.max(SOON)).await;
+        match session.lease.renew(&within(backend, ATTEMPT), session.id, WHAT).await {
+            Ok(()) => {}
+            Err(error) if is_passing(backend, &error) => tokio::time::sleep(PAUSE).await,
+            Err(error) => return error,
+        }
+    }
+}
+
+/// Asks for the decision until that time, or until no node has answered for as long as any request may take.
+async fn poll(
+    backend: &NodeBackend,
+    key: RequestKey,
     mut position: u32,
     until: Instant,
 ) -> Result<Wait> {
-    let mut unknown = 0;
-    // The interval never grows: a conversion renews other levels too, whose leases may be shorter.
-    let pace = session.lease.ttl / 3;
+    let (mut unknown, mut heard) = (0, Instant::now());
     loop {
-        let left = until.saturating_duration_since(Instant::now());
-        let slice = left.min(SLICE).min(pace).min(session.lease.ttl / 3);
-        let served = backend.lock(LockRequest::Await { key, wait_ms: millis(slice) }).await?;
+        let slice = until.saturating_duration_since(Instant::now()).min(SLICE);
+        let request = LockRequest::Await { key, wait_ms: millis(slice) };
+        let served = match within(backend, slice + ATTEMPT).lock(request).await {
+            Err(error) if is_passing(backend, &error) && heard.elapsed() < ANSWER_TIMEOUT => {
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+            served => served?,
+        };
+        heard = Instant::now();
         let LockReply::Lookup(found) = served.reply else {
             return Err(Error::unexpected(&served.by));
         };
         match found {
             Lookup::Done(outcome) => return Ok(Wait::Decided(outcome)),
             Lookup::Pending { position: now } => position = now,
-            Lookup::Unknown if unknown == UNKNOWN_MAX => {
-                return Err(refusal::expired("the request"));
-            }
+            Lookup::Unknown if unknown == UNKNOWN_MAX => return Err(refusal::expired(WHAT)),
             Lookup::Unknown => {
                 unknown += 1;
                 tokio::time::sleep(SOON).await;
             }
         }
-        let is_over = left.is_zero();
-        if (is_over || session.lease.confirmed.elapsed() > pace.min(session.lease.ttl / 3))
-            && let Err(error) = session.lease.renew(backend, session.id, "the request").await
-        {
-            // A session ends with its only request, so the request may have been decided.
-            let outcome = decided(backend, key).await?;
-            return outcome.map(Wait::Decided).ok_or(error);
-        }
-        if is_over {
+        if Instant::now() >= until {
             return Ok(Wait::Pending(position));
         }
     }
+}
+
+/// The backend for one attempt.
+fn within(backend: &NodeBackend, limit: Duration) -> NodeBackend {
+    let mut attempt = backend.clone();
+    attempt.until = backend.until.min(Instant::now() + limit);
+    attempt
+}
+
+/// True if another attempt may succeed, and this request has the time for one.
+fn is_passing(backend: &NodeBackend, error: &Error) -> bool {
+    (error.fault.retryable || error.fault.effect == Effect::Unknown)
+        && !backend.node.stop.is_cancelled()
+        && Instant::now() + PAUSE < backend.until
 }

@@ -9,7 +9,7 @@ mod render;
 use std::fmt::Write as _;
 
 use dsync_core::format::Format;
-use dsync_core::lock::{Batch, LockMachine, LogPosition, Settings, Snapshot};
+use dsync_core::lock::{Batch, HolderDetails, LockMachine, LogPosition, Settings, Snapshot};
 use parse::{Line, Read};
 
 /// A machine under a script.
@@ -136,6 +136,12 @@ impl Script {
             },
             Read::Lookup(key) => {
                 writeln!(out, "{}: {}", render::key(*key), render::lookup(&m.lookup(key))).unwrap();
+            }
+            Read::Holders(locks) => {
+                for HolderDetails { lock, holder, note, held_ms } in m.holders(locks, 10) {
+                    let holder = render::holder(&holder);
+                    writeln!(out, "{lock}: {holder}, note {note:?}, held {held_ms:?}").unwrap();
+                }
             }
             Read::Graph => {
                 for step in m.wait_graph().0 {

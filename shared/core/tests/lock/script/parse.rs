@@ -3,11 +3,12 @@
 //! `+500` time passes · `clock 900` the leader's clock says · `term 2` · `format 2` ·
 //! `settings lock_delay=0 …` ·
 //! `tick` · `alive 1 2` · `restart` (from a snapshot) · `backup` (restored) · reads: `get L`,
-//! `list [prefix=] [after=] [limit=] [waiting]`, `validate L T`, `lookup KEY`, `graph`, `sessions`,
+//! `list [prefix=] [after=] [limit=] [waiting]`, `validate L T`, `holders L,L`, `lookup KEY`, `graph`, `sessions`,
 //! `counts`, `next` · and requests, several in one entry when parted by ` | `:
 //! `KEY open OWNER [ttl=] [ephemeral]`, `KEY close`,
 //! `KEY acquire a,b:shared,c:2/3 [owner=] [wait=] [policy=] [age=] [hold=]`, `KEY cancel KEY`,
 //! `KEY take a,b:shared [owner=] [wait=] [ttl=] [policy=] [line=1,2] [keeps] [label]`,
+//! `acquire` with `[note=] [waiting=]`, `KEY take-in a,b [wait=] [line=] [keeps] [hold=] [note=]`,
 //! `KEY close-later MS`, `KEY release L [token=] [session=] [owner=] [all]`,
 //! `KEY renew L token= [session=] [ttl=]`,
 //! `KEY convert L token= to= [wait=]`, `KEY force L token= reason=`.
@@ -40,6 +41,7 @@ pub(crate) enum Read {
     List { prefix: String, waiting: bool, after: Option<Name>, limit: usize },
     Validate(String, Token),
     Lookup(RequestKey),
+    Holders(Vec<Name>),
     Graph,
     Sessions,
     Counts,
@@ -102,6 +104,7 @@ pub(crate) fn line(text: &str, settings: Settings) -> Line {
             Line::Read(Read::Validate(words.at(1).to_owned(), Token(words.at(2).parse().unwrap())))
         }
         "lookup" => Line::Read(Read::Lookup(key(words.at(1)).0)),
+        "holders" => Line::Read(Read::Holders(words.at(1).split(',').map(name).collect())),
         "graph" => Line::Read(Read::Graph),
         "sessions" => Line::Read(Read::Sessions),
         "counts" => Line::Read(Read::Counts),
@@ -183,6 +186,18 @@ fn take(words: &Words<'_>) -> Command {
     if words.has("keeps") { take.with_keeper_named() } else { take }
 }
 
+fn acquire(words: &Words<'_>) -> Command {
+    let wants = words.at(2).split(',').filter(|w| !w.is_empty()).map(want).collect();
+    let (owner, policy) = (name(words.value("owner").unwrap_or("me")), policy(words));
+    let [wait_ms, age, max_hold_ms, waiting_ttl_ms] =
+        ["wait", "age", "hold", "waiting"].map(|name| words.number(name, 0));
+    let note = words.value("note").unwrap_or_default().to_owned();
+    if note.is_empty() && waiting_ttl_ms == 0 {
+        return Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms };
+    }
+    Command::AcquireWith { wants, owner, wait_ms, policy, age, max_hold_ms, note, waiting_ttl_ms }
+}
+
 fn command(words: &Words<'_>) -> Command {
     match words.at(1) {
         "open" => Command::OpenSession {
@@ -192,13 +207,16 @@ fn command(words: &Words<'_>) -> Command {
             ephemeral: words.has("ephemeral"),
         },
         "close" => Command::CloseSession,
-        "acquire" => Command::Acquire {
-            wants: words.at(2).split(',').filter(|w| !w.is_empty()).map(want).collect(),
-            owner: name(words.value("owner").unwrap_or("me")),
+        "acquire" => acquire(words),
+        "take-in" => Command::TakeInSession {
+            wants: words.at(2).split(',').map(want).collect(),
+            waiting_ttl_ms: 5_000,
             wait_ms: words.number("wait", 0),
             policy: policy(words),
-            age: words.number("age", 0),
+            line: words.value("line").into_iter().flat_map(ids).collect(),
+            self_renewing: words.has("keeps"),
             max_hold_ms: words.number("hold", 0),
+            note: words.value("note").unwrap_or_default().to_owned(),
         },
         "take" => take(words),
         "close-later" => {

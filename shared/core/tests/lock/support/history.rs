@@ -222,7 +222,7 @@ impl Clients {
         let (key, command) = match op {
             Op::Open { ttl, ephemeral } => {
                 let ttl_ms = 1_000 + u64::from(*ttl) * 20;
-                let (owner, meta) = (name("client"), format!("number {next}"));
+                let (owner, meta) = (name(&format!("client{next}")), format!("number {next}"));
                 (detached, Command::OpenSession { ttl_ms, owner, meta, ephemeral: *ephemeral })
             }
             Op::Close { session } => (of(*pick(&self.sessions, *session)?), Command::CloseSession),
@@ -417,13 +417,32 @@ fn ttl_of(number: u8) -> Option<u64> {
 
 fn acquire(session: SessionId, op: &Op) -> Option<Command> {
     let Op::Acquire { label, wants, wait, policy, age, hold, .. } = op else { return None };
-    Some(Command::Acquire {
-        wants: distinct(wants),
-        owner: label_of(session, *label),
-        wait_ms: wait_ms(*wait),
-        policy: policy_of(*policy),
-        age: u64::from(*age),
-        max_hold_ms: if hold % 8 == 0 { 100 + u64::from(*hold) * 10 } else { 0 },
+    let (wants, owner, age) = (distinct(wants), label_of(session, *label), u64::from(*age));
+    let (wait_ms, policy, note) = (wait_ms(*wait), policy_of(*policy), format!("note {hold}"));
+    let max_hold_ms = if hold % 8 == 0 { 100 + u64::from(*hold) * 10 } else { 0 };
+    let waiting_ttl_ms = 1_000 + u64::from(*hold) * 4;
+    Some(match hold % 16 {
+        0..=4 => Command::AcquireWith {
+            wants,
+            owner,
+            wait_ms,
+            policy,
+            age,
+            max_hold_ms,
+            note,
+            waiting_ttl_ms,
+        },
+        5 | 6 => Command::TakeInSession {
+            wants,
+            waiting_ttl_ms,
+            wait_ms,
+            policy,
+            line: Vec::new(),
+            self_renewing: false,
+            max_hold_ms,
+            note,
+        },
+        _ => Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms },
     })
 }
 

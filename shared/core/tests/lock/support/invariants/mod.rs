@@ -48,6 +48,8 @@ pub(crate) struct Checkers {
     grace_until_ms: u64,
     last_token: Token,
     leases: BTreeMap<SessionId, (u64, u64)>,
+    /// Of the sessions that were live after the last entry.
+    owners: BTreeMap<SessionId, Name>,
     held: Vec<Shadow>,
     revoked: BTreeMap<(Name, Token), u64>,
     pending: BTreeMap<RequestKey, Waiting>,
@@ -84,6 +86,7 @@ impl Checkers {
         self.learn_shared_leases(machine);
         let before = std::mem::replace(&mut self.locks, machine.list("", false, None, 10_000).0);
         self.one_effect(batch, applied)?;
+        self.learn_owners(machine);
         self.views_agree()?;
         self.no_lease_outlives(machine)?;
         self.no_ghosts(machine)?;
@@ -91,6 +94,11 @@ impl Checkers {
         waiting::cycles_are_real(&before, batch, applied)?;
         self.no_cycle_stays()?;
         self.nobody_waits_in_vain()
+    }
+
+    fn learn_owners(&mut self, machine: &LockMachine) {
+        let sessions = machine.sessions(SessionId(0), 10_000).0;
+        self.owners = sessions.into_iter().map(|view| (view.session, view.owner)).collect();
     }
 
     /// A backup was restored: whoever held holds, whoever waited waits, and what came back excludes nobody.
@@ -108,6 +116,7 @@ impl Checkers {
             }
         }
         (self.held, self.locks) = (now, locks);
+        self.learn_owners(machine);
         for view in machine.sessions(SessionId(0), 10_000).0 {
             self.leases.entry(view.session).or_insert((self.now_ms, view.expires_in_ms));
         }

@@ -45,7 +45,14 @@ impl Checkers {
                 };
                 Waiting { session: *session, owner: owner.clone() }
             }
-            Command::Acquire { owner, .. } => {
+            Command::TakeInSession { wants, .. } => {
+                let Outcome::Waits { session, .. } = outcome else {
+                    return Err(violation("L8", format!("{request:?} got {outcome:?}")));
+                };
+                let owner = self.owners.get(session).unwrap_or(&wants[0].lock).clone();
+                Waiting { session: *session, owner }
+            }
+            Command::Acquire { owner, .. } | Command::AcquireWith { owner, .. } => {
                 let RequestKey::Session { session, .. } = request.key else {
                     return Err(violation("L8", format!("{request:?} has no session")));
                 };
@@ -74,6 +81,12 @@ impl Checkers {
             Some(first) if first == outcome => Ok(()),
             // The client gave up its claim to the answer, or the session that kept it is over.
             Some(_) if matches!(outcome, Outcome::StaleSeq | Outcome::SessionExpired) => Ok(()),
+            // Its client did not confirm the grant in time.
+            Some(Outcome::Taken { .. })
+                if *outcome == Outcome::Cancelled && matches!(key, RequestKey::Session { .. }) =>
+            {
+                Ok(())
+            }
             Some(first) => {
                 Err(violation("L8", format!("{key:?} was {first:?}, repeated it is {outcome:?}")))
             }

@@ -152,7 +152,8 @@ pub(super) fn cycles_are_real(
         if cycle.iter().zip(next).any(|(step, next)| step.holder != next.waiter) {
             return Err(violation("L9", format!("{cycle:?} does not close")));
         }
-        if let Command::Acquire { owner, .. } = &request.command
+        if let Command::Acquire { owner, .. } | Command::AcquireWith { owner, .. } =
+            &request.command
             && first.waiter != *owner
         {
             return Err(violation("L9", format!("{cycle:?} is not of {owner}")));

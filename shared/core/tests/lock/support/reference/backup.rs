@@ -25,7 +25,7 @@ impl Reference {
             let end = (session.expires + self.now).saturating_sub(backup.now);
             let expires =
                 if session.keeper == Keeper::Cluster { end } else { self.now + session.ttl };
-            self.sessions.push(Session { id, expires, ..session });
+            self.sessions.push(Session { id, expires, short: None, ..session });
         }
         let mut grants = backup.grants.clone();
         grants.sort_by_key(|g| g.token);

@@ -4,6 +4,7 @@
 mod backup;
 mod levels;
 mod requests;
+mod short_leases;
 mod view;
 mod waiting;
 
@@ -30,6 +31,23 @@ struct Session {
     /// Ids of the commands around it, and its own.
     line: Vec<u128>,
     keeper: Keeper,
+    short: Option<ShortLease>,
+}
+
+/// The lease of the requests that have waited since the last keep-alive.
+#[derive(Debug, Clone)]
+struct ShortLease {
+    ttl: u64,
+    until: u64,
+    requests: Vec<u64>,
+}
+
+/// What a request with a session's key has come as.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Plain,
+    Short,
+    Take,
 }
 
 /// Who renews a session and ends it.
@@ -87,6 +105,7 @@ struct Ticket {
     until: u64,
     age: u64,
     max_hold: u64,
+    kind: Kind,
 }
 
 /// The reference model.
@@ -193,6 +212,7 @@ impl Reference {
 
     fn keep_alive(&mut self, id: SessionId) -> Option<u64> {
         self.begin_lease(id);
+        self.renew_short_lease(id);
         let now = self.now;
         let session = self.session_mut(id)?;
         session.expires = session.expires.max(now + session.ttl);
@@ -205,6 +225,9 @@ impl Reference {
         if now >= self.no_expiry_before {
             let mut due = Vec::new();
             due.extend(self.sessions.iter().map(|s| (s.expires, 0, s.id.0, None, Token(0))));
+            let short =
+                self.sessions.iter().filter_map(|s| Some((s.short.as_ref()?.until, s.id.0)));
+            due.extend(short.map(|(until, id)| (until, 3, id, None, Token(0))));
             for g in &self.grants {
                 let lock = Some(g.lock.clone());
                 due.extend(g.hold_until.map(|until| (until, 1, 0, lock.clone(), g.token)));
@@ -215,6 +238,7 @@ impl Reference {
             for (_, kind, session, lock, token) in due {
                 match (kind, lock) {
                     (0, _) => self.expire(SessionId(session)),
+                    (3, _) => self.end_short_lease(SessionId(session)),
                     (1, Some(lock)) => {
                         if let Some(held) = self.held(&lock, token) {
                             let reason = format!("max hold of {} reached", held.owner);

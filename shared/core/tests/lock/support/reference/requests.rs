@@ -5,7 +5,7 @@ use dsync_core::lock::{
 };
 use dsync_core::name::Name;
 
-use super::{Keeper, Reference, Session, Standing, Ticket};
+use super::{Keeper, Kind, Reference, Session, Standing, Ticket};
 
 pub(super) fn covers(held: Mode, wanted: Mode) -> bool {
     match (held, wanted) {
@@ -92,7 +92,8 @@ impl Reference {
                 self.end_session(session, &Outcome::Cancelled, |_| {});
                 Outcome::SessionClosed
             }
-            Command::Acquire { .. } => self.acquire(key, command),
+            Command::Acquire { .. } | Command::AcquireWith { .. } => self.acquire(key, command),
+            Command::TakeInSession { .. } => self.take_in_session(key, command),
             Command::Cancel { target } => self.cancel(key, *target),
             Command::Release { lock, token, owner, all } => {
                 self.release(key, lock, (*token, owner.as_ref()), *all)
@@ -130,20 +131,39 @@ impl Reference {
     }
 
     fn acquire(&mut self, key: RequestKey, command: &Command) -> Outcome {
-        let Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms } = command else {
+        let (Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms }
+        | Command::AcquireWith { wants, owner, wait_ms, policy, age, max_hold_ms, .. }) = command
+        else {
             unreachable!("{command:?}")
         };
-        let RequestKey::Session { session, .. } = key else { return invalid() };
+        let RequestKey::Session { session, seq } = key else { return invalid() };
         let waits = self.tickets.iter().any(|t| t.session == session && t.owner == *owner);
         if waits || !self.session(session).unwrap().line.is_empty() {
             return invalid();
         }
         let age = if *age == 0 { session.0 } else { *age };
         let ticket = self.ticket(key, session, owner, *wait_ms);
-        self.ask(Ticket { age, max_hold: *max_hold_ms, ..ticket }, wants, *policy)
+        let short = match command {
+            Command::AcquireWith { waiting_ttl_ms: ttl @ 1.., .. } => Some(*ttl),
+            _ => None,
+        };
+        let short = short.filter(|_| !self.session(session).unwrap().ephemeral);
+        let kind = if short.is_some() { Kind::Short } else { Kind::Plain };
+        let outcome =
+            self.ask(Ticket { age, max_hold: *max_hold_ms, kind, ..ticket }, wants, *policy);
+        if let (Some(ttl), Outcome::Queued { .. }) = (short, &outcome) {
+            self.begin_short_lease(session, seq, ttl);
+        }
+        outcome
     }
 
-    fn ticket(&self, key: RequestKey, session: SessionId, owner: &Name, wait_ms: u64) -> Ticket {
+    pub(super) fn ticket(
+        &self,
+        key: RequestKey,
+        session: SessionId,
+        owner: &Name,
+        wait_ms: u64,
+    ) -> Ticket {
         Ticket {
             id: u64::MAX,
             key,
@@ -155,6 +175,7 @@ impl Reference {
             until: self.now + wait_ms,
             age: session.0,
             max_hold: 0,
+            kind: Kind::Plain,
         }
     }
 
@@ -194,8 +215,21 @@ impl Reference {
             opened.keeper = Keeper::Client;
         }
         let age = self.around(session).into_iter().fold(session, SessionId::min).0;
-        match self.ask(Ticket { age, ..self.ticket(key, session, owner, *wait_ms) }, wants, *policy)
-        {
+        self.only_request(
+            Ticket { age, ..self.ticket(key, session, owner, *wait_ms) },
+            wants,
+            *policy,
+        )
+    }
+
+    pub(super) fn only_request(
+        &mut self,
+        ticket: Ticket,
+        wants: &[LockSpec],
+        policy: Policy,
+    ) -> Outcome {
+        let session = ticket.session;
+        match self.ask(ticket, wants, policy) {
             Outcome::Granted(grants) => {
                 self.keep_alive(session);
                 self.taken(session, grants)
@@ -229,6 +263,7 @@ impl Reference {
             saved: Vec::new(),
             line: Vec::new(),
             keeper: Keeper::Token,
+            short: None,
         });
         Outcome::SessionOpened { session: id, ttl_ms: ttl }
     }
@@ -287,6 +322,10 @@ impl Reference {
         {
             return invalid();
         }
+        self.withdraw(target, "released")
+    }
+
+    pub(super) fn withdraw(&mut self, target: RequestKey, why: &str) -> Outcome {
         if let Some(id) = self.tickets.iter().find(|t| t.key == target).map(|t| t.id) {
             self.settle(id, Outcome::Cancelled);
             return Outcome::Cancelled;
@@ -302,13 +341,20 @@ impl Reference {
             }
         };
         match known {
-            Some(Outcome::Taken { session, .. }) => {
+            Some(Outcome::Taken { session, .. })
+                if matches!(target, RequestKey::Detached(_))
+                    || self.session(session).is_some_and(|s| s.ephemeral) =>
+            {
                 self.sessions.retain(|s| s.id != session);
                 self.end_session(session, &Outcome::Cancelled, |_| {});
             }
-            Some(Outcome::Granted(grants)) => {
-                for grant in grants {
-                    self.leave(&grant.lock, grant.token, false);
+            Some(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => {
+                for Grant { lock, token, .. } in grants {
+                    if self.held(&lock, token).is_some_and(|held| held.count > 1) {
+                        self.leave(&lock, token, false);
+                    } else {
+                        self.end_grant(&lock, token, why, None);
+                    }
                 }
             }
             Some(other) => return other,

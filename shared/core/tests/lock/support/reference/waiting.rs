@@ -3,7 +3,7 @@
 use dsync_core::lock::{EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token};
 use dsync_core::name::Name;
 
-use super::{HeldGrant, Reference, Standing, Ticket, conflict, go_together};
+use super::{HeldGrant, Kind, Reference, Standing, Ticket, conflict, go_together};
 
 impl Ticket {
     fn at(&self, lock: &Name) -> Option<(Mode, Standing)> {
@@ -13,8 +13,9 @@ impl Ticket {
 
     /// The request of a `Take`.
     pub(super) fn is_take(&self) -> bool {
-        matches!(self.key, RequestKey::Detached(_))
-            && self.wants.iter().all(|(_, standing)| *standing != Standing::Upgrade)
+        self.kind == Kind::Take
+            || matches!(self.key, RequestKey::Detached(_))
+                && self.wants.iter().all(|(_, standing)| *standing != Standing::Upgrade)
     }
 
     fn is_ahead_of(&self, other: &Self, lock: &Name) -> bool {
@@ -57,7 +58,9 @@ impl Reference {
                 let ticket = self.entering(&ticket);
                 let outcome = self.lost_entry(&ticket).unwrap_or_else(|| self.grant_all(&ticket));
                 let outcome = match outcome {
-                    Outcome::Granted(all) if ticket.is_take() => self.taken(ticket.session, all),
+                    Outcome::Granted(all) if ticket.is_take() || ticket.kind == Kind::Short => {
+                        self.taken(ticket.session, all)
+                    }
                     outcome => outcome,
                 };
                 self.lost_something.push(ticket.session);

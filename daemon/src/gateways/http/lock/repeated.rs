@@ -1,0 +1,45 @@
+//! Checks that what the cluster remembers under a request id is true for this request, and still true.
+
+use std::collections::BTreeSet;
+
+use dsync::oneshot_acquire::{AcquireRequest, PendingAcquire};
+use dsync_core::lock::Grant;
+use dsync_ops::lock::service::{decided, find, time_left};
+use dsync_ops::{Backend, Result};
+
+use super::refusal;
+
+/// Refuses a request whose id has a place in line for other locks, or in another mode.
+pub(super) async fn check_place(
+    backend: &dyn Backend,
+    request: &AcquireRequest,
+    pending: &PendingAcquire,
+) -> Result<()> {
+    let reused = || refusal::id_reused(&request.what());
+    // A request has no place at a lock that it will enter.
+    for want in &request.wants {
+        let Some(lock) = find(backend, &want.lock).await? else { continue };
+        if let Some(place) = lock.waiters.iter().find(|waiter| waiter.session == pending.session) {
+            let waits_for: BTreeSet<_> = place.group.iter().chain([&want.lock]).collect();
+            let is_same = waits_for == request.wants.iter().map(|want| &want.lock).collect();
+            return if is_same && place.mode == want.mode { Ok(()) } else { Err(reused()) };
+        }
+        if lock.more_waiters > 0 {
+            return Ok(());
+        }
+    }
+    // If it was decided meanwhile, its grants tell.
+    decided(backend, pending.key).await?.map(drop).ok_or_else(reused)
+}
+
+/// Fails if one of several grants has ended. Their session outlasts all but the last.
+pub(super) async fn check_grants(
+    backend: &dyn Backend,
+    grants: &[Grant],
+    what: &str,
+) -> Result<()> {
+    if grants.len() > 1 && time_left(backend, grants).await?.is_none() {
+        return Err(refusal::partly_lost(what));
+    }
+    Ok(())
+}

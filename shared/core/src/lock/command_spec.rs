@@ -1,0 +1,125 @@
+//! What nodes and clients must know of a command: its right, its format, its locks and its size.
+
+use super::{Command, LockSpec, REMEMBER_MS};
+use crate::access::Right;
+use crate::format::Format;
+use crate::spec::{Idempotency, RequestKind, Spec};
+
+/// The first format with `Acknowledge` and `RaiseToken`.
+#[doc(hidden)]
+pub const WITH_ACKNOWLEDGE: Format = Format(2);
+/// The first format with `Take`.
+#[doc(hidden)]
+pub const WITH_TAKE: Format = Format(2);
+/// The first format in which each level of a grant has its own lease and its own release.
+#[doc(hidden)]
+pub const WITH_LEVELS: Format = Format(3);
+/// The first format in which a grant has a note and an age, and every waiting request can have a short lease.
+#[doc(hidden)]
+pub const WITH_NOTES: Format = Format(3);
+
+impl Command {
+    /// The description of the command. Its idempotency is that with a detached key.
+    #[inline]
+    #[doc(hidden)]
+    pub const fn spec(&self) -> Spec {
+        use RequestKind as Kind;
+        use Right::{Admin, Writer};
+        const FIRST: Format = Format::FIRST;
+        const fn spec(name: &'static str, right: Right, kind: Kind, since: Format) -> Spec {
+            Spec::new(name, right, kind, Idempotency::for_ms(REMEMBER_MS), since)
+        }
+        match self {
+            Self::OpenSession { .. } => {
+                spec("lock open-session", Writer, Kind::OpenSession, FIRST).adds_data()
+            }
+            Self::CloseSession => spec("lock close-session", Writer, Kind::CloseSession, FIRST),
+            Self::CloseLater { .. } => {
+                spec("lock close-session", Writer, Kind::CloseSession, WITH_LEVELS)
+            }
+            Self::Acquire { .. } => spec("lock acquire", Writer, Kind::Acquire, FIRST).adds_data(),
+            Self::Take { .. } => spec("lock acquire", Writer, Kind::Acquire, WITH_TAKE).adds_data(),
+            Self::TakeAndKeep { .. } => {
+                spec("lock acquire", Writer, Kind::Acquire, WITH_LEVELS).adds_data()
+            }
+            Self::AcquireWith { .. } | Self::TakeInSession { .. } => {
+                spec("lock acquire", Writer, Kind::Acquire, WITH_NOTES).adds_data()
+            }
+            Self::Cancel { .. } => spec("lock cancel", Writer, Kind::Cancel, FIRST),
+            Self::Release { .. } => spec("lock release", Writer, Kind::Release, FIRST),
+            Self::ReleaseLevel { .. } => spec("lock release", Writer, Kind::Release, WITH_LEVELS),
+            Self::Renew { .. } => spec("lock renew", Writer, Kind::Renew, FIRST),
+            Self::RenewLevel { .. } => spec("lock renew", Writer, Kind::Renew, WITH_LEVELS),
+            Self::Convert { .. } => spec("lock convert", Writer, Kind::Convert, FIRST),
+            Self::Acknowledge { .. } => {
+                spec("lock acknowledge", Writer, Kind::Acknowledge, WITH_ACKNOWLEDGE)
+            }
+            Self::ForceRelease { .. } => spec("force-release", Admin, Kind::ForceRelease, FIRST),
+            Self::RaiseToken { .. } => {
+                spec("lock raise-token", Admin, Kind::RaiseToken, WITH_ACKNOWLEDGE)
+            }
+        }
+    }
+
+    /// The locks that it names. `None`: it affects all locks.
+    #[doc(hidden)]
+    pub fn locks(&self) -> Option<Vec<&str>> {
+        Some(match self {
+            Self::OpenSession { .. }
+            | Self::CloseSession
+            | Self::CloseLater { .. }
+            | Self::Cancel { .. }
+            | Self::Acknowledge { .. } => Vec::new(),
+            Self::Acquire { wants, .. }
+            | Self::AcquireWith { wants, .. }
+            | Self::Take { wants, .. }
+            | Self::TakeInSession { wants, .. }
+            | Self::TakeAndKeep { wants, .. } => {
+                wants.iter().map(|want| want.lock.as_str()).collect()
+            }
+            Self::Release { lock, .. }
+            | Self::ReleaseLevel { lock, .. }
+            | Self::Renew { lock, .. }
+            | Self::RenewLevel { lock, .. }
+            | Self::Convert { lock, .. }
+            | Self::ForceRelease { lock, .. } => vec![lock.as_str()],
+            Self::RaiseToken { .. } => return None,
+        })
+    }
+
+    /// Approximate size in a log entry.
+    #[doc(hidden)]
+    pub fn size(&self) -> usize {
+        let sizes = |wants: &[LockSpec]| -> usize {
+            wants.iter().map(|want| want.lock.as_str().len() + 12).sum()
+        };
+        let variable = match self {
+            Self::OpenSession { owner, meta, .. } => owner.as_str().len() + meta.len(),
+            Self::Acquire { wants, owner, .. } => sizes(wants) + owner.as_str().len(),
+            Self::Take { wants, owner, meta, line, .. }
+            | Self::TakeAndKeep { wants, owner, meta, line, .. } => {
+                sizes(wants) + owner.as_str().len() + meta.len() + line.len() * 19
+            }
+            Self::AcquireWith { wants, owner, note, .. } => {
+                sizes(wants) + owner.as_str().len() + note.len()
+            }
+            Self::TakeInSession { wants, line, note, .. } => {
+                sizes(wants) + line.len() * 19 + note.len()
+            }
+            Self::Release { lock, owner, .. } => {
+                lock.as_str().len() + owner.as_ref().map_or(0, |o| o.as_str().len())
+            }
+            Self::CloseLater { meta, .. } => meta.len(),
+            Self::Renew { lock, .. }
+            | Self::RenewLevel { lock, .. }
+            | Self::ReleaseLevel { lock, .. }
+            | Self::Convert { lock, .. } => lock.as_str().len(),
+            Self::ForceRelease { lock, actor, reason, .. } => {
+                lock.as_str().len() + actor.as_str().len() + reason.len()
+            }
+            Self::Acknowledge { awaited } => awaited.len() * 5,
+            Self::CloseSession | Self::Cancel { .. } | Self::RaiseToken { .. } => 0,
+        };
+        variable + 64
+    }
+}

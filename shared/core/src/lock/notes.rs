@@ -1,0 +1,82 @@
+//! The note and the age of a grant. Clients of earlier versions cannot decode them, so they are in no
+//! outcome and no [`LockView`](super::LockView), and have a read of their own.
+
+use serde::{Deserialize, Serialize};
+
+use super::machine::LockMachine;
+use super::page::{PAGE_BYTES, Weight, fitting};
+use super::{AdjustAge, Holder, WITH_NOTES};
+use crate::format::Format;
+use crate::name::Name;
+
+/// What a grant shows to others, besides its holder.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct GrantNote {
+    text: Box<str>,
+    /// Cluster time of the grant, which is negative if a backup was restored into a younger cluster.
+    /// `None`: it was granted in an earlier format.
+    since_ms: Option<i64>,
+}
+
+impl GrantNote {
+    /// That of a grant which is made now.
+    pub(super) fn new(text: &str, now_ms: u64, format: Format) -> Self {
+        Self { text: text.into(), since_ms: (format >= WITH_NOTES).then(|| now_ms.cast_signed()) }
+    }
+
+    /// Keeps the age while cluster time is set from one value to another.
+    pub(super) fn move_time(&mut self, from_ms: u64, to_ms: u64) {
+        let by = to_ms.cast_signed().saturating_sub(from_ms.cast_signed());
+        self.since_ms = self.since_ms.map(|since| since.saturating_add(by));
+    }
+}
+
+/// A holder, with the note and the age of its grant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolderDetails {
+    /// The lock.
+    pub lock: Name,
+    /// Who holds it.
+    pub holder: Holder,
+    /// The note that it was acquired with.
+    pub note: Option<String>,
+    /// Time since the grant; `None`: it was granted before the upgrade to format 3 was finished.
+    pub held_ms: Option<u64>,
+}
+
+impl Weight for HolderDetails {
+    fn weight(&self) -> usize {
+        self.lock.weight() + self.holder.weight() + self.note.as_ref().map_or(0, String::len) + 16
+    }
+}
+
+impl AdjustAge for HolderDetails {
+    fn aged(self, by_ms: u64) -> Self {
+        let held_ms = self.held_ms.map(|held| held.saturating_add(by_ms));
+        Self { holder: self.holder.aged(by_ms), held_ms, ..self }
+    }
+}
+
+impl LockMachine {
+    /// The holders of these locks, in their order: of each lock at most `each`, those with the smallest
+    /// tokens.
+    ///
+    /// # Limits
+    /// The list ends before it exceeds about [`PAGE_BYTES`].
+    pub fn holders(&self, locks: &[Name], each: usize) -> Vec<HolderDetails> {
+        let held = locks.iter().filter_map(|name| self.state.locks.get_key_value(name));
+        let details = held.flat_map(|(name, lock)| {
+            lock.holders.iter().take(each).map(move |(token, held)| {
+                let GrantNote { text, since_ms } = &held.note;
+                let age = |since| self.state.now_ms.cast_signed().saturating_sub(since);
+                HolderDetails {
+                    lock: name.clone(),
+                    holder: self.holder_view(name, *token, held),
+                    note: (!text.is_empty()).then(|| text.to_string()),
+                    held_ms: since_ms.map(|since| u64::try_from(age(since)).unwrap_or(0)),
+                }
+            })
+        });
+        fitting(details, PAGE_BYTES)
+    }
+}

@@ -1,0 +1,56 @@
+//! The notes and ages of grants, which are read besides their locks.
+
+use dsync::api::{LockReply, LockRequest};
+use dsync_core::lock::{HolderDetails, Token};
+use dsync_core::name::Name;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::query;
+use crate::Backend;
+
+/// Locks in one request: with the longest notes, their first holders still fit into its reply.
+const LOCKS_AT_ONCE: usize = 256;
+
+/// The holders of some locks, sorted by lock and token.
+#[derive(Debug, Default)]
+pub struct Holders(pub Vec<HolderDetails>);
+
+/// The note and the age of a grant.
+#[derive(Debug, Clone, Default, Serialize, JsonSchema)]
+pub(super) struct NoteFields {
+    /// The note that the lock was acquired with.
+    pub(super) note: Option<String>,
+    /// Time since the grant. Unknown for one that was made before an upgrade was finished.
+    pub(super) held_ms: Option<u64>,
+}
+
+impl Holders {
+    /// Reads at most `each` holders of each lock. They only add to an answer, so after a failure there are
+    /// fewer, and none from nodes of an earlier version.
+    pub async fn read(backend: &dyn Backend, locks: &[Name], each: u32) -> Self {
+        let mut all = Vec::new();
+        for locks in locks.chunks(LOCKS_AT_ONCE) {
+            let read = |reply| if let LockReply::Holders(some) = reply { Some(some) } else { None };
+            let request = LockRequest::Holders { locks: locks.to_vec(), each };
+            let Ok(some) = query(backend, request, read).await else { break };
+            all.extend(some);
+        }
+        all.sort_by(|a, b| (&a.lock, a.holder.token).cmp(&(&b.lock, b.holder.token)));
+        Self(all)
+    }
+
+    /// The note and the age of one grant.
+    pub(super) fn note(&self, lock: &Name, token: Token) -> NoteFields {
+        let found =
+            self.0.binary_search_by(|one| (&one.lock, one.holder.token).cmp(&(lock, token)));
+        let found = found.ok().and_then(|at| self.0.get(at));
+        found.map(NoteFields::of).unwrap_or_default()
+    }
+}
+
+impl NoteFields {
+    pub(super) fn of(holder: &HolderDetails) -> Self {
+        Self { note: holder.note.clone(), held_ms: holder.held_ms }
+    }
+}

@@ -1,0 +1,121 @@
+//! Turns the options of a request for locks into commands, and its grants into guards.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_core::lock::{Command, DAY_MS, DEFAULT_TTL_MS, Grant, LockSpec, Mode, Outcome};
+use dsync_core::name::Name;
+use dsync_core::{Code, Fault};
+use tokio::time::Instant;
+
+use super::error::LockError;
+use super::guard::LockGuard;
+use super::holders::holders;
+use super::pending::decide;
+use super::session::{Acquire, Session};
+use crate::dial::millis;
+use crate::oneshot_acquire::WAITING;
+
+/// A grant that is known this soon after its request is counted from the request. For a later one the
+/// cluster is asked for its age.
+const AT_ONCE: Duration = Duration::from_millis(100);
+
+impl Session {
+    pub(super) async fn request_locks(
+        &self,
+        locks: &[(&str, Mode)],
+        how: &Acquire,
+    ) -> Result<Vec<LockGuard>, LockError> {
+        let wants: Result<Vec<_>, Fault> = locks
+            .iter()
+            .map(|(lock, mode)| Ok(LockSpec { lock: Name::parse("lock", lock)?, mode: *mode }))
+            .collect();
+        let owner = match &how.owner {
+            Some(label) => Name::parse("owner", label)?,
+            None => self.inner.owner.clone(),
+        };
+        let sent = self.inner.now();
+        let grants = self.grants(&wants?, &owner, how).await?;
+        // Guards first: they release the locks if the rest is cancelled.
+        let guard = |grant| LockGuard::new(Arc::clone(&self.inner), grant);
+        let mut guards: Vec<_> = grants.into_iter().map(guard).collect();
+        // A lock that was entered keeps the time that it had.
+        let new = || guards.iter().find(|guard| guard.count() == 1);
+        if let Some((max_hold, first)) = how.max_hold.filter(|hold| !hold.is_zero()).zip(new()) {
+            let granted = self.granted_at(first, sent).await;
+            let new = guards.iter_mut().filter(|guard| guard.count() == 1);
+            new.for_each(|guard| guard.end_at(granted.saturating_add(max_hold)));
+        }
+        Ok(guards)
+    }
+
+    async fn grants(
+        &self,
+        wants: &[LockSpec],
+        owner: &Name,
+        how: &Acquire,
+    ) -> Result<Vec<Grant>, LockError> {
+        // The confirmation of a grant costs a round trip, which a short session has no need for.
+        let mut is_short = millis(self.ttl()) > DEFAULT_TTL_MS && !how.wait.is_zero();
+        let (began, mut wait) = (Instant::now(), how.wait);
+        loop {
+            let command = self.command(wants.to_vec(), owner.clone(), how, (wait, is_short));
+            match decide(&self.inner, command, wait).await {
+                Ok(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => return Ok(grants),
+                // This program was paused for longer than the short lease, and has lost its place.
+                Ok(Outcome::Cancelled) if is_short => {
+                    wait = how.wait.min(Duration::from_millis(DAY_MS));
+                    wait = wait.saturating_sub(began.elapsed());
+                    if wait.is_zero() {
+                        return Err(LockError::Timeout);
+                    }
+                }
+                // The cluster has not finished its upgrade.
+                Err(LockError::Fault(fault))
+                    if fault.code == Code::Incompatible && is_short && self.note.is_empty() =>
+                {
+                    is_short = false;
+                }
+                other => return Err(LockError::of(other?)),
+            }
+        }
+    }
+
+    fn command(
+        &self,
+        wants: Vec<LockSpec>,
+        owner: Name,
+        &Acquire { policy, age, max_hold, .. }: &Acquire,
+        (wait, is_short): (Duration, bool),
+    ) -> Command {
+        let (wait_ms, max_hold_ms) = (millis(wait), max_hold.map_or(0, millis));
+        if !is_short && self.note.is_empty() {
+            return Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms };
+        }
+        let (note, waiting_ttl_ms) =
+            (self.note.to_string(), if is_short { millis(WAITING) } else { 0 });
+        Command::AcquireWith {
+            wants,
+            owner,
+            wait_ms,
+            policy,
+            age,
+            max_hold_ms,
+            note,
+            waiting_ttl_ms,
+        }
+    }
+
+    /// When a lock was granted, on the boot clock, for a request that was `sent` then.
+    async fn granted_at(&self, guard: &LockGuard, sent: Duration) -> Duration {
+        let asked = self.inner.now();
+        if asked.saturating_sub(sent) <= AT_ONCE {
+            return sent;
+        }
+        let all = holders(&self.inner.client, guard.name().as_str()).await.unwrap_or_default();
+        let own = all.iter().find(|one| one.holder.token == guard.token());
+        // If the cluster cannot tell, the lock delay covers the time that the answer has needed.
+        let held = own.and_then(|own| own.held_ms).map(Duration::from_millis);
+        asked.saturating_sub(held.unwrap_or_default()).max(sent)
+    }
+}
