@@ -43,6 +43,28 @@ async fn a_value_has_a_version_and_conditions() {
 }
 
 #[tokio::test]
+async fn no_condition_is_ignored() {
+    let dev = Dev::start();
+    let tag = key(&dev, "PUT", &[], b"1").await.header("etag").to_owned();
+    let (put, incr) = (format!("PUT {KEY}"), "POST /v1/cache/incr/user/42");
+    for (line, headers) in [
+        (&*put, &[("If-Match", "“1”")][..]),
+        (&put, &[("If-None-Match", "✱")]),
+        (&put, &[("If-Match", &tag), ("If-Match", "\"0\"")]),
+        (&put, &[("Content-Range", "bytes 0-0/9")]),
+        (&put, &[("If-Unmodified-Since", "Thu, 01 Jan 1970 00:00:00 GMT")]),
+        (incr, &[("If-Match", "\"0\"")]),
+        ("POST /v1/cache/del?keys=user/42", &[("If-Match", "\"0\"")]),
+        ("POST /v1/cache/invalidate?prefix=user/", &[("If-None-Match", "*")]),
+    ] {
+        let body: &[u8] = if line == put { b"2" } else { b"" };
+        let refused = ask_with(&dev.cache, line, headers, body).await;
+        assert_eq!(refused.status, 400, "{line} {headers:?}: {}", refused.text());
+    }
+    assert_eq!(key(&dev, "GET", &[], b"").await.header("etag"), tag);
+}
+
+#[tokio::test]
 async fn numbers_lists_and_tags() {
     let dev = Dev::start();
     let post = async |line: &str, body: &str| {

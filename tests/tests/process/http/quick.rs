@@ -7,6 +7,10 @@ use std::process::Command;
 
 use dsync_tests::process::{Dev, binaries};
 use dsync_tests::source::root;
+use serde_json::{Value, json};
+
+/// An id with all characters that mean something in an address, in JSON or to a shell.
+const ODD_ID: &str = r#"ann+news@example.org&a=%41#?/../\n"'$é:1"#;
 
 /// The block of code under a heading.
 fn block(heading: &str, language: &str) -> String {
@@ -30,7 +34,7 @@ fn run(
     let dev = Dev::start();
     let code = block(heading, language);
     assert!(code.contains("localhost:8001"), "{code}");
-    assert!(code.lines().count() <= 12, "{heading} is no quick start any more");
+    assert!(code.lines().count() <= 14, "{heading} is no quick start any more");
     let folder = tempfile::TempDir::new().unwrap();
     let code = code.replace("localhost:8001", &dev.lock);
     let start = |code: &str| {
@@ -43,14 +47,29 @@ fn run(
     };
     let (done, said) = start(&code);
     assert!(done, "{heading}: {said}");
+    let dsctl = |line: &str| {
+        let mut command = Command::new(binaries::dsctl());
+        let output = command.args(["-e", &dev.lock]).args(line.split(' ')).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    // Every id gets through.
+    if code.contains("mails") {
+        dsctl(&format!("queue push mails odd --priority 9 --id {ODD_ID}"));
+        let (done, said) = start(&code);
+        assert!(done && said.contains("odd"), "{heading}: {said}");
+        let stats: Value = serde_json::from_str(&dsctl("queue stats mails -o json")).unwrap();
+        assert_eq!(stats.get("leased"), Some(&json!(0)), "{heading}: {stats}");
+    }
     // Somebody else deploys, and nobody claims the contrary.
     let wait = "&wait=20s";
     if code.contains(wait) {
-        let mut other = Command::new(binaries::dsctl());
-        other.args(["-e", &dev.lock, "lock", "acquire", "deploy", "--ttl", "10m", "--wait", "30s"]);
-        assert!(other.output().unwrap().status.success());
-        let (done, said) = start(&code.replace(wait, ""));
-        assert!(!done && !said.contains("nobody else deploys"), "{heading}: {said}");
+        dsctl("lock acquire deploy --ttl 10m --wait 30s");
+        // Without a wait it is refused; with a long one it may get a ticket, which is no grant.
+        for other_wait in ["", "&wait=1s&poll=0s"] {
+            let (done, said) = start(&code.replace(wait, other_wait));
+            assert!(!done && !said.contains("nobody else deploys"), "{heading}: {said}");
+        }
     }
     Some(said)
 }

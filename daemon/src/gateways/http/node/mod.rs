@@ -28,6 +28,8 @@ use crate::server::{Authenticator, NodeAccess};
 
 /// Time limit of a request, not counting its `wait`.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The beginning of the description of every session that HTTP opens.
+pub(super) const BY_HTTP: &str = "http ";
 /// Pause before a retry.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Minimum time for an attempt.
@@ -84,7 +86,7 @@ impl Node {
 
     /// The description of the sessions that this caller opens. By it a limited token finds its own.
     pub(super) fn session_meta(&self) -> String {
-        format!("http {}", self.access.caller().admission.who)
+        format!("{BY_HTTP}{}", self.access.caller().admission.who)
     }
 
     /// Whether the caller's token has opened this session.

@@ -54,6 +54,7 @@ pub(super) async fn send(limited: &Limited<'_>, request: LockRequest) -> Asked<L
         | LockRequest::WaitGraph
         | LockRequest::Sessions { .. }
         | LockRequest::Events { .. }
+        | LockRequest::Holders { .. }
         | LockRequest::Holding { .. } => None,
     };
     match instead {
@@ -94,6 +95,8 @@ async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outc
         | Command::CloseSession
         | Command::CloseLater { .. }
         | Command::Acquire { .. }
+        | Command::AcquireWith { .. }
+        | Command::TakeInSession { .. }
         | Command::Acknowledge { .. }
         | Command::Cancel { .. }
         | Command::Release { token: None, .. }

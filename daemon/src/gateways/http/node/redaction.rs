@@ -29,6 +29,7 @@ pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
         LockReply::Lookup(Lookup::Pending { .. } | Lookup::Unknown)
         | LockReply::KeptAlive { .. }
         | LockReply::Valid(_)
+        | LockReply::Holders(_)
         | LockReply::Holding(_) => {}
     }
 }

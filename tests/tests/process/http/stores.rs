@@ -1,0 +1,48 @@
+//! Clusters of queue or cache nodes, on either store.
+
+use dsync_core::node::Role;
+use dsync_tests::process::local::wait_until;
+use dsync_tests::process::web::ask;
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+
+/// Where nodes keep their state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Store {
+    Raft,
+    Redis,
+}
+
+/// Nodes that serve, and their Redis if they have one.
+pub(super) struct Nodes {
+    pub(super) cluster: Cluster,
+    pub(super) redis: Option<Redis>,
+}
+
+impl Nodes {
+    pub(super) async fn start(role: Role, store: Store, size: usize) -> Self {
+        let redis = match store {
+            Store::Raft => None,
+            Store::Redis => Some(Redis::start(RedisPlan::default()).await),
+        };
+        let lines = redis.as_ref().map_or_else(
+            || "STORE=raft".to_owned(),
+            |redis| format!("STORE=redis\nREDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port()),
+        );
+        let mut cluster =
+            Cluster::prepare(Plan { size, role: Some(role), lines, ..Plan::default() });
+        cluster.spawn_all().await;
+        let this = Self { cluster, redis };
+        for address in this.addresses() {
+            wait_until("a node to serve", async || {
+                tokio::net::TcpStream::connect(&address).await.ok()?;
+                (ask(&address, "GET /readyz", b"").await.status == 200).then_some(())
+            })
+            .await;
+        }
+        this
+    }
+
+    pub(super) fn addresses(&self) -> Vec<String> {
+        self.cluster.nodes.iter().map(|node| node.listen.clone()).collect()
+    }
+}
