@@ -21,6 +21,7 @@ use super::handler::{Handlers, NodeHandler, PeerHandler};
 use super::handshake_slots::{HandshakeSlots, Slot};
 use super::limits::Limits;
 use super::log_throttle::LogThrottle;
+use super::turns::Turns;
 use crate::gateways::http::UsedKeys;
 use crate::security::Security;
 
@@ -93,12 +94,13 @@ impl MessageBudget {
 /// Access control.
 pub(super) struct AccessControl {
     pub(super) acceptor: Acceptor,
+    pub(super) turns: Turns,
     pub(super) security: Arc<Security>,
 }
 
 impl AccessControl {
     fn of(security: Arc<Security>) -> Self {
-        Self { acceptor: security.acceptor(), security }
+        Self { acceptor: security.acceptor(), turns: Turns::new(), security }
     }
 }
 

@@ -233,7 +233,8 @@ async fn receive<N, P>(
         let Some(head) = timeout(limit, greeting::first_bytes(&mut stream)).await? else {
             return Ok((None, HandshakeResult::Gone));
         };
-        stream = match timeout(limit, greeting::unlock(&lock.acceptor, head, stream)).await? {
+        let handshake = Box::pin(lock.turns.run(greeting::unlock(&lock.acceptor, head, stream)));
+        stream = match timeout(limit, handshake).await? {
             Ok(stream) => stream,
             Err(handshake) => return Ok((None, handshake)),
         };

@@ -34,6 +34,7 @@ pub(crate) mod handshake_slots;
 mod limits;
 mod log_throttle;
 mod serve;
+mod turns;
 
 pub(crate) use accept::MessageBudget;
 pub use accept::Server;

@@ -90,6 +90,7 @@ impl Web {
     /// Sends bytes as they are. The node may have closed the connection.
     pub async fn send(&mut self, bytes: &[u8]) {
         drop(self.stream.write_all(bytes).await);
+        drop(self.stream.flush().await);
     }
 
     /// Sends a request.

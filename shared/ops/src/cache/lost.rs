@@ -44,6 +44,8 @@ impl Operation for Lost {
     type Answer = CacheLostList;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheLostList> {
+        // Any key may be among them.
+        backend.check_names(vec![""])?;
         let first = survey(backend, CacheRequest::Lost { from: 0 }, page).await?;
         let mut replies = Vec::new();
         for NodeReply { known, answer } in first {

@@ -85,7 +85,9 @@ async fn entangle(admin: &Caller) -> BTreeMap<&'static str, String> {
     let secret = acquire("/PAYROLL/b?owner=PAYROLL&note=PAYROLL").await;
     let ticket = text(&acquire("?names=web/a&names=PAYROLL/w&wait=1h&poll=0s").await, "session");
     let (waiter, poll) = (admin.clone(), format!("POST /v1/lock/ticket/{ticket}?wait=20s"));
-    tokio::spawn(async move { while waiter.ask(&poll).await.status == 202 {} });
+    tokio::spawn(async move {
+        while waiter.send(&poll).await.answer().await.is_some_and(|answer| answer.status == 202) {}
+    });
     // It is a warning in the node's log.
     let taken = text(&acquire("/PAYROLL/taken?owner=PAYROLL").await, "token");
     admin

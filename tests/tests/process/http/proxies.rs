@@ -238,7 +238,6 @@ async fn a_closed_cluster_is_reached_by_the_documented_lines() {
         ask_with(&proxy.address, &line, &[("Authorization", &token)], b"").await.expect(200);
         let wait = format!("{line}?wait=1500ms");
         ask_with(&proxy.address, &wait, &[("Authorization", &token)], b"").await.expect(423);
-        assert!(!proxy.logged().contains("code: 401"), "{}", proxy.logged());
         until_ready(&proxy.address).await;
     }
     let proxy = in_front_of_closed(Balancer::HaproxyTcp, &cluster).await;

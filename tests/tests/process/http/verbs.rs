@@ -85,7 +85,9 @@ impl Side {
         let (line, body) = (self.fill(step.request), self.fill(step.body));
         let answer = ask(&self.dev.lock, &line, body.as_bytes()).await;
         let document = answer.json();
-        self.remember(&document);
+        if answer.status < 400 {
+            self.remember(&document);
+        }
         let response = json!({"status": answer.status, "type": answer.header("content-type"), "body": document});
         let error = (answer.status >= 400).then(|| document["code"].as_str().unwrap().to_owned());
         (error.map_or(Ok(document), Err), response)
