@@ -19,6 +19,7 @@ use dsync_ops::raft;
 use dsync_ops::raft::group::Group;
 
 use crate::error::{Failure, Result};
+use dsync_ops::lock::Holders;
 
 use super::{Caches, Cluster, Fetched, Locks, NodeReply, Queues, Sample};
 
@@ -155,7 +156,7 @@ pub(crate) fn sample() -> Sample {
     let rate = queues::Rate { pushed: 120.0, acked: 118.5 };
     Sample {
         cluster: Some(fetched(Ok(Cluster { nodes, groups: roles.map(group).into() }))),
-        locks: Some(fetched(Ok(Locks { items: locks, more: false }))),
+        locks: Some(fetched(Ok(Locks { items: locks, holders: Holders::default(), more: false }))),
         queues: Some(fetched(Ok(Queues {
             owners: BTreeMap::from([(name("mails"), "node-queue-1".to_owned())]),
             items: queues.into(),
