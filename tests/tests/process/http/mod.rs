@@ -8,6 +8,7 @@ mod generated;
 mod input;
 mod keys;
 mod limited;
+mod lock_waits;
 mod locks;
 mod nodes;
 mod probes;
