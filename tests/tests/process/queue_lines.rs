@@ -86,12 +86,12 @@ async fn lines_before_there_is_no_room_are_done() {
 
 /// `DSCTL_REQUEST_ID` was left in the environment.
 #[tokio::test]
-async fn another_job_under_the_id_of_a_request_is_not_told_as_created() {
+async fn another_job_under_the_id_of_a_request_is_refused() {
     let cluster = start().await;
-    let push = async |text| queue(&cluster, &["push", "q", text, "--request-id", "77"]).await.ok();
-    assert_eq!(push("alpha").await["status"], "created");
-    assert_eq!(push("alpha").await["status"], "created", "the first answer");
-    assert_eq!(push("beta").await["status"], "duplicate");
+    let push = async |text| queue(&cluster, &["push", "q", text, "--request-id", "77"]).await;
+    assert_eq!(push("alpha").await.ok()["status"], "created");
+    assert_eq!(push("alpha").await.ok()["status"], "created", "the first answer");
+    assert_eq!(push("beta").await.expect(73).json()["error"]["code"], "request_id_reused");
     assert_eq!(ready(&cluster).await, 1);
 }
 

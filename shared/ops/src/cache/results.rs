@@ -79,7 +79,8 @@ pub struct KeyResults {
 
 impl From<Vec<KeyResult>> for KeyResults {
     fn from(items: Vec<KeyResult>) -> Self {
-        Self { items, failed: 0, verdict: Verdict::Done }
+        let failed = items.iter().filter(|one| one.severity() == Severity::Bad).count();
+        Self { items, failed, verdict: Verdict::Done }
     }
 }
 

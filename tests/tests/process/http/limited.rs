@@ -133,7 +133,7 @@ async fn deadlock(admin: &Caller) -> Background {
 
 /// A document without what changes by itself.
 fn lasting(value: &Value) -> Value {
-    let stays = |name: &String| !name.ends_with("_ms") && name != "state";
+    let stays = |name: &String| !name.contains("_ms") && name != "state";
     match (value.as_object(), value.as_array()) {
         (Some(fields), _) => fields
             .iter()
