@@ -1,5 +1,4 @@
 //! A batch of which nothing was done fails; one that was done in part says so at its top.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_core::node::Role;
 use dsync_tests::process::web::{Answer, ask};

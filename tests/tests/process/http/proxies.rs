@@ -234,9 +234,9 @@ async fn a_closed_cluster_is_reached_by_the_documented_lines() {
         let proxy = in_front_of_closed(kind, &cluster).await;
         let line = format!("POST /v1/lock/acquire/{kind:?}");
         ask(&proxy.address, &line, b"").await.expect(401);
-        // HAProxy has checked all nodes before a wait of this length ends.
         ask_with(&proxy.address, &line, &[("Authorization", &token)], b"").await.expect(200);
-        let wait = format!("{line}?wait=1500ms");
+        // It outlasts three checks of each node: if they failed, HAProxy would end it.
+        let wait = format!("{line}?wait=4s");
         ask_with(&proxy.address, &wait, &[("Authorization", &token)], b"").await.expect(423);
         until_ready(&proxy.address).await;
     }

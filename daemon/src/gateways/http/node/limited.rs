@@ -21,6 +21,9 @@ use super::{Dispatch, Node, own_sessions, redaction};
 /// The result of a request.
 pub(super) type Asked<R> = Result<Served<<R as ServiceRequest>::Reply>, Fault>;
 
+/// Finds the items of a listing in a reply, and whether more follow.
+type FindPage<Reply, T> = fn(&mut Reply) -> Option<(&mut Vec<T>, &mut bool)>;
+
 /// One request of a limited token, on its way.
 pub(in crate::gateways::http) struct Limited<'a> {
     pub(super) node: &'a Node,
@@ -60,13 +63,12 @@ impl Limited<'_> {
         NameScope::All(name.as_ref()).is_within(self.prefixes)
     }
 
-    /// One page of a listing, from the listings of the token's prefixes. `page` finds the items of a reply, and
-    /// whether more follow.
+    /// One page of a listing, from the listings of the token's prefixes.
     async fn list<R: Dispatch, T: Send>(
         &self,
         (wanted, limit): (&str, u32),
         request: impl Fn(String) -> R + Send,
-        page: fn(&mut R::Reply) -> Option<(&mut Vec<T>, &mut bool)>,
+        page: FindPage<R::Reply, T>,
     ) -> Asked<R> {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX).max(1);
         let mut prefixes = scope::narrowed(wanted, self.prefixes).into_iter().peekable();
