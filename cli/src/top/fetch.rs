@@ -54,7 +54,9 @@ pub(super) async fn locks(ctx: &Ctx) -> Result<Locks> {
     if more {
         items.extend(lock::List { waiting: true, ..lock::List::default() }.page(ctx).await?.0);
     }
-    Ok(Locks { items: by_waiters(items), more })
+    let items = by_waiters(items);
+    let holders = lock::Holders::first_of(ctx, &items).await;
+    Ok(Locks { items, holders, more })
 }
 
 /// Each lock once, those with the most waiters first.

@@ -9,6 +9,7 @@ use dsync_core::lock::LockView;
 use dsync_core::name::Name;
 use dsync_core::queue::Stats;
 use dsync_ops::cache as caches;
+use dsync_ops::lock::Holders;
 use dsync_ops::node::NodeReply;
 use dsync_ops::queue as queues;
 use dsync_ops::raft::group::Group;
@@ -63,6 +64,8 @@ pub(crate) struct Cluster {
 pub(crate) struct Locks {
     /// Sorted by number of waiters, then by name.
     pub(crate) items: Vec<LockView>,
+    /// The first holder of each, with its note.
+    pub(crate) holders: Holders,
     /// There are more locks, which are held but have no waiters.
     pub(crate) more: bool,
 }

@@ -35,6 +35,7 @@ mod members;
 mod networks;
 mod new_clusters;
 mod node;
+mod notes;
 mod observability;
 mod peers;
 mod queue_cli;

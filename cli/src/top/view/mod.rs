@@ -215,7 +215,7 @@ fn locks_document(found: &Locks) -> Document {
             "expires_in_ms": first.map(|holder| holder.expires_in_ms),
         })
     });
-    with(lock::LockList::of(&found.items, found.more, &lock::Holders::default()).document(), more)
+    with(lock::LockList::of(&found.items, found.more, &found.holders).document(), more)
 }
 
 fn queues_shown(found: &Queues, columns: &'static str) -> ViewContent {

@@ -13,6 +13,7 @@ use dsync_core::queue::{Limits, Stats, Totals};
 
 use dsync_ops::cache as caches;
 use dsync_ops::cluster;
+use dsync_ops::lock::Holders;
 use dsync_ops::node::NodeRef;
 use dsync_ops::queue as queues;
 use dsync_ops::raft;
@@ -155,7 +156,7 @@ pub(crate) fn sample() -> Sample {
     let rate = queues::Rate { pushed: 120.0, acked: 118.5 };
     Sample {
         cluster: Some(fetched(Ok(Cluster { nodes, groups: roles.map(group).into() }))),
-        locks: Some(fetched(Ok(Locks { items: locks, more: false }))),
+        locks: Some(fetched(Ok(Locks { items: locks, holders: Holders::default(), more: false }))),
         queues: Some(fetched(Ok(Queues {
             owners: BTreeMap::from([(name("mails"), "node-queue-1".to_owned())]),
             items: queues.into(),

@@ -1,7 +1,7 @@
 //! The notes and ages of grants, which are read besides their locks.
 
 use dsync::api::{LockReply, LockRequest};
-use dsync_core::lock::{HolderDetails, Token};
+use dsync_core::lock::{HolderDetails, LockView, Token};
 use dsync_core::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -38,6 +38,12 @@ impl Holders {
         }
         all.sort_by(|a, b| (&a.lock, a.holder.token).cmp(&(&b.lock, b.holder.token)));
         Self(all)
+    }
+
+    /// The first holder of each of these locks.
+    pub async fn first_of(backend: &dyn Backend, locks: &[LockView]) -> Self {
+        let names: Vec<_> = locks.iter().map(|lock| lock.name.clone()).collect();
+        Self::read(backend, &names, 1).await
     }
 
     /// The note and the age of one grant.

@@ -58,8 +58,7 @@ impl Operation for List {
             self.after = items.last().map(|lock| lock.name.clone());
             all.extend(items);
             if !more || self.after.is_none() || backend.is_paged() {
-                let names: Vec<_> = all.iter().map(|lock| lock.name.clone()).collect();
-                return Ok(LockList::of(&all, more, &Holders::read(backend, &names, 1).await));
+                return Ok(LockList::of(&all, more, &Holders::first_of(backend, &all).await));
             }
         }
     }

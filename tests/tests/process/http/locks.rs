@@ -111,7 +111,7 @@ async fn an_upgrade_waits_for_the_other_holders() {
     ask(&dev.lock, &format!("{convert}&wait=21s"), b"").await.expect(400);
 }
 
-async fn waiters(node: &str, lock: &str) -> Vec<Value> {
+pub(super) async fn waiters(node: &str, lock: &str) -> Vec<Value> {
     let shown = ask(node, &format!("GET /v1/lock/show/{lock}"), b"").await;
     if shown.status == 404 {
         return Vec::new();
@@ -119,7 +119,7 @@ async fn waiters(node: &str, lock: &str) -> Vec<Value> {
     shown.expect(200)["waiters"].as_array().unwrap().clone()
 }
 
-async fn token_of(node: &str, lock: &str, more: &str) -> String {
+pub(super) async fn token_of(node: &str, lock: &str, more: &str) -> String {
     let held = ask(node, &format!("POST /v1/lock/acquire/{lock}?{more}"), b"").await;
     held.expect(200)["token"].as_str().unwrap().to_owned()
 }

@@ -4,6 +4,7 @@ mod cache;
 mod closed;
 mod generated;
 mod input;
+mod lock_waits;
 mod locks;
 mod nodes;
 mod python;

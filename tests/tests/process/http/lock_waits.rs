@@ -1,0 +1,170 @@
+//! Waiting for locks over HTTP: short leases, repetitions, and owners of several requests.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use dsync_tests::process::local::wait_until;
+use dsync_tests::process::web::{Answer, Web, ask, ask_with};
+use dsync_tests::process::{Background, Cluster, Dev, Leader};
+use serde_json::{Value, json};
+
+use super::locks::{token_of, waiters};
+
+/// The lease of a request that waits.
+const SHORT_MS: u64 = 10_000;
+
+async fn post(node: &str, line: &str) -> Answer {
+    ask(node, &format!("POST /v1/lock/{line}"), b"").await
+}
+
+async fn post_as(node: &str, key: &str, line: &str) -> Answer {
+    ask_with(node, &format!("POST /v1/lock/{line}"), &[("Idempotency-Key", key)], b"").await
+}
+
+async fn holder(node: &str, lock: &str) -> Value {
+    ask(node, &format!("GET /v1/lock/show/{lock}"), b"").await.expect(200)["holders"][0].clone()
+}
+
+async fn until_waiting(node: &str, lock: &str, count: usize) {
+    let is_so = async || (waiters(node, lock).await.len() == count).then_some(());
+    wait_until("the requests to wait", is_so).await;
+}
+
+#[tokio::test]
+async fn the_lease_of_a_ticket_begins_with_the_answer_that_tells_of_its_grant() {
+    let node = &Dev::start();
+    let node = &node.lock;
+    for confirm in [false, true] {
+        let first = token_of(node, "a", "ttl=5m").await;
+        let ticket = post(node, "acquire/a?ttl=1h&wait=1h&poll=0&owner=slow").await.expect(202);
+        assert!(ticket["poll_within_ms"].as_u64().unwrap() <= SHORT_MS, "{ticket}");
+        post(node, &format!("release/a?token={first}")).await.expect(200);
+        let unknowing = holder(node, "a").await;
+        assert_eq!(unknowing["owner"], "slow");
+        assert!(unknowing["expires_in_ms"].as_u64().unwrap() <= SHORT_MS, "{unknowing}");
+        // Who asks after the grant is alive, with or without `confirm`.
+        let session = ticket["session"].as_str().unwrap();
+        let held = post(node, &format!("ticket/{session}?confirm={confirm}")).await.expect(200);
+        assert!(held["expires_in_ms"].as_u64().unwrap() > 3_000_000, "{held}");
+        post(node, &format!("cancel/{session}")).await.expect(200);
+    }
+}
+
+/// A proxy may keep the connection of a caller that has died.
+#[tokio::test]
+async fn a_grant_during_a_poll_with_confirm_has_the_short_lease_until_it_is_renewed() {
+    let dev = Dev::start();
+    let node = &dev.lock;
+    // Its lease ends while the poll is open, and between two renewals of the ticket.
+    token_of(node, "a", "ttl=1s").await;
+    let ticket = post(node, "acquire/a?ttl=1h&wait=1h&poll=0").await.expect(202);
+    let session = ticket["session"].as_str().unwrap();
+    let held = post(node, &format!("ticket/{session}?confirm")).await.expect(200);
+    assert!(held["expires_in_ms"].as_u64().unwrap() <= SHORT_MS, "{held}");
+    assert!(holder(node, "a").await["expires_in_ms"].as_u64().unwrap() <= SHORT_MS);
+    let renewed = post(node, &format!("renew/a?token={}", held["token"].as_str().unwrap())).await;
+    assert_eq!(renewed.expect(200)["expires_in_ms"], 3_600_000);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repetition_at_another_node_has_the_same_place_in_line() {
+    let mut cluster = Cluster::start(3).await;
+    let Leader { at, .. } = cluster.leader().await.unwrap();
+    let [dies, lives] = [1, 2].map(|next| cluster.nodes[(at + next) % 3].listen.clone());
+    let first = token_of(&lives, "a", "ttl=5m").await;
+    let mut cut = Web::open(&dies).await;
+    let line = "POST /v1/lock/acquire/a?ttl=10m&wait=1h&owner=me";
+    cut.ask(line, &[("Idempotency-Key", "k")], b"").await;
+    until_waiting(&lives, "a", 1).await;
+    cluster.nodes[(at + 1) % 3].kill();
+    post(&lives, "acquire/a?wait=1h&poll=0&owner=later").await.expect(202);
+    // With what is left of its wait, which would need no ticket.
+    let again = post_as(&lives, "k", "acquire/a?ttl=10m&wait=20s&owner=me");
+    let (again, ()) = tokio::join!(again, async {
+        assert_eq!(waiters(&lives, "a").await.len(), 2);
+        post(&lives, &format!("release/a?token={first}")).await.expect(200);
+    });
+    let held = again.expect(200);
+    assert_eq!((&held["owner"], &held["ttl_ms"]), (&json!("me"), &json!(600_000)), "{held}");
+}
+
+/// `curl -f … && deploy` would take a ticket for a grant.
+#[tokio::test]
+async fn a_request_for_one_field_never_gets_a_ticket() {
+    let dev = Dev::start();
+    let first = token_of(&dev.lock, "a", "ttl=1s").await;
+    let held = post(&dev.lock, "acquire/a?wait=1h&poll=0&field=token").await;
+    assert_eq!(held.status, 200, "{}", held.text());
+    assert!(held.text().trim().parse::<u64>().unwrap() > first.parse().unwrap());
+}
+
+#[tokio::test]
+async fn a_key_is_refused_for_another_request_and_for_a_grant_that_is_gone() {
+    let dev = Dev::start();
+    let node = &dev.lock;
+    let is_refused = async |key, line| {
+        assert_eq!(
+            post_as(node, key, line).await.expect(409)["code"],
+            "request_id_reused",
+            "{line}"
+        );
+    };
+    post_as(node, "shared", "acquire/s?shared").await.expect(200);
+    is_refused("shared", "acquire/s?field=token").await;
+    post_as(node, "exclusive", "acquire/x").await.expect(200);
+    is_refused("exclusive", "acquire/x?shared").await;
+    post_as(node, "waits", "acquire/x?wait=1h&poll=0").await.expect(202);
+    is_refused("waits", "acquire/s?wait=1h&poll=0").await;
+    is_refused("waits", "acquire/x?wait=1h&poll=0&shared").await;
+    post_as(node, "waits", "acquire/x?wait=1h&poll=0").await.expect(202);
+
+    let both = "acquire?names=a&names=b&ttl=5m";
+    let held = post_as(node, "both", both).await.expect(200);
+    post_as(node, "both", both).await.expect(200);
+    let token = held["items"][0]["token"].as_str().unwrap();
+    post(node, &format!("force-release/a?token={token}&reason=test")).await.expect(200);
+    assert_eq!(post_as(node, "both", both).await.expect(410)["code"], "session_expired");
+}
+
+/// Sessions and tokens are easily mixed up.
+#[tokio::test]
+async fn the_session_of_another_client_is_no_ticket() {
+    let dev = Dev::start();
+    let _run = Background::start(&dev.lock, &["lock", "run", "a", "--", "sleep", "600"]);
+    let shown = async || {
+        let shown = ask(&dev.lock, "GET /v1/lock/show/a", b"").await;
+        (shown.status == 200).then(|| shown.json()["holders"][0].clone())
+    };
+    let before = wait_until("the command to hold the lock", shown).await;
+    for route in ["cancel", "ticket"] {
+        let line = format!("{route}/{}", before["session"].as_str().unwrap());
+        assert_eq!(post(&dev.lock, &line).await.expect(409)["code"], "conflict");
+    }
+    assert_eq!(holder(&dev.lock, "a").await["token"], before["token"]);
+}
+
+#[tokio::test]
+async fn requests_with_one_id_are_one_owner() {
+    let dev = Dev::start();
+    let node = &dev.lock;
+    let a = token_of(node, "a", "id=A&owner=ann&ttl=5m").await;
+    token_of(node, "b", "id=B&owner=bob&ttl=5m").await;
+    post(node, "acquire/b?id=A&owner=ann&wait=1h&poll=0").await.expect(202);
+    for wait in ["20s", "1h"] {
+        let refused =
+            post(node, &format!("acquire/a?id=B&owner=bob&wait={wait}")).await.expect(409);
+        assert_eq!(refused["code"], "deadlock");
+        assert_eq!(refused["cycle"].as_array().unwrap().len(), 2, "{refused}");
+    }
+    assert_eq!(token_of(node, "a", "id=A").await, a);
+    post(node, "acquire/a?id=C").await.expect(423);
+}
+
+#[tokio::test]
+async fn a_key_without_an_owner_from_a_proxy_is_warned_of() {
+    let dev = Dev::start();
+    let headers = [("Idempotency-Key", "nightly"), ("X-Forwarded-For", "192.0.2.7")];
+    let is_warned = || dev.logged().contains("an Idempotency-Key and no owner");
+    ask_with(&dev.lock, "POST /v1/lock/acquire/a?owner=host7", &headers, b"").await.expect(200);
+    assert!(!is_warned());
+    ask_with(&dev.lock, "POST /v1/lock/acquire/b", &headers, b"").await.expect(200);
+    wait_until("the warning", async || is_warned().then_some(())).await;
+}

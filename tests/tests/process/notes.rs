@@ -1,0 +1,185 @@
+//! The note, the age and the longest hold of a grant, by `dsctl`, HTTP and the library.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use dsync::Code;
+use dsync::lock::{Acquire, LockError, Loss, Session, SessionOptions, holders};
+use dsync_tests::process::web::ask;
+use dsync_tests::process::{Cluster, Plan};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::upgrade::name_as_the_first_version;
+
+const HOUR: Duration = Duration::from_hours(1);
+/// Far less than any lease of these tests.
+const PATIENCE: Duration = Duration::from_secs(40);
+
+async fn session(cluster: &Cluster, owner: &str) -> Session {
+    Session::open(&cluster.client(owner), SessionOptions::new(owner).ttl(HOUR)).await.unwrap()
+}
+
+async fn http(cluster: &Cluster, line: &str, status: u16) -> Value {
+    ask(&cluster.nodes[0].listen, line, b"").await.expect(status)
+}
+
+#[tokio::test]
+async fn whoever_looks_or_is_refused_sees_the_note_and_the_age() {
+    let mut cluster = Cluster::start(1).await;
+    let note = "10.0.0.7:443 \"größe\"\n\u{1b}[2J";
+    cluster.dsctl(&["lock", "acquire", "by/dsctl", "--ttl", "1h", "--note", note]).await.expect(0);
+    let body = json!({"ttl": "1h", "note": note}).to_string();
+    let line = "POST /v1/lock/acquire/by/http";
+    ask(&cluster.nodes[0].listen, line, body.as_bytes()).await.expect(200);
+    let noted = session(&cluster, "library").await.with_note(note);
+    let _guard = noted.acquire("by/library", &Acquire::exclusive()).await.unwrap();
+    cluster.node(0).kill();
+    cluster.node(0).spawn();
+    cluster.wait_for_leader().await;
+
+    let is_shown = |holder: &Value| {
+        assert_eq!(holder["note"], note, "{holder}");
+        assert!(holder["held_ms"].as_u64().unwrap() > 0, "{holder}");
+    };
+    let listed = http(&cluster, "GET /v1/lock/list", 200).await;
+    assert_eq!(listed["items"].as_array().unwrap().len(), 3);
+    listed["items"].as_array().unwrap().iter().for_each(is_shown);
+    for lock in ["by/dsctl", "by/http", "by/library"] {
+        is_shown(&cluster.dsctl(&["lock", "show", lock, "-o", "json"]).await.ok()["holders"][0]);
+        for wait in ["0", "50ms"] {
+            let line = format!("POST /v1/lock/acquire/{lock}?wait={wait}");
+            is_shown(&http(&cluster, &line, 423).await["holders"][0]);
+            let refused = cluster.dsctl(&["lock", "run", lock, "--wait", wait, "--", "true"]).await;
+            let said = &refused.expect(75).stderr;
+            assert!(
+                said.contains(" ago, note \"10.0.0.7:443 ") && !said.contains('\u{1b}'),
+                "{said}"
+            );
+        }
+        let seen = holders(&cluster.client("follower"), lock).await.unwrap();
+        assert_eq!(seen[0].note.as_deref(), Some(note));
+    }
+    let table = cluster.dsctl(&["lock", "list", "-o", "table"]).await;
+    assert!(table.stdout.contains("10.0.0.7:443") && !table.stdout.contains('\u{1b}'), "{table}");
+}
+
+#[tokio::test]
+async fn bad_values_are_refused_before_anything_is_held() {
+    let cluster = Cluster::start(1).await;
+    let long = "n".repeat(1_025);
+    for (flags, query, words) in [
+        (["--note", long.as_str()], format!("note={long}"), "1025 bytes"),
+        (["--max-hold", "500ms"], "max_hold=500ms".to_owned(), "shorter than 1s"),
+    ] {
+        let run = cluster.dsctl(&[&["lock", "acquire", "a"], &flags[..]].concat()).await;
+        assert!(run.code != 0 && run.stderr.contains(words), "{run}");
+        let refused = http(&cluster, &format!("POST /v1/lock/acquire/a?{query}"), 400).await;
+        assert!(refused["detail"].as_str().unwrap().contains(words), "{refused}");
+    }
+    http(&cluster, "GET /v1/lock/show/a", 404).await;
+}
+
+#[tokio::test]
+async fn a_hung_command_is_stopped_before_its_longest_hold_is_over() {
+    let cluster = Cluster::start(1).await;
+    // At the TERM it asks whether it still has the lock, and then hangs on.
+    let script = "trap 'dsctl lock validate a --token $DSYNC_LOCK_TOKEN -o json' TERM; \
+                  while :; do sleep 0.1; done";
+    let script = script.replace("dsctl", dsync_tests::process::binaries::dsctl().to_str().unwrap());
+    let run = ["lock", "run", "a", "--ttl", "1h", "--max-hold", "6s", "--", "sh", "-c", &script];
+    let run = cluster.dsctl(&run).await;
+    run.expect(80);
+    assert!(run.stderr.contains("--max-hold") && run.stdout.contains("LockValidation"), "{run}");
+    let kept = cluster.dsctl(&["lock", "acquire", "b", "--keepalive", "--max-hold", "1s"]).await;
+    assert!(kept.expect(80).stderr.contains("--max-hold"), "{kept}");
+}
+
+#[tokio::test]
+async fn no_renewal_promises_more_than_the_longest_hold() {
+    let cluster = Cluster::start(1).await;
+    let held = http(&cluster, "POST /v1/lock/acquire/a?ttl=1h&max_hold=1m", 200).await;
+    let renew = format!("POST /v1/lock/renew/a?token={}&ttl=2h", held["token"].as_str().unwrap());
+    for answer in [held, http(&cluster, &renew, 200).await] {
+        assert!(answer["expires_in_ms"].as_u64().unwrap() <= 60_000, "{answer}");
+    }
+    http(&cluster, "POST /v1/lock/acquire/b?ttl=1h&max_hold=1s", 200).await;
+    http(&cluster, "POST /v1/lock/acquire/b?wait=20s", 200).await;
+}
+
+#[tokio::test]
+async fn a_guard_knows_the_end_of_its_longest_hold_without_a_node() {
+    let mut cluster = Cluster::start(1).await;
+    let session = session(&cluster, "hung").await;
+    let how = Acquire::exclusive().max_hold(Duration::from_secs(2));
+    let guard = session.acquire("a", &how).await.unwrap();
+    cluster.node(0).signal(Signal::STOP);
+    assert_eq!(timeout(PATIENCE, guard.lost()).await, Ok(Loss::Taken));
+    assert!(!guard.is_valid() && session.is_valid());
+    cluster.node(0).signal(Signal::CONT);
+}
+
+/// Its runtime stands still, as that of a program which was killed or is paused.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_waiter_holds_up_nobody_for_its_lease_and_waits_on_when_it_wakes() {
+    let cluster = Cluster::start(1).await;
+    let first = session(&cluster, "first").await;
+    let guard = first.acquire("a", &Acquire::exclusive()).await.unwrap();
+    let (endpoints, (wake, woken)) = (cluster.endpoints(), std::sync::mpsc::channel::<()>());
+    let (pause, paused) = tokio::sync::oneshot::channel::<()>();
+    let silent = std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let client = dsync::Client::connect(&endpoints).unwrap();
+            let own =
+                Session::open(&client, SessionOptions::new("silent").ttl(HOUR)).await.unwrap();
+            let how = Acquire::exclusive().wait(HOUR);
+            let (guard, ()) = tokio::join!(own.acquire("a", &how), async {
+                paused.await.unwrap();
+                woken.recv().unwrap();
+            });
+            let guard = guard.unwrap();
+            assert!(own.validate("a", guard.token()).await.unwrap().is_some());
+            guard.token()
+        })
+    });
+    let waits = async || {
+        (http(&cluster, "GET /v1/lock/list", 200).await["items"][0]["waiters"] == 1).then_some(())
+    };
+    cluster.wait_until("the request to wait", waits).await;
+    pause.send(()).unwrap();
+    guard.release().await.unwrap();
+    let next = first.acquire("a", &Acquire::exclusive().wait(PATIENCE)).await;
+    wake.send(()).unwrap();
+    let next = next.unwrap();
+    let token = next.token();
+    next.release().await.unwrap();
+    let later = tokio::task::spawn_blocking(|| silent.join().unwrap()).await.unwrap();
+    assert!(later > token, "it has taken a grant that was cancelled for its own");
+}
+
+#[tokio::test]
+async fn until_an_upgrade_is_finished_waits_work_and_notes_are_refused() {
+    let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
+    name_as_the_first_version(&cluster.nodes[0]);
+    cluster.spawn_all().await;
+    cluster.wait_for_leader().await;
+    let long = session(&cluster, "long").await;
+    let guard = long.acquire("a", &Acquire::exclusive()).await.unwrap();
+    let noted = long.with_note("n").acquire("b", &Acquire::exclusive()).await;
+    assert!(
+        matches!(&noted, Err(LockError::Fault(f)) if f.code == Code::Incompatible),
+        "{noted:?}"
+    );
+    let refused = cluster.dsctl(&["lock", "acquire", "b", "--note", "n"]).await;
+    assert!(refused.code != 0 && refused.stderr.contains("finish the upgrade"), "{refused}");
+    let ticket = http(&cluster, "POST /v1/lock/acquire/a?ttl=1h&wait=1h&poll=0&id=x", 202).await;
+    cluster.dsctl(&["cluster", "upgrade", "--finish"]).await.expect(0);
+    let shown = http(&cluster, "GET /v1/lock/show/a", 200).await;
+    assert_eq!(shown["holders"][0]["held_ms"], Value::Null);
+    guard.release().await.unwrap();
+    let line = format!("POST /v1/lock/ticket/{}", ticket["session"].as_str().unwrap());
+    assert_eq!(http(&cluster, &line, 200).await["ttl_ms"], 3_600_000);
+    cluster.dsctl(&["lock", "acquire", "b", "--note", "n"]).await.expect(0);
+}
