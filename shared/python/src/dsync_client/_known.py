@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from typing import Any, Mapping
+
+from ._request import Request
 
 #: A repetition must be answered this long before the first answer is forgotten.
 MARGIN = 2.0
@@ -12,18 +13,23 @@ MARGIN = 2.0
 _QUEUE = {"push": 120.0, "push-batch": 120.0, "pop": 60.0, "pause": 8.0, "resume": 8.0, "limit": 8.0}
 #: They name a delivery, which never comes again.
 _RECEIPTS = ("ack", "nack", "reject", "release", "extend")
+#: The nodes do not know these again, and refuse an `Idempotency-Key` for them.
+NAMELESS = {
+    *(("queue", verb) for verb in ("purge", "delete", "dlq-redrive", "dlq-purge")),
+    *(("raft", verb) for verb in ("probe", "transfer", "replace")),
+}
 
 
-def known_for(method: str, path: str, given: Mapping[str, Any], named: bool) -> float:
+def known_for(request: Request) -> float:
     """For how long after an attempt that may have had an effect the request can be sent again; 0 if never."""
-    noun, verb = (path.split("/") + [""] * 4)[2:4]
-    if method in ("GET", "HEAD") or (noun, verb) == ("cache", "mget") or (noun == "queue" and verb in _RECEIPTS):
+    (noun, verb), named = request.route, request.key is not None
+    if request.method in ("GET", "HEAD") or (noun, verb) == ("cache", "mget") or (noun == "queue" and verb in _RECEIPTS):
         return math.inf
     # Without a name it is a new request, and the node takes back the lock or the jobs that nobody heard of.
     if noun == "lock":
         return 600.0 - MARGIN
     if (noun, verb) == ("queue", "pop"):
-        if str(given.get("ack", "false")).lower() in ("false", "0"):
+        if str(request.parameters.get("ack", "false")).lower() in ("false", "0"):
             return _QUEUE[verb] - MARGIN
         return 8.0 - MARGIN if named else 0.0
     if not named:

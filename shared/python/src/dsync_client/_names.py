@@ -18,9 +18,10 @@ GRACE = 0.05
 #: A look-up that takes longer does not delay the next one: its packet may be lost.
 OVERDUE = 1.0
 
-# Neither has a lock, which a forked child could find taken: one assignment changes them.
+# None of them has a lock, which a forked child could find taken: one assignment changes them.
 _known: dict[str, list[str]] = {}
 _last: dict[str, _LookUp] = {}
+_silent: dict[str, str] = {}
 
 
 class _LookUp:
@@ -45,7 +46,7 @@ class _LookUp:
             self.done.set()
 
 
-def _addresses(host: str) -> list[str]:
+def _addresses(host: str, timeout: float) -> list[str]:
     try:
         ipaddress.ip_address(host)
         return [host]
@@ -55,19 +56,24 @@ def _addresses(host: str) -> list[str]:
     # Without known addresses its end is awaited, which never comes for one of the parent process.
     if look_up is None or host not in _known or look_up.done.is_set() or now() > look_up.begun + OVERDUE:
         look_up = _last[host] = _LookUp(host)
-    look_up.done.wait(max(0.0, look_up.begun + GRACE - now()) if host in _known else None)
+    look_up.done.wait(max(0.0, look_up.begun + GRACE - now()) if host in _known else timeout)
     if host not in _known:
-        raise look_up.error or OSError(f"{host} has no address")
-    return _known[host]
+        raise look_up.error or TimeoutError(f"the look-up of {host} timed out")
+    return sorted(_known[host], key=lambda one: one == _silent.get(host))
 
 
-def connect(address: tuple[str, int], *options: Any) -> socket.socket:
+def avoid(host: str, address: str) -> None:
+    """This address of a name did not answer: its others are tried first."""
+    _silent[host] = address
+
+
+def connect(address: tuple[str, int], timeout: float, *options: Any) -> socket.socket:
     """As `socket.create_connection`."""
     host, port = address
-    *others, last = _addresses(host)
+    *others, last = _addresses(host, timeout)
     for one in others:
         try:
-            return socket.create_connection((one, port), *options)
+            return socket.create_connection((one, port), timeout, *options)
         except OSError:
-            continue
-    return socket.create_connection((last, port), *options)
+            avoid(host, one)
+    return socket.create_connection((last, port), timeout, *options)

@@ -1,0 +1,165 @@
+"""One grant of a lock: its renewal, its loss and its release."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Optional
+
+from ._clock import POLL, ms, now
+from ._errors import Error, LockLost, NotAcquired, is_gone, local, log
+from ._lease import Lease, Lost, Renewal
+from ._request import get, post
+from ._retry import Limits
+from ._terms import Terms
+
+if TYPE_CHECKING:
+    from ._client import Client
+
+
+class Grant:
+    """The locks of one request, which have one lease."""
+
+    def __init__(self, client: Client, terms: Terms, document: Mapping[str, Any], sent: float) -> None:
+        items = document.get("items", [document])
+        self._client, self.terms = client, terms
+        self.tokens: dict[str, int] = {one["name"]: int(one["token"]) for one in items}
+        self.mode: str = items[0]["mode"]
+        self.session: str = items[0]["session"]
+        self.lease = Lease(terms.ttl, sent, items[0]["expires_in_ms"] / 1000)
+        self.lost = Lost()
+        #: Its holder has given it up.
+        self.ended = False
+        #: The names that the nodes may still hold for it.
+        self.held = list(self.tokens)
+        self._why: Optional[Error] = None
+        self._renewal: Optional[Renewal] = None
+        self._converted = False
+
+    def keep(self, lost: Lost) -> None:
+        """Renews it from now on."""
+        self.lost, lost.lease = lost, self.lease
+        self._renewal = Renewal(self.lease, self.renew, self._lose)
+
+    def renew(self, at_least: float = 0.1) -> None:
+        # One name would renew the lease of all, but each can be taken away.
+        sent = now()
+        left = [self._ask("renew", name, self.lease.limits(at_least), ttl_ms=ms(self.terms.ttl)) for name in self.tokens]
+        self.lease.renewed(sent, min(one["expires_in_ms"] for one in left) / 1000)
+
+    def check(self) -> None:
+        if not self.lease.is_own and not self.ended:
+            self._validate()
+        elif self.lost.is_set():
+            raise self._loss() from self._why
+        elif self.ended:
+            raise not_held(self.terms)
+
+    def release(self, within: float) -> None:
+        """After a failure it can be called again."""
+        if not self.lease.is_own:
+            raise Error(0, local("other_process", f"the lock {self.terms.what} belongs to the process that acquired it"))
+        if not self.held:
+            raise self._loss() if self.lost.is_set() else not_held(self.terms)
+        # Only the nodes know that it is gone: one that could not be renewed may still be held.
+        limits = replace(self.lease.limits(), within=min(within, POLL) if self.lost.is_set() else within)
+        self.end()
+        try:
+            for name in list(self.held):
+                self._release(name, limits)
+        except Error:
+            if not self.lost.is_set():
+                raise
+        if self.lost.is_set():
+            raise self._loss() from self._why
+
+    def end(self) -> None:
+        self.ended, self.lost.lease = True, None
+        if self._renewal:
+            self._renewal.stop()
+
+    def dropped(self) -> None:
+        """Nobody can release it any more. This is a finalizer, which may run in any thread at any time."""
+        if self._renewal and not self.ended and self.lease.is_own:
+            self._renewal.order(self._release_dropped)
+
+    def convert(self, to: str, wait: float) -> None:
+        if len(self.tokens) > 1:
+            raise ValueError("only a lock with one name can be converted")
+        if not self.lease.is_own:
+            raise Error(0, local("other_process", f"the lock {self.terms.what} belongs to the process that acquired it"))
+        (name,), until = self.tokens, now() + wait
+        self._converted = True
+        while True:
+            self.check()
+            # A conversion has no ticket, so a long wait consists of short ones.
+            part = max(0.0, min(POLL, until - now()))
+            try:
+                done = self._ask("convert", name, Limits(self._client.timeout), part, to=to, wait_ms=ms(part))
+            except NotAcquired as refused:
+                if refused.status != 423 or now() >= until:
+                    raise
+            else:
+                self.tokens[name], self.mode = int(done["token"]), done["mode"]
+                return
+
+    def _ask(self, verb: str, name: str, limits: Limits, wait: float = 0, **more: Any) -> dict[str, Any]:
+        while True:
+            token = self.tokens[name]
+            try:
+                return self._client._call(replace(post(f"lock/{verb}", name, token=str(token), **more), wait=wait), limits)
+            except Error as error:
+                if not (self._converted and is_gone(error) and self._follow_conversion(name, token, limits)):
+                    raise
+
+    def _follow_conversion(self, name: str, token: int, limits: Limits) -> bool:
+        """Whether the grant has a new token. The answer that tells of it may be on its way, or lost."""
+        try:
+            holders = self._client._call(get("lock/show", name), limits)["holders"]
+        except Error as error:
+            if error.retryable:
+                raise
+            return False
+        for holder in holders:
+            if holder["session"] == self.session and int(holder["token"]) != token:
+                self.tokens[name], self.mode = int(holder["token"]), holder["mode"]
+                return True
+        return False
+
+    def _release(self, name: str, limits: Limits) -> None:
+        try:
+            self._ask("release", name, limits)
+        except Error as error:
+            if not is_gone(error):
+                raise
+            self._lose(error)
+        self.held.remove(name)
+
+    def _release_dropped(self) -> None:
+        log.warning("the lock %s was dropped without a release, and is released now", self.terms.what)
+        with contextlib.suppress(Error):  # It ends with its lease.
+            self.release(self._client.timeout)
+
+    def _validate(self) -> None:
+        """A forked child does not hear of its parent's renewals, so it asks."""
+        for name, token in self.tokens.items():
+            try:
+                self._client._call(get("lock/validate", name, token=token))
+            except Error as error:
+                raise LockLost(error.status, error.problem) from error
+
+    def _lose(self, why: Optional[Error]) -> None:
+        self._why = self._why or why
+        self.lost.set()
+
+    def _loss(self) -> LockLost:
+        if self._why and is_gone(self._why):
+            return LockLost(self._why.status, self._why.problem)
+        why = "was not renewed in time" + (", or has reached its max_hold" if self.terms.max_hold_ms else "")
+        detail = f"the lock {self.terms.what} {why}" + (f": {self._why}" if self._why else "")
+        return LockLost(self._why.status if self._why else 0, local("lease_over", detail))
+
+
+def not_held(terms: Terms) -> LockLost:
+    return LockLost(0, local("not_held", f"the lock {terms.what} is not held"))

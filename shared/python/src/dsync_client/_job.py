@@ -1,0 +1,238 @@
+"""Jobs that were taken: their leases, and what became of them."""
+
+from __future__ import annotations
+
+import threading
+import weakref
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Optional
+
+from . import _batch
+from ._clock import CLEAN_UP, Duration, ms, now, optional_ms
+from ._errors import Error, JobLost, local, log
+from ._lease import Lease, Lost, Renewal
+from ._request import post, printable
+from ._retry import Limits
+from ._signals import is_stop
+
+if TYPE_CHECKING:
+    from ._queue import Queue
+
+#: Receipts in one request.
+RECEIPTS_MAX = 1000
+
+
+class Delivery:
+    """The jobs of one pop. They are renewed together, so that those which wait for their turn are not lost."""
+
+    def __init__(self, queue: Queue, length: float, sent: float) -> None:
+        self._queue = queue
+        self.lease = Lease(length, sent, length)
+        # A job that was dropped is not renewed.
+        self.jobs: list[weakref.ref[Job]] = []
+        self._guard = threading.Lock()
+        self._keepers = 0
+        self._renewal: Optional[Renewal] = None
+
+    def keep(self) -> None:
+        """Renews the jobs until `let_go` was called as often as this."""
+        with self._guard:
+            self._keepers += 1
+            self._renewal = self._renewal or Renewal(self.lease, self.renew, self._lose)
+
+    def let_go(self) -> None:
+        with self._guard:
+            self._keepers -= 1
+        self.rest()
+
+    def rest(self) -> None:
+        """Ends the renewal if nothing needs it."""
+        with self._guard:
+            if self._renewal and not (self._keepers and any(_is_open(one()) for one in reversed(self.jobs))):
+                self._renewal.stop()
+                self._renewal = None
+
+    def renew(self, at_least: float = 0.1) -> None:
+        sent, jobs = now(), self._open()
+        try:
+            tell(self._queue, "extend", jobs, self.lease.limits(at_least), lease_ms=ms(self.lease.length))
+        except Error as error:
+            # A repeated extension is as good as the first, so a refusal is final whatever became of earlier attempts.
+            if not isinstance(error, JobLost):
+                raise
+            for at in error.undone:
+                if jobs[at]._verdict is None:
+                    jobs[at].lost.set()
+        self.lease.renewed(sent, self.lease.length)
+        self.rest()
+
+    def _open(self) -> list[Job]:
+        return [job for job in (one() for one in self.jobs) if job and _is_open(job)]
+
+    def _lose(self, _: Optional[Error]) -> None:
+        with self._guard:
+            self._renewal = None
+        for job in self._open():
+            job.lost.set()
+
+
+class Job:
+    """A job on a lease. In a `with` block it is renewed, and the end of the block says what became of it."""
+
+    def __init__(self, queue: Queue, item: Mapping[str, Any], sent: float, delivery: Optional[Delivery] = None) -> None:
+        self.id: str = item["id"]
+        self.receipt: str = item["receipt"]
+        #: The fencing token: larger than that of every earlier delivery of this job.
+        self.token: int = int(self.receipt.rpartition(":")[2])
+        self.payload: bytes = _batch.bytes_in(item, "payload")
+        #: Number of this delivery, from 1.
+        self.attempt: int = item["attempt"]
+        #: Deliveries before it becomes a dead letter; 0: no limit.
+        self.max_attempts: int = item.get("max_attempts", 0)
+        self.priority: int = item.get("priority", 0)
+        self.headers: dict[str, str] = item["headers"]
+        #: Why the previous delivery failed.
+        self.last_error: Optional[str] = item.get("last_error")
+        #: Seconds from its push to this delivery.
+        self.age: float = item.get("age_ms", 0) / 1000
+        self.lease: float = item["lease_ms"] / 1000
+        self._queue, self._delivery = queue, delivery or Delivery(queue, self.lease, sent)
+        self._delivery.jobs.append(weakref.ref(self))
+        self._lost = Lost(self._delivery.lease)
+        #: Set when the job may be somebody else's.
+        self.lost: threading.Event = self._lost
+        # What became of it, from when that is known here; and whether the queue has heard it.
+        self._verdict: Optional[tuple[str, dict[str, Any]]] = None
+        self._settled = False
+
+    @property
+    def text(self) -> str:
+        """The payload as text."""
+        return self.payload.decode()
+
+    def check(self) -> None:
+        """Raises `JobLost` if the job may be somebody else's. It asks no node."""
+        if self.lost.is_set():
+            raise JobLost(409, local("stale_receipt", f"the lease of job {self.id} of {self._queue.name} is over"))
+
+    def ack(self) -> None:
+        """It is done."""
+        settle(self._queue, "ack", [self])
+
+    def nack(self, error: str = "", delay: Optional[Duration] = None) -> None:
+        """It failed, and is tried again after its backoff, or after `delay`."""
+        settle(self._queue, "nack", [self], error=error_text(error), delay_ms=optional_ms("delay", delay))
+
+    def reject(self, error: str = "") -> None:
+        """It failed for good, and goes to the dead letters."""
+        settle(self._queue, "reject", [self], error=error_text(error))
+
+    def release(self) -> None:
+        """It goes back to the queue, as if it had not been taken."""
+        settle(self._queue, "release", [self])
+
+    def __enter__(self) -> Job:
+        delivery = self._delivery
+        _check_process(self)
+        if delivery.lease.is_short:
+            delivery.renew(at_least=self._queue.client.timeout)
+        self.check()
+        delivery.keep()
+        return self
+
+    def __exit__(self, kind: object, error: Optional[BaseException], trace: object) -> None:
+        if not self._delivery.lease.is_own:
+            # A forked child leaves its parent's block.
+            return
+        try:
+            self._conclude(error)
+        except Error as failure:
+            if error is None:
+                raise
+            # What went wrong in the block says more. The job comes back when its lease ends.
+            log.warning("the queue did not hear of job %s: %s", self.id, failure)
+        finally:
+            self._delivery.let_go()
+
+    def __repr__(self) -> str:
+        return f"<Job {self.id!r} of {self._queue.name!r}, attempt {self.attempt}>"
+
+    def _conclude(self, error: Optional[BaseException]) -> None:
+        if self._settled:
+            return
+        if error is not None and is_stop(error):
+            self._give_back()
+        elif self._verdict:
+            # The block has said what became of it. That the queue did not answer is no failure of the job.
+            settle(self._queue, self._verdict[0], [self], **self._verdict[1])
+        elif error is None:
+            self.ack()
+        else:
+            self.nack(_described(error))
+
+    def _give_back(self) -> None:
+        """The program stops, and has no time to wait for the nodes."""
+        if not self._settled:
+            verb, more = self._verdict or ("release", {})
+            settle(self._queue, verb, [self], Limits(min(CLEAN_UP, self._queue.client.timeout), attempt=1.0), **more)
+
+
+def settle(queue: Queue, verb: str, jobs: Sequence[Job], limits: Optional[Limits] = None, **more: Any) -> None:
+    """Tells the queue what became of jobs. Without `limits`, that is tried for as long as one of their leases lasts."""
+    for job in jobs:
+        _check_process(job)
+        if job._queue.name != queue.name:
+            raise ValueError(f"{job!r} is not of the queue {queue.name!r}")
+    if not jobs:
+        return
+    earlier = [job._verdict for job in jobs]
+    for job in jobs:
+        job._verdict = verb, more
+    longest = max((job._delivery.lease for job in jobs), key=lambda lease: lease.until)
+    try:
+        tell(queue, verb, jobs, limits or longest.limits(at_least=min(CLEAN_UP, queue.client.timeout)), **more)
+    except Error as error:
+        for job, item, verdict in zip(jobs, error.items, earlier):
+            if item["result"] in _batch.DONE:
+                _is_settled(job)
+            elif item["result"] == "stale" and not job._settled:
+                job.lost.set()
+            elif error.status == 400:
+                job._verdict = verdict
+        raise
+    for job in jobs:
+        _is_settled(job)
+
+
+def tell(queue: Queue, verb: str, jobs: Sequence[Job], limits: Limits, **more: Any) -> None:
+    def send(part: Sequence[_batch.Item]) -> _batch.Item:
+        return queue.client._call(post(f"queue/{verb}", queue.name, receipt=[one["receipt"] for one in part], **more), limits)
+
+    _batch.run([{"receipt": job.receipt} for job in jobs], RECEIPTS_MAX, "receipt", send, go_on=True)
+
+
+def error_text(error: object) -> str:
+    """Any text, in a form that the nodes accept: they take one word after a dash for a flag whose value is missing."""
+    text = printable(str(error))[:1000]
+    return text + " " if text.startswith("-") and len(text.split()) == 1 else text
+
+
+def _described(error: BaseException) -> str:
+    try:
+        return f"{type(error).__name__}: {error}"
+    except Exception:  # Its `__str__` has failed.
+        return type(error).__name__
+
+
+def _is_open(job: Optional[Job]) -> bool:
+    return job is not None and not job._settled and not job._lost.was_set()
+
+
+def _is_settled(job: Job) -> None:
+    job._settled, job._lost.lease = True, None
+    job._delivery.rest()
+
+
+def _check_process(job: Job) -> None:
+    if not job._delivery.lease.is_own:
+        raise Error(0, local("other_process", f"job {job.id} belongs to the process that took it"))

@@ -1,0 +1,68 @@
+"""Taking jobs, so that none is left with a request whose answer nobody has read."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+from typing import TYPE_CHECKING, Optional
+
+from ._clock import CLEAN_UP, ms, now
+from ._errors import Error, amended
+from ._job import Delivery, Job, settle
+from ._request import new_id, post
+from ._retry import Limits
+
+if TYPE_CHECKING:
+    from ._queue import Queue
+
+
+class Taking:
+    """The pops of one thread. After one with an unknown outcome, the next has the same key, and so finds its jobs."""
+
+    def __init__(self, queue: Queue, most: int, lease: float, owner: Optional[str], key: Optional[str] = None) -> None:
+        self._queue, self._most, self._lease, self._owner = queue, most, lease, owner or queue.client.owner
+        # The key of a pop that may have got jobs.
+        self._unanswered = key
+        #: Whether the last pop found the queue paused, and so did not wait.
+        self.is_paused = False
+
+    def take(self, wait: float) -> list[Job]:
+        client = self._queue.client
+        try:
+            jobs = self._pop(wait, Limits(client.timeout))
+            if jobs and jobs[0]._delivery.lease.is_short:
+                jobs[0]._delivery.renew(at_least=client.timeout)
+        except Error as error:
+            if self._unanswered is None:
+                raise
+            raise amended(error, outcome="unknown", idempotency_key=self._unanswered) from None
+        except BaseException:
+            self.withdraw()
+            raise
+        self._unanswered = None
+        return [job for job in jobs if not job.lost.is_set()]
+
+    def withdraw(self) -> None:
+        """Gives back the jobs that an unanswered pop has got."""
+        if self._unanswered is not None:
+            limits = Limits(min(CLEAN_UP, self._queue.client.timeout), attempt=1.0)
+            with contextlib.suppress(Error):  # They come back when their lease ends.
+                settle(self._queue, "release", self._pop(0, limits), limits)
+            self._unanswered = None
+
+    def _pop(self, wait: float, limits: Limits) -> list[Job]:
+        is_repetition = self._unanswered is not None
+        self._unanswered = self._unanswered or new_id()
+        given = {"max": self._most, "wait_ms": ms(wait), "lease_ms": ms(self._lease), "owner": self._owner}
+        request = post("queue/pop", self._queue.name, **given)
+        sent = now()
+        try:
+            answer = self._queue.client._call(replace(request, key=self._unanswered, wait=wait), limits)
+        except Error as error:
+            if error.outcome == "none" and not is_repetition:
+                self._unanswered = None
+            raise
+        self.is_paused = answer["paused"] is not None
+        # How much is left of the lease of an earlier pop is not known, so it is renewed before it is relied on.
+        delivery = Delivery(self._queue, self._lease, sent - self._lease if is_repetition else sent)
+        return [Job(self._queue, item, sent, delivery) for item in answer["items"]]

@@ -1,0 +1,135 @@
+"""Asking for a lock, waiting in line, and leaving the line."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from typing import TYPE_CHECKING, Any, Optional
+
+from . import _terms
+from ._clock import CLEAN_UP, now
+from ._errors import Error, NotAcquired, amended, is_gone, local
+from ._grant import Grant
+from ._request import Request, get, post
+from ._retry import Limits
+from ._terms import Terms
+
+if TYPE_CHECKING:
+    from ._client import Client
+
+#: The nodes end a wait. If they are this much later than the caller's clock, the caller leaves by itself.
+OVERDUE = 1.0
+#: So often a request is made anew although the wait is over, because its grant had ended before it was heard of.
+AGAIN = 2
+#: For so long the nodes know a request again, less the time of a call.
+KNOWN = 500.0
+
+
+class Waiting:
+    """One acquisition. Whatever ends it without a grant for the caller must be followed by `withdraw`."""
+
+    def __init__(self, client: Client, terms: Terms, owner: str, id: Optional[str]) -> None:
+        self._client, self._terms, self._owner, self._id = client, terms, owner, id
+        # A request that may have a place in line or a grant, and its session once that is known.
+        self._request: Optional[Request] = None
+        self._session: Optional[str] = None
+        #: Whether the nodes have heard of every withdrawal.
+        self.is_clean = True
+
+    def wait(self, wait: float) -> Grant:
+        until, again = now() + wait, AGAIN
+        while True:
+            try:
+                return self._ask(until)
+            except NotAcquired as refused:
+                # One request waits for a day at most.
+                if refused.code != "timeout" or until - now() < OVERDUE:
+                    raise self._with_holders(refused) from None
+            except Error as error:
+                again -= now() >= until
+                if not is_gone(error) or error.code == "request_id_reused" or again < 0:
+                    raise
+                # The place has ended, in an outage or a pause. Of several names, others may still be held.
+                self.withdraw()
+
+    def withdraw(self) -> None:
+        """Leaves the line, or gives back what was granted. If no node answers now, that goes on in the background."""
+        request, session, self._request, self._session = self._request, self._session, None, None
+        if request is None or self._cancel(request, session, Limits(min(CLEAN_UP, self._client.timeout), attempt=1.0)):
+            return
+        self.is_clean, self._id = False, None
+        limits = Limits(min(self._terms.ttl, KNOWN), persist=True)
+        with contextlib.suppress(RuntimeError):  # A program that ends starts no threads.
+            threading.Thread(target=self._cancel, args=(request, session, limits), name="dsync withdrawal", daemon=True).start()
+
+    def _ask(self, until: float) -> Grant:
+        client, sent = self._client, now()
+        self._request = self._terms.acquire(self._owner, max(0.0, until - sent), self._id)
+        try:
+            document = client._call(self._request)
+        except Error as error:
+            if error.outcome == "none" or isinstance(error, NotAcquired):
+                self._request = None
+            raise
+        self._session = _first(document)["session"]
+        waited = "poll_within_ms" in document
+        while "poll_within_ms" in document:
+            if now() > until + OVERDUE:
+                raise NotAcquired(423, local("timeout", f"{self._terms.what} was not granted in time"))
+            sent = now()
+            document = self._poll(document, until)
+        grant = Grant(client, self._terms, document, sent)
+        if waited or grant.lease.is_short:
+            # With this the asked lease begins: the nodes now know that the caller is alive.
+            grant.renew(at_least=client.timeout)
+        return grant
+
+    def _poll(self, ticket: dict[str, Any], until: float) -> dict[str, Any]:
+        request, attempt = _terms.poll(ticket["session"], ticket["poll_within_ms"] / 1000, until - now())
+        try:
+            document = self._client._call(request, Limits(self._client.timeout, attempt, persist=True))
+        except Error as error:
+            if error.status == 410 or isinstance(error, NotAcquired):
+                self._request = self._session = None
+            raise
+        names = {one["name"] for one in document.get("items", [document]) if "name" in one}
+        if _first(document)["owner"] != self._owner or (names and names != set(self._terms.names)):
+            # A cluster that has replaced the first one may have given this number to somebody else.
+            self._request = self._session = None
+            raise Error(410, local("session_expired", f"the ticket for {self._terms.what} is of another cluster"))
+        return document
+
+    def _cancel(self, request: Request, session: Optional[str], limits: Limits) -> bool:
+        try:
+            # Under its key, the request finds what became of it.
+            session = session or _first(self._client._call(request, limits))["session"]
+            self._client._call(post("lock/cancel", session), limits)
+        except Error as error:
+            return not error.retryable
+        return True
+
+    def _with_holders(self, refused: NotAcquired) -> Error:
+        """A refusal is final, whatever became of earlier attempts. Older nodes name no holders after a wait."""
+        holders = refused.problem.get("holders")
+        if holders is None and refused.status == 423:
+            holders = []
+            with contextlib.suppress(Error):
+                for name in self._terms.names:
+                    holders += self._holders(name)
+        # The hint of a 423 tells of HTTP.
+        hint = None if refused.status == 423 else refused.problem.get("hint")
+        return amended(refused, outcome="none", holders=holders, hint=hint)
+
+    def _holders(self, name: str) -> list[Any]:
+        try:
+            return list(self._client._call(get("lock/show", name), Limits(min(1.0, self._client.timeout)))["holders"])
+        except Error as error:
+            if error.retryable:
+                raise
+            return []
+
+
+def _first(document: dict[str, Any]) -> dict[str, Any]:
+    """A ticket, a grant, or the first of several."""
+    first: dict[str, Any] = document.get("items", [document])[0]
+    return first

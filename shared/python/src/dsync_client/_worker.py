@@ -1,0 +1,204 @@
+"""A consumer: its threads, and how it stops."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NoReturn, Optional
+
+from ._clock import now
+from ._errors import Error, JobLost, is_missing, log
+from ._handler import Handler, Unfit
+from ._job import Job
+from ._signals import Signals, is_stop
+from ._taking import Taking
+
+if TYPE_CHECKING:
+    from ._queue import Queue
+
+#: A thread without a job waits so long for one before it looks whether it should stop.
+IDLE = 2.0
+#: The same while a limit of the queue holds back jobs that are to be drained.
+LIMITED = 0.5
+#: How often what cannot be waited for is looked at.
+GLANCE = 0.05
+
+
+class Worker:
+    """The calling thread is one of its threads, so that with one the function runs where `work` was called."""
+
+    def __init__(
+        self, queue: Queue, function: Callable[[Job], object], taking: Callable[[], Taking], drain: bool, stop: threading.Event
+    ) -> None:
+        self._queue, self._function, self._taking, self._drain, self._stop = queue, function, taking, drain, stop
+        self._signals = Signals(wanted=False)
+        self._pid = os.getpid()
+        self._running: set[Job] = set()
+        # Why it ends: no job can be taken or done, now or later.
+        self._failures: list[BaseException] = []
+        self._abandoned = self._ended = False
+
+    def run(self, threads: int, signals: bool, grace: Optional[float]) -> None:
+        others = [threading.Thread(target=self._work_aside, name="dsync worker", daemon=True) for _ in range(threads - 1)]
+        with Signals(signals) as self._signals:
+            try:
+                for thread in others:
+                    thread.start()
+                if grace is not None:
+                    threading.Thread(target=self._limit, args=(grace,), name="dsync grace", daemon=True).start()
+                self._work()
+                while any(thread.is_alive() for thread in others) and not self._abandoned:
+                    time.sleep(GLANCE)
+            except BaseException:
+                self._abandon()
+                raise
+            finally:
+                self._ended = True
+                if self._is_stopping():
+                    self._stop.set()
+        if self._abandoned:
+            self._abandon()
+        if self._signals.deferred:
+            raise self._signals.deferred
+        if self._failures:
+            raise self._failures[0]
+
+    def _is_stopping(self) -> bool:
+        return self._stop.is_set() or self._signals.came is not None or self._abandoned or bool(self._failures)
+
+    def _work_aside(self) -> None:
+        try:
+            self._work()
+        except BaseException as error:  # The caller of `work` gets it.
+            self._failures.append(error)
+
+    def _work(self) -> None:
+        handler, taking = Handler(self._function), self._taking()
+        wait, pause = 0.0 if self._drain else IDLE, 0.1
+        try:
+            while not self._is_stopping():
+                try:
+                    jobs = taking.take(wait)
+                    if self._drain and not jobs and not self._has_ready():
+                        return
+                except Error as error:
+                    if self._drain or not error.retryable:
+                        self._failures.append(error)
+                        return
+                    log.warning("no job of %s can be taken now: %s", self._queue.name, error)
+                    self._sleep(pause)
+                    pause = min(pause * 2, IDLE)
+                    continue
+                pause = 0.1
+                if self._drain:
+                    wait = 0.0 if jobs else LIMITED
+                elif taking.is_paused:
+                    self._sleep(1.0)
+                for job in jobs:
+                    self._do(handler, job)
+        except BaseException:
+            # Before the handler's tasks get their time to end.
+            if threading.current_thread().name != "dsync worker":
+                self._abandon()
+            raise
+        finally:
+            handler.close()
+
+    def _has_ready(self) -> bool:
+        """A pop also finds nothing while a limit of the queue holds jobs back."""
+        try:
+            stats = self._queue.stats()
+        except Error as error:
+            if is_missing(error):
+                return False
+            raise
+        return bool(stats["ready"]) and stats["paused"] is None
+
+    def _do(self, handler: Handler, job: Job) -> None:
+        self._running.add(job)
+        if self._is_stopping():
+            self._give_back(job)
+        else:
+            try:
+                with job:
+                    self._call(handler, job)
+            except JobLost as error:
+                log.warning("job %s of %s was lost, and may run again: %s", job.id, self._queue.name, error)
+            except Error as error:
+                log.warning("job %s of %s is not confirmed, and may run again: %s", job.id, self._queue.name, error)
+        self._running.discard(job)
+
+    def _call(self, handler: Handler, job: Job) -> None:
+        try:
+            handler.run(job)
+        except BaseException as error:
+            if self._pid != os.getpid():
+                _end_child(error)
+            if is_stop(error) or (self._signals.urgent and threading.current_thread() is threading.main_thread()):
+                self._give_back(job)
+                raise
+            if isinstance(error, Unfit):
+                self._failures.append(error)
+                self._give_back(job)
+                return
+            if job._verdict is None or not isinstance(error, Error):
+                log.exception("job %s of %s failed", job.id, self._queue.name)
+            job._conclude(error)
+        if self._pid != os.getpid():
+            _end_child(None)
+        if self._signals.urgent:
+            # The function has swallowed the exception of the second signal, and may not have run to its end.
+            self._abandon()
+
+    def _limit(self, grace: float) -> None:
+        while not self._ended and not self._is_stopping():
+            time.sleep(GLANCE)
+        until = now() + grace
+        while not self._ended and now() < until:
+            time.sleep(GLANCE)
+        if not self._ended and self._running:
+            self._abandon()
+            self._signals.repeat()
+
+    def _abandon(self) -> None:
+        """Gives the running jobs back. Their threads cannot be ended, and learn of it by `job.lost`."""
+        self._abandoned = True
+        for job in list(self._running):
+            if job._verdict is None:
+                job._verdict = "release", {}
+                job.lost.set()
+        for job in list(self._running):
+            if not self._give_back(job):
+                break
+
+    def _give_back(self, job: Job) -> bool:
+        """False if no node has answered."""
+        try:
+            job._give_back()
+        except Error as error:
+            log.warning("job %s of %s comes back when its lease ends: %s", job.id, self._queue.name, error)
+            return not error.retryable
+        return True
+
+    def _sleep(self, seconds: float) -> None:
+        until = now() + seconds
+        while now() < until and not self._is_stopping():
+            time.sleep(GLANCE)
+
+
+def _end_child(error: Optional[BaseException]) -> NoReturn:
+    """A child that the function has forked ends with the function. It must not become a second worker."""
+    code = error.code if isinstance(error, SystemExit) else None if error is None else 1
+    try:
+        if error is not None and not isinstance(error, SystemExit):
+            traceback.print_exception(type(error), error, error.__traceback__)
+        elif not isinstance(code, (int, type(None))):
+            print(code, file=sys.stderr)
+        sys.stdout.flush()
+        sys.stderr.flush()
+    finally:
+        os._exit(code if isinstance(code, int) else int(code is not None))
