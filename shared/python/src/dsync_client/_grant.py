@@ -9,13 +9,17 @@ from typing import TYPE_CHECKING, Any, Optional
 
 from ._clock import POLL, ms, now
 from ._errors import Error, LockLost, NotAcquired, is_gone, local, log
-from ._lease import Lease, Lost, Renewal
+from ._lease import Lease, Lost, Renewal, in_background
 from ._request import get, post
 from ._retry import Limits
 from ._terms import Terms
 
 if TYPE_CHECKING:
     from ._client import Client
+
+#: A lock that is taken away is granted again a second later (LOCK_DELAY_MS), long before the next renewal. So while its
+#: holder pays attention, the nodes are asked this often whether it still holds.
+WATCH = 0.4
 
 
 class Grant:
@@ -35,7 +39,9 @@ class Grant:
         self.held = list(self.tokens)
         self._why: Optional[Error] = None
         self._renewal: Optional[Renewal] = None
-        self._converted = False
+        self._converted = self._watched = self._release_failed = False
+        # When the nodes were last asked about it.
+        self._asked = sent
 
     def keep(self, lost: Lost) -> None:
         """Renews it from now on."""
@@ -47,28 +53,44 @@ class Grant:
         sent = now()
         left = [self._ask("renew", name, self.lease.limits(at_least), ttl_ms=ms(self.terms.ttl)) for name in self.tokens]
         self.lease.renewed(sent, min(one["expires_in_ms"] for one in left) / 1000)
+        self._asked = sent
+
+    def watch(self) -> None:
+        """From now on, a lock that is taken away is noticed before its next grant."""
+        if self._renewal and not self._watched and self.lease.is_own:
+            self._watched = True
+            self._renewal.every(WATCH, self._look)
 
     def check(self) -> None:
         if not self.lease.is_own and not self.ended:
-            self._validate()
-        elif self.lost.is_set():
+            # A forked child does not hear of its parent's renewals.
+            try:
+                return self._validate(Limits(self._client.timeout))
+            except Error as error:
+                raise LockLost(error.status, error.problem) from error
+        if not self.ended and not self.lost.is_set():
+            if now() > self._asked + 2 * WATCH:
+                self._look()
+            self.watch()
+        if self.lost.is_set():
             raise self._loss() from self._why
-        elif self.ended:
+        if self.ended:
             raise not_held(self.terms)
 
     def release(self, within: float) -> None:
         """After a failure it can be called again."""
-        if not self.lease.is_own:
-            raise Error(0, local("other_process", f"the lock {self.terms.what} belongs to the process that acquired it"))
+        self._check_process()
         if not self.held:
             raise self._loss() if self.lost.is_set() else not_held(self.terms)
         # Only the nodes know that it is gone: one that could not be renewed may still be held.
         limits = replace(self.lease.limits(), within=min(within, POLL) if self.lost.is_set() else within)
         self.end()
         try:
-            for name in list(self.held):
-                self._release(name, limits)
-        except Error:
+            self._release(limits)
+        except Error as error:
+            if error.retryable and not self._release_failed and not self.lease.is_over:
+                self._release_failed = True
+                in_background("release", lambda: self._release(self.lease.limits()))
             if not self.lost.is_set():
                 raise
         if self.lost.is_set():
@@ -87,12 +109,12 @@ class Grant:
     def convert(self, to: str, wait: float) -> None:
         if len(self.tokens) > 1:
             raise ValueError("only a lock with one name can be converted")
-        if not self.lease.is_own:
-            raise Error(0, local("other_process", f"the lock {self.terms.what} belongs to the process that acquired it"))
+        self._check_process()
         (name,), until = self.tokens, now() + wait
         self._converted = True
         while True:
-            self.check()
+            if self.ended or self.lost.is_set():
+                self.check()
             # A conversion has no ticket, so a long wait consists of short ones.
             part = max(0.0, min(POLL, until - now()))
             try:
@@ -100,6 +122,11 @@ class Grant:
             except NotAcquired as refused:
                 if refused.status != 423 or now() >= until:
                     raise
+            except Error as error:
+                if is_gone(error):
+                    self._look()
+                    self.check()
+                raise
             else:
                 self.tokens[name], self.mode = int(done["token"]), done["mode"]
                 return
@@ -107,8 +134,9 @@ class Grant:
     def _ask(self, verb: str, name: str, limits: Limits, wait: float = 0, **more: Any) -> dict[str, Any]:
         while True:
             token = self.tokens[name]
+            request = (get if verb == "validate" else post)(f"lock/{verb}", name, token=str(token), **more)
             try:
-                return self._client._call(replace(post(f"lock/{verb}", name, token=str(token), **more), wait=wait), limits)
+                return self._client._call(replace(request, wait=wait), limits)
             except Error as error:
                 if not (self._converted and is_gone(error) and self._follow_conversion(name, token, limits)):
                     raise
@@ -127,31 +155,44 @@ class Grant:
                 return True
         return False
 
-    def _release(self, name: str, limits: Limits) -> None:
-        try:
-            self._ask("release", name, limits)
-        except Error as error:
-            if not is_gone(error):
-                raise
-            self._lose(error)
-        self.held.remove(name)
+    def _release(self, limits: Limits) -> None:
+        for name in self.held:
+            try:
+                self._ask("release", name, limits)
+            except Error as error:
+                if not is_gone(error):
+                    raise
+                if not self._release_failed:
+                    self._lose(error)
+            self.held = [other for other in self.held if other != name]
 
     def _release_dropped(self) -> None:
         log.warning("the lock %s was dropped without a release, and is released now", self.terms.what)
         with contextlib.suppress(Error):  # It ends with its lease.
             self.release(self._client.timeout)
 
-    def _validate(self) -> None:
-        """A forked child does not hear of its parent's renewals, so it asks."""
-        for name, token in self.tokens.items():
-            try:
-                self._client._call(get("lock/validate", name, token=token))
-            except Error as error:
-                raise LockLost(error.status, error.problem) from error
+    def _look(self) -> None:
+        """If no node answers at once, the lease says whether it holds."""
+        try:
+            self._validate(Limits(min(1.0, self.terms.ttl / 6)))
+        except Error as error:
+            if is_gone(error) and not self.ended:
+                self._lose(error)
+        self._asked = now()
+
+    def _validate(self, limits: Limits) -> None:
+        for name in self.tokens:
+            self._ask("validate", name, limits)
+
+    def _check_process(self) -> None:
+        if not self.lease.is_own:
+            raise Error(0, local("other_process", f"the lock {self.terms.what} belongs to the process that acquired it"))
 
     def _lose(self, why: Optional[Error]) -> None:
         self._why = self._why or why
         self.lost.set()
+        if self._renewal:
+            self._renewal.stop()
 
     def _loss(self) -> LockLost:
         if self._why and is_gone(self._why):

@@ -12,7 +12,7 @@ from ._clock import CLEAN_UP, Duration, ms, now, optional_ms
 from ._errors import Error, JobLost, local, log
 from ._lease import Lease, Lost, Renewal
 from ._request import post, printable
-from ._retry import Limits
+from ._retry import Limits, brief
 from ._signals import is_stop
 
 if TYPE_CHECKING:
@@ -162,19 +162,21 @@ class Job:
             return
         if error is not None and is_stop(error):
             self._give_back()
-        elif self._verdict:
-            # The block has said what became of it. That the queue did not answer is no failure of the job.
-            settle(self._queue, self._verdict[0], [self], **self._verdict[1])
-        elif error is None:
-            self.ack()
-        else:
-            self.nack(_described(error))
+            return
+        if error is not None:
+            self._fail(error)
+        verb, more = self._verdict or ("ack", {})
+        settle(self._queue, verb, [self], **more)
+
+    def _fail(self, error: BaseException) -> None:
+        """If the block has said what became of it, that stands: an `ack` without an answer is no failure of the job."""
+        self._verdict = self._verdict or ("nack", {"error": error_text(_described(error))})
 
     def _give_back(self) -> None:
         """The program stops, and has no time to wait for the nodes."""
         if not self._settled:
             verb, more = self._verdict or ("release", {})
-            settle(self._queue, verb, [self], Limits(min(CLEAN_UP, self._queue.client.timeout), attempt=1.0), **more)
+            settle(self._queue, verb, [self], brief(self._queue.client.timeout), **more)
 
 
 def settle(queue: Queue, verb: str, jobs: Sequence[Job], limits: Optional[Limits] = None, **more: Any) -> None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple, Optional, Union
 
 from . import _errors
-from ._clock import ATTEMPT, POLL, ms
+from ._clock import ATTEMPT, CLEAN_UP, POLL, ms
 from ._known import known_for
 from ._request import Answer, Request
 
@@ -31,6 +31,11 @@ class Limits:
     repeat: bool = True
     #: Whether it goes on while every node refuses connections: a lease or a place in line is at stake.
     persist: bool = False
+
+
+def brief(timeout: float) -> Limits:
+    """For cleaning up after an interruption."""
+    return Limits(min(CLEAN_UP, timeout), attempt=1.0)
 
 
 class Silence(NamedTuple):

@@ -23,6 +23,11 @@ def is_stop(error: BaseException) -> bool:
     return any(frame.f_code in handlers for frame, _ in traceback.walk_tb(error.__traceback__))
 
 
+def interruption(number: int) -> BaseException:
+    """What ends a program whose jobs were cut short by this signal."""
+    return KeyboardInterrupt() if number == signal.SIGINT else SystemExit(128 + number)
+
+
 class Signals:
     """Within its block, the first TERM or INT only sets `came`, and the second raises an exception in the main thread.
 
@@ -70,7 +75,7 @@ class Signals:
             return
         if self.came is not None:
             self.urgent = True
-            raise KeyboardInterrupt if number == signal.SIGINT else SystemExit(128 + number)
+            raise interruption(number)
         self.came = number
         # The signal may have interrupted a write to the same stream.
         with contextlib.suppress(RuntimeError):

@@ -6,11 +6,11 @@ import contextlib
 from dataclasses import replace
 from typing import TYPE_CHECKING, Optional
 
-from ._clock import CLEAN_UP, ms, now
+from ._clock import ms, now
 from ._errors import Error, amended
 from ._job import Delivery, Job, settle
 from ._request import new_id, post
-from ._retry import Limits
+from ._retry import Limits, brief
 
 if TYPE_CHECKING:
     from ._queue import Queue
@@ -45,7 +45,7 @@ class Taking:
     def withdraw(self) -> None:
         """Gives back the jobs that an unanswered pop has got."""
         if self._unanswered is not None:
-            limits = Limits(min(CLEAN_UP, self._queue.client.timeout), attempt=1.0)
+            limits = brief(self._queue.client.timeout)
             with contextlib.suppress(Error):  # They come back when their lease ends.
                 settle(self._queue, "release", self._pop(0, limits), limits)
             self._unanswered = None

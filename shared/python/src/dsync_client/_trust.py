@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import hashlib
 import http.client
 import os
 import re
 import ssl
 from collections.abc import Callable, Iterator
-from typing import Optional, Union
+from typing import Any, Optional, Union
 
 from ._settings import Address
 
@@ -43,22 +44,33 @@ class Trust:
             self._context = None
 
     def _fetch(self, node: Address, connect: Callable[[ssl.SSLContext], http.client.HTTPConnection]) -> ssl.SSLContext:
-        """Asks a node for the certificates. Nothing secret is sent, and only one with a known key is believed."""
-        unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE
-        connection = connect(unverified)
-        try:
-            connection.request("GET", node.prefix + "/v1/node/ca")
-            response = connection.getresponse()
-            text = response.read(1 << 16).decode("ascii", errors="replace")
-        finally:
-            connection.close()
-        if response.status >= 500:
-            raise ConnectionError(f"status {response.status}")
-        known = [pem for pem in _PEM.findall(text) if _fingerprint(pem) in self._fingerprints]
-        if not known:
-            raise ssl.SSLCertVerificationError(1, "it has none of the given authorities; for a CA of your own, give ca=")
-        return ssl.create_default_context(cadata="\n".join(known))
+        """The fingerprints are those of the authority for dsync's own protocol, and HTTP has another. So a node is asked
+        twice, without the token: unverified for the first authority, and verified by that one for both."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        known = [pem for pem in _certificates(node, connect(context))[0] if _fingerprint(pem) in self._fingerprints]
+        if known:
+            context = ssl.create_default_context(cadata="\n".join(known))
+            context.check_hostname = False
+            context.set_alpn_protocols(["dsync/1"])
+            every, names = _certificates(node, connect(context))
+            # Instead of a host, that certificate names its cluster, by the start of the fingerprint.
+            clusters = tuple(f"dsync://{one.removeprefix('sha256:')[:16]}/" for one in self._fingerprints)
+            if every and any(name.startswith(clusters) for name in names):
+                return ssl.create_default_context(cadata="\n".join(every))
+        raise ssl.SSLCertVerificationError(1, "it has none of the given authorities; for a CA of your own, give ca=")
+
+
+def _certificates(node: Address, connection: http.client.HTTPConnection) -> tuple[list[str], list[str]]:
+    """The authorities that a node lists, and the URIs in its own certificate if that was verified."""
+    with contextlib.closing(connection):
+        connection.request("GET", node.prefix + "/v1/node/ca")
+        peer: Any = connection.sock.getpeercert() if isinstance(connection.sock, ssl.SSLSocket) else {}
+        response = connection.getresponse()
+        text = response.read(1 << 16).decode("ascii", errors="replace")
+    if response.status >= 500:
+        raise ConnectionError(f"status {response.status}")
+    return _PEM.findall(text), [name for kind, name in peer.get("subjectAltName", ()) if kind == "URI"]
 
 
 def _of_file(name: str) -> ssl.SSLContext:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-import threading
 from typing import TYPE_CHECKING, Any, Optional
 
 from . import _terms
-from ._clock import CLEAN_UP, now
+from ._clock import now
 from ._errors import Error, NotAcquired, amended, is_gone, local
 from ._grant import Grant
+from ._holder import holders_in
+from ._lease import in_background
 from ._request import Request, get, post
-from ._retry import Limits
+from ._retry import Limits, brief
 from ._terms import Terms
 
 if TYPE_CHECKING:
@@ -52,15 +53,13 @@ class Waiting:
                 # The place has ended, in an outage or a pause. Of several names, others may still be held.
                 self.withdraw()
 
-    def withdraw(self) -> None:
-        """Leaves the line, or gives back what was granted. If no node answers now, that goes on in the background."""
+    def withdraw(self, at_once: bool = True) -> None:
+        """Leaves the line, or gives back what was granted. If no node answers at once, that goes on in the background."""
         request, session, self._request, self._session = self._request, self._session, None, None
-        if request is None or self._cancel(request, session, Limits(min(CLEAN_UP, self._client.timeout), attempt=1.0)):
+        if request is None or (at_once and self._cancel(request, session, brief(self._client.timeout))):
             return
         self.is_clean, self._id = False, None
-        limits = Limits(min(self._terms.ttl, KNOWN), persist=True)
-        with contextlib.suppress(RuntimeError):  # A program that ends starts no threads.
-            threading.Thread(target=self._cancel, args=(request, session, limits), name="dsync withdrawal", daemon=True).start()
+        in_background("withdrawal", lambda: self._cancel(request, session, Limits(min(self._terms.ttl, KNOWN), persist=True)))
 
     def _ask(self, until: float) -> Grant:
         client, sent = self._client, now()
@@ -109,16 +108,17 @@ class Waiting:
         return True
 
     def _with_holders(self, refused: NotAcquired) -> Error:
-        """A refusal is final, whatever became of earlier attempts. Older nodes name no holders after a wait."""
-        holders = refused.problem.get("holders")
-        if holders is None and refused.status == 423:
-            holders = []
+        """A refusal is final, whatever became of earlier attempts. That of a ticket names neither lock nor holders."""
+        if refused.status != 423:
+            return amended(refused, outcome="none")
+        holders, detail = list(refused.problem.get("holders", ())), refused.problem.get("detail")
+        if refused.code == "timeout":
             with contextlib.suppress(Error):
-                for name in self._terms.names:
-                    holders += self._holders(name)
-        # The hint of a 423 tells of HTTP.
-        hint = None if refused.status == 423 else refused.problem.get("hint")
-        return amended(refused, outcome="none", holders=holders, hint=hint)
+                holders = holders or [holder for name in self._terms.names for holder in self._holders(name)]
+            who = [one.owner + (f" ({one.note})" if one.note else "") for one in holders_in({"holders": holders})[:3]]
+            detail = f"{self._terms.what} was not granted in time" + (f": it is held by {', '.join(who)}" if who else "")
+        # The hint is for callers by HTTP.
+        return amended(refused, outcome="none", holders=holders, detail=detail, hint=None)
 
     def _holders(self, name: str) -> list[Any]:
         try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 import threading
@@ -10,11 +11,11 @@ import traceback
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NoReturn, Optional
 
-from ._clock import now
+from ._clock import CLEAN_UP, now
 from ._errors import Error, JobLost, is_missing, log
 from ._handler import Handler, Unfit
 from ._job import Job
-from ._signals import Signals, is_stop
+from ._signals import Signals, interruption, is_stop
 from ._taking import Taking
 
 if TYPE_CHECKING:
@@ -37,76 +38,82 @@ class Worker:
         self._queue, self._function, self._taking, self._drain, self._stop = queue, function, taking, drain, stop
         self._signals = Signals(wanted=False)
         self._pid = os.getpid()
-        self._running: set[Job] = set()
+        self._caller = threading.current_thread()
+        self._others: list[threading.Thread] = []
+        self._running: dict[threading.Thread, Job] = {}
         # Why it ends: no job can be taken or done, now or later.
         self._failures: list[BaseException] = []
         self._abandoned = self._ended = False
 
     def run(self, threads: int, signals: bool, grace: Optional[float]) -> None:
-        others = [threading.Thread(target=self._work_aside, name="dsync worker", daemon=True) for _ in range(threads - 1)]
+        self._others = [threading.Thread(target=self._work_aside, name="dsync worker", daemon=True) for _ in range(threads - 1)]
+        handler = Handler(self._function)
         with Signals(signals) as self._signals:
             try:
-                for thread in others:
+                for thread in self._others:
                     thread.start()
                 if grace is not None:
                     threading.Thread(target=self._limit, args=(grace,), name="dsync grace", daemon=True).start()
-                self._work()
-                while any(thread.is_alive() for thread in others) and not self._abandoned:
+                self._work(handler)
+                while any(thread.is_alive() for thread in self._others) and not self._abandoned:
                     time.sleep(GLANCE)
             except BaseException:
-                self._abandon()
+                self._abandoned = True
                 raise
             finally:
-                self._ended = True
-                if self._is_stopping():
-                    self._stop.set()
-        if self._abandoned:
-            self._abandon()
+                self._finish(handler)
+        if self._abandoned and self._signals.came is not None:
+            raise interruption(self._signals.came)
         if self._signals.deferred:
             raise self._signals.deferred
         if self._failures:
             raise self._failures[0]
+
+    def _finish(self, handler: Handler) -> None:
+        self._ended = True
+        if self._is_stopping():
+            self._stop.set()
+        if self._abandoned:
+            self._abandon()
+            # What was given back may go to a thread that still waits for a job, and must then be given back again.
+            until = now() + IDLE + CLEAN_UP
+            while now() < until and any(thread.is_alive() and thread not in self._running for thread in self._others):
+                time.sleep(GLANCE)
+        handler.close()
 
     def _is_stopping(self) -> bool:
         return self._stop.is_set() or self._signals.came is not None or self._abandoned or bool(self._failures)
 
     def _work_aside(self) -> None:
         try:
-            self._work()
+            with contextlib.closing(Handler(self._function)) as handler:
+                self._work(handler)
         except BaseException as error:  # The caller of `work` gets it.
             self._failures.append(error)
 
-    def _work(self) -> None:
-        handler, taking = Handler(self._function), self._taking()
-        wait, pause = 0.0 if self._drain else IDLE, 0.1
-        try:
-            while not self._is_stopping():
-                try:
-                    jobs = taking.take(wait)
-                    if self._drain and not jobs and not self._has_ready():
-                        return
-                except Error as error:
-                    if self._drain or not error.retryable:
-                        self._failures.append(error)
-                        return
-                    log.warning("no job of %s can be taken now: %s", self._queue.name, error)
-                    self._sleep(pause)
-                    pause = min(pause * 2, IDLE)
-                    continue
-                pause = 0.1
-                if self._drain:
-                    wait = 0.0 if jobs else LIMITED
-                elif taking.is_paused:
-                    self._sleep(1.0)
-                for job in jobs:
-                    self._do(handler, job)
-        except BaseException:
-            # Before the handler's tasks get their time to end.
-            if threading.current_thread().name != "dsync worker":
-                self._abandon()
-            raise
-        finally:
-            handler.close()
+    def _work(self, handler: Handler) -> None:
+        taking, wait, pause = self._taking(), 0.0 if self._drain else IDLE, 0.1
+        while not self._is_stopping():
+            try:
+                jobs = taking.take(wait)
+                if self._drain and not jobs and not self._has_ready():
+                    break
+            except Error as error:
+                if self._drain or not error.retryable:
+                    self._failures.append(error)
+                    break
+                log.warning("no job of %s can be taken now: %s", self._queue.name, error)
+                self._sleep(pause)
+                pause = min(pause * 2, IDLE)
+                continue
+            pause = 0.1
+            if self._drain:
+                wait = 0.0 if jobs else LIMITED
+            elif taking.is_paused:
+                self._sleep(1.0)
+            for job in jobs:
+                self._do(handler, job)
+        taking.withdraw()
 
     def _has_ready(self) -> bool:
         """A pop also finds nothing while a limit of the queue holds jobs back."""
@@ -119,18 +126,19 @@ class Worker:
         return bool(stats["ready"]) and stats["paused"] is None
 
     def _do(self, handler: Handler, job: Job) -> None:
-        self._running.add(job)
         if self._is_stopping():
             self._give_back(job)
-        else:
-            try:
-                with job:
-                    self._call(handler, job)
-            except JobLost as error:
-                log.warning("job %s of %s was lost, and may run again: %s", job.id, self._queue.name, error)
-            except Error as error:
-                log.warning("job %s of %s is not confirmed, and may run again: %s", job.id, self._queue.name, error)
-        self._running.discard(job)
+            return
+        self._running[threading.current_thread()] = job
+        try:
+            with job:
+                self._call(handler, job)
+        except JobLost as error:
+            log.warning("job %s of %s was lost, and may run again: %s", job.id, self._queue.name, error)
+        except Error as error:
+            log.warning("job %s of %s is not confirmed, and may run again: %s", job.id, self._queue.name, error)
+        # After an interruption it stays, to be given back.
+        del self._running[threading.current_thread()]
 
     def _call(self, handler: Handler, job: Job) -> None:
         try:
@@ -138,7 +146,7 @@ class Worker:
         except BaseException as error:
             if self._pid != os.getpid():
                 _end_child(error)
-            if is_stop(error) or (self._signals.urgent and threading.current_thread() is threading.main_thread()):
+            if is_stop(error) or (self._signals.urgent and threading.current_thread() is self._caller):
                 self._give_back(job)
                 raise
             if isinstance(error, Unfit):
@@ -147,10 +155,10 @@ class Worker:
                 return
             if job._verdict is None or not isinstance(error, Error):
                 log.exception("job %s of %s failed", job.id, self._queue.name)
-            job._conclude(error)
+            job._fail(error)
         if self._pid != os.getpid():
             _end_child(None)
-        if self._signals.urgent:
+        if self._signals.urgent and threading.current_thread() is self._caller:
             # The function has swallowed the exception of the second signal, and may not have run to its end.
             self._abandon()
 
@@ -162,16 +170,18 @@ class Worker:
             time.sleep(GLANCE)
         if not self._ended and self._running:
             self._abandon()
-            self._signals.repeat()
+            if self._caller in self._running and not self._ended:
+                self._signals.repeat()
 
     def _abandon(self) -> None:
         """Gives the running jobs back. Their threads cannot be ended, and learn of it by `job.lost`."""
         self._abandoned = True
-        for job in list(self._running):
+        jobs = list(self._running.values())
+        for job in jobs:
             if job._verdict is None:
                 job._verdict = "release", {}
                 job.lost.set()
-        for job in list(self._running):
+        for job in jobs:
             if not self._give_back(job):
                 break
 
@@ -179,6 +189,8 @@ class Worker:
         """False if no node has answered."""
         try:
             job._give_back()
+        except JobLost:
+            pass  # It is back already.
         except Error as error:
             log.warning("job %s of %s comes back when its lease ends: %s", job.id, self._queue.name, error)
             return not error.retryable

@@ -2,20 +2,26 @@
 
 use std::process::Command;
 
-use dsync_tests::process::Dev;
+use dsync_tests::process::ports::Ports;
+use dsync_tests::process::{Dev, binaries};
 use dsync_tests::source::root;
 
 #[test]
 fn the_python_client_passes_its_tests() {
     let dev = Dev::start();
+    // For a node with a secret, which the tests start themselves.
+    let mut ports = Ports::claim();
     let folder = root().join("shared/python");
     let output = Command::new("python3")
-        .args(["-B", "-m", "unittest", "-v", "tests/test_client.py"])
+        .args(["-B", "tests/run.py"])
         .current_dir(&folder)
         .env("PYTHONPATH", folder.join("src"))
         .env("DSYNC_NODES", [&*dev.lock, &*dev.queue, &*dev.cache].join(","))
+        .env("DSYNC_DSD", binaries::dsd())
+        .env("DSYNC_DSCTL", binaries::dsctl())
+        .env("DSYNC_PORT", ports.take().to_string())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.contains("\nOK"), "{said}");
+    let said = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
 }

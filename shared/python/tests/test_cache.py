@@ -1,0 +1,78 @@
+"""The cache."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from proxy import Fault, always, once
+from support import NODES, Case
+
+from dsync_client import Client, Error, Unavailable, Unmet
+
+
+class Values(Case):
+    def test_values_have_versions(self) -> None:
+        cache, key = self.cache, f"user/{self.name}"
+        self.assertIsNone(cache.get(key))
+        version = cache.set(key, "ada", ttl=60, tags=["users"], if_absent=True)
+        self.assertEqual(cache.read(key), (b"ada", version))
+        self.assertRaises(Unmet, cache.set, key, "bob", if_version=version - 1)
+        self.assertGreater(cache.set(key, "5", if_version=version), version)
+        self.assertEqual(cache.incr(key, 2), 7)
+        self.assertTrue(cache.delete(key))
+        self.assertFalse(cache.delete(key))
+
+    def test_a_value_has_its_options(self) -> None:
+        self.assertRaises(Unmet, self.cache.set, self.name, "x", if_present=True)
+        self.cache.set(self.name, memoryview(b""))
+        self.assertEqual((self.cache.get(self.name, max_stale=1), self.cache.ttl(self.name)), (b"", None))
+        self.cache.set(self.name, bytearray(b"x"), if_present=True, ttl=timedelta(hours=1))
+        self.assertAlmostEqual(self.cache.ttl(self.name) or 0, 3600, delta=600)
+
+    def test_a_text_is_one_tag(self) -> None:
+        self.cache.set(self.name, "ada", tags=self.name)
+        self.assertEqual(self.client.ask("POST", "/v1/cache/invalidate", {"tag": self.name}).document["deleted"], 1)
+
+    def test_keys_are_listed_and_invalidated(self) -> None:
+        a, b, c = (f"{self.name}/{one}" for one in "abc")
+        self.cache.mset({a: "1", b: "2"}, tags=[self.name, "other"])
+        self.cache.set(c, "3")
+        self.assertEqual(list(self.cache.keys(tag=self.name)), [a, b])
+        self.assertEqual(self.cache.invalidate(tag=self.name), 2)
+        self.assertRaises(Error, self.cache.invalidate, prefix="")
+        self.assertEqual(self.cache.invalidate(prefix=self.name), 1)
+
+    def test_batches_are_divided_into_requests(self) -> None:
+        values = {f"{self.name}/{at:04}": bytes([at % 256]) * (at % 3) for at in range(300)}
+        versions = self.cache.mset(values, ttl=600)
+        self.assertEqual(list(versions), list(values))
+        self.assertEqual(self.cache.mget([*values, self.name]), [*values.values(), None])
+        self.assertEqual(list(self.cache.keys(prefix=self.name)), list(values))
+        self.assertEqual(self.cache.delete_many([*values, self.name]), 300)
+        self.assertEqual((self.cache.mget([]), self.cache.mset({}), self.cache.delete_many([])), ([], {}, 0))
+
+    def test_an_unknown_route_is_no_miss(self) -> None:
+        wrong = Client(NODES[0] + "/v1")
+        self.assertRaises(Error, wrong.cache.get, self.name)
+        self.assertRaises(Error, wrong.holders, self.name)
+
+
+class Failures(Case):
+    def test_a_change_is_not_sent_to_a_node_that_hangs(self) -> None:
+        hanging = self.proxy(always("", Fault.HANG))
+        self.assertEqual(Client(hanging.address, *NODES).cache.incr(self.name), 1)
+
+    def test_a_change_without_an_answer_is_repeated_only_by_its_caller(self) -> None:
+        proxy = self.proxy(once("incr", Fault.LOSE_ANSWER))
+        with self.assertRaises(Unavailable) as failed:
+            Client(proxy.address).cache.incr(self.name)
+        self.assertEqual((failed.exception.outcome, proxy.count("incr")), ("unknown", 1))
+        self.assertEqual(self.cache.incr(self.name, idempotency_key=failed.exception.idempotency_key), 1)
+
+    def test_a_batch_says_what_became_of_each_key(self) -> None:
+        proxy = self.proxy()
+        proxy.rule = lambda seen: Fault.LOSE_ANSWER if proxy.count("mset") == 2 else None
+        with self.assertRaises(Unavailable) as failed:
+            Client(proxy.address).cache.mset({f"{self.name}/{at}": "x" for at in range(513)})
+        self.assertEqual([item["result"] for item in failed.exception.items], ["set"] * 256 + ["unknown"] * 256 + ["not-tried"])
+        self.assertEqual((failed.exception.outcome, failed.exception.undone), ("unknown", list(range(256, 513))))
