@@ -76,8 +76,9 @@ class Threads(Case):
 
     def test_a_lock_that_is_dropped_is_released(self) -> None:
         with self.assertLogs("dsync_client", "WARNING"):
-            self.client.lock(self.name, ttl=LEASE).acquire()
+            lost = self.client.lock(self.name, ttl=LEASE).acquire().lost
             self.until(lambda: not self.shown("holders"))
+        self.assertTrue(lost.is_set())
 
 
 class EventLoops(Case):

@@ -168,6 +168,8 @@ class Grant:
 
     def _release_dropped(self) -> None:
         log.warning("the lock %s was dropped without a release, and is released now", self.terms.what)
+        # Somebody may have kept the event alone.
+        self.lost.set()
         with contextlib.suppress(Error):  # It ends with its lease.
             self.release(self._client.timeout)
 

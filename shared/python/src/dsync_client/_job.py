@@ -27,7 +27,7 @@ class Delivery:
 
     def __init__(self, queue: Queue, length: float, sent: float) -> None:
         self._queue = queue
-        self.lease = Lease(length, sent, length)
+        self.lease: Lease = Lease(length, sent, length)
         # A job that was dropped is not renewed.
         self.jobs: list[weakref.ref[Job]] = []
         self._guard = threading.Lock()

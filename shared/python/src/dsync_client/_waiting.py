@@ -6,8 +6,8 @@ import contextlib
 from typing import TYPE_CHECKING, Any, Optional
 
 from . import _terms
-from ._clock import now
-from ._errors import Error, NotAcquired, amended, is_gone, local
+from ._clock import POLL, now
+from ._errors import Error, LockLost, NotAcquired, amended, is_gone, local
 from ._grant import Grant
 from ._holder import holders_in
 from ._lease import in_background
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 #: The nodes end a wait. If they are this much later than the caller's clock, the caller leaves by itself.
 OVERDUE = 1.0
-#: So often a request is made anew although the wait is over, because its grant had ended before it was heard of.
+#: So often in a row a request is made anew that has ended at once, or after the end of the wait.
 AGAIN = 2
 #: For so long the nodes know a request again, less the time of a call.
 KNOWN = 500.0
@@ -40,6 +40,7 @@ class Waiting:
     def wait(self, wait: float) -> Grant:
         until, again = now() + wait, AGAIN
         while True:
+            begun = now()
             try:
                 return self._ask(until)
             except NotAcquired as refused:
@@ -47,9 +48,11 @@ class Waiting:
                 if refused.code != "timeout" or until - now() < OVERDUE:
                     raise self._with_holders(refused) from None
             except Error as error:
-                again -= now() >= until
-                if not is_gone(error) or error.code == "request_id_reused" or again < 0:
+                if not is_gone(error) or error.code == "request_id_reused":
                     raise
+                again = AGAIN if begun + POLL < now() < until else again - 1
+                if again < 0:
+                    raise LockLost(error.status, error.problem) from None
                 # The place has ended, in an outage or a pause. Of several names, others may still be held.
                 self.withdraw()
 
