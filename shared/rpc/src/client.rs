@@ -7,6 +7,7 @@
 //!   reachable from here; otherwise to the last endpoint that worked, which forwards it.
 //! - A call is retried within its timeout if it was not executed, or if a repetition is harmless:
 //!   it has the same request id, and comes while the cluster still knows that id.
+//! - A single endpoint may be a load balancer: there, the other node is a new connection.
 //! - The client belongs to the cluster of the first node that it meets (per role). It refuses nodes
 //!   of other clusters, so that locks never come from two clusters, and nodes that have no cluster
 //!   yet, because they may form another one.
@@ -39,6 +40,19 @@ use route::Routes;
 /// Timeout of a call without one.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Timeout of the calls of sessions, producers and consumers, unless [`Client::timeout`] sets one.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// When a client stops looking for a node before the timeout of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum GivesUp {
+    Never,
+    /// Nothing listens at any endpoint.
+    IfAllRefuse,
+    /// Every endpoint has failed, in whatever way.
+    IfAllFail,
+}
+
 /// How to reach the cluster.
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
@@ -53,8 +67,8 @@ pub struct ClientConfig {
 /// Options of one call.
 #[derive(Debug, Clone, Default)]
 pub struct CallOptions {
-    /// Timeout of the call, including retries; zero: [`DEFAULT_TIMEOUT`], plus the time that the
-    /// request itself waits.
+    /// Timeout of the call, including retries; zero: [`Client::timeout`] or else
+    /// [`DEFAULT_TIMEOUT`], plus the time that the request itself waits.
     pub timeout: Duration,
     /// Identifies the request; 0: a random id. A repetition must have the same one.
     pub request_id: u128,
@@ -66,20 +80,25 @@ pub struct CallOptions {
 #[derive(Debug, Clone)]
 pub struct Client {
     routes: Arc<Routes>,
-    fail_fast: bool,
+    gives_up: GivesUp,
+    timeout: Option<Duration>,
 }
 
 impl Client {
     /// Creates a client with every setting given; [`Self::connect`] and [`Self::from_env`] are shorter.
-    /// It connects on the first call.
+    /// It connects on the first call, and waits for nodes that do not listen yet.
     pub fn new(config: ClientConfig, net: Net) -> Self {
-        Self { routes: Arc::new(Routes::new(config, net, Plane::Client)), fail_fast: false }
+        Self::of(Routes::new(config, net, Plane::Client))
     }
 
     /// Creates a client for a node that forwards the requests of its own clients. `name` is its
     /// NODE_ID, and its connections have the limits for nodes.
     pub fn forwarding(config: ClientConfig, net: Net) -> Self {
-        Self { routes: Arc::new(Routes::new(config, net, Plane::Forward)), fail_fast: false }
+        Self::of(Routes::new(config, net, Plane::Forward))
+    }
+
+    fn of(routes: Routes) -> Self {
+        Self { routes: Arc::new(routes), gives_up: GivesUp::Never, timeout: None }
     }
 
     /// A copy of this client with its own connections, for use on another runtime.
@@ -96,8 +115,23 @@ impl Client {
     /// connects to the next one, and uses the first that greets.
     #[must_use]
     pub fn fail_fast(mut self) -> Self {
-        self.fail_fast = true;
+        self.gives_up = GivesUp::IfAllFail;
         self
+    }
+
+    /// Sets the time limit of each call, with all its attempts, for the sessions, producers,
+    /// consumers and cache clients that are made from this client. The time that a call is asked to
+    /// wait, for a lock or a job, counts beside it. The default is 10 s.
+    #[must_use]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        // In the options of a call, zero means the default.
+        self.timeout = Some(timeout.clamp(Duration::from_millis(1), retry::DAY));
+        self
+    }
+
+    /// The time limit of a call that does not wait.
+    pub(crate) fn call_timeout(&self) -> Duration {
+        self.timeout.unwrap_or(CALL_TIMEOUT)
     }
 
     /// Refuses nodes of this role that belong to another cluster.
@@ -283,7 +317,7 @@ impl Client {
     ) -> Result<Answer<R::Reply>, Fault> {
         let mut trip = CallInProgress::new(self, &request, head, timeout);
         loop {
-            if self.fail_fast
+            if self.gives_up == GivesUp::IfAllFail
                 && let Err(errors) = trip.connect_any().await
             {
                 for error in errors {

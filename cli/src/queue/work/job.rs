@@ -30,6 +30,8 @@ const SHORT_GRACE: Duration = Duration::from_millis(500);
 const SAME_SIGNAL: Duration = Duration::from_millis(200);
 /// Time for settling a job after a second signal.
 const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for returning a job to the queue.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long stderr is read after the command ended: processes that it left behind may keep it open.
 const REFUSAL_LINGER: Duration = Duration::from_millis(200);
 
@@ -78,7 +80,7 @@ pub(super) async fn work_on(
         Ok(started) => started,
         Err(_) if !job.is_valid() => return tell(ctx, &job.delivered(), Ok(Ended::Lost)),
         Err(failure) => {
-            tell(ctx, &job.delivered(), job.release().await.map(|()| Ended::GivenBack));
+            give_back(ctx, job).await;
             return Ended::CannotStart(failure);
         }
     };
@@ -111,10 +113,7 @@ pub(super) async fn work_on(
             Some(error_text(&in_words(status), &tail.borrow()))
         }
         Ok(End::LeaseLost) => return tell(ctx, &delivered, Ok(Ended::Lost)),
-        Ok(End::GivenBack) => {
-            let released = job.release().await;
-            return tell(ctx, &delivered, released.map(|()| Ended::GivenBack));
-        }
+        Ok(End::GivenBack) => return give_back(ctx, job).await,
         Err(failure) => Some(failure.fault.message),
     };
     // Settling is retried while the lease lasts. A second signal leaves less time for it: at once it
@@ -127,6 +126,16 @@ pub(super) async fn work_on(
         said = settle(job, error) => tell(ctx, &delivered, said),
         () = hurry => Ended::Unsettled,
     }
+}
+
+/// Returns a job to the queue. The worker is about to end, and does not wait for the whole lease.
+async fn give_back(ctx: &Ctx, job: JobGuard) -> Ended {
+    let delivered = job.delivered();
+    let Ok(released) = tokio::time::timeout(RELEASE_TIMEOUT, job.release()).await else {
+        ctx.out.note_aside(format!("job {}: its return was not confirmed", delivered.id()));
+        return Ended::Unsettled;
+    };
+    tell(ctx, &delivered, released.map(|()| Ended::GivenBack))
 }
 
 /// Acknowledges a job, or reports its failure.

@@ -14,9 +14,6 @@ use crate::api::{self, CacheReply, CacheRequest, KEYS_MAX};
 use crate::client::{CallOptions, Client};
 use crate::dial::millis;
 
-/// Default timeout of a request: longer than a writer waits for the lease of a dead node.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Reads and changes keys; clones share the connections of the client.
 ///
 /// # Errors
@@ -32,11 +29,11 @@ pub struct CacheClient {
 impl CacheClient {
     /// A client for all keys.
     pub fn new(client: &Client) -> Self {
-        let options = CallOptions { timeout: REQUEST_TIMEOUT, ..CallOptions::default() };
+        let options = CallOptions { timeout: client.call_timeout(), ..CallOptions::default() };
         Self { client: client.clone(), options }
     }
 
-    /// Sets the timeout of each request, including all attempts; the default is 10 s. If a node
+    /// Sets the timeout of each request, including all attempts; the default is the client's. If a node
     /// died while it held a key, a change waits for its lease (2 s with the default
     /// `CACHE_LEASE_MS`): use a longer timeout than that.
     #[must_use]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dsync_core::{Code, Fault};
 
-use super::{Client, ClientConfig};
+use super::{Client, ClientConfig, GivesUp};
 use crate::net::{Net, TcpNetwork};
 use crate::secure::{Fingerprint, SecureNetwork, Token, Trust};
 
@@ -17,7 +17,8 @@ const PROGRAM_CHARS_MAX: usize = 32;
 
 impl Client {
     /// Creates a client for a cluster without a secret. `endpoints` is `host:port` of one or more
-    /// nodes of any role, separated by commas. The first call opens the connection.
+    /// nodes of any role, separated by commas. The first call opens the connection. A call fails at
+    /// once if every endpoint refuses it.
     ///
     /// ```
     /// let client = dsync::Client::connect("10.0.0.1:8001,10.0.0.2:8001")?;
@@ -27,7 +28,7 @@ impl Client {
     /// # Errors
     /// `InvalidArgument`: the list is empty, or a part of it is not `host:port`.
     pub fn connect(endpoints: &str) -> Result<Self, Fault> {
-        Ok(Self::new(config(endpoints).map_err(invalid)?, Arc::new(TcpNetwork)))
+        Ok(Self::of_program(config(endpoints).map_err(invalid)?, Arc::new(TcpNetwork)))
     }
 
     /// Creates a client from the environment variables that `dsctl` reads. An empty variable counts
@@ -63,7 +64,11 @@ impl Client {
                 .hint("set it to HOST:PORT of some nodes, such as 127.0.0.1:8001,127.0.0.1:8002")
         })?;
         let config = config(&endpoints).map_err(invalid_in("DSCTL_ENDPOINTS"))?;
-        Ok(Self::new(config, network(&vars)?))
+        Ok(Self::of_program(config, network(&vars)?))
+    }
+
+    fn of_program(config: ClientConfig, net: Net) -> Self {
+        Self { gives_up: GivesUp::IfAllRefuse, ..Self::new(config, net) }
     }
 }
 

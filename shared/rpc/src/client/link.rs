@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dsync_core::node::Role;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -23,6 +25,10 @@ const fn lane_load(plane: Plane) -> usize {
 }
 /// Maximum number of connections of one kind to one address; further requests share them.
 const LANES_MAX: usize = 32;
+/// How long a node behind a load balancer has for its greeting before one more connection is opened.
+const REDIAL_AFTER: Duration = Duration::from_millis(400);
+/// Maximum number of such further connections.
+const REDIALS_MAX: u32 = 7;
 
 /// One address.
 #[derive(Debug)]
@@ -130,8 +136,7 @@ impl Link {
         if let Some((_, error)) = tried {
             return Err(error.clone());
         }
-        let hail = &routes.hail;
-        let opened = NodeConnection::open(&routes.net, &self.address, hail, left).await;
+        let opened = self.dial(routes, left).await;
         let is_late = |error: &&ConnectError| matches!(error.class, Class::Timeout | Class::Silent);
         *last = opened.as_ref().err().filter(is_late).map(|error| (Instant::now(), error.clone()));
         let connection = opened?;
@@ -140,6 +145,25 @@ impl Link {
         let lane = PooledConnection::new(&load);
         lanes.open.lock().push(load);
         Ok(lane)
+    }
+
+    /// Opens a connection. A load balancer may pass it to a node that is frozen, so while there is
+    /// no greeting, more are opened beside it. The error is that of the first one.
+    async fn dial(&self, routes: &Routes, limit: Duration) -> Result<NodeConnection, ConnectError> {
+        let open = |limit| NodeConnection::open(&routes.net, &self.address, &routes.hail, limit);
+        let redials = if routes.may_be_balanced() { REDIALS_MAX } else { 0 };
+        let delays = (1..=redials).map(|count| REDIAL_AFTER * count).filter(|delay| *delay < limit);
+        let redial = |delay| async move {
+            tokio::time::sleep(delay).await;
+            open(limit.saturating_sub(delay)).await.ok()
+        };
+        let others: FuturesUnordered<_> = delays.map(redial).collect();
+        let mut others = others.filter_map(std::future::ready);
+        tokio::select! {
+            biased;
+            first = open(limit) => first,
+            Some(other) = others.next() => Ok(other),
+        }
     }
 
     /// Like [`Self::lane`], for a request to the service of a role. If the node had no cluster at

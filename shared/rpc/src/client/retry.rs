@@ -11,13 +11,13 @@ use tokio::time::Instant;
 
 use super::link::{Link, PooledConnection};
 use super::route::Routes;
-use super::{Client, DEFAULT_TIMEOUT};
+use super::{Client, DEFAULT_TIMEOUT, GivesUp};
 use crate::api::{Affinity, Answer, RequestHeader, Rules, ServiceRequest};
 use crate::connection::CallError;
 use crate::dial::{Class, ConnectError, whole_ms};
 
 /// Maximum timeout of a call.
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a node may take for a request that does not wait, before another node is asked.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the first retry; it doubles for each further one.
@@ -26,6 +26,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Minimum time left for starting another attempt.
 const LAST_ATTEMPT: Duration = Duration::from_millis(100);
+/// Connections to a load balancer that may fail before a client that fails fast gives up.
+const BALANCED_TRIES: usize = 3;
 
 /// Why an attempt gave no answer.
 #[derive(Debug)]
@@ -68,6 +70,10 @@ pub(super) struct CallInProgress<'a> {
     /// Addresses at which a connection broke once. It may have been an old connection, and the node
     /// may be running again.
     broke: Vec<String>,
+    /// How long the next attempt may take beside its wait, if there is another node to ask.
+    attempt_timeout: Duration,
+    /// The last failure may be that of one node behind a load balancer.
+    may_redial: bool,
 }
 
 impl<'a> CallInProgress<'a> {
@@ -78,7 +84,8 @@ impl<'a> CallInProgress<'a> {
         timeout: Duration,
     ) -> Self {
         let rules = request.rules();
-        let timeout = if timeout.is_zero() { DEFAULT_TIMEOUT + rules.wait } else { timeout };
+        let default = client.timeout.unwrap_or(DEFAULT_TIMEOUT) + rules.wait;
+        let timeout = if timeout.is_zero() { default } else { timeout };
         Self {
             client,
             rules,
@@ -94,6 +101,8 @@ impl<'a> CallInProgress<'a> {
             refusal: None,
             in_doubt: None,
             broke: Vec::new(),
+            attempt_timeout: ATTEMPT_TIMEOUT,
+            may_redial: false,
         }
     }
 
@@ -135,7 +144,7 @@ impl<'a> CallInProgress<'a> {
         self.sent = self.begun.elapsed();
         // If there are other nodes to try, one attempt may use only a part of the timeout.
         let hurries = !self.rules.is_slow && routes.has_choice(self.affinity);
-        let limit = if hurries { left.min(self.rules.wait + ATTEMPT_TIMEOUT) } else { left };
+        let limit = if hurries { left.min(self.rules.wait + self.attempt_timeout) } else { left };
         let result = lane.connection.send(self.head.clone(), request.clone(), limit).await;
         match result {
             Ok(answer) => {
@@ -145,6 +154,12 @@ impl<'a> CallInProgress<'a> {
                 {
                     let fault = Fault::new(Code::WrongCluster, error.to_string());
                     return Ok(Answer { result: Err(fault.hint("check the endpoints")), ..answer });
+                }
+                let is_stuck =
+                    |fault: &Fault| matches!(fault.code, Code::Unavailable | Code::Timeout);
+                if routes.may_be_balanced() && answer.result.as_ref().is_err_and(is_stuck) {
+                    // This node may be cut off from the others.
+                    link.retire(&lane);
                 }
                 let asked = lane.connection.greeting().id.as_str();
                 if let Some(affinity) = self.affinity
@@ -160,6 +175,10 @@ impl<'a> CallInProgress<'a> {
                     // The node may have died silently. Running requests may finish on the
                     // connection, but no new ones start.
                     link.retire(&lane);
+                    if routes.may_be_balanced() {
+                        // It may as well be one node, on a slow line.
+                        self.attempt_timeout = (self.attempt_timeout * 2).min(DAY);
+                    }
                 }
                 Err(AttemptError::Call(error))
             }
@@ -232,6 +251,9 @@ impl<'a> CallInProgress<'a> {
         if !self.client.routes.config.endpoints.contains(&error.address) {
             return;
         }
+        self.may_redial = self.client.routes.may_be_balanced()
+            && matches!(error.class, Class::Reset | Class::Busy)
+            && self.turn + 1 < BALANCED_TRIES;
         match self.failures.iter_mut().find(|old| old.address == error.address) {
             Some(old) => *old = error,
             None => self.failures.push(error),
@@ -253,13 +275,23 @@ impl<'a> CallInProgress<'a> {
         let (class, detail) = (if lost { Class::Reset } else { Class::Timeout }, error.to_string());
         let elapsed = self.begun.elapsed();
         self.note(ConnectError { address, class, detail, node: None, elapsed });
+        // The attempt had only a part of the time.
+        self.may_redial |= !lost && self.client.routes.may_be_balanced();
     }
 
     /// Whether retrying is useless.
     pub(super) fn is_over(&self) -> bool {
         let all_failed = self.failures.len() >= self.client.routes.config.endpoints.len();
         let hopeless = self.failures.iter().all(|error| error.class.is_wrong());
-        all_failed && self.in_doubt.is_none() && (hopeless || self.client.fail_fast)
+        let gives_up = match self.client.gives_up {
+            GivesUp::Never => false,
+            GivesUp::IfAllRefuse => {
+                let refuse = self.failures.iter().all(|error| error.class == Class::Refused);
+                refuse && self.refusal.is_none()
+            }
+            GivesUp::IfAllFail => !self.may_redial,
+        };
+        all_failed && self.in_doubt.is_none() && (hopeless || gives_up)
     }
 
     /// Waits for the next attempt; returns false if there is no time for one. Another link is tried

@@ -89,9 +89,15 @@ impl Routes {
         self.direct.read().get(&affinity?).cloned()
     }
 
-    /// Whether there is another node to ask.
+    /// Whether there may be another node to ask.
     pub(super) fn has_choice(&self, affinity: Option<Affinity>) -> bool {
-        self.endpoints.len() > 1 || self.direct_to(affinity).is_some()
+        self.endpoints.len() > 1 || self.may_be_balanced() || self.direct_to(affinity).is_some()
+    }
+
+    /// Whether the only endpoint may be a load balancer, where each connection can lead to another
+    /// node. Nodes know each other by their own addresses.
+    pub(super) fn may_be_balanced(&self) -> bool {
+        self.endpoints.len() == 1 && self.hail.plane == Plane::Client
     }
 
     /// Makes sure that the current endpoint answers: connects to it, and if it does not greet

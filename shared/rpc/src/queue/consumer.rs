@@ -12,10 +12,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::call::{COMMAND_TIMEOUT, CommandOptions, ask};
+use super::call::{CommandOptions, ask};
 use super::error::QueueError;
 use super::guard::JobGuard;
-use crate::api::POP_WAIT_MAX_MS;
 use crate::client::Client;
 use crate::dial::millis;
 
@@ -24,8 +23,9 @@ use crate::dial::millis;
 const EMPTY_PAUSE: Duration = Duration::from_millis(250);
 /// Longest wait: clocks cannot count to `Duration::MAX`.
 const WAIT_MAX: Duration = Duration::from_millis(DELAY_MAX_MS);
-/// How long a wait continues if no node answers.
-const NO_ANSWER_TIMEOUT: Duration = COMMAND_TIMEOUT;
+/// Longest wait of one request: proxies cut connections that are silent for 10 s, and a frozen node
+/// is noticed only after the wait.
+const SLICE: Duration = Duration::from_secs(5);
 /// A pop may arrive this much later than the command that returns its jobs.
 const OVERTAKEN: Duration = Duration::from_millis(150);
 
@@ -76,11 +76,13 @@ impl ConsumerOptions {
 /// Pops jobs from one queue; clones are the same consumer.
 #[derive(Debug, Clone)]
 pub struct Consumer {
-    client: Client,
+    pub(super) client: Client,
     queue: Name,
     name: Name,
     pub(super) options: ConsumerOptions,
     pub(super) stop: CancellationToken,
+    /// Ends the grace period.
+    pub(super) stop_now: CancellationToken,
     /// Number of abandoned pops that may have leased jobs.
     unheard: Arc<watch::Sender<usize>>,
 }
@@ -92,8 +94,9 @@ impl Consumer {
     /// `InvalidArgument`: a name is not valid.
     pub fn new(client: &Client, queue: &str, options: ConsumerOptions) -> Result<Self, QueueError> {
         let (queue, name) = (Name::parse("queue", queue)?, Name::parse("consumer", &options.name)?);
-        let (stop, unheard) = (CancellationToken::new(), Arc::new(watch::Sender::new(0)));
-        Ok(Self { client: client.clone(), queue, name, options, stop, unheard })
+        let (stop, stop_now) = (CancellationToken::new(), CancellationToken::new());
+        let unheard = Arc::new(watch::Sender::new(0));
+        Ok(Self { client: client.clone(), queue, name, options, stop, stop_now, unheard })
     }
 
     /// The queue.
@@ -105,7 +108,7 @@ impl Consumer {
     /// paused.
     ///
     /// # Errors
-    /// `Fault`: `InvalidArgument` (the lease), or no node answered for 10 s.
+    /// `Fault`: `InvalidArgument` (the lease), or no node answered within the client's timeout.
     ///
     /// # Cancel safety
     /// No job is lost. If a job was being delivered at that moment and the node did not notice, it
@@ -125,7 +128,7 @@ impl Consumer {
         let until = Instant::now() + wait.min(WAIT_MAX);
         loop {
             let left = until.saturating_duration_since(Instant::now());
-            let slice = left.min(Duration::from_millis(POP_WAIT_MAX_MS));
+            let slice = left.min(SLICE);
             let begun = Instant::now();
             let sent = self.client.net().boot_time();
             let (popped, mut unheard) = self.pop(max, slice).await?;
@@ -159,7 +162,7 @@ impl Consumer {
             let extend = Command::Extend { receipts, lease_ms: millis(lease) };
             sent = self.client.net().boot_time();
             let opts = CommandOptions {
-                timeout: NO_ANSWER_TIMEOUT.min(lease),
+                timeout: Some(self.client.call_timeout().min(lease)),
                 ..CommandOptions::default()
             };
             let (outcome, _) = ask(&self.client, &self.queue, extend, opts).await?;
@@ -182,12 +185,7 @@ impl Consumer {
             ack: false,
             consumer: self.name.clone(),
         };
-        let opts = CommandOptions {
-            wait,
-            timeout: NO_ANSWER_TIMEOUT,
-            request_id: request,
-            durability: None,
-        };
+        let opts = CommandOptions { wait, request_id: request, ..CommandOptions::default() };
         let runtime = Handle::current();
         let mut unheard = PendingPop { consumer: self, request, runtime, armed: true };
         let answer = ask(&self.client, &self.queue, command, opts).await;
@@ -234,6 +232,13 @@ impl Consumer {
     /// ones are finished. This cannot be undone.
     pub fn shutdown(&self) {
         self.stop.cancel();
+    }
+
+    /// Like [`Self::shutdown`], without the grace period: running handlers are stopped, and their
+    /// jobs are returned without counting the delivery. For a second stop signal.
+    pub fn shutdown_now(&self) {
+        self.stop.cancel();
+        self.stop_now.cancel();
     }
 }
 

@@ -4,7 +4,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{Outcome, Receipt};
 use dsync_core::{Code, Effect, Fault};
 
-use super::producer::Pushed;
+use super::producer::{Pushed, Status};
 
 /// Why a request to a queue failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -29,9 +29,9 @@ pub enum QueueError {
     Fault(#[from] Fault),
 }
 
-/// Some of several jobs were pushed before an error.
+/// Not all of several jobs were pushed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{error} (after {} jobs were pushed)", .pushed.len())]
+#[error("{error} (after {} jobs were pushed)", .pushed.iter().filter(|one| !matches!(one.status, Status::Refused(_))).count())]
 pub struct PushAllError {
     /// Results of the first jobs. If the effect of the error is unknown, the next ones may have
     /// been pushed too: it is safe to push them again, because they have ids.

@@ -310,7 +310,7 @@ impl JobGuard {
     /// See [`Self::ack`].
     pub async fn release(self) -> Result<(), QueueError> {
         let receipts = vec![self.receipt().clone()];
-        self.job.0.settle(Command::Release { receipts }, CommandOptions::default()).await.map(drop)
+        self.say(Command::Release { receipts }).await.map(drop)
     }
 
     /// Changes the length of the lease, which starts again now and is renewed as before.

@@ -46,7 +46,7 @@ async fn beat(held: &JobLease) -> Option<Duration> {
     }
     // There must be time for another attempt before the lease ends.
     let options =
-        CommandOptions { timeout: lease.attempt().min(left), ..CommandOptions::default() };
+        CommandOptions { timeout: Some(lease.attempt().min(left)), ..CommandOptions::default() };
     match extend(held, None, options).await {
         Ok(()) => Some(Duration::ZERO),
         Err(QueueError::Stale { .. }) => {

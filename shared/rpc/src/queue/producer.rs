@@ -38,7 +38,7 @@ pub enum Status {
     Created,
     /// A job with this id was pushed before; with the state of that job.
     Duplicate(State),
-    /// The queue is full; the text has the limit. Only from [`Producer::push_all`].
+    /// The queue is full; the text has the limit. Not from [`Producer::push`].
     Refused(String),
 }
 
@@ -64,7 +64,7 @@ impl Producer {
         &self.queue
     }
 
-    /// Pushes a job, unless it was pushed before. Retries for 10 s if no node answers.
+    /// Pushes a job, unless it was pushed before. Retries within the client's timeout.
     ///
     /// # Errors
     /// `Full`: the queue is full. `Fault`: `InvalidArgument`, `LimitReached` (too large),
@@ -77,19 +77,38 @@ impl Producer {
     pub async fn push(&self, job: impl Borrow<Job>) -> Result<Pushed, QueueError> {
         let pushed = self.push_batch(vec![job.borrow().as_new_job().clone()]).await?;
         match pushed.into_iter().next() {
-            Some(Pushed { status: Status::Refused(limit), .. }) => {
-                Err(QueueError::Full { queue: self.queue.clone(), limit })
-            }
-            Some(pushed) => Ok(pushed),
+            Some(pushed) => self.refusal(&pushed).map_or(Ok(pushed), Err),
             None => Err(QueueError::of(Outcome::Pushed(Vec::new()))),
         }
     }
 
-    /// Pushes several jobs in order, with as few requests as possible. Each has its own result; if
-    /// a full queue refuses one, the others are still pushed.
+    fn refusal(&self, pushed: &Pushed) -> Option<QueueError> {
+        let Status::Refused(limit) = &pushed.status else { return None };
+        Some(QueueError::Full { queue: self.queue.clone(), limit: limit.clone() })
+    }
+
+    /// Pushes several jobs in order, with as few requests as possible. If a full queue refuses one,
+    /// the others are still pushed.
     ///
     /// # Errors
-    /// See [`Self::push`], with the results so far.
+    /// `Full`, with the result of every job, if any was refused. Else see [`Self::push`], with the
+    /// results so far.
+    ///
+    /// # Cancel safety
+    /// See [`Self::push`].
+    pub async fn push_many(&self, jobs: &[Job]) -> Result<Vec<Pushed>, PushAllError> {
+        let pushed = self.push_all(jobs).await?;
+        match pushed.iter().find_map(|one| self.refusal(one)) {
+            Some(error) => Err(PushAllError { pushed, error }),
+            None => Ok(pushed),
+        }
+    }
+
+    /// Like [`Self::push_many`], for a caller that reads the result of each job: it is `Ok` even if
+    /// the queue took only some of them.
+    ///
+    /// # Errors
+    /// `Full` if all were refused. Else see [`Self::push`], with the results so far.
     ///
     /// # Cancel safety
     /// See [`Self::push`].
@@ -112,8 +131,13 @@ impl Producer {
                 }
             }
             if last {
-                return Ok(pushed);
+                break;
             }
+        }
+        let refusals: Option<Vec<_>> = pushed.iter().map(|one| self.refusal(one)).collect();
+        match refusals.and_then(|mut all| all.pop()) {
+            Some(error) => Err(PushAllError { pushed, error }),
+            None => Ok(pushed),
         }
     }
 

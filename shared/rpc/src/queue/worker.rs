@@ -11,16 +11,23 @@ use futures::FutureExt as _;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
+use super::call::stats;
 use super::consumer::Consumer;
 use super::error::QueueError;
 use super::guard::{Delivered, JobGuard};
-use crate::api::POP_WAIT_MAX_MS;
 
 /// Pause after a failed pop; doubled each time.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 /// Maximum pause.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
+/// While draining, the wait for jobs that a limit holds back, before the queue is counted again.
+const HELD_BACK: Duration = Duration::from_secs(1);
+
+/// Time to return a job after the grace period.
+const GIVING_BACK: Duration = Duration::from_secs(10);
+/// Time to confirm the result of a finished job after the grace period.
+const LAST_WORD: Duration = Duration::from_secs(2);
 /// Time for a stopped handler to reach an `.await`.
 const LAST_STEP: Duration = Duration::from_secs(1);
 
@@ -64,8 +71,15 @@ impl<E: std::error::Error> From<E> for Failure {
     }
 }
 
-/// A pop in flight.
-type PopInFlight = Pin<Box<dyn Future<Output = Result<Vec<JobGuard>, QueueError>> + Send>>;
+/// A pop in flight; `None`: the queue that is drained has nothing ready.
+type PopInFlight = Pin<Box<dyn Future<Output = Result<Option<Vec<JobGuard>>, QueueError>> + Send>>;
+
+/// What a worker does when the queue has nothing ready.
+#[derive(Debug, Clone, Copy)]
+enum WhenEmpty {
+    Wait,
+    End,
+}
 
 impl Consumer {
     /// Runs until [`shutdown`](Consumer::shutdown): pops jobs and calls `handler` for each, with up
@@ -88,16 +102,47 @@ impl Consumer {
         H: Fn(Delivered) -> F + Send + Sync + 'static,
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
+        self.work(handler, WhenEmpty::Wait).await
+    }
+
+    /// Like [`Self::run`], but also ends when no handler runs and the queue has no ready job, or is
+    /// paused. It waits for jobs that a limit of the queue holds back, but not for delayed ones.
+    ///
+    /// # Errors
+    /// See [`Self::run`].
+    ///
+    /// # Cancel safety
+    /// See [`Self::run`].
+    pub async fn drain<H, F>(&self, handler: H) -> Result<(), QueueError>
+    where
+        H: Fn(Delivered) -> F + Send + Sync + 'static,
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        self.work(handler, WhenEmpty::End).await
+    }
+
+    async fn work<H, F>(&self, handler: H, when_empty: WhenEmpty) -> Result<(), QueueError>
+    where
+        H: Fn(Delivered) -> F + Send + Sync + 'static,
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
         let handler = Arc::new(handler);
         // Cancels the handlers that are still running after the grace period.
         let hurry = CancellationToken::new();
         let mut working = JoinSet::new();
         let mut taking: Option<PopInFlight> = None;
         let mut pause = RETRY_MIN;
+        // A handler that has ended since the last pop began may have made a job ready.
+        let (mut is_empty, mut has_ended) = (false, false);
         let result = loop {
             let busy = u32::try_from(working.len()).unwrap_or(u32::MAX);
-            if taking.is_none() && busy < self.options.concurrency {
-                taking = Some(self.take(self.options.concurrency - busy));
+            if is_empty && !has_ended {
+                if busy == 0 {
+                    break Ok(());
+                }
+            } else if taking.is_none() && busy < self.options.concurrency {
+                (is_empty, has_ended) = (false, false);
+                taking = Some(self.take(self.options.concurrency - busy, when_empty));
             }
             let taken = async {
                 match &mut taking {
@@ -106,16 +151,19 @@ impl Consumer {
                 }
             };
             let taken = tokio::select! {
+                biased;
                 () = self.stop.cancelled() => break Ok(()),
                 Some(ended) = working.join_next() => {
                     note_end(ended);
+                    has_ended = true;
                     continue;
                 }
                 taken = taken => taken,
             };
             taking = None;
             match taken {
-                Ok(jobs) => {
+                Ok(None) => is_empty = true,
+                Ok(Some(jobs)) => {
                     pause = RETRY_MIN;
                     for job in jobs {
                         let (handler, delivered) = (Arc::clone(&handler), job.delivered());
@@ -138,10 +186,28 @@ impl Consumer {
         result
     }
 
-    fn take(&self, max: u32) -> PopInFlight {
-        let consumer = self.clone();
-        let wait = Duration::from_millis(POP_WAIT_MAX_MS);
-        Box::pin(async move { consumer.next_batch(max.min(1_000), wait).await })
+    fn take(&self, max: u32, when_empty: WhenEmpty) -> PopInFlight {
+        let (consumer, max) = (self.clone(), max.min(1_000));
+        Box::pin(async move {
+            match when_empty {
+                WhenEmpty::Wait => consumer.next_batch(max, Duration::MAX).await.map(Some),
+                WhenEmpty::End => consumer.next_ready(max).await,
+            }
+        })
+    }
+
+    /// Pops jobs; `None`: none is ready, or the queue is paused.
+    async fn next_ready(&self, max: u32) -> Result<Option<Vec<JobGuard>>, QueueError> {
+        let jobs = self.next_batch(max, Duration::ZERO).await?;
+        if !jobs.is_empty() {
+            return Ok(Some(jobs));
+        }
+        match stats(&self.client, self.queue()).await? {
+            Some(stats) if stats.ready > 0 && stats.paused.is_none() => {
+                self.next_batch(max, HELD_BACK).await.map(Some)
+            }
+            Some(_) | None => Ok(None),
+        }
     }
 
     /// Waits for the handlers; stops them after the grace period.
@@ -151,7 +217,8 @@ impl Consumer {
                 note_end(ended);
             }
         };
-        if tokio::time::timeout(self.options.grace, all).await.is_err() {
+        let in_grace = tokio::time::timeout(self.options.grace, all);
+        if !matches!(self.stop_now.run_until_cancelled(in_grace).await, Some(Ok(()))) {
             hurry.cancel();
             while let Some(ended) = working.join_next().await {
                 note_end(ended);
@@ -162,7 +229,7 @@ impl Consumer {
 
 /// Returns no jobs, after a pause.
 fn later(pause: Duration) -> PopInFlight {
-    tokio::time::sleep(pause).map(|()| Ok(Vec::new())).boxed()
+    tokio::time::sleep(pause).map(|()| Ok(Some(Vec::new()))).boxed()
 }
 
 fn note_end(ended: Result<(), JoinError>) {
@@ -181,19 +248,24 @@ async fn see_through(
     let mut handling = tokio_util::task::AbortOnDropHandle::new(handling);
     let receipt = job.receipt().clone();
     let said = tokio::select! {
+        biased;
         said = &mut handling => said,
         () = job.lost() => return note(&receipt, "the lease was lost; stopping the handler"),
         () = hurry.cancelled() => {
             // The handler stops at its next `.await`; only then can another consumer start.
             handling.abort();
             drop(tokio::time::timeout(LAST_STEP, handling).await);
-            note_settled(&receipt, job.release().await);
-            return;
+            return match tokio::time::timeout(GIVING_BACK, job.release()).await {
+                Ok(released) => note_settled(&receipt, released),
+                Err(_) => note(&receipt, "the return of a job was not confirmed in time"),
+            };
         }
     };
+    // Giving up at once would cancel the acknowledgement of a job that is done.
+    let too_late = hurry.cancelled().then(|()| tokio::time::sleep(LAST_WORD));
     tokio::select! {
         settled = settle(job, said) => note_settled(&receipt, settled),
-        () = hurry.cancelled() => note(&receipt, "the result of a job was not confirmed in time"),
+        () = too_late => note(&receipt, "the result of a job was not confirmed in time"),
     }
 }
 
