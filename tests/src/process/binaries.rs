@@ -24,6 +24,10 @@ pub fn path() -> OsString {
 }
 
 fn program(name: &str) -> PathBuf {
+    // Those of a release, to see which tests they fail.
+    if let Some(folder) = std::env::var_os("DSYNC_TEST_PROGRAMS") {
+        return Path::new(&folder).join(name);
+    }
     let folder = profile_folder();
     let path = folder.join(name);
     let release = if folder.ends_with("release") { " --release" } else { "" };

@@ -26,6 +26,8 @@ pub struct Plan {
     pub role: Option<Role>,
     /// More lines of every node's `.env` file.
     pub lines: String,
+    /// The address of all nodes, if it is not 127.0.0.1.
+    pub host: Option<&'static str>,
     /// Puts a fault proxy in front of every node.
     pub proxied: bool,
     /// Decides which pieces the proxies' faults hit.
@@ -64,12 +66,13 @@ impl Cluster {
         let mut ports = Ports::claim();
         let role = plan.role.unwrap_or(Role::Lock);
         let size = if plan.size == 0 { 3 } else { plan.size };
+        let host = plan.host.unwrap_or("127.0.0.1");
         let listen: Vec<u16> = (0..size).map(|_| ports.take()).collect();
         let advertise: Vec<u16> =
             if plan.proxied { (0..size).map(|_| ports.take()).collect() } else { listen.clone() };
         let nodes = (0..size)
             .map(|i| {
-                let address = |port: &u16| format!("127.0.0.1:{port}");
+                let address = |port: &u16| format!("{host}:{port}");
                 let peers: Vec<String> = advertise
                     .iter()
                     .enumerate()
@@ -84,7 +87,8 @@ impl Cluster {
                 );
                 let name = format!("node-{role}-{}", i + 1);
                 let port = listen.get(i).copied().expect("one port per node");
-                let mut node = Node::prepare(folder.path(), &name, port, ports.take(), &lines);
+                let mut node =
+                    Node::prepare_at(folder.path(), &name, (host, port), ports.take(), &lines);
                 node.advertise = own;
                 node.role = role;
                 node

@@ -1,18 +1,21 @@
 //! A network of the test's own, with its own firewall and name server. Nothing of the machine's is changed.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::net::{Ipv4Addr, UdpSocket};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
+use super::local::wait_until;
+
 /// Set inside the namespaces, to the names of those outside.
 const OUTSIDE: &str = "DSYNC_TEST_OUTER_NAMESPACES";
 /// How to get what is needed.
-const NEEDS: &str = "these tests need unshare, ip and iptables (tests/run installs them), and \
+const NEEDS: &str = "these tests need unshare, nsenter, ip and iptables (tests/run installs them), and \
     either root or user namespaces: sysctl kernel.unprivileged_userns_clone=1, on Ubuntu \
     kernel.apparmor_restrict_unprivileged_userns=0";
 /// The search domain, in which every name exists.
@@ -68,6 +71,33 @@ impl Namespace {
         self.run("iptables", &rule.split(' ').collect::<Vec<_>>());
     }
 
+    /// Adds a machine for clients, which reaches this one at [`Remote::NEAR`]. It reaches
+    /// [`Remote::FAR`], another address of this machine, only if it is `routed`.
+    pub async fn remote(&self, routed: bool) -> Remote {
+        // The network lasts as long as this process, which ends with the test.
+        let mut keeper = Command::new("unshare");
+        keeper.args(["--net", "cat"]).stdin(Stdio::piped()).stdout(Stdio::null());
+        let remote = Remote(keeper.spawn().unwrap_or_else(|error| panic!("{error}; {NEEDS}")));
+        let (pid, [own, _]) = (remote.0.id(), namespaces());
+        wait_until("a second network", async || {
+            let theirs = std::fs::read_link(format!("/proc/{pid}/ns/net")).ok()?;
+            (*theirs.to_string_lossy() != own).then_some(())
+        })
+        .await;
+        let (near, far, there) = (Remote::NEAR, Remote::FAR, format!("nsenter -t {pid} -n"));
+        let mut steps = vec![
+            format!("ip link add name near type veth peer name remote netns {pid}"),
+            format!("ip address add {near}/24 dev near"),
+            format!("ip address add {far}/32 dev lo"),
+            "ip link set near up".to_owned(),
+            format!("{there} ip address add 10.99.0.2/24 dev remote"),
+            format!("{there} ip link set remote up"),
+        ];
+        steps.extend(routed.then(|| format!("{there} ip route add {far} via {near}")));
+        self.run("sh", &["-ec", &steps.join("\n")]);
+        remote
+    }
+
     /// Removes all rules.
     pub fn heal(&self) {
         self.run("iptables", &["-F", "INPUT"]);
@@ -83,6 +113,31 @@ impl Namespace {
             self.run("mount", &["--bind", &file.to_string_lossy(), &format!("/etc/{name}")]);
         }
         NameServer::start()
+    }
+}
+
+/// A second network namespace, whose programs come from an address that is not the nodes' own.
+#[derive(Debug)]
+pub struct Remote(Child);
+
+impl Remote {
+    /// The test's address on the link between the two.
+    pub const NEAR: &str = "10.99.0.1";
+    /// An address behind that one, as nodes have behind a load balancer.
+    pub const FAR: &str = "10.98.0.1";
+
+    /// A command that runs there.
+    pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args(["-t", &self.0.id().to_string(), "-n"]).arg(program);
+        command
+    }
+}
+
+impl Drop for Remote {
+    fn drop(&mut self) {
+        // It ends when its input is closed, which waiting does.
+        drop(self.0.wait());
     }
 }
 

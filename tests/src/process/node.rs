@@ -50,7 +50,7 @@ impl Node {
         Self::prepare_at(folder, name, ("127.0.0.1", port), metrics, lines)
     }
 
-    /// As [`prepare`](Self::prepare), at another loopback address.
+    /// As [`prepare`](Self::prepare), at another address of this machine.
     pub fn prepare_at(
         folder: &Path,
         name: &str,

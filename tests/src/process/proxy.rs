@@ -24,6 +24,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 pub struct Rule {
     /// Nothing arrives; what was sent arrives after the rule is lifted, as TCP repeats it.
     pub hold: bool,
+    /// As `hold`, but a node's greeting passes: requests have their effect, and no answer.
+    pub mute: bool,
     /// Added latency.
     pub delay: Duration,
     /// Chance per piece that the connection is reset instead.
@@ -183,7 +185,8 @@ async fn greeting(stream: &mut TcpStream) -> io::Result<(Vec<u8>, String)> {
     let line = String::from_utf8_lossy(&read);
     let line = line.lines().next().unwrap_or_default();
     let id = line.split_whitespace().find_map(|word| word.strip_prefix("id="));
-    let id = id.unwrap_or("stranger");
+    let id =
+        id.unwrap_or(if line.starts_with("GET /readyz") { "health-check" } else { "stranger" });
     // A node that is asked to dial another one does so as a client would, under its own name.
     let id = if line.contains("plane=client") && !id.starts_with("node-") { "client" } else { id };
     Ok((read.clone(), id.to_owned()))
@@ -213,7 +216,7 @@ async fn flow(
     };
     let writing = async {
         while let Some((sent, mut piece)) = arrivals.recv().await {
-            let rule = wait_for_passage(&faults, &from, &to).await;
+            let rule = wait_for_passage(&faults, &from, &to, &piece).await;
             if !rule.delay.is_zero() {
                 faults.fired().delayed.fetch_add(1, Ordering::Relaxed);
                 sleep_until(sent + rule.delay).await;
@@ -245,11 +248,12 @@ async fn flow(
     }
 }
 
-async fn wait_for_passage(faults: &Faults, from: &str, to: &str) -> Rule {
+async fn wait_for_passage(faults: &Faults, from: &str, to: &str, piece: &[u8]) -> Rule {
+    let is_greeting = piece.starts_with(b"DSYNC/");
     let mut counted = false;
     loop {
         let rule = faults.rule(from, to);
-        if !rule.hold {
+        if !rule.hold && (is_greeting || !rule.mute) {
             return rule;
         }
         if !counted {

@@ -8,8 +8,14 @@ use dsync_tests::process::node::Node;
 use dsync_tests::process::proxy::Rule;
 use dsync_tests::process::{Cluster, Plan, dsctl};
 
-const CLOSED: Rule =
-    Rule { closed: true, hold: false, delay: Duration::ZERO, reset: 0.0, corrupt: 0.0 };
+const CLOSED: Rule = Rule {
+    closed: true,
+    hold: false,
+    mute: false,
+    delay: Duration::ZERO,
+    reset: 0.0,
+    corrupt: 0.0,
+};
 
 /// Has a node do what only the leader can; gives the exit code.
 async fn write(role: Role, node: &Node) -> i32 {

@@ -1,0 +1,145 @@
+//! Plays a scenario with all clients side by side. A cell is the part of one client.
+
+use std::cell::RefCell;
+use std::fs;
+use std::panic::AssertUnwindSafe;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use dsync_tests::process::binaries;
+use dsync_tests::process::namespace::{Namespace, Remote};
+use dsync_tests::source::root;
+use futures::FutureExt as _;
+use futures::future::join_all;
+use tempfile::TempDir;
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+use crate::client::Client;
+use crate::driver::{Driver, Transcript};
+use crate::observer::Observer;
+use crate::scenario::{Scenario, Way};
+use crate::world::World;
+
+/// What the cells of a scenario share.
+struct Stage {
+    /// With the number of changes that [`Cell::together`] has made.
+    world: Mutex<(World, usize)>,
+    /// The number of changes that each cell has asked for; the maximum when it has ended.
+    asked: RefCell<Vec<usize>>,
+    remote: Remote,
+}
+
+pub(crate) struct Cell<'a> {
+    pub(crate) scenario: &'a Scenario,
+    pub(crate) observer: Observer,
+    /// The owner of its drivers, and the name of its lock or queue.
+    pub(crate) name: &'static str,
+    client: Client,
+    place: usize,
+    stage: &'a Stage,
+    endpoints: Vec<String>,
+    folder: TempDir,
+    transcript: Transcript,
+}
+
+/// How a driver is started, if not in the usual way.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Options {
+    /// The time limit of calls, in seconds; `None`: the client's default.
+    pub(crate) timeout: Option<u32>,
+    /// The address that it knows first.
+    pub(crate) first: usize,
+}
+
+/// Fails with every client that has broken the rule.
+pub(crate) async fn play(scenario: &Scenario, network: &Namespace) {
+    let remote = network.remote(scenario.way == Way::Addresses).await;
+    let world = Mutex::new((World::start(scenario).await, 0));
+    let clients: Vec<Client> =
+        Client::ALL.into_iter().filter(|client| client.exemption(scenario).is_none()).collect();
+    let stage = &Stage { world, asked: RefCell::new(vec![0; clients.len()]), remote };
+    let cells = clients.into_iter().enumerate().map(|(place, client)| async move {
+        let cell = Cell::new(scenario, stage, place, client).await;
+        let played = AssertUnwindSafe((scenario.play)(&cell)).catch_unwind().await;
+        stage.asked.borrow_mut()[place] = usize::MAX;
+        let cause = played.err()?;
+        eprintln!("-- the drivers of {}\n{}", cell.name, cell.transcript.lock().join("\n"));
+        let why = cause.downcast_ref::<String>().map_or("", String::as_str);
+        Some(format!("RED {} for {}: {why}", scenario.title(), cell.name))
+    });
+    let red: Vec<String> = join_all(cells).await.into_iter().flatten().collect();
+    assert!(red.is_empty(), "\n{}", red.join("\n"));
+}
+
+impl<'a> Cell<'a> {
+    async fn new(scenario: &'a Scenario, stage: &'a Stage, place: usize, client: Client) -> Self {
+        let (world, _) = &*stage.world.lock().await;
+        let (observer, endpoints) = (world.observer(), world.endpoints(client.speaks_http()));
+        let (name, folder, transcript) =
+            (client.name(), TempDir::new().unwrap(), Transcript::default());
+        Self { scenario, observer, name, client, place, stage, endpoints, folder, transcript }
+    }
+
+    /// Waits until all clients have come here, and changes the world once for all of them.
+    pub(crate) async fn together(&self, change: impl AsyncFnOnce(&mut World)) {
+        let asked = &self.stage.asked;
+        asked.borrow_mut()[self.place] += 1;
+        let turn = asked.borrow()[self.place];
+        while asked.borrow().iter().any(|other| *other < turn) {
+            sleep(Duration::from_millis(10)).await;
+        }
+        let (world, changes) = &mut *self.stage.world.lock().await;
+        if *changes < turn {
+            *changes = turn;
+            change(world).await;
+        }
+    }
+
+    /// Starts a driver that waits for `go`.
+    pub(crate) async fn prepare(&self, step: &[&str], options: Options) -> Driver {
+        let (program, first_argument) = self.client.driver();
+        let mut endpoints = self.endpoints.clone();
+        endpoints.rotate_left(options.first % self.endpoints.len());
+        let python = std::env::var_os("DSYNC_TEST_PYTHON").map(PathBuf::from);
+        let mut command = self.stage.remote.command(program);
+        command.arg(first_argument).args(step).current_dir(&self.folder).env_clear();
+        command
+            .env("PATH", binaries::path())
+            .env("LANG", "C.UTF-8")
+            .env("HOME", self.folder.path());
+        command.env("PYTHONPATH", python.unwrap_or_else(|| root().join("shared/python/src")));
+        command.env("PYTHONDONTWRITEBYTECODE", "1").env("TMPDIR", self.folder.path());
+        command.env("NODES", endpoints.join(",")).env("OWNER", self.name);
+        command.envs(options.timeout.map(|seconds| ("TIMEOUT", seconds.to_string())));
+        Driver::start(command, format!("[{}]", step[..2].join(" ")), &self.transcript).await
+    }
+
+    /// Starts a driver, which sends its request.
+    pub(crate) async fn start(&self, step: &[&str]) -> Driver {
+        self.start_with(step, Options::default()).await
+    }
+
+    pub(crate) async fn start_with(&self, step: &[&str], options: Options) -> Driver {
+        let driver = self.prepare(step, options).await;
+        driver.tell("go");
+        driver
+    }
+
+    /// The lines with one of these words that its drivers have written to stderr.
+    pub(crate) fn logged(&self, words: &[&str]) -> Vec<String> {
+        let matches = |line: &&String| words.iter().any(|word| line.contains(word));
+        self.transcript
+            .lock()
+            .iter()
+            .filter(|line| line.contains("] ! "))
+            .filter(matches)
+            .cloned()
+            .collect()
+    }
+
+    /// Lets the handlers end that wait at the gate.
+    pub(crate) fn open_gate(&self) {
+        fs::write(self.folder.path().join("gate"), "").unwrap();
+    }
+}

@@ -1,0 +1,76 @@
+//! The clients: the columns of the table.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use dsync_tests::source::root;
+
+use crate::scenario::Scenario;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Client {
+    Rust,
+    Dsctl,
+    Curl,
+    Python,
+}
+
+/// What a scenario needs, and not every client has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Feature {
+    /// The user can choose the identity of a request.
+    OwnIdentity,
+    /// Errors are values of a language.
+    Errors,
+    /// A child process inherits what its parent holds.
+    Children,
+    /// A grant is an object, which can be shared and dropped.
+    Handles,
+    /// A handler can return before its work has run.
+    Futures,
+    /// A time limit for running jobs after the first stop signal.
+    Grace,
+}
+
+impl Client {
+    pub(crate) const ALL: [Self; 4] = [Self::Rust, Self::Dsctl, Self::Curl, Self::Python];
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Rust => "Rust",
+            Self::Dsctl => "dsctl",
+            Self::Curl => "curl",
+            Self::Python => "Python",
+        }
+    }
+
+    /// The others speak dsync's own protocol, and pass a load balancer in TCP mode.
+    pub(crate) const fn speaks_http(self) -> bool {
+        matches!(self, Self::Curl | Self::Python)
+    }
+
+    /// The program of its driver, and its first argument.
+    pub(crate) fn driver(self) -> (OsString, PathBuf) {
+        let file = |name| root().join("tests/tests/contract/drivers").join(name);
+        match self {
+            Self::Rust => (std::env::current_exe().unwrap().into(), "drive".into()),
+            Self::Dsctl => ("bash".into(), file("dsctl.sh")),
+            Self::Curl => ("bash".into(), file("curl.sh")),
+            Self::Python => ("python3".into(), file("python.py")),
+        }
+    }
+
+    /// Why a scenario cannot apply to it.
+    pub(crate) fn exemption(self, scenario: &Scenario) -> Option<&'static str> {
+        use Client::{Curl, Dsctl, Python, Rust};
+        match (scenario.needs?, self) {
+            (Feature::OwnIdentity, Rust | Python) => Some("it chooses each identity itself"),
+            (Feature::Errors, Dsctl | Curl) => Some("its errors are text"),
+            (Feature::Children, Rust) => Some("safe Rust cannot fork"),
+            (Feature::Handles, Dsctl | Curl) => Some("it has no objects to share or drop"),
+            (Feature::Futures, Dsctl | Curl) => Some("its handlers are commands"),
+            (Feature::Grace, Dsctl | Curl) => Some("the second signal is its only time limit"),
+            _ => None,
+        }
+    }
+}

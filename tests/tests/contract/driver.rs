@@ -1,0 +1,152 @@
+//! The process of one driver. `drivers/mod.rs` describes what it reads and prints.
+
+use std::collections::VecDeque;
+use std::io::{BufRead as _, BufReader, Read, Write as _};
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_tests::process::node::{send, shell_code};
+use dsync_tests::process::process_tree::{self, Process};
+use parking_lot::Mutex;
+use rustix::process::Signal;
+use tokio::time::{Instant, sleep};
+
+/// For what should happen within seconds. It is far below the long lease of the scenarios.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// All that the drivers of a cell have read and printed, for the report of a failure.
+pub(crate) type Transcript = Arc<Mutex<Vec<String>>>;
+
+/// Dropping it kills the driver, and all that it has started.
+#[derive(Debug)]
+pub(crate) struct Driver {
+    label: String,
+    child: Child,
+    /// A variable that only its processes have: they may have lost their parent.
+    mark: String,
+    events: Arc<Mutex<VecDeque<String>>>,
+    transcript: Transcript,
+}
+
+impl Driver {
+    /// Starts it, and waits until it is about to send its request.
+    pub(crate) async fn start(
+        mut command: Command,
+        label: String,
+        transcript: &Transcript,
+    ) -> Self {
+        let value = rand::random::<u128>().to_string();
+        command.env("DSYNC_DRIVER", &value);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let events = Arc::<Mutex<VecDeque<String>>>::default();
+        let heard = Arc::clone(&events);
+        let on_event = move |line| heard.lock().push_back(line);
+        listen(child.stdout.take().unwrap(), format!("{label} >"), transcript, on_event);
+        listen(child.stderr.take().unwrap(), format!("{label} !"), transcript, drop);
+        let (mark, transcript) = (format!("DSYNC_DRIVER={value}"), Arc::clone(transcript));
+        let this = Self { label, child, mark, events, transcript };
+        this.expect("ready").await;
+        this
+    }
+
+    pub(crate) fn tell(&self, step: &str) {
+        self.transcript.lock().push(format!("{} < {step}", self.label));
+        // If it has ended, the next event that is expected says why.
+        drop(self.child.stdin.as_ref().unwrap().write_all(format!("{step}\n").as_bytes()));
+    }
+
+    /// The next event, if it comes in time.
+    pub(crate) async fn next_within(&self, time: Duration) -> Option<String> {
+        let deadline = Instant::now() + time;
+        loop {
+            let event = self.events.lock().pop_front();
+            if event.is_some() || Instant::now() >= deadline {
+                return event;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// The next event must begin with these words; gives the rest.
+    pub(crate) async fn expect(&self, words: &str) -> String {
+        self.expect_within(words, PATIENCE).await
+    }
+
+    pub(crate) async fn expect_within(&self, words: &str, time: Duration) -> String {
+        let (label, event) = (&self.label, self.next_within(time).await);
+        let event = event.unwrap_or_else(|| panic!("{label}: no `{words}` within {time:?}"));
+        let rest = event.strip_prefix(words);
+        rest.unwrap_or_else(|| panic!("{label}: `{event}` came, not `{words}`")).trim().to_owned()
+    }
+
+    /// The events that have come and were not read.
+    pub(crate) fn unread(&self) -> Vec<String> {
+        self.events.lock().drain(..).collect()
+    }
+
+    pub(crate) fn expect_silence(&self) {
+        let events = self.unread();
+        assert!(events.is_empty(), "{}: nothing should have come, but {events:?}", self.label);
+    }
+
+    /// Waits for its end, and gives the exit code.
+    pub(crate) async fn end(&mut self) -> i32 {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            if let Some(status) = self.child.try_wait().unwrap() {
+                return shell_code(status);
+            }
+            assert!(Instant::now() < deadline, "{}: it does not end", self.label);
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Sends TERM to the first process alone, as a container engine does.
+    pub(crate) fn terminate(&self) {
+        self.transcript.lock().push(format!("{} gets TERM", self.label));
+        send(self.child.id(), Signal::TERM);
+    }
+
+    /// Sends a signal to all of its processes, as a terminal does with Ctrl-C.
+    pub(crate) fn signal(&self, signal: Signal) {
+        self.transcript.lock().push(format!("{} gets {signal:?}", self.label));
+        process_tree::signal(&self.processes(), signal);
+        if signal == Signal::KILL || signal == Signal::STOP {
+            // Those that were started meanwhile.
+            process_tree::signal(&self.processes(), signal);
+        }
+    }
+
+    fn processes(&self) -> Vec<Process> {
+        process_tree::with(&self.mark)
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        // One that has ended already is as good.
+        drop(self.child.kill());
+        drop(self.child.wait());
+        for _ in 0..2 {
+            process_tree::signal(&self.processes(), Signal::KILL);
+        }
+    }
+}
+
+fn listen(
+    output: impl Read + Send + 'static,
+    prefix: String,
+    transcript: &Transcript,
+    on_line: impl Fn(String) + Send + 'static,
+) {
+    let transcript = Arc::clone(transcript);
+    std::thread::spawn(move || {
+        for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
+            let line = String::from_utf8_lossy(&line).into_owned();
+            transcript.lock().push(format!("{prefix} {line:.300}"));
+            on_line(line);
+        }
+    });
+}

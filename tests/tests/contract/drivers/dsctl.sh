@@ -1,0 +1,47 @@
+#!/usr/bin/env bash
+# The driver of dsctl.
+export DSCTL_ENDPOINTS=$NODES DSCTL_OWNER=$OWNER DSCTL_TIMEOUT=${TIMEOUT:+${TIMEOUT}s}
+command=(bash "${BASH_SOURCE%/*}/command.sh")
+said=$(mktemp)
+
+error() { sed -n '/^{/,/^}/p' "$said" | jq -r ".error.$1"; }
+failed() { echo "failed $(error outcome) $(error message)"; }
+call() { dsctl -o json "$@" >"$said" 2>&1; }
+
+echo ready
+read -r _
+case $1 in
+  hold)
+    trap : INT
+    dsctl -o json lock run "$2" --ttl "$3s" --wait "$4s" -- "${command[@]}" hold 2>"$said"
+    case $?:$(error outcome) in
+      0:*) echo released ;;
+      75:none) echo refused ;;
+      80:*) echo lost ;;
+      *) failed ;;
+    esac
+    cat "$said" >&2
+    ;;
+  push)
+    again=()
+    while :; do
+      if printf %s "$3" | call "${again[@]}" queue push "$2" - ${4:+"--id=$4"}; then echo pushed; else failed; fi
+      read -r _ || break
+      again=(--request-id "$(error request_id)")
+    done
+    ;;
+  batch)
+    if yes '{"payload": "ok"}' | head -n "$3" | call queue push "$2" - --jsonl; then
+      echo pushed
+    elif (($(error pushed) > 0)); then echo partly; else failed; fi
+    ;;
+  reuse)
+    export DSCTL_REQUEST_ID=$RANDOM$RANDOM
+    for which in first second; do
+      if [[ $2 == lock ]]; then request=(lock acquire "$3-$which"); else request=(queue push "$3" "$which"); fi
+      if call "${request[@]}"; then echo 'done'; else failed; fi
+    done
+    ;;
+  work) exec dsctl queue work "$2" --lease "$3s" -- "${command[@]}" job ;;
+  drain) exec dsctl queue work "$2" --lease "$3s" --drain -- "${command[@]}" job ;;
+esac

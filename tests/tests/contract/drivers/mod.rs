@@ -1,0 +1,39 @@
+//! A driver uses one client as its manual says, and prints what it saw: one event in each line.
+//!
+//! Its environment has `NODES`, `OWNER` and perhaps `TIMEOUT`, and its arguments are the first step.
+//! It prints `ready`, reads `go`, and sends its request. All times are in seconds.
+//!
+//! | first step | events |
+//! |---|---|
+//! | `hold LOCK TTL WAIT` | `held TOKEN`, later perhaps `lost`; or `refused` |
+//! | `push QUEUE PAYLOAD [ID]` | `pushed` |
+//! | `batch QUEUE COUNT` | `pushed`, or `partly` |
+//! | `reuse lock NAME`, `reuse job NAME` | of each of two different requests with one identity: `done` |
+//! | `work QUEUE LEASE`, `drain QUEUE LEASE` | of each job: `started`, and `ended` if the handler got so far |
+//! | `defer QUEUE LEASE` | `drain` with an asynchronous handler, which the client may refuse: `refused` |
+//! | `hurry QUEUE LEASE` | `work` with a grace period of a second |
+//!
+//! Each can print `failed OUTCOME` instead. INT cancels `hold`; TERM is the stop signal of a worker.
+//! A driver that can go on after a failure or a cancellation does, so that not its end cleans up.
+//!
+//! | later step | events |
+//! |---|---|
+//! | `release` | `released`, or `lost` |
+//! | `check` | `valid`, or `lost`; nothing if the client ends its command by itself |
+//! | `fork`: a child ends in the usual way | `forked` |
+//! | `drop`: the program forgets the grant | |
+//! | `second`: another thread acquires with the same handle | `held TOKEN`, or `refused` |
+//! | `again`: repeats a push with what its error has | `pushed` |
+//! | `copy`: copies the error, sends it elsewhere, prints it | `copied` |
+//!
+//! The payload tells a handler what to do:
+//!
+//! | payload | the handler |
+//! |---|---|
+//! | `gate` | waits for the file `gate` |
+//! | `fork` | has a child that ends in the usual way, prints `forked`, and waits for that file |
+//! | `fail` | fails with a long text that is not UTF-8, if the language allows that |
+//! | `crash`, `quit` | ends in the two most abrupt ways that the language has |
+//! | anything else | succeeds |
+
+pub(crate) mod rust;

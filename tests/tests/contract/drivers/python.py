@@ -1,0 +1,148 @@
+"""The driver of the Python client."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+import gc
+import os
+import pickle
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+from dsync_client import Client, Error, Job, Lock, LockLost, NotAcquired, Queue
+
+
+def say(*words: object) -> None:
+    os.write(1, (" ".join(map(str, words)) + "\n").encode())
+
+
+def steps() -> Iterator[str]:
+    return (line.strip() for line in iter(sys.stdin.readline, ""))
+
+
+def report(error: Error) -> None:
+    if isinstance(error, NotAcquired):
+        say("refused")
+    elif isinstance(error, LockLost):
+        say("lost", error)
+    else:
+        say("failed", error.outcome, error)
+
+
+def fork() -> None:
+    child = os.fork()
+    if child == 0:
+        sys.exit(0)
+    os.waitpid(child, 0)
+    say("forked")
+
+
+def tell_loss(lost: threading.Event) -> None:
+    lost.wait()
+    say("lost")
+
+
+def keep(lock: Lock, other_thread: ThreadPoolExecutor) -> None:
+    with contextlib.ExitStack() as block:
+        block.enter_context(lock)
+        say("held", lock.token)
+        threading.Thread(target=tell_loss, args=(lock.lost,), daemon=True).start()
+        for step in steps():
+            if step == "check":
+                lock.check()
+                say("valid")
+            elif step == "fork":
+                fork()
+            elif step == "second":
+                say("held", other_thread.submit(lambda: lock.__enter__().token).result())
+            elif step == "drop":
+                block.pop_all()
+                return
+            else:
+                break
+    say("released")
+
+
+def hold(client: Client, name: str, ttl: str, wait: str) -> None:
+    other_thread = ThreadPoolExecutor(1)
+    try:
+        keep(client.lock(name, ttl=int(ttl), wait=int(wait), owner=os.environ["OWNER"]), other_thread)
+    except KeyboardInterrupt:
+        pass
+    except Error as error:
+        report(error)
+        for step in steps():
+            if step == "copy":
+                again = pickle.loads(pickle.dumps(copy.deepcopy(error)))
+                assert (type(again), str(again), again.outcome) == (type(error), str(error), error.outcome)
+                say("copied")
+    gc.collect()
+    sys.stdin.read()
+
+
+def push(queue: Queue, payload: str, id: str | None = None) -> None:
+    while True:
+        try:
+            queue.push(payload, id=id)
+            say("pushed")
+        except Error as error:
+            report(error)
+            id = error.job_id
+        if next(steps(), None) is None:
+            return
+
+
+def batch(queue: Queue, count: str) -> None:
+    try:
+        queue.push_many(["ok"] * int(count))
+        say("pushed")
+    except Error as error:
+        if len(error.undone) < int(count):
+            say("partly")
+        else:
+            report(error)
+
+
+def handle(job: Job) -> None:
+    say("started")
+    if job.text == "fork":
+        fork()
+    while job.text in ("gate", "fork") and not os.path.exists("gate"):
+        time.sleep(0.05)
+    if job.text == "fail":
+        raise ValueError("é☃" * 100 + os.fsdecode(b"\xff\xfe\0\n+&%zz") + "é☃" * 2000)
+    if job.text == "crash":
+        raise asyncio.CancelledError
+    if job.text == "quit":
+        sys.exit(0)
+    say("ended")
+
+
+async def handle_later(job: Job) -> None:
+    await asyncio.to_thread(handle, job)
+
+
+def main(step: str, name: str, *more: str) -> None:
+    nodes, timeout = os.environ["NODES"].split(","), os.environ.get("TIMEOUT")
+    client = Client(*nodes, timeout=int(timeout)) if timeout else Client(*nodes)
+    queue = client.queue(name)
+    say("ready")
+    next(steps())
+    if step == "hold":
+        hold(client, name, *more)
+    elif step == "push":
+        push(queue, *more)
+    elif step == "batch":
+        batch(queue, *more)
+    elif step == "hurry":
+        queue.work(handle, lease=int(more[0]), grace=1)
+    else:
+        queue.work(handle_later if step == "defer" else handle, lease=int(more[0]), drain=step != "work")
+
+
+main(*sys.argv[1:])

@@ -1,0 +1,134 @@
+//! All scenarios.
+
+use dsync_core::node::Role::{Lock, Queue};
+
+use crate::client::Feature;
+use crate::rules::{failover, grants, jobs, requests, waits};
+use crate::scenario::Fault::{CutOff, Frozen, Killed, Stopped};
+use crate::scenario::Moment::{AfterTicket, Late};
+use crate::scenario::Scenario;
+use crate::scenario::Victim::{Follower, Leader};
+use crate::scenario::Way::{Addresses, BareHaproxy, CuttingHaproxy, CuttingNginx, Haproxy, Nginx};
+
+/// A scenario with the name of its function.
+macro_rules! rule {
+    ($rule:literal, $role:ident, $module:ident::$play:ident) => {
+        Scenario::new($rule, $role, stringify!($play), |cell| Box::pin($module::$play(cell)))
+    };
+}
+
+pub(crate) fn scenarios() -> Vec<Scenario> {
+    [of_requests(), of_failover(), of_locks(), of_jobs()].concat()
+}
+
+fn of_requests() -> Vec<Scenario> {
+    let mut all = vec![
+        rule!(1, Lock, requests::the_answer_of_a_grant_is_lost).proxied().sample(),
+        rule!(1, Lock, requests::the_answer_of_a_grant_is_lost).proxied().by(Haproxy),
+        rule!(1, Lock, requests::the_answer_of_a_release_is_lost).proxied(),
+        rule!(1, Lock, waits::a_waiter_keeps_its_place).with(Leader, Killed),
+        rule!(1, Lock, waits::a_waiter_keeps_its_place).with(Follower, Killed).by(Nginx),
+        rule!(1, Lock, requests::an_identity_is_reused_for_a_lock).needs(Feature::OwnIdentity),
+        rule!(2, Queue, requests::a_push_is_in_doubt).proxied().sample(),
+        rule!(2, Queue, requests::a_push_is_in_doubt).proxied().by(Haproxy),
+        rule!(2, Queue, requests::a_push_is_in_doubt).proxied().by(Nginx),
+        rule!(2, Lock, requests::a_grant_is_in_doubt).proxied(),
+        rule!(3, Lock, waits::a_long_wait_ends_without_the_lock),
+        rule!(3, Lock, waits::a_long_wait_ends_without_the_lock).by(CuttingNginx),
+        rule!(4, Queue, requests::all_nodes_refuse).sample(),
+        rule!(4, Lock, requests::all_nodes_refuse),
+        rule!(4, Queue, requests::the_caller_sets_the_time_limit),
+        rule!(4, Lock, requests::the_caller_sets_the_time_limit),
+        rule!(4, Lock, waits::a_wait_counts_beside_the_time_limit),
+        rule!(6, Lock, requests::an_error_is_a_value).needs(Feature::Errors).sample(),
+    ];
+    let on_both_stores = [
+        rule!(1, Queue, requests::the_answer_of_a_push_is_lost).proxied(),
+        rule!(1, Queue, jobs::the_answer_of_a_pop_is_lost).proxied(),
+        rule!(1, Queue, requests::an_identity_is_reused_for_a_job).needs(Feature::OwnIdentity),
+        rule!(3, Queue, requests::a_queue_is_full).sample(),
+    ];
+    all.extend(on_both_stores.into_iter().flat_map(and_on_redis));
+    for way in [Addresses, Haproxy, Nginx] {
+        all.push(rule!(6, Lock, requests::a_lock_has_an_odd_name).by(way));
+        all.push(rule!(6, Queue, jobs::a_job_has_odd_texts).by(way).sample_if(way == Nginx));
+    }
+    all
+}
+
+fn of_failover() -> Vec<Scenario> {
+    let mut all = vec![
+        rule!(5, Lock, failover::waits_outlast_cuts).by(CuttingHaproxy),
+        rule!(5, Lock, failover::waits_outlast_cuts).by(CuttingNginx),
+        rule!(5, Queue, failover::workers_outlast_cuts).by(CuttingHaproxy),
+        rule!(5, Queue, failover::workers_outlast_cuts).by(CuttingNginx),
+    ];
+    for fault in [Stopped, Killed, Frozen, CutOff] {
+        all.push(rule!(5, Lock, failover::locks_go_on).with(Follower, fault).at(Late));
+        for victim in [Leader, Follower] {
+            for way in [Addresses, Haproxy, BareHaproxy, CuttingNginx] {
+                let locks = rule!(5, Lock, failover::locks_go_on).with(victim, fault).by(way);
+                all.push(locks.sample_if((victim, fault, way) == (Leader, Frozen, Haproxy)));
+            }
+            for way in [Addresses, BareHaproxy, CuttingNginx] {
+                let jobs = rule!(5, Queue, failover::jobs_go_on).with(victim, fault).by(way);
+                all.push(jobs.sample_if((victim, fault, way) == (Leader, Killed, CuttingNginx)));
+            }
+        }
+    }
+    all
+}
+
+fn of_locks() -> Vec<Scenario> {
+    vec![
+        rule!(7, Lock, waits::a_waiter_is_killed),
+        rule!(7, Lock, waits::a_waiter_is_killed).at(AfterTicket),
+        rule!(7, Lock, waits::a_waiter_is_killed).by(BareHaproxy).sample(),
+        rule!(7, Lock, waits::a_waiter_is_killed).by(BareHaproxy).at(AfterTicket),
+        rule!(7, Lock, waits::a_waiter_is_killed).by(Nginx),
+        rule!(7, Lock, waits::a_waiter_is_paused),
+        rule!(7, Lock, waits::the_asked_lease_begins_with_the_grant).at(Late),
+        rule!(8, Lock, grants::a_wait_is_cancelled),
+        rule!(8, Lock, grants::a_wait_is_cancelled).by(BareHaproxy),
+        rule!(8, Lock, grants::a_wait_is_cancelled_at_its_grant).proxied().sample(),
+        rule!(8, Lock, grants::a_request_is_cancelled_at_its_grant).proxied(),
+        rule!(8, Lock, grants::a_holder_is_interrupted),
+        rule!(8, Lock, grants::a_release_comes_late),
+        rule!(8, Lock, grants::a_child_of_the_holder_ends).needs(Feature::Children).sample(),
+        rule!(8, Lock, grants::a_grant_is_dropped).needs(Feature::Handles),
+        rule!(8, Lock, grants::two_threads_share_a_handle).needs(Feature::Handles),
+        rule!(9, Lock, grants::a_holder_is_cut_off).proxied().sample(),
+        rule!(9, Lock, grants::a_holder_is_cut_off).proxied().by(Haproxy),
+        rule!(9, Lock, grants::a_holder_is_paused).proxied(),
+        rule!(9, Lock, grants::a_lock_is_taken_away),
+        rule!(9, Lock, grants::another_cluster_takes_the_addresses),
+    ]
+}
+
+fn of_jobs() -> Vec<Scenario> {
+    let mut all = vec![
+        rule!(10, Queue, jobs::a_handler_is_asynchronous).needs(Feature::Futures).sample(),
+        rule!(10, Queue, jobs::a_child_of_the_handler_ends).needs(Feature::Children),
+        rule!(10, Queue, jobs::a_worker_is_killed),
+        rule!(10, Queue, jobs::a_worker_is_paused),
+        rule!(12, Queue, jobs::a_busy_worker_is_signalled),
+        rule!(12, Queue, jobs::an_idle_worker_is_signalled),
+        rule!(12, Queue, jobs::an_idle_worker_is_signalled).by(BareHaproxy),
+        rule!(12, Queue, jobs::the_grace_period_ends).needs(Feature::Grace),
+        rule!(13, Queue, jobs::nothing_can_be_taken),
+    ];
+    let on_both_stores = [
+        rule!(10, Queue, jobs::handlers_end_badly).sample(),
+        rule!(11, Queue, jobs::a_job_ends_in_an_outage).sample(),
+        rule!(11, Queue, jobs::the_answer_of_an_ack_is_lost).proxied(),
+        rule!(12, Queue, jobs::a_worker_is_signalled_twice).sample(),
+        rule!(13, Queue, jobs::a_rate_limit_holds_jobs_back).sample(),
+        rule!(13, Queue, jobs::another_consumer_holds_jobs_back),
+    ];
+    all.extend(on_both_stores.into_iter().flat_map(and_on_redis));
+    all
+}
+
+fn and_on_redis(scenario: Scenario) -> [Scenario; 2] {
+    [scenario.clone().on_redis().sample_if(false), scenario]
+}

@@ -1,0 +1,160 @@
+//! Looks at the cluster, and plays the other users. No fault of the clients' way is in its own.
+
+use std::cell::Cell;
+use std::fmt::{Debug, Write as _};
+use std::time::Duration;
+
+use dsync_tests::process::web::{Answer, Web};
+use serde_json::Value;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::driver::PATIENCE;
+
+#[derive(Debug)]
+pub(crate) struct Observer {
+    nodes: Vec<String>,
+    current: Cell<usize>,
+}
+
+impl Observer {
+    /// It asks the nodes in turn, beginning with the `first`.
+    pub(crate) const fn new(nodes: Vec<String>, first: usize) -> Self {
+        Self { nodes, current: Cell::new(first) }
+    }
+
+    /// Sends a request, such as `POST lock/renew`, until a node serves it.
+    pub(crate) async fn ask(&self, verb: &str, name: &str, query: &str, body: &str) -> Answer {
+        let (method, path) = verb.split_once(' ').unwrap();
+        let line = format!("{method} /v1/{path}/{}?{query}", encoded(name));
+        let key = rand::random::<u128>().to_string();
+        let headers = if method == "GET" { vec![] } else { vec![("Idempotency-Key", &*key)] };
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let at = self.current.get();
+            let attempt = async {
+                let mut web = Web::try_open(&self.nodes[at % self.nodes.len()]).await.ok()?;
+                web.ask(&line, &headers, body.as_bytes()).await;
+                web.answer().await
+            };
+            match timeout(Duration::from_secs(3), attempt).await {
+                Ok(Some(answer)) if answer.status < 500 => return answer,
+                failed => assert!(Instant::now() < deadline, "no node serves {line}: {failed:?}"),
+            }
+            self.current.set(at + 1);
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// A request that must succeed.
+    pub(crate) async fn post(&self, path: &str, name: &str, query: &str) -> Value {
+        self.ask(&format!("POST {path}"), name, query, "").await.expect(200)
+    }
+
+    /// Takes a lock as soon as it is free, and gives the token.
+    pub(crate) async fn take(&self, lock: &str) -> String {
+        self.take_as("observer", lock).await
+    }
+
+    pub(crate) async fn take_as(&self, owner: &str, lock: &str) -> String {
+        let query = format!("ttl=10m&owner={owner}");
+        let ask = async || self.ask("POST lock/acquire", lock, &query, "").await.json();
+        let grant =
+            until(&format!("{lock} to be free"), ask, |said| said["token"].is_string()).await;
+        text(&grant["token"])
+    }
+
+    pub(crate) async fn release(&self, lock: &str, token: &str) {
+        self.post("lock/release", lock, &format!("token={token}")).await;
+    }
+
+    pub(crate) async fn lock(&self, lock: &str) -> Value {
+        self.ask("GET lock/show", lock, "", "").await.json()
+    }
+
+    /// The token of the holder; empty if there is none.
+    pub(crate) async fn token(&self, lock: &str) -> String {
+        text(&self.lock(lock).await["holders"][0]["token"])
+    }
+
+    /// Waits until that owner holds the lock, and gives the token.
+    pub(crate) async fn held_by(&self, owner: &str, lock: &str) -> String {
+        let holder = async || self.lock(lock).await["holders"][0].clone();
+        let what = format!("{owner} to hold {lock}");
+        text(&until(&what, holder, |holder| holder["owner"] == owner).await["token"])
+    }
+
+    /// The owners that wait, in their order.
+    pub(crate) async fn waiters(&self, lock: &str) -> Vec<String> {
+        let lock = self.lock(lock).await;
+        lock["waiters"].as_array().into_iter().flatten().map(|one| text(&one["owner"])).collect()
+    }
+
+    pub(crate) async fn await_waiters(&self, lock: &str, owners: &[&str]) {
+        let what = format!("the waiters of {lock} to be {owners:?}");
+        until(&what, async || self.waiters(lock).await, |waiters| waiters == owners).await;
+    }
+
+    /// Pushes a job that has one attempt, so that a counted failure shows as a dead letter.
+    pub(crate) async fn push(&self, queue: &str, payload: &str) {
+        self.push_with(queue, payload, "max_attempts=1").await;
+    }
+
+    pub(crate) async fn push_with(&self, queue: &str, payload: &str, query: &str) {
+        let answer = self.ask("POST queue/push", queue, query, payload).await;
+        assert!(answer.status < 300, "{}", answer.text());
+    }
+
+    /// The numbers of these counts and totals of a queue.
+    async fn counts(&self, queue: &str, names: &[(&'static str, u64)]) -> Vec<(&'static str, u64)> {
+        let stats = self.ask("GET queue/stats", queue, "", "").await.json();
+        let count = |name: &str| {
+            let count = stats[name].as_u64().or(stats["totals"][name].as_u64());
+            assert!(count.is_some() || stats["status"] == 404, "no {name} in {stats}");
+            count.unwrap_or(0)
+        };
+        names.iter().map(|(name, _)| (*name, count(name))).collect()
+    }
+
+    pub(crate) async fn expect_counts(&self, queue: &str, wanted: &[(&'static str, u64)]) {
+        assert_eq!(self.counts(queue, wanted).await, wanted, "the counts of {queue}");
+    }
+
+    pub(crate) async fn await_counts(&self, queue: &str, wanted: &[(&'static str, u64)]) {
+        let what = format!("the counts of {queue} to be {wanted:?}");
+        until(&what, async || self.counts(queue, wanted).await, |counts| counts == wanted).await;
+    }
+
+    /// The first job in that state.
+    pub(crate) async fn job(&self, queue: &str, state: &str) -> Value {
+        let jobs = self.ask("GET queue/peek", queue, &format!("state={state}"), "").await;
+        jobs.expect(200)["items"][0].clone()
+    }
+}
+
+/// Looks until it sees what is wanted.
+pub(crate) async fn until<T: Debug>(
+    what: &str,
+    look: impl AsyncFn() -> T,
+    is_wanted: impl Fn(&T) -> bool,
+) -> T {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let seen = look().await;
+        if is_wanted(&seen) {
+            return seen;
+        }
+        assert!(Instant::now() < deadline, "waited {PATIENCE:?} for {what}, and saw {seen:?}");
+        sleep(Duration::from_millis(150)).await;
+    }
+}
+
+pub(crate) fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+fn encoded(name: &str) -> String {
+    name.bytes().fold(String::new(), |mut all, byte| {
+        write!(all, "%{byte:02X}").unwrap();
+        all
+    })
+}

@@ -1,0 +1,212 @@
+//! Workers: what they acknowledge, and how they end.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tokio::time::sleep;
+
+use super::{LONG, PATIENT, busy_worker, does_a_job, idle_worker, pass};
+use crate::cell::{Cell, Options};
+use crate::driver::Driver;
+use crate::observer::text;
+
+/// Time for a worker to notice a signal.
+const NOTICED: Duration = Duration::from_secs(1);
+
+async fn busy(cell: &Cell<'_>, lease: &str) -> Driver {
+    busy_worker(cell, ["work", cell.name, lease], Options::default()).await
+}
+
+/// The queue has one ready job, and no attempt of it was counted.
+async fn is_uncounted(cell: &Cell<'_>) {
+    cell.observer.await_counts(cell.name, &[("ready", 1), ("leased", 0), ("dead", 0)]).await;
+    assert_eq!(cell.observer.job(cell.name, "ready").await["attempts"], 0);
+}
+
+/// Drains the queue, which must end well.
+async fn drain(cell: &Cell<'_>) {
+    assert_eq!(cell.start(&["drain", cell.name, LONG]).await.end().await, 0, "the exit code");
+}
+
+pub(crate) async fn the_answer_of_a_pop_is_lost(cell: &Cell<'_>) {
+    let worker = idle_worker(cell, ["work", cell.name, LONG], PATIENT).await;
+    // Until it has the answer of its acknowledgement, and asks for the next job.
+    pass(1).await;
+    cell.together(async |world| world.hold_answers()).await;
+    cell.observer.push(cell.name, "ok").await;
+    cell.observer.await_counts(cell.name, &[("leased", 1)]).await;
+    cell.together(async |world| world.break_connections().await).await;
+    does_a_job(&worker).await;
+    cell.observer.await_counts(cell.name, &[("acked", 2), ("dead", 0)]).await;
+}
+
+pub(crate) async fn a_job_has_odd_texts(cell: &Cell<'_>) {
+    let queue = format!("{}/../a b//?c=#&%2F+é", cell.name);
+    let id = "ann+news@example.org/../%41&é:1=#,\"";
+    cell.start(&["push", &queue, "@ok +&\n☃", id]).await.expect("pushed").await;
+    let job = cell.observer.job(&queue, "ready").await;
+    assert!(job["id"] == id && job["payload"] == "@ok +&\n☃", "{job}");
+    cell.observer.push(&queue, "fail").await;
+    assert_eq!(cell.start(&["drain", &queue, LONG]).await.end().await, 0, "the exit code");
+    cell.observer.expect_counts(&queue, &[("acked", 1), ("dead", 1)]).await;
+    let error = text(&cell.observer.job(&queue, "dead").await["errors"][0]);
+    assert!(error.contains("é☃"), "the error of the dead letter: {error}");
+}
+
+pub(crate) async fn handlers_end_badly(cell: &Cell<'_>) {
+    for payload in ["fail", "crash", "quit", "ok"] {
+        cell.observer.push(cell.name, payload).await;
+    }
+    drain(cell).await;
+    cell.observer.expect_counts(cell.name, &[("dead", 3), ("acked", 1), ("delivered", 4)]).await;
+}
+
+pub(crate) async fn a_handler_is_asynchronous(cell: &Cell<'_>) {
+    cell.observer.push(cell.name, "gate").await;
+    let mut worker = cell.start(&["defer", cell.name, LONG]).await;
+    let event = worker.expect("").await;
+    if event == "refused" {
+        return cell.observer.expect_counts(cell.name, &[("delivered", 0)]).await;
+    }
+    assert_eq!(event, "started");
+    is_acknowledged_after_the_gate(cell, &worker).await;
+    assert_eq!(worker.end().await, 0, "the exit code");
+}
+
+pub(crate) async fn a_child_of_the_handler_ends(cell: &Cell<'_>) {
+    cell.observer.push(cell.name, "fork").await;
+    let worker = cell.start(&["work", cell.name, LONG]).await;
+    worker.expect("started").await;
+    worker.expect("forked").await;
+    is_acknowledged_after_the_gate(cell, &worker).await;
+}
+
+async fn is_acknowledged_after_the_gate(cell: &Cell<'_>, worker: &Driver) {
+    pass(1).await;
+    cell.observer.expect_counts(cell.name, &[("leased", 1), ("acked", 0)]).await;
+    cell.open_gate();
+    worker.expect("ended").await;
+    cell.observer.await_counts(cell.name, &[("acked", 1), ("dead", 0)]).await;
+}
+
+pub(crate) async fn a_worker_is_killed(cell: &Cell<'_>) {
+    busy(cell, "6").await.signal(Signal::KILL);
+    cell.observer.await_counts(cell.name, &[("dead", 1), ("acked", 0)]).await;
+}
+
+/// When it goes on and its handler ends, another consumer has the job.
+pub(crate) async fn a_worker_is_paused(cell: &Cell<'_>) {
+    let (queue, observer) = (cell.name, &cell.observer);
+    observer.push_with(queue, "gate", "backoff=0s").await;
+    let worker = cell.start(&["work", queue, "6"]).await;
+    worker.expect("started").await;
+    worker.signal(Signal::STOP);
+    observer.await_counts(queue, &[("ready", 1)]).await;
+    observer.post("queue/pop", queue, "lease=10m").await;
+    observer.push(queue, "ok").await;
+    cell.open_gate();
+    worker.signal(Signal::CONT);
+    observer.await_counts(queue, &[("acked", 1), ("ready", 0), ("leased", 1)]).await;
+    assert_eq!(observer.job(queue, "leased").await["payload"], "gate");
+}
+
+/// The outage is longer than every time limit of a call, and shorter than the lease.
+pub(crate) async fn a_job_ends_in_an_outage(cell: &Cell<'_>) {
+    let worker = busy(cell, "90").await;
+    cell.together(async |world| world.begin_outage()).await;
+    cell.open_gate();
+    worker.expect("ended").await;
+    pass(17).await;
+    cell.together(async |world| world.end_outage().await).await;
+    cell.observer.await_counts(cell.name, &[("acked", 1), ("dead", 0)]).await;
+}
+
+pub(crate) async fn the_answer_of_an_ack_is_lost(cell: &Cell<'_>) {
+    let worker = busy(cell, LONG).await;
+    cell.together(async |world| world.hold_answers()).await;
+    cell.open_gate();
+    worker.expect("ended").await;
+    cell.observer.await_counts(cell.name, &[("acked", 1)]).await;
+    cell.together(async |world| world.break_connections().await).await;
+    cell.observer.push(cell.name, "ok").await;
+    does_a_job(&worker).await;
+    cell.observer.await_counts(cell.name, &[("acked", 2), ("failed", 0)]).await;
+    let complaints = cell.logged(&["fail", "lost", "stale"]);
+    assert!(complaints.is_empty(), "finished work is reported as {complaints:?}");
+}
+
+pub(crate) async fn a_busy_worker_is_signalled(cell: &Cell<'_>) {
+    let mut worker = busy(cell, "6").await;
+    cell.observer.push(cell.name, "ok").await;
+    worker.terminate();
+    // The lease is renewed meanwhile.
+    pass(7).await;
+    cell.open_gate();
+    worker.expect("ended").await;
+    assert_eq!(worker.end().await, 0, "the exit code");
+    worker.expect_silence();
+    cell.observer.expect_counts(cell.name, &[("acked", 1)]).await;
+    is_uncounted(cell).await;
+}
+
+/// A job comes while its last request may still wait at a node.
+pub(crate) async fn an_idle_worker_is_signalled(cell: &Cell<'_>) {
+    let mut worker = idle_worker(cell, ["work", cell.name, LONG], Options::default()).await;
+    worker.terminate();
+    sleep(NOTICED / 2).await;
+    cell.observer.push(cell.name, "ok").await;
+    assert_eq!(worker.end().await, 0, "the exit code");
+    worker.expect_silence();
+    is_uncounted(cell).await;
+}
+
+pub(crate) async fn a_worker_is_signalled_twice(cell: &Cell<'_>) {
+    let mut worker = busy(cell, LONG).await;
+    worker.terminate();
+    sleep(NOTICED).await;
+    cell.observer.expect_counts(cell.name, &[("leased", 1)]).await;
+    worker.terminate();
+    worker.end().await;
+    is_uncounted(cell).await;
+}
+
+pub(crate) async fn the_grace_period_ends(cell: &Cell<'_>) {
+    let mut worker = busy_worker(cell, ["hurry", cell.name, LONG], Options::default()).await;
+    worker.terminate();
+    worker.end().await;
+    is_uncounted(cell).await;
+}
+
+pub(crate) async fn a_rate_limit_holds_jobs_back(cell: &Cell<'_>) {
+    cell.observer.post("queue/limit", cell.name, "rate=1").await;
+    for _ in 0..4 {
+        cell.observer.push(cell.name, "ok").await;
+    }
+    drain(cell).await;
+    cell.observer.expect_counts(cell.name, &[("acked", 4)]).await;
+}
+
+pub(crate) async fn another_consumer_holds_jobs_back(cell: &Cell<'_>) {
+    cell.observer.post("queue/limit", cell.name, "max_in_flight=1").await;
+    for _ in 0..2 {
+        cell.observer.push(cell.name, "ok").await;
+    }
+    let taken = cell.observer.post("queue/pop", cell.name, "lease=10m").await;
+    let mut worker = cell.start(&["drain", cell.name, LONG]).await;
+    pass(4).await;
+    let receipt = text(&taken["items"][0]["receipt"]);
+    cell.observer.post("queue/ack", cell.name, &format!("receipt={receipt}")).await;
+    assert_eq!(worker.end().await, 0, "the exit code");
+    cell.observer.expect_counts(cell.name, &[("acked", 2)]).await;
+}
+
+/// The queue does not exist, has only a delayed job, or is paused.
+pub(crate) async fn nothing_can_be_taken(cell: &Cell<'_>) {
+    drain(cell).await;
+    cell.observer.push_with(cell.name, "ok", "delay=10m").await;
+    drain(cell).await;
+    cell.observer.push(cell.name, "ok").await;
+    cell.observer.post("queue/pause", cell.name, "reason=test").await;
+    drain(cell).await;
+    cell.observer.expect_counts(cell.name, &[("delivered", 0)]).await;
+}

@@ -1,0 +1,66 @@
+//! The table of clients by rules in docs/promises.md says what the scenarios test.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use dsync_tests::source::root;
+
+use crate::client::Client;
+use crate::list::scenarios;
+use crate::scenario::Scenario;
+
+const PAGE: &str = "docs/promises.md";
+const HEADING: &str = "| rule | ";
+const RULES: u8 = 13;
+
+pub(crate) fn check() {
+    let all = scenarios();
+    let titles: BTreeSet<String> = all.iter().map(Scenario::title).collect();
+    assert_eq!(titles.len(), all.len(), "two scenarios have one name");
+
+    let page = fs::read_to_string(root().join(PAGE)).unwrap();
+    let (before, rest) = page.split_at(page.find(HEADING).unwrap());
+    let (_, after) = rest.split_once("\n\n").unwrap();
+    let made = format!("{before}{}\n\n{after}", table(&all));
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        return fs::write(root().join(PAGE), made).unwrap();
+    }
+    assert!(made == page, "{PAGE} is out of date; UPDATE_GOLDEN=1 writes:\n{}", table(&all));
+}
+
+fn table(all: &[Scenario]) -> String {
+    let names = Client::ALL.map(Client::name).join(" | ");
+    let mut lines = vec![
+        format!("{HEADING}{names} | scenarios that cannot apply |"),
+        format!("|{}", "---|".repeat(Client::ALL.len() + 2)),
+    ];
+    for rule in 1..=RULES {
+        let of_rule: Vec<&Scenario> = all.iter().filter(|one| one.rule == rule).collect();
+        let cells = Client::ALL.map(|client| cell(&of_rule, client, rule)).join(" | ");
+        lines.push(format!("| {rule} | {cells} | {} |", exemptions(&of_rule)));
+    }
+    lines.join("\n")
+}
+
+fn cell(of_rule: &[&Scenario], client: Client, rule: u8) -> String {
+    assert!(!of_rule.is_empty(), "rule {rule} has no scenario");
+    let played: Vec<_> = of_rule.iter().filter(|one| client.exemption(one).is_none()).collect();
+    if played.is_empty() {
+        return "–".to_owned();
+    }
+    let in_sample = played.iter().any(|one| one.in_sample);
+    assert!(in_sample, "the sample does not hold {} to rule {rule}", client.name());
+    format!("✓ {}", played.len())
+}
+
+fn exemptions(of_rule: &[&Scenario]) -> String {
+    let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for client in Client::ALL {
+        let own: BTreeSet<&str> = of_rule.iter().filter_map(|one| client.exemption(one)).collect();
+        for reason in own {
+            reasons.entry(reason).or_default().push(client.name());
+        }
+    }
+    let texts = reasons.iter().map(|(reason, clients)| format!("{}: {reason}", clients.join(", ")));
+    texts.collect::<Vec<_>>().join("; ")
+}

@@ -1,0 +1,178 @@
+//! The servers of a scenario, and what can happen to them.
+
+use std::time::Duration;
+
+use dsync_tests::process::namespace::Remote;
+use dsync_tests::process::proxy::Rule;
+use dsync_tests::process::{Balancer, BalancerPlan, Cluster, LoadBalancer, Plan, Redis, RedisPlan};
+use rustix::process::Signal;
+use tokio::time::sleep;
+
+use crate::observer::Observer;
+use crate::scenario::{Fault, Scenario, Victim, Way};
+
+/// What the fault proxy calls those who speak dsync's own protocol, and HTTP.
+const CLIENTS: [&str; 2] = ["client", "stranger"];
+
+#[derive(Debug)]
+pub(crate) struct World {
+    /// For HTTP and for dsync's own protocol; none if clients know the nodes.
+    balancers: Vec<LoadBalancer>,
+    cluster: Cluster,
+    redis: Option<Redis>,
+    /// The node that the fault of the scenario hits.
+    victim: usize,
+    fault: Option<Fault>,
+}
+
+impl World {
+    pub(crate) async fn start(scenario: &Scenario) -> Self {
+        let mut lines = "DSYNC_INSECURE=true\n".to_owned();
+        let mut redis = None;
+        if scenario.on_redis {
+            let server =
+                Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+            lines = format!("{lines}REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", server.port());
+            redis = Some(server);
+        }
+        let (role, host, proxied) = (Some(scenario.role), Some(Remote::FAR), scenario.proxied);
+        let mut cluster = Cluster::prepare(Plan { role, lines, host, proxied, ..Plan::default() });
+        for node in &mut cluster.nodes {
+            // Tokens count as they do in production.
+            node.environment.push(("COUNT_FROM".to_owned(), String::new()));
+        }
+        let fault = scenario.fault.map(|(_, fault)| fault);
+        let mut this = Self { balancers: Vec::new(), cluster, redis, victim: 0, fault };
+        this.start_nodes().await;
+        for plan in balancers(scenario.way) {
+            this.balancers.push(LoadBalancer::start(plan, &this.addresses()).await);
+        }
+        if let Some((victim, _)) = scenario.fault {
+            let leader = this.cluster.wait_for_leader().await.at;
+            this.victim = (leader + usize::from(victim == Victim::Follower)) % 3;
+        }
+        this
+    }
+
+    /// Starts the nodes that do not run, and waits until each of them serves.
+    pub(crate) async fn start_nodes(&mut self) {
+        self.cluster.spawn_all().await;
+        for node in &self.cluster.nodes {
+            let verb = format!(
+                "GET {}",
+                if node.role.as_str() == "lock" { "lock/show" } else { "queue/stats" }
+            );
+            Observer::new(vec![node.listen.clone()], 0).ask(&verb, "any", "", "").await;
+        }
+    }
+
+    fn addresses(&self) -> Vec<String> {
+        self.cluster.nodes.iter().map(|node| node.advertise.clone()).collect()
+    }
+
+    /// Where clients connect: the victim comes first.
+    pub(crate) fn endpoints(&self, for_http: bool) -> Vec<String> {
+        if let Some(balancer) = self.balancers.get(usize::from(!for_http)) {
+            return vec![balancer.address.clone()];
+        }
+        let mut all = self.addresses();
+        all.rotate_left(self.victim);
+        all
+    }
+
+    pub(crate) fn observer(&self) -> Observer {
+        let nodes = self.cluster.nodes.iter().map(|node| node.listen.clone());
+        Observer::new(nodes.collect(), self.victim + 1)
+    }
+
+    /// The fault of the scenario.
+    pub(crate) fn strike(&mut self) {
+        let names: Vec<String> = self.cluster.nodes.iter().map(|node| node.name.clone()).collect();
+        match self.fault.unwrap() {
+            Fault::Stopped => self.cluster.node(self.victim).signal(Signal::TERM),
+            Fault::Killed => self.cluster.node(self.victim).kill(),
+            Fault::Frozen => self.cluster.node(self.victim).signal(Signal::STOP),
+            Fault::CutOff => {
+                let all: Vec<&str> = names.iter().map(String::as_str).collect();
+                self.cluster.faults.isolate(&names[self.victim], &all);
+            }
+        }
+    }
+
+    pub(crate) fn kill_nodes(&mut self) {
+        self.cluster.kill_all();
+    }
+
+    pub(crate) fn signal_nodes(&self, signal: Signal) {
+        self.cluster.nodes.iter().for_each(|node| node.signal(signal));
+    }
+
+    /// A new cluster, with the same names and addresses.
+    pub(crate) async fn replace_cluster(&mut self) {
+        self.cluster.kill_all();
+        self.cluster.nodes.iter_mut().for_each(dsync_tests::process::Node::wipe);
+        self.start_nodes().await;
+    }
+
+    /// Kills what keeps the data: Redis, or else all nodes.
+    pub(crate) fn begin_outage(&mut self) {
+        match &mut self.redis {
+            Some(redis) => redis.kill9(),
+            None => self.kill_nodes(),
+        }
+    }
+
+    pub(crate) async fn end_outage(&mut self) {
+        if let Some(redis) = &mut self.redis {
+            redis.restart().await;
+        }
+        self.start_nodes().await;
+    }
+
+    /// Requests of clients have their effect, but no answer arrives.
+    pub(crate) fn hold_answers(&self) {
+        self.between(|client, node| (node, client), Rule { mute: true, ..Rule::default() });
+    }
+
+    /// Nothing of a client reaches a node.
+    pub(crate) fn cut_off_clients(&self) {
+        self.between(|client, node| (client, node), Rule { hold: true, ..Rule::default() });
+    }
+
+    /// What was held arrives.
+    pub(crate) fn heal(&self) {
+        self.cluster.faults.heal();
+    }
+
+    /// What was held is lost, with the connections of all clients. New ones work.
+    pub(crate) async fn break_connections(&self) {
+        self.between(|client, node| (client, node), Rule { closed: true, ..Rule::default() });
+        // The proxies run on this thread, and look at their rules more often than that.
+        sleep(Duration::from_millis(50)).await;
+        self.heal();
+    }
+
+    fn between(&self, way: for<'a> fn(&'a str, &'a str) -> (&'a str, &'a str), rule: Rule) {
+        for node in &self.cluster.nodes {
+            assert_ne!(node.listen, node.advertise, "the scenario must be `proxied`");
+            for (from, to) in CLIENTS.map(|client| way(client, &node.name)) {
+                self.cluster.faults.set(from, to, rule);
+            }
+        }
+    }
+}
+
+fn balancers(way: Way) -> Vec<BalancerPlan> {
+    let kind = match way {
+        Way::Addresses => return Vec::new(),
+        Way::Haproxy | Way::BareHaproxy | Way::CuttingHaproxy => Balancer::Haproxy,
+        Way::Nginx | Way::CuttingNginx => Balancer::Nginx,
+    };
+    let plan = |kind| BalancerPlan {
+        host: Remote::NEAR,
+        cuts: matches!(way, Way::CuttingHaproxy | Way::CuttingNginx),
+        bare: way == Way::BareHaproxy,
+        ..BalancerPlan::of(kind)
+    };
+    vec![plan(kind), plan(Balancer::HaproxyTcp)]
+}
