@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::io;
 use std::time::Duration;
 
+use dsync::net::Stream;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -51,9 +52,9 @@ impl Answer {
 }
 
 /// A connection to a node.
-#[derive(Debug)]
+#[expect(missing_debug_implementations, reason = "a stream has nothing to show")]
 pub struct Web {
-    stream: TcpStream,
+    stream: Stream,
     read: Vec<u8>,
     address: String,
 }
@@ -69,8 +70,21 @@ impl Web {
     /// # Errors
     /// It does not listen.
     pub async fn try_open(address: &str) -> io::Result<Self> {
-        let stream = TcpStream::connect(address).await?;
-        Ok(Self { stream, read: Vec::new(), address: address.to_owned() })
+        Ok(Self::over(Box::new(TcpStream::connect(address).await?), address))
+    }
+
+    /// Connects with TLS, to a cluster whose [`Access`](super::Access) was entered.
+    pub async fn open_tls(address: &str) -> Self {
+        Self::over(super::net().connect(address, PATIENCE).await.expect("a handshake"), address)
+    }
+
+    fn over(stream: Stream, address: &str) -> Self {
+        Self { stream, read: Vec::new(), address: address.to_owned() }
+    }
+
+    /// Closes the sending side of the connection.
+    pub async fn half_close(&mut self) {
+        self.stream.shutdown().await.expect("the connection is open");
     }
 
     /// Sends bytes as they are. The node may have closed the connection.

@@ -14,14 +14,19 @@ use tempfile::TempDir;
 
 use super::quick::is_there;
 
-fn secret() -> ClusterSecret {
+pub(super) fn secret() -> ClusterSecret {
     ClusterSecret::new([1; 32])
 }
 
 async fn closed(lines: &str) -> Cluster {
+    Cluster::start_plan(Plan { size: 1, ..closed_plan(lines) }).await
+}
+
+/// The plan of a closed cluster. From now on the test's clients have its admin's token.
+pub(super) fn closed_plan(lines: &str) -> Plan {
     Access::of(&[secret()], Right::Admin).enter();
     let lines = format!("CLUSTER_SECRET={}\n{lines}\n", secret().print());
-    Cluster::start_plan(Plan { size: 1, lines, ..Plan::default() }).await
+    Plan { lines, ..Plan::default() }
 }
 
 /// What a program says; its exit code must be 0.
@@ -75,6 +80,11 @@ async fn usual_clients_verify_the_nodes() {
     if is_there("node") {
         assert_eq!(said("node", &["-e", node, &url, token], &extra), "200\n");
     }
+    // It sends a password only after it was asked for one.
+    if is_there("wget") {
+        let options = ["-qO-", "--ca-certificate", file, "--user", "x", "--password", token, &url];
+        assert!(said("wget", &options, &[]).contains("LockList"));
+    }
     if is_there("java") {
         java(&folder, &authority, &url, token);
     }
@@ -126,7 +136,7 @@ async fn tokens_open_what_is_theirs() {
         ("POST", "lock/acquire/other", "403"),
         ("POST", "lock/acquire?names=web/b&names=other", "403"),
         ("GET", "lock/list?prefix=web/", "200"),
-        ("GET", "lock/list", "403"),
+        ("GET", "lock/list", "200"),
         ("GET", "lock/deadlocks", "403"),
         ("GET", "lock/show/other", "403"),
         ("POST", "queue/pause/web/q", "403"),

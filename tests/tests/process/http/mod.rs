@@ -1,13 +1,20 @@
 //! HTTP and JSON at the port that all nodes have.
 
+mod batches;
+mod bursts;
 mod cache;
 mod closed;
 mod generated;
 mod input;
+mod keys;
+mod limited;
 mod locks;
 mod nodes;
+mod probes;
+mod proxies;
 mod python;
 mod queues;
 mod quick;
 mod stops;
+mod stores;
 mod verbs;

@@ -45,6 +45,18 @@ async fn a_job_goes_from_hand_to_hand() {
     assert_eq!(stats(&dev, "mails").await["totals"]["acked"], 1);
 }
 
+#[tokio::test]
+async fn a_plus_in_an_id_needs_no_encoding() {
+    let dev = Dev::start();
+    let pushed = post(&dev, "push/q?id=ann+news@example.org&header.to=a+b", "x").await;
+    assert_eq!(pushed.expect(201)["id"], "ann+news@example.org");
+    post(&dev, "push/q?id=ann%20news", "x").await.expect(400);
+    let job = &post(&dev, "pop/q?wait=20s", "").await.expect(200)["items"][0];
+    assert_eq!(job["headers"]["to"], "a b", "in a text it is a blank");
+    let receipt = job["receipt"].as_str().unwrap();
+    post(&dev, &format!("ack/q?receipt={receipt}"), "").await.expect(200);
+}
+
 /// What cannot be undone is refused before it is done.
 #[tokio::test]
 async fn no_job_is_lost_by_a_wrong_question() {

@@ -7,15 +7,14 @@ use dsync_core::name::Name;
 
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::Context;
+use crate::gateways::http::node::BY_HTTP;
 
-/// The beginning of the description of every session that HTTP opens.
-const BY_HTTP: &str = "http ";
 /// Headers that proxies add.
 const FORWARDED: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 
 /// The description of the sessions of a caller. By it a limited token finds its own.
 pub(super) fn meta(backend: &NodeBackend) -> String {
-    format!("{BY_HTTP}{}", backend.node.access.caller().admission.who)
+    backend.node.session_meta()
 }
 
 /// True if the routes of tickets may use this session. Those of other clients are renewed and closed by

@@ -1,0 +1,80 @@
+//! Many connections at once from one address that is not loopback, as a proxy or a busy program opens them.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::process::Command;
+
+use dsync_core::access::Right;
+use dsync_tests::process::load_balancer::Balancer;
+use dsync_tests::process::namespace::Namespace;
+use dsync_tests::process::web::Web;
+use dsync_tests::process::{Cluster, Plan};
+use dsync_tests::wire::many_descriptors;
+use futures::future::join_all;
+
+use super::closed::{closed_plan, secret};
+use super::proxies::in_front_of_closed;
+
+const CLIENT: &str = "10.99.0.1";
+const BURST: usize = 1_000;
+/// The test's own handshakes must not run into the limit on a busy machine.
+const PATIENT: &str = "GREET_TIMEOUT_MS=30000";
+
+/// Makes every connection within the namespace come from [`CLIENT`].
+fn come_from_afar(_: &Namespace) {
+    many_descriptors();
+    let route = format!("route replace table local local 127.0.0.1 dev lo src {CLIENT}");
+    for arguments in [format!("address add {CLIENT}/32 dev lo"), route] {
+        let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap());
+        let status = Command::new("ip").args(arguments.split(' ')).env("PATH", path).status();
+        assert!(status.unwrap().success(), "ip {arguments}");
+    }
+}
+
+/// All connect before the first one asks for a lock of its own.
+async fn burst(names: &str, size: usize, connect: impl AsyncFn() -> Web) {
+    let token = format!("Bearer {}", secret().token(Right::Writer).expose());
+    let mut all = join_all((0..size).map(|_| connect())).await;
+    for (number, web) in all.iter_mut().enumerate() {
+        let line = format!("POST /v1/lock/acquire/{names}/{number}");
+        web.ask(&line, &[("Authorization", &token)], b"").await;
+    }
+    for web in &mut all {
+        let grant = web.answer().await.unwrap().expect(200);
+        assert!(grant["owner"].as_str().unwrap().ends_with(CLIENT), "{grant}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_cluster_serves_a_burst() {
+    let test = "http::bursts::an_open_cluster_serves_a_burst";
+    let Some(network) = Namespace::enter(test) else { return };
+    come_from_afar(&network);
+    let cluster = Cluster::start_plan(Plan { lines: PATIENT.to_owned(), ..Plan::default() }).await;
+    let follower = &cluster.nodes[(cluster.wait_for_leader().await.at + 1) % 3].listen;
+    burst("direct", BURST, async || Web::open(follower).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_cluster_serves_a_burst_also_through_nginx() {
+    let test = "http::bursts::a_closed_cluster_serves_a_burst_also_through_nginx";
+    let Some(network) = Namespace::enter(test) else { return };
+    come_from_afar(&network);
+    let cluster = Cluster::start_plan(closed_plan(PATIENT)).await;
+    burst("direct", BURST, async || Web::open_tls(&cluster.nodes[0].listen).await).await;
+    let nginx = in_front_of_closed(Balancer::Nginx, &cluster).await;
+    burst("nginx", 200, async || Web::open(&nginx.address).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn silent_connections_are_closed_and_keep_nobody_out() {
+    let test = "http::bursts::silent_connections_are_closed_and_keep_nobody_out";
+    let Some(network) = Namespace::enter(test) else { return };
+    come_from_afar(&network);
+    let cluster = Cluster::start(1).await;
+    let address = &cluster.nodes[0].listen;
+    let silent = join_all((0..BURST).map(|_| Web::open(address))).await;
+    burst("beside", 50, async || Web::open(address).await).await;
+    for web in silent {
+        assert_eq!(web.end().await, "");
+    }
+}
