@@ -109,7 +109,9 @@ impl<'a> Cell<'a> {
             .env("LANG", "C.UTF-8")
             .env("HOME", self.folder.path());
         command.env("PYTHONPATH", python.unwrap_or_else(|| root().join("shared/python/src")));
-        command.env("PYTHONDONTWRITEBYTECODE", "1").env("TMPDIR", self.folder.path());
+        command
+            .env("PYTHONPYCACHEPREFIX", concat!(env!("CARGO_TARGET_TMPDIR"), "/pycache"))
+            .env("TMPDIR", self.folder.path());
         command.env("NODES", endpoints.join(",")).env("OWNER", self.name);
         command.envs(options.timeout.map(|seconds| ("TIMEOUT", seconds.to_string())));
         Driver::start(command, format!("[{}]", step[..2].join(" ")), &self.transcript).await

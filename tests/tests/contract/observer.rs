@@ -67,6 +67,10 @@ impl Observer {
         self.post("lock/release", lock, &format!("token={token}")).await;
     }
 
+    pub(crate) async fn force_release(&self, lock: &str) {
+        self.post("lock/force-release", lock, &format!("token={}", self.token(lock).await)).await;
+    }
+
     pub(crate) async fn lock(&self, lock: &str) -> Value {
         self.ask("GET lock/show", lock, "", "").await.json()
     }

@@ -131,10 +131,10 @@ impl Scenario {
         Self { in_sample, ..self }
     }
 
-    /// The name of its test, such as `rule_05::locks_go_on::leader_frozen::haproxy`.
+    /// The name of its test, such as `rule_05::lock::locks_go_on::leader_frozen::haproxy`.
     pub(crate) fn title(&self) -> String {
         let parts = [
-            Some(format!("rule_{:02}::{}", self.rule, self.name)),
+            Some(format!("rule_{:02}::{}::{}", self.rule, self.role, self.name)),
             self.fault.map(|(victim, fault)| snake_case(&format!("{victim:?}{fault:?}"))),
             (self.moment != Moment::Early).then(|| snake_case(&format!("{:?}", self.moment))),
             (self.way != Way::Addresses).then(|| snake_case(&format!("{:?}", self.way))),

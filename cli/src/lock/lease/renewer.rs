@@ -111,6 +111,19 @@ impl LeaseRenewer {
         self.state.borrow().clone()
     }
 
+    /// Waits until the session is certainly lost, and returns the reason.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(crate) async fn lost(&mut self) -> String {
+        loop {
+            if let Some(why) = self.now().lost {
+                return why;
+            }
+            self.changed().await;
+        }
+    }
+
     /// Waits for a change.
     ///
     /// # Cancel safety

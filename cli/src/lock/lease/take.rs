@@ -217,12 +217,8 @@ pub(crate) async fn await_decision(
         let request = LockRequest::Await { key, wait_ms: human::millis(slice) };
         let answer = tokio::select! {
             answer = ctx.lock_waiting(request, slice) => answer,
-            () = renewer.changed() => {
-                match renewer.now().lost {
-                    Some(why) => return Err(Failure::new(Code::SessionExpired, why)),
-                    None => continue,
-                }
-            }
+            // A renewal must not begin the poll anew: only its timeout shows that a node is frozen.
+            why = renewer.lost() => return Err(Failure::new(Code::SessionExpired, why)),
         };
         let answer = match answer {
             Ok(answer) => answer,

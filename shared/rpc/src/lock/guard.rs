@@ -8,7 +8,7 @@ use dsync_core::lock::{Command, Grant, GrantStatus, Mode, Outcome, Request, Toke
 use dsync_core::name::Name;
 
 use super::error::LockError;
-use super::inner::{CLOCK_CHECK_INTERVAL, COMMAND_TIMEOUT, Inner, ask};
+use super::inner::{CLOCK_CHECK_INTERVAL, Inner, ask};
 use super::pending::decide;
 use crate::dial::millis;
 use crate::lease::await_change;
@@ -147,11 +147,15 @@ impl LockGuard {
     /// The release continues in the background.
     pub async fn release(mut self) -> Result<(), LockError> {
         // A withdrawn conversion may still have changed the token.
-        drop(tokio::time::timeout(COMMAND_TIMEOUT, self.session.withdrawn()).await);
+        drop(
+            tokio::time::timeout(self.session.client.call_timeout(), self.session.withdrawn())
+                .await,
+        );
         let (session, grant) = (&self.session, &self.grant);
         let release = || session.release(grant.lock.clone(), grant.token);
         let request = self.releasing.get_or_insert_with(release).clone();
-        let outcome = ask(&self.session.client, request.clone(), COMMAND_TIMEOUT).await?;
+        let outcome =
+            ask(&self.session.client, request.clone(), self.session.client.call_timeout()).await?;
         self.released = true;
         self.session.answered(request.key);
         if let Outcome::Released { token, remaining: 0 } = outcome {
@@ -181,7 +185,10 @@ impl LockGuard {
     /// releases the lock.
     pub async fn convert(&mut self, to: Mode, wait: Duration) -> Result<(), LockError> {
         // A withdrawn conversion may still have changed the token.
-        drop(tokio::time::timeout(COMMAND_TIMEOUT, self.session.withdrawn()).await);
+        drop(
+            tokio::time::timeout(self.session.client.call_timeout(), self.session.withdrawn())
+                .await,
+        );
         let (lock, token) = (self.grant.lock.clone(), self.session.current(self.grant.token));
         let command = Command::Convert { lock, token, to, wait_ms: millis(wait) };
         let outcome = decide(&self.session, command, wait).await?;

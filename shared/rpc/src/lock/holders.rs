@@ -4,7 +4,6 @@ use dsync_core::Fault;
 use dsync_core::lock::HolderDetails;
 use dsync_core::name::Name;
 
-use super::inner::COMMAND_TIMEOUT;
 use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
 use crate::lease::unexpected;
@@ -14,13 +13,13 @@ use crate::lease::unexpected;
 ///
 /// # Errors
 /// `Incompatible` if the nodes run a version without notes; `Unavailable` or `Timeout` if no node answers
-/// within 10 s.
+/// within the client's timeout.
 ///
 /// # Cancel safety
 /// Cancel safe.
 pub async fn holders(client: &Client, lock: &str) -> Result<Vec<HolderDetails>, Fault> {
     let request = LockRequest::Holders { locks: vec![Name::parse("lock", lock)?], each: u32::MAX };
-    let options = CallOptions { timeout: COMMAND_TIMEOUT, ..CallOptions::default() };
+    let options = CallOptions { timeout: client.call_timeout(), ..CallOptions::default() };
     let reply = client.lock(request, options).await?.result?;
     let LockReply::Holders(holders) = reply else { return Err(unexpected(&reply)) };
     Ok(holders)

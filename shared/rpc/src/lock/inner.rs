@@ -18,8 +18,6 @@ use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
 use crate::lease::unexpected;
 
-/// Timeout of a command that does not wait.
-pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time between two checks of the clock: tokio's timers stop while the machine is
 /// suspended, but the lease does not.
 pub(super) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -140,7 +138,7 @@ impl Inner {
         let Some(runtime) = self.runtime() else { return };
         let client = self.client.clone();
         runtime.spawn(async move {
-            if let Err(error) = ask(&client, request, COMMAND_TIMEOUT).await {
+            if let Err(error) = ask(&client, request, client.call_timeout()).await {
                 tracing::debug!(
                     %error,
                     "could not tell the cluster which stored answers it can delete"
@@ -240,7 +238,7 @@ impl Inner {
     /// Sends a request until it is answered or the session ends.
     async fn send(&self, request: Request, converting: Option<Token>) {
         while self.is_valid() {
-            match ask(&self.client, request.clone(), COMMAND_TIMEOUT).await {
+            match ask(&self.client, request.clone(), self.client.call_timeout()).await {
                 Err(LockError::Fault(fault)) if fault.retryable => {
                     tracing::debug!(%fault, "retrying in the background");
                     tokio::time::sleep(self.lease().retry_after()).await;

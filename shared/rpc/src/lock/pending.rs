@@ -7,7 +7,7 @@ use dsync_core::lock::{Command, DAY_MS, Lookup, Outcome, Request};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::error::LockError;
-use super::inner::{COMMAND_TIMEOUT, Inner, ask};
+use super::inner::{Inner, ask};
 use super::waiting_lease::WaitingLease;
 use crate::api::{LockReply, LockRequest};
 use crate::client::CallOptions;
@@ -61,7 +61,9 @@ pub(super) async fn decide(
     }
     // The cluster refuses longer waits.
     let longest = wait.min(Duration::from_millis(DAY_MS));
-    let end = Instant::now() + longest + if wait.is_zero() { COMMAND_TIMEOUT } else { GRACE };
+    let end = Instant::now()
+        + longest
+        + if wait.is_zero() { session.client.call_timeout() } else { GRACE };
     // An owner can wait for only one thing at a time, so earlier requests must be withdrawn first.
     tokio::select! {
         () = session.settled() => {}
@@ -105,7 +107,7 @@ async fn confirmed(
     match timeout_at(end, lease.renew()).await {
         Ok(true) => Ok(outcome),
         // The grant was confirmed or cancelled for good, and the saved outcome tells which.
-        Ok(false) => ask(&session.client, request.clone(), COMMAND_TIMEOUT).await,
+        Ok(false) => ask(&session.client, request.clone(), session.client.call_timeout()).await,
         Err(_) => Err(LockError::Timeout),
     }
 }

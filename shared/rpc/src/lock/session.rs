@@ -14,7 +14,7 @@ use dsync_core::{Code, Fault};
 use super::close_on_drop::CloseOnDrop;
 use super::error::LockError;
 use super::guard::LockGuard;
-use super::inner::{COMMAND_TIMEOUT, Inner, ask};
+use super::inner::{Inner, ask};
 use super::keepalive::keep_alive;
 use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
@@ -141,7 +141,7 @@ impl Session {
     ///
     /// # Errors
     /// `Fault`: `InvalidArgument` if the owner is not a valid name or the lease is out of range;
-    /// `Unavailable` or `Timeout` if no node answers for the cluster within 10 s.
+    /// `Unavailable` or `Timeout` if no node answers for the cluster within the client's timeout.
     ///
     /// # Cancel safety
     /// If the session was already opened, it ends with its lease.
@@ -158,7 +158,7 @@ impl Session {
             },
         };
         let sent = client.net().boot_time();
-        let outcome = ask(client, request, COMMAND_TIMEOUT).await?;
+        let outcome = ask(client, request, client.call_timeout()).await?;
         let Outcome::SessionOpened { session: id, ttl_ms } = outcome else {
             return Err(LockError::of(outcome));
         };
@@ -233,7 +233,8 @@ impl Session {
         }
         let request = self.inner.request(Command::CloseSession);
         self.inner.end();
-        let close_on_drop = CloseOnDrop::new(self.inner.client.clone(), request, COMMAND_TIMEOUT);
+        let close_on_drop =
+            CloseOnDrop::new(self.inner.client.clone(), request, self.inner.client.call_timeout());
         let outcome = close_on_drop.send().await?;
         if matches!(outcome, Outcome::SessionClosed | Outcome::SessionExpired) {
             return Ok(());
@@ -301,7 +302,8 @@ impl Session {
     /// Cancel safe.
     pub async fn validate(&self, lock: &str, token: Token) -> Result<Option<Holder>, LockError> {
         let request = LockRequest::Validate { lock: Name::parse("lock", lock)?, token };
-        let options = CallOptions { timeout: COMMAND_TIMEOUT, ..CallOptions::default() };
+        let options =
+            CallOptions { timeout: self.inner.client.call_timeout(), ..CallOptions::default() };
         let reply = self.inner.client.lock(request, options).await?.result?;
         let LockReply::Valid(holder) = reply else { return Err(unexpected(&reply).into()) };
         Ok(holder)

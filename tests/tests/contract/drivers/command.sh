@@ -24,7 +24,7 @@ case $payload in
     ;;
   fail)
     printf 'é☃%.0s' {1..2000} >&2
-    printf '\xff\xfe\0\n+&%%zz broken' >&2
+    printf '\xff\xfe\0\n+&%%zz \xff é☃' >&2
     exit 1
     ;;
   crash) kill -KILL $$ ;;

@@ -13,7 +13,7 @@ read -r _
 case $1 in
   hold)
     trap : INT
-    dsctl -o json lock run "$2" --ttl "$3s" --wait "$4s" -- "${command[@]}" hold 2>"$said"
+    dsctl -o json lock run "$2" --ttl "$3s" --wait "$4s" -- bash -c 'exec "$@" >&3' - "${command[@]}" hold 3>&1 >"$said" 2>&1
     case $?:$(error outcome) in
       0:*) echo released ;;
       75:none) echo refused ;;

@@ -67,7 +67,7 @@ pub(crate) async fn a_grant_is_dropped(cell: &Cell<'_>) {
 pub(crate) async fn a_release_comes_late(cell: &Cell<'_>) {
     let (driver, _) = holder(cell, LONG).await;
     driver.signal(Signal::STOP);
-    cell.observer.post("lock/force-release", cell.name, "reason=test").await;
+    cell.observer.force_release(cell.name).await;
     let next = cell.observer.take_as(cell.name, cell.name).await;
     driver.tell("release");
     driver.signal(Signal::CONT);
@@ -87,7 +87,7 @@ pub(crate) async fn a_child_of_the_holder_ends(cell: &Cell<'_>) {
 /// The first thread has lost the lock, and releases it after the second one has entered.
 pub(crate) async fn two_threads_share_a_handle(cell: &Cell<'_>) {
     let (driver, first) = holder(cell, SHORT).await;
-    cell.observer.post("lock/force-release", cell.name, "reason=test").await;
+    cell.observer.force_release(cell.name).await;
     driver.expect("lost").await;
     driver.tell("second");
     let event = driver.expect("").await;
@@ -121,7 +121,7 @@ pub(crate) async fn a_holder_is_paused(cell: &Cell<'_>) {
 
 pub(crate) async fn a_lock_is_taken_away(cell: &Cell<'_>) {
     let (driver, _) = holder(cell, SHORT).await;
-    cell.observer.post("lock/force-release", cell.name, "reason=test").await;
+    cell.observer.force_release(cell.name).await;
     driver.expect("lost").await;
 }
 
