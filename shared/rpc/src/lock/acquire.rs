@@ -63,7 +63,7 @@ impl Session {
             match decide(&self.inner, command, wait).await {
                 Ok(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => return Ok(grants),
                 // This program was paused for longer than the short lease, and has lost its place.
-                Ok(Outcome::Cancelled) if is_short => {
+                Ok(Outcome::Cancelled) | Err(LockError::Cancelled) if is_short => {
                     wait = how.wait.min(Duration::from_millis(DAY_MS));
                     wait = wait.saturating_sub(began.elapsed());
                     if wait.is_zero() {

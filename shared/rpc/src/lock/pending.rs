@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::lock::{Command, DAY_MS, Lookup, Outcome, Request};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::error::LockError;
-use super::inner::{COMMAND_TIMEOUT, Inner, ask};
-use super::waiting_lease::WaitingLease;
+use super::inner::{Inner, ask};
+use super::waiting_lease;
 use crate::api::{LockReply, LockRequest};
 use crate::client::CallOptions;
 use crate::dial::millis;
@@ -61,7 +61,9 @@ pub(super) async fn decide(
     }
     // The cluster refuses longer waits.
     let longest = wait.min(Duration::from_millis(DAY_MS));
-    let end = Instant::now() + longest + if wait.is_zero() { COMMAND_TIMEOUT } else { GRACE };
+    let end = Instant::now()
+        + longest
+        + if wait.is_zero() { session.client.call_timeout() } else { GRACE };
     // An owner can wait for only one thing at a time, so earlier requests must be withdrawn first.
     tokio::select! {
         () = session.settled() => {}
@@ -94,20 +96,15 @@ async fn confirmed(
     if !matches!(request.command, Command::AcquireWith { waiting_ttl_ms: 1.., .. }) {
         return settle(session, request, end).await;
     }
-    let lease = WaitingLease::begin(session);
     let outcome = tokio::select! {
         outcome = settle(session, request, end) => outcome?,
-        never = lease.keep() => match never {},
+        never = waiting_lease::keep(session) => match never {},
     };
-    if !matches!(outcome, Outcome::Taken { .. }) {
-        return Ok(outcome);
+    if let Outcome::Taken { grants, .. } = &outcome {
+        waiting_lease::confirm(session, grants, end.saturating_duration_since(Instant::now()))
+            .await?;
     }
-    match timeout_at(end, lease.renew()).await {
-        Ok(true) => Ok(outcome),
-        // The grant was confirmed or cancelled for good, and the saved outcome tells which.
-        Ok(false) => ask(&session.client, request.clone(), COMMAND_TIMEOUT).await,
-        Err(_) => Err(LockError::Timeout),
-    }
+    Ok(outcome)
 }
 
 async fn settle(

@@ -3,61 +3,59 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use dsync_core::lock::Lease;
-use parking_lot::Mutex;
+use dsync_core::lock::{Command, Grant, Lease, Outcome, RequestKey};
 
-use super::inner::{CLOCK_CHECK_INTERVAL, Inner};
+use super::error::LockError;
+use super::inner::{CLOCK_CHECK_INTERVAL, Inner, ask};
 use crate::lease;
 use crate::oneshot_acquire::WAITING;
 
-/// The lease of one request, as its client counts it.
-pub(super) struct WaitingLease<'a> {
-    session: &'a Inner,
-    lease: Mutex<Lease>,
-    /// It has run out once, so a later renewal says nothing about the request.
-    had_gap: Mutex<bool>,
+/// Renews the lease of a request that is sent now, whenever that is due.
+pub(super) async fn keep(session: &Inner) -> Infallible {
+    let mut due = Lease { confirmed: session.now(), ttl: WAITING }.renew_at();
+    loop {
+        let renewal = Lease { confirmed: session.now(), ttl: WAITING };
+        if renewal.confirmed < due {
+            let left = due.saturating_sub(renewal.confirmed);
+            tokio::time::sleep(left.min(CLOCK_CHECK_INTERVAL)).await;
+            continue;
+        }
+        // If the session has ended, the request has too, and its caller learns that.
+        due = match lease::renew(&session.client, session.id, renewal).await {
+            Ok(_) => renewal.renew_at(),
+            Err(_) => session.now() + renewal.retry_after(),
+        };
+    }
 }
 
-impl<'a> WaitingLease<'a> {
-    /// That of a request which is sent now.
-    pub(super) fn begin(session: &'a Inner) -> Self {
-        let lease = Mutex::new(Lease { confirmed: session.now(), ttl: WAITING });
-        Self { session, lease, had_gap: Mutex::new(false) }
+/// Confirms the grants of such a request. A keep-alive would too, but it waits for company in the log, and
+/// does not tell whether it came in time.
+///
+/// # Errors
+/// `Cancelled` if the cluster has taken the grants back; `SessionLost`; `Fault`.
+pub(super) async fn confirm(
+    session: &Inner,
+    grants: &[Grant],
+    timeout: Duration,
+) -> Result<(), LockError> {
+    // One that was entered is held either way.
+    let Some(new) = grants.iter().min_by_key(|grant| grant.count) else { return Ok(()) };
+    let renew = Command::Renew { lock: new.lock.clone(), token: new.token, ttl_ms: None };
+    let request = session.request(renew);
+    let _answered = Answered(session, request.key);
+    let outcome = ask(&session.client, request, timeout).await?;
+    if outcome == Outcome::SessionExpired {
+        session.end();
+        return Err(LockError::SessionLost);
     }
+    if matches!(outcome, Outcome::Renewed { .. }) { Ok(()) } else { Err(LockError::Cancelled) }
+}
 
-    /// Renews the lease whenever that is due.
-    pub(super) async fn keep(&self) -> Infallible {
-        loop {
-            let due = self.lease.lock().renew_in(self.session.now(), Duration::ZERO);
-            if due.is_zero() {
-                self.renew().await;
-            } else {
-                tokio::time::sleep(due.min(CLOCK_CHECK_INTERVAL)).await;
-            }
-        }
-    }
+/// Lets the cluster forget an answer, also if nobody has waited for it.
+struct Answered<'a>(&'a Inner, RequestKey);
 
-    /// Sends keep-alives until one is acknowledged. After a grant, that confirms it. Returns false if the
-    /// cluster may have cancelled the request.
-    ///
-    /// It does not return if the session has ended: the caller waits for that too.
-    pub(super) async fn renew(&self) -> bool {
-        let session = self.session;
-        loop {
-            let sent = session.now();
-            // As one that is fresh: each attempt gets its time, even after a gap.
-            let fresh = Lease { confirmed: sent, ttl: WAITING };
-            match lease::renew(&session.client, session.id, fresh).await {
-                Ok(_) => {
-                    let before = std::mem::replace(&mut *self.lease.lock(), fresh);
-                    let mut had_gap = self.had_gap.lock();
-                    *had_gap |= before.left(session.now()).is_zero();
-                    return !*had_gap;
-                }
-                Err(fault) if lease::has_ended(&fault) => session.end(),
-                Err(fault) => tracing::debug!(%fault, "a waiting request was not renewed"),
-            }
-            tokio::time::sleep(fresh.retry_after()).await;
-        }
+impl Drop for Answered<'_> {
+    fn drop(&mut self) {
+        self.0.answered(self.1);
     }
 }

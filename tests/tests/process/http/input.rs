@@ -44,6 +44,7 @@ async fn what_is_wrong_is_named() {
         ("POST /v1/lock/acquire", "", 400, "names is missing"),
         (&format!("POST /v1/lock/acquire?names=a{}", "&names=b".repeat(64)), "", 400, "at most 64"),
         ("POST /v1/lock/aquire/a", "", 404, "openapi.json"),
+        ("GET /v1/cache/kee/a", "", 404, "\"code\":\"no_route\""),
         ("GET /v1/lock/acquire/a", "", 405, "this route wants POST"),
         ("POST /v1/queue/push/q", "x", 421, "no address of a queue node"),
     ] {
@@ -145,6 +146,32 @@ c.queue('x').pop(wait=3); print('done')";
 }
 
 #[tokio::test]
+async fn the_habits_of_clients_are_understood() {
+    let cluster = node("").await;
+    let address = &cluster.nodes[0].listen;
+    let said = send(address, b"\r\nGET /v1/lock/list HTTP/1.0\r\n\r\n").await;
+    assert!(said.starts_with("HTTP/1.0 200 "), "{said}");
+    for (flag, mode) in [("True", "shared"), ("1", "shared"), ("False", "exclusive")] {
+        let line = format!("POST /v1/lock/acquire/{flag}?shared={flag}");
+        assert_eq!(ask(address, &line, b"").await.expect(200)["mode"], mode);
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_half_closes_is_told_that_its_request_was_abandoned() {
+    let cluster = node("").await;
+    let address = &cluster.nodes[0].listen;
+    ask(address, "POST /v1/lock/acquire/a?ttl=10m", b"").await.expect(200);
+    for body in ["", r#"{"ttl": "1m"}"#] {
+        let mut web = Web::open(address).await;
+        web.ask("POST /v1/lock/acquire/a?wait=20s", &[], body.as_bytes()).await;
+        web.half_close().await;
+        assert_eq!(web.answer().await.unwrap().expect(400)["code"], "connection_closed");
+        assert_eq!(web.end().await, "");
+    }
+}
+
+#[tokio::test]
 async fn http_can_be_turned_off() {
     let cluster = node("HTTP=false").await;
     let address = &cluster.nodes[0].listen;
@@ -158,7 +185,16 @@ async fn http_can_be_turned_off() {
 async fn a_node_answers_to_its_names_alone() {
     let cluster = node("TLS_NAMES=locks.example.org").await;
     let address = &cluster.nodes[0].listen;
-    for (host, status) in [("locks.example.org", "200"), ("evil.example.org", "421")] {
+    for (host, status) in [
+        ("locks.example.org", "200"),
+        ("dsync.default", "200"),
+        ("dsync.default.svc:8001", "200"),
+        ("dsync.service.consul", "200"),
+        ("tasks.dsync", "200"),
+        ("tasks.shop_dsync", "200"),
+        ("evil.example.org", "421"),
+        ("tasks.com", "421"),
+    ] {
         let request =
             format!("GET /v1/lock/list HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
         let said = send(address, request.as_bytes()).await;

@@ -40,10 +40,9 @@ async fn the_lease_of_a_ticket_begins_with_the_answer_that_tells_of_its_grant() 
         let unknowing = holder(node, "a").await;
         assert_eq!(unknowing["owner"], "slow");
         assert!(unknowing["expires_in_ms"].as_u64().unwrap() <= SHORT_MS, "{unknowing}");
-        // Who asks after the grant is alive, with or without `confirm`.
         let session = ticket["session"].as_str().unwrap();
         let held = post(node, &format!("ticket/{session}?confirm={confirm}")).await.expect(200);
-        assert!(held["expires_in_ms"].as_u64().unwrap() > 3_000_000, "{held}");
+        assert_eq!(held["expires_in_ms"].as_u64().unwrap() <= SHORT_MS, confirm, "{held}");
         post(node, &format!("cancel/{session}")).await.expect(200);
     }
 }

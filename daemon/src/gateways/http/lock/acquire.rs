@@ -8,7 +8,7 @@ use dsync_core::Effect;
 use dsync_core::lock::{Grant, Outcome, SessionId};
 use dsync_core::name::Name;
 use dsync_ops::human::millis;
-use dsync_ops::lock::service::Locks;
+use dsync_ops::lock::service::{self, Locks};
 use dsync_ops::lock::{Acquire, AcquireAll, AcquireOptions, LockGrant, LockGrantList, LockTicket};
 use dsync_ops::{Answer, Long, Result, Route};
 use http::{StatusCode, header};
@@ -133,7 +133,10 @@ async fn acquire(context: &Context, plan: &Plan, opened: &OnceLock<SessionId>) -
             if backend.has_key {
                 repeated::check_place(backend, request, &pending).await?;
                 // If this is a repetition, nobody has renewed the lease since the first attempt ended.
-                session.lease.confirmed = sent.checked_sub(pending.ttl / 2).unwrap_or(sent);
+                let asked = Instant::now();
+                if let Some(view) = service::session(backend, id).await? {
+                    session.lease = Lease::of(&view, asked);
+                }
             }
             let time = if plan.is_final() { request.wait + ANSWER_TIMEOUT / 2 } else { plan.poll };
             match wait(backend, pending.key, &mut session, *position, sent + time).await? {

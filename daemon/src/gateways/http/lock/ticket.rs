@@ -1,9 +1,6 @@
 //! Goes on waiting with a ticket, or cancels it.
 
-use std::time::Duration;
-
-use dsync::oneshot_acquire::{close, only_request};
-use dsync_core::Code;
+use dsync::oneshot_acquire::{close, only_request, renew_grants};
 use dsync_core::lock::{Outcome, SessionId, SessionView};
 use dsync_ops::lock::service::{Locks, decided, session, time_left};
 use dsync_ops::lock::{Cancel, LockCancellation, LockGrant, LockGrantList, Ticket};
@@ -51,18 +48,13 @@ async fn wait_on(mut context: Context) -> Result<Reply> {
     let Ticket { session: id, wait: time, confirm } = context.parameters()?;
     let time = time.min(WAIT_MAX);
     let _permit = context.wait(time)?;
-    let (backend, what, until) =
-        (&context.backend, format!("ticket {}", id.0), Instant::now() + time);
+    let (backend, what, asked) = (&context.backend, format!("ticket {}", id.0), Instant::now());
     let Some(view) = own(backend, id, &what).await? else {
         return Err(end_of(backend, id, &what).await?);
     };
-    let mut lease = Lease { confirmed: Instant::now(), ttl: Duration::from_millis(view.ttl_ms) };
-    if let Err(error) = lease.renew(backend, id, &what).await {
-        let has_ended = error.fault.code == Code::SessionExpired;
-        return Err(if has_ended { end_of(backend, id, &what).await? } else { error });
-    }
+    let lease = Lease::of(&view, asked);
     let mut session = Session { id, owner: view.owner, lease, single: true };
-    let grants = match wait(backend, only_request(id), &mut session, 0, until).await? {
+    let grants = match wait(backend, only_request(id), &mut session, 0, asked + time).await? {
         Wait::Decided(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => grants,
         Wait::Decided(outcome) => return Err(refusal::of(&outcome, &what)),
         Wait::Pending(position) => return Ok(ticket(&context, &session, position)),
@@ -74,7 +66,9 @@ async fn wait_on(mut context: Context) -> Result<Reply> {
         session.lease = Lease { confirmed, ttl: left.min(session.lease.left()) };
     } else {
         repeated::check_grants(backend, &grants, &what).await?;
-        session.lease.renew(backend, id, &what).await?;
+        let confirmed = Instant::now();
+        let ttl = renew_grants(&Locks(backend), id, &grants).await?;
+        session.lease = Lease { confirmed, ttl: ttl.ok_or_else(|| refusal::expired(&what))? };
     }
     Ok(held(&context, &session, &grants))
 }

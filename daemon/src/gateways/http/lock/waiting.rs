@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::{LockReply, LockRequest};
 use dsync::oneshot_acquire::keep_alive;
 use dsync_core::Effect;
-use dsync_core::lock::{Lookup, Outcome, RequestKey, SessionId};
+use dsync_core::lock::{Lookup, Outcome, RequestKey, SessionId, SessionView};
 use dsync_ops::human::millis;
 use dsync_ops::lock::service::{Locks, decided};
 use dsync_ops::{Backend, Error, Result};
@@ -37,6 +37,15 @@ pub(super) struct Lease {
 }
 
 impl Lease {
+    /// The lease of a session, by a view that was `asked` for then.
+    pub(super) fn of(session: &SessionView, asked: Instant) -> Self {
+        let [ttl, left] = [session.ttl_ms, session.expires_in_ms].map(Duration::from_millis);
+        match asked.checked_sub(ttl.saturating_sub(left)) {
+            Some(confirmed) => Self { confirmed, ttl },
+            None => Self { confirmed: asked, ttl: left },
+        }
+    }
+
     /// Time until it ends.
     pub(super) fn left(&self) -> Duration {
         (self.confirmed + self.ttl).saturating_duration_since(Instant::now())
@@ -79,6 +88,10 @@ pub(super) async fn wait(
     // Side by side: a poll of a node that has frozen must not hold up the renewal.
     let error = tokio::select! {
         polled = poll(backend, key, position, until) => match polled? {
+            // A keep-alive waits for company in the log, which would delay a grant that comes now.
+            pending @ Wait::Pending(_) if session.lease.left() > session.lease.ttl * 9 / 10 => {
+                return Ok(pending);
+            }
             Wait::Pending(position) => {
                 match session.lease.renew(&backend.clone().renewed(), session.id, WHAT).await {
                     Ok(()) => return Ok(Wait::Pending(position)),

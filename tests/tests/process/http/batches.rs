@@ -1,0 +1,66 @@
+//! A batch of which nothing was done fails; one that was done in part says so at its top.
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use dsync_core::node::Role;
+use dsync_tests::process::web::{Answer, ask};
+use serde_json::{Value, json};
+
+use super::stores::{Nodes, Store};
+
+async fn post(node: &str, route: &str, body: &Value) -> Answer {
+    ask(node, &format!("POST /v1/{route}"), body.to_string().as_bytes()).await
+}
+
+/// The number of failures, and that field of each item.
+fn results(document: &Value, field: &str) -> Value {
+    let items = document["items"].as_array().into_iter().flatten();
+    json!([document["failed"], items.map(|item| &item[field]).collect::<Vec<_>>()])
+}
+
+#[tokio::test]
+async fn a_batch_of_jobs_fails_if_nothing_was_done() {
+    for store in [Store::Raft, Store::Redis] {
+        let nodes = Nodes::start(Role::Queue, store, 1).await;
+        let node = &nodes.addresses()[0];
+        let post =
+            async |verb: &str, body: Value| post(node, &format!("queue/{verb}/q"), &body).await;
+        post("limit", json!({"max_jobs": 1})).await.expect(200);
+        let jobs = json!({"jobs": [{"payload": "a"}, {"payload": "b"}]});
+        let partly = post("push-batch", jobs.clone()).await.expect(200);
+        assert_eq!(results(&partly, "status"), json!([1, ["created", "refused"]]));
+        let full = post("push-batch", jobs).await.expect(429);
+        assert_eq!(results(&full, "status"), json!([2, ["refused", "refused"]]));
+        assert_eq!((&full["code"], &full["outcome"]), (&json!("queue_full"), &json!("none")));
+
+        for verb in ["ack", "nack", "reject", "release", "extend"] {
+            let stale = post(verb, json!({"receipt": ["x:1", "y:1"]})).await.expect(409);
+            assert_eq!(results(&stale, "result"), json!([2, ["stale", "stale"]]), "{verb}");
+            assert_eq!(stale["code"], "stale_receipt");
+        }
+        let job = &post("pop", json!({"wait": "20s"})).await.expect(200)["items"][0];
+        let partly = post("reject", json!({"receipt": ["x:1", job["receipt"]]})).await.expect(200);
+        assert_eq!(partly["failed"], 1, "{partly}");
+
+        for verb in ["dlq-redrive", "dlq-purge"] {
+            assert_eq!(post(verb, json!({"id": ["x", "y"]})).await.expect(404)["failed"], 2);
+        }
+        let partly = post("dlq-purge", json!({"id": ["x", job["id"]]})).await.expect(200);
+        assert_eq!((&partly["jobs"], &partly["failed"]), (&json!(1), &json!(1)));
+    }
+}
+
+#[tokio::test]
+async fn a_batch_of_keys_fails_if_nothing_was_done() {
+    let mut nodes = Nodes::start(Role::Cache, Store::Redis, 1).await;
+    let node = &nodes.addresses()[0];
+    let items = json!({"items": [{"key": "a", "value": "1"}, {"key": "b", "value": "2"}]});
+    let done = post(node, "cache/mset", &items).await.expect(200);
+    assert_eq!(results(&done, "result"), json!([0, ["set", "set"]]));
+    nodes.redis.as_mut().unwrap().kill9();
+    let keys = json!({"keys": ["a", "b"]});
+    let answers = tokio::join!(post(node, "cache/mset", &items), post(node, "cache/del", &keys));
+    for answer in <[Answer; 2]>::from(answers) {
+        assert!([503, 504].contains(&answer.status), "{}", answer.text());
+        assert_eq!(answer.json()["failed"], 2, "{}", answer.text());
+    }
+}

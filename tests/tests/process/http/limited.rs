@@ -1,0 +1,238 @@
+//! A token with a prefix calls every route, beside neighbours whose names are entangled with its own. No answer
+//! has anything from outside, and nothing there changes. The requests are in `limited.txt`.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dsync_core::access::Right;
+use dsync_core::node::Role;
+use dsync_tests::process::local::wait_until;
+use dsync_tests::process::web::{Answer, Web};
+use dsync_tests::process::{Background, Cluster, Plan, dsctl};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::closed::{closed_plan, secret};
+use super::verbs::route;
+
+/// It is in every name, owner, note, payload and setting outside.
+const MARK: &str = "PAYROLL";
+/// What shows all that is outside.
+const OUTSIDE: [&str; 9] = [
+    "lock/list?prefix=PAYROLL",
+    "lock/show/PAYROLL/a",
+    "lock/show/PAYROLL/s",
+    "lock/show/PAYROLL/b",
+    "queue/list?prefix=PAYROLL",
+    "queue/show/PAYROLL/q",
+    "queue/dlq-list/PAYROLL/q",
+    "cache/keys?prefix=PAYROLL",
+    "cache/get/PAYROLL/k",
+];
+
+#[derive(Clone)]
+struct Caller {
+    node: String,
+    token: String,
+}
+
+impl Caller {
+    async fn send(&self, request: &str) -> Web {
+        let (line, body) = request.split_once(" < ").unwrap_or((request, ""));
+        let mut web = Web::open_tls(&self.node).await;
+        let token = format!("Bearer {}", self.token);
+        web.ask(line, &[("Authorization", &token)], body.as_bytes()).await;
+        web
+    }
+
+    async fn ask(&self, request: &str) -> Answer {
+        self.send(request).await.answer().await.unwrap()
+    }
+
+    async fn ok(&self, request: &str) -> Value {
+        let answer = self.ask(request).await;
+        assert!(answer.status < 300, "{request}: {}", answer.text());
+        answer.json()
+    }
+}
+
+/// A closed node of each role, the lock node last; and the token.
+async fn start(folder: &TempDir) -> (Vec<Cluster>, String) {
+    let tokens = folder.path().join(format!("{MARK}-tokens")).display().to_string();
+    let make = "token create web --role admin --prefix web/ --prefix www/ -o json --file";
+    let made = dsctl::run("", &make.split(' ').chain([&*tokens]).collect::<Vec<_>>()).await.ok();
+    let mut clusters: Vec<Cluster> = Vec::new();
+    for role in [Role::Queue, Role::Cache, Role::Lock] {
+        let others: Vec<_> = clusters.iter().map(Cluster::endpoints).collect();
+        let lines = format!("TOKENS_FILE={tokens}\nCLUSTER_ADDRESSES={}", others.join(","));
+        clusters.push(
+            Cluster::start_plan(Plan { size: 1, role: Some(role), ..closed_plan(&lines) }).await,
+        );
+    }
+    (clusters, made["token"].as_str().unwrap().to_owned())
+}
+
+fn text(document: &Value, field: &str) -> String {
+    document[field].as_str().or(document["items"][0][field].as_str()).unwrap().to_owned()
+}
+
+/// Makes what the neighbours have, and returns the values of the placeholders.
+async fn entangle(admin: &Caller) -> BTreeMap<&'static str, String> {
+    let acquire = async |rest: &str| admin.ok(&format!("POST /v1/lock/acquire{rest}&ttl=1h")).await;
+    let other = acquire("?names=web/a&names=PAYROLL/a").await;
+    let shared = acquire("?names=web/s&names=PAYROLL/s&shared").await;
+    acquire("/web/s?shared").await;
+    let secret = acquire("/PAYROLL/b?owner=PAYROLL&note=PAYROLL").await;
+    let ticket = text(&acquire("?names=web/a&names=PAYROLL/w&wait=1h&poll=0s").await, "session");
+    let (waiter, poll) = (admin.clone(), format!("POST /v1/lock/ticket/{ticket}?wait=20s"));
+    tokio::spawn(async move { while waiter.ask(&poll).await.status == 202 {} });
+    // It is a warning in the node's log.
+    let taken = text(&acquire("/PAYROLL/taken?owner=PAYROLL").await, "token");
+    admin
+        .ok(&format!("POST /v1/lock/force-release/PAYROLL/taken?token={taken}&reason=PAYROLL"))
+        .await;
+
+    let mut receipts = Vec::new();
+    for id in ["dead", "leased"] {
+        admin
+            .ok(&format!("POST /v1/queue/push/PAYROLL/q?id={id}&header.a=PAYROLL < PAYROLL"))
+            .await;
+        let pop = "POST /v1/queue/pop/PAYROLL/q?wait=20s&lease=1h&owner=PAYROLL";
+        receipts.push(text(&admin.ok(pop).await, "receipt"));
+    }
+    admin
+        .ok(&format!("POST /v1/queue/reject/PAYROLL/q?receipt={}&error=PAYROLL", receipts[0]))
+        .await;
+    admin.ok("POST /v1/queue/push/PAYROLL/q < PAYROLL").await;
+    admin.ok("PUT /v1/cache/key/PAYROLL/k?tag=both&tag=PAYROLL < PAYROLL").await;
+    BTreeMap::from([
+        ("other_token", text(&other, "token")),
+        ("other_session", text(&other, "session")),
+        ("shared_token", text(&shared, "token")),
+        ("secret_token", text(&secret, "token")),
+        ("secret_receipt", receipts[1].clone()),
+        ("ticket", ticket),
+    ])
+}
+
+/// Two neighbours run into a deadlock through `web/d` and a lock outside. One of them goes on waiting.
+async fn deadlock(admin: &Caller) -> Background {
+    let acquire = |lock, id| ["lock", "acquire", lock, "--id", id, "--ttl", "1h", "--wait", "1h"];
+    dsctl::run(&admin.node, &acquire("web/d", "first")).await.expect(0);
+    dsctl::run(&admin.node, &acquire("PAYROLL/d", "second")).await.expect(0);
+    let waiter = Background::start(&admin.node, &acquire("PAYROLL/d", "first"));
+    wait_until("a neighbour to wait", async || {
+        admin.ok("GET /v1/lock/show/PAYROLL/d").await["waiters"].get(0).map(drop)
+    })
+    .await;
+    dsctl::run(&admin.node, &acquire("web/d", "second")).await.expect(81);
+    waiter
+}
+
+/// A document without what changes by itself.
+fn lasting(value: &Value) -> Value {
+    let stays = |name: &String| !name.ends_with("_ms") && name != "state";
+    match (value.as_object(), value.as_array()) {
+        (Some(fields), _) => fields
+            .iter()
+            .filter(|(name, _)| stays(name))
+            .map(|(name, one)| (name, lasting(one)))
+            .collect(),
+        (_, Some(items)) => items.iter().map(lasting).collect(),
+        _ => value.clone(),
+    }
+}
+
+/// What is outside, and the time that the leases of its locks have left.
+async fn outside(admin: &Caller) -> (Vec<Value>, Vec<u64>) {
+    let (mut documents, mut leases) = (Vec::new(), Vec::new());
+    for route in OUTSIDE {
+        let document = admin.ok(&format!("GET /v1/{route}")).await;
+        leases.extend(document["holders"][0]["expires_in_ms"].as_u64());
+        documents.push(lasting(&document));
+    }
+    (documents, leases)
+}
+
+/// Sends the requests of `limited.txt`, and returns what is wrong with their answers.
+async fn call_every_route(limited: &Caller, mut values: BTreeMap<&str, String>) -> Vec<String> {
+    let contract = limited.ok("GET /v1/openapi.json").await;
+    let (mut called, mut wrong) = (BTreeSet::new(), Vec::new());
+    let lines = include_str!("limited.txt").lines();
+    for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let (status, request) = line.split_once(' ').unwrap();
+        called.insert(route(&contract, request.split(" < ").next().unwrap()));
+        let fill =
+            |text: String, (name, value): (_, &String)| text.replace(&format!("${name}"), value);
+        let answer = limited.ask(&values.iter().fold(request.to_owned(), fill)).await;
+        let whole = format!("{:?} {}", answer.headers, answer.text());
+        if answer.status.to_string() != status || whole.contains(MARK) {
+            wrong.push(format!("{line}: {} {}", answer.status, answer.text()));
+        }
+        let document: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        for name in ["token", "session", "receipt"] {
+            let value = document[name].as_str().or(document["items"][0][name].as_str());
+            values.extend(value.map(|value| (name, value.to_owned())));
+        }
+    }
+    for (path, methods) in contract["paths"].as_object().unwrap() {
+        let routes =
+            methods.as_object().unwrap().keys().map(|method| (path.clone(), method.clone()));
+        let missing = routes.filter(|route| !called.contains(route));
+        wrong.extend(missing.map(|route| format!("limited.txt has no request for {route:?}")));
+    }
+    wrong
+}
+
+/// The pages of a listing, of two names each.
+async fn pages(limited: &Caller, route: &str, field: &str) -> Value {
+    let (mut all, mut after) = (Vec::new(), String::new());
+    loop {
+        let page = limited.ok(&format!("GET /v1/{route}?limit=2{after}")).await;
+        let names: Vec<_> =
+            page["items"].as_array().unwrap().iter().map(|one| text(one, field)).collect();
+        after = format!("&after={}", names.last().unwrap());
+        all.push(names);
+        if page["more"] == false {
+            return json!(all);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_route_changes_or_tells_anything_outside_the_prefix() {
+    let folder = TempDir::new().unwrap();
+    let (clusters, token) = start(&folder).await;
+    let limited = Caller { node: clusters[2].endpoints(), token };
+    let admin =
+        Caller { token: secret().token(Right::Admin).expose().to_owned(), ..limited.clone() };
+    let mut events = limited.send("GET /v1/lock/events").await;
+    events.until("events of locks").await;
+    let values = entangle(&admin).await;
+    let _waiter = deadlock(&admin).await;
+    for route in ["lock/show/web/a", "node/info", "node/config?node=node-cache-1"] {
+        let shown = admin.ok(&format!("GET /v1/{route}")).await;
+        assert!(shown.to_string().contains(MARK), "{route} has nothing to hide: {shown}");
+    }
+    wait_until("the lock delay to end", async || {
+        (admin.ask("GET /v1/lock/show/PAYROLL/taken").await.status == 404).then_some(())
+    })
+    .await;
+
+    let (before, leases) = outside(&admin).await;
+    let wrong = call_every_route(&limited, values).await;
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    let (after, leases_after) = outside(&admin).await;
+    assert_eq!(before, after);
+    assert_eq!(leases.len(), 3);
+    for (before, after) in leases.into_iter().zip(leases_after) {
+        assert!((before / 2..=before).contains(&after), "a lease of {before} ms is {after} ms now");
+    }
+
+    admin.ok("POST /v1/lock/acquire/www/last").await;
+    let heard = events.until("www/last").await;
+    assert!(heard.contains("event: deadlock") && !heard.contains(MARK), "{heard}");
+    let keys = pages(&limited, "cache/keys", "key").await;
+    assert_eq!(keys, json!([["web/k", "web/l"], ["www/k"]]));
+    assert_eq!(pages(&limited, "queue/list", "queue").await, json!([["web/q", "www/q"]]));
+}

@@ -1,0 +1,246 @@
+//! Real nginx and HAProxy with the configurations of `docker/proxies`.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use dsync_core::access::Right;
+use dsync_tests::process::load_balancer::{Balancer, BalancerPlan, LoadBalancer};
+use dsync_tests::process::local::wait_until;
+use dsync_tests::process::web::{Web, ask, ask_with};
+use dsync_tests::process::{Cluster, Dev, dsctl};
+use dsync_tests::source::root;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::closed::{closed_plan, secret};
+
+const BOTH: [Balancer; 2] = [Balancer::Nginx, Balancer::Haproxy];
+
+fn manual() -> String {
+    fs::read_to_string(root().join("docs/http.md")).unwrap()
+}
+
+fn addresses(cluster: &Cluster) -> Vec<String> {
+    cluster.nodes.iter().map(|node| node.listen.clone()).collect()
+}
+
+async fn in_front_of(plan: BalancerPlan, nodes: &[String]) -> LoadBalancer {
+    let balancer = LoadBalancer::start(plan, nodes).await;
+    until_ready(&balancer.address).await;
+    balancer
+}
+
+async fn until_ready(address: &str) {
+    let is_ready = async || (ask(address, "GET /readyz", b"").await.status == 200).then_some(());
+    wait_until("a node to be ready", is_ready).await;
+}
+
+/// The three nodes of `dsd dev`, each of which answers for all.
+async fn ready(dev: &Dev) -> Vec<String> {
+    let nodes = [&dev.lock, &dev.queue, &dev.cache].map(String::clone).to_vec();
+    for node in &nodes {
+        until_ready(node).await;
+    }
+    nodes
+}
+
+/// A proxy with the lines that the manual has for closed clusters.
+pub(super) async fn in_front_of_closed(kind: Balancer, cluster: &Cluster) -> LoadBalancer {
+    let authority = cluster.folder().join("dsync.pem");
+    fs::write(&authority, &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
+    let documented = |beginning: &str| {
+        let line = manual().lines().find(|line| line.starts_with(beginning)).unwrap().to_owned();
+        line.replace("/etc/dsync.pem", authority.to_str().unwrap())
+    };
+    let before = |text: &'static str, line: String| (text, &*format!("{line} {text}").leak());
+    let edits = match kind {
+        Balancer::Nginx => vec![
+            ("proxy_pass http:", "proxy_pass https:"),
+            before("proxy_http_version", documented("proxy_ssl_verify ")),
+        ],
+        Balancer::Haproxy => vec![before("check inter", documented("ssl verify "))],
+        Balancer::HaproxyTcp => {
+            vec![before("check inter", format!("check-{}", documented("ssl verify ")))]
+        }
+    };
+    let plan = BalancerPlan { edits: edits.leak(), ..BalancerPlan::of(kind) };
+    for node in &cluster.nodes {
+        wait_until("a node to be ready", async || {
+            let mut web = Web::open_tls(&node.listen).await;
+            web.ask("GET /readyz", &[], b"").await;
+            (web.answer().await?.status == 200).then_some(())
+        })
+        .await;
+    }
+    LoadBalancer::start(plan, &addresses(cluster)).await
+}
+
+async fn until_waiters(node: &str, lock: &str, count: usize) {
+    wait_until("the waiters to change", async || {
+        let shown = ask(node, &format!("GET /v1/lock/show/{lock}"), b"").await.json();
+        (shown["waiters"].as_array()?.len() == count).then_some(())
+    })
+    .await;
+}
+
+#[test]
+fn the_lines_in_the_manual_are_in_the_files() {
+    let manual = manual();
+    let rows = manual.lines().skip_while(|line| !line.starts_with("| a proxy must")).skip(2);
+    let rows: Vec<Vec<&str>> =
+        rows.take_while(|row| !row.is_empty()).map(|row| row.split('|').collect()).collect();
+    assert!(rows.len() > 5, "{rows:?}");
+    for (column, file) in [(3, "nginx.conf"), (4, "haproxy.cfg")] {
+        let text = fs::read_to_string(root().join("docker/proxies").join(file)).unwrap();
+        let quoted = rows.iter().flat_map(|row| row[column].split('`').skip(1).step_by(2));
+        for line in quoted.filter(|line| !line.starts_with("X-Accel")) {
+            assert!(text.contains(line), "{file} has no {line:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn names_bodies_and_events_pass_unchanged() {
+    let dev = Dev::start();
+    let nodes = ready(&dev).await;
+    for kind in BOTH {
+        let proxy = in_front_of(BalancerPlan::of(kind), &nodes).await;
+        let address = &proxy.address;
+        let mut events = Web::open(address).await;
+        events.ask("GET /v1/lock/events", &[], b"").await;
+        events.until("events of locks").await;
+        // nginx has a location for each of these.
+        let key = format!("{kind:?}");
+        let ways = [("", None), ("", Some(("Idempotency-Key", &*key))), ("&field=name", None)];
+        for (number, (more, header)) in ways.into_iter().enumerate() {
+            let name = format!("{key}{number}%2F%2Fu%2F..%2Fa%20%25%3F");
+            let line = format!("POST /v1/lock/acquire/{name}?wait=1m{more}");
+            let grant = ask_with(address, &line, header.as_slice(), br#"{"ttl": "7m"}"#).await;
+            let name = format!("{key}{number}//u/../a %?");
+            assert!(grant.status == 200 && grant.text().contains(&name), "{}", grant.text());
+            events.until(&name).await;
+        }
+        let value = vec![b'x'; 200_000];
+        ask(address, "PUT /v1/cache/key/long", &value).await.expect(200);
+        assert_eq!(ask(address, "GET /v1/cache/key/long", b"").await.body, value);
+        let mut page = Web::open(address).await;
+        page.send(b"GET /v1/lock/list HTTP/1.1\r\nHost: evil.example.org\r\n\r\n").await;
+        page.answer().await.unwrap().expect(421);
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_has_gone_gets_no_lock() {
+    let dev = Dev::start();
+    let nodes = ready(&dev).await;
+    ask(&dev.lock, "POST /v1/lock/acquire/x?ttl=10m", b"").await.expect(200);
+    for kind in BOTH {
+        let proxy = in_front_of(BalancerPlan::of(kind), &nodes).await;
+        let mut gone = Web::open(&proxy.address).await;
+        gone.ask("POST /v1/lock/acquire/x?wait=1h&field=token", &[], b"").await;
+        until_waiters(&dev.lock, "x", 1).await;
+        drop(gone);
+        until_waiters(&dev.lock, "x", 0).await;
+    }
+}
+
+/// Passes on one request, and ends the connection in place of the answer if it is a `PUT` and `cuts` is set.
+async fn relay(mut client: TcpStream, node: String, cuts: Arc<AtomicBool>) -> std::io::Result<()> {
+    let (mut node, mut method) = (TcpStream::connect(node).await?, [0; 3]);
+    client.read_exact(&mut method).await?;
+    node.write_all(&method).await?;
+    let ((mut requests, mut to_client), (mut answers, mut to_node)) =
+        (client.split(), node.split());
+    let answer = async {
+        let mut whole = vec![0; 4_096];
+        let length = answers.read(&mut whole).await?;
+        if &method == b"PUT" && cuts.swap(false, Ordering::Relaxed) {
+            return Ok(());
+        }
+        let text = String::from_utf8_lossy(&whole[..length]);
+        to_client.write_all(text.replacen("\r\n", "\r\nConnection: close\r\n", 1).as_bytes()).await
+    };
+    tokio::select! {
+        answered = answer => answered,
+        copied = tokio::io::copy(&mut requests, &mut to_node) => copied.map(drop),
+    }
+}
+
+#[tokio::test]
+async fn a_change_whose_answer_is_lost_is_never_reported_as_refused() {
+    let dev = Dev::start();
+    let (cuts, mut relays) = (Arc::new(AtomicBool::new(false)), Vec::new());
+    for node in ready(&dev).await {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        relays.push(listener.local_addr().unwrap().to_string());
+        let cuts = Arc::clone(&cuts);
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(relay(client, node.clone(), Arc::clone(&cuts)));
+            }
+        });
+    }
+    let (absent, key) = (("If-None-Match", "*"), ("Idempotency-Key", "one"));
+    for (kind, headers, status) in [
+        (Balancer::Nginx, &[absent][..], 200),
+        (Balancer::Nginx, &[absent, key], 200),
+        (Balancer::Haproxy, &[absent], 502),
+        (Balancer::Haproxy, &[absent, key], 200),
+    ] {
+        let proxy = in_front_of(BalancerPlan::of(kind), &relays).await;
+        cuts.store(true, Ordering::Relaxed);
+        let line = format!("PUT /v1/cache/key/{kind:?}{}", headers.len());
+        let answer = ask_with(&proxy.address, &line, headers, b"mine").await;
+        assert_eq!(answer.status, status, "{kind:?} {headers:?}: {}", answer.text());
+        assert!(!cuts.load(Ordering::Relaxed), "no answer was lost");
+    }
+}
+
+#[tokio::test]
+async fn waits_with_a_key_outlast_a_node() {
+    for kind in BOTH {
+        let mut cluster = Cluster::start(3).await;
+        let (nodes, leader) = (addresses(&cluster), cluster.wait_for_leader().await.at);
+        cluster.wait_for_convergence().await;
+        let proxy = in_front_of(BalancerPlan::of(kind), &nodes).await;
+        let held = ask(&proxy.address, "POST /v1/lock/acquire/x?ttl=10m", b"").await.expect(200);
+        // The proxy gives one to each node.
+        let mut waiters = Vec::new();
+        for key in ["a", "b", "c"] {
+            let mut web = Web::open(&proxy.address).await;
+            let line = format!("POST /v1/lock/acquire/x?shared&wait=20s&owner={key}");
+            web.ask(&line, &[("Idempotency-Key", key)], b"").await;
+            waiters.push(web);
+        }
+        until_waiters(&nodes[leader], "x", 3).await;
+        cluster.node((leader + 1) % 3).kill();
+        let release = format!("POST /v1/lock/release/x?token={}", held["token"].as_str().unwrap());
+        ask_with(&proxy.address, &release, &[("Idempotency-Key", "r")], b"").await.expect(200);
+        for waiter in &mut waiters {
+            waiter.answer().await.unwrap().expect(200);
+        }
+        let shown = ask(&nodes[leader], "GET /v1/lock/show/x", b"").await.expect(200);
+        assert_eq!(shown["holders"].as_array().unwrap().len(), 3, "{kind:?}: {shown}");
+    }
+}
+
+#[tokio::test]
+async fn a_closed_cluster_is_reached_by_the_documented_lines() {
+    let cluster = Cluster::start_plan(closed_plan("")).await;
+    let token = format!("Bearer {}", secret().token(Right::Writer).expose());
+    for kind in BOTH {
+        let proxy = in_front_of_closed(kind, &cluster).await;
+        let line = format!("POST /v1/lock/acquire/{kind:?}");
+        ask(&proxy.address, &line, b"").await.expect(401);
+        // HAProxy has checked all nodes before a wait of this length ends.
+        ask_with(&proxy.address, &line, &[("Authorization", &token)], b"").await.expect(200);
+        let wait = format!("{line}?wait=1500ms");
+        ask_with(&proxy.address, &wait, &[("Authorization", &token)], b"").await.expect(423);
+        assert!(!proxy.logged().contains("code: 401"), "{}", proxy.logged());
+        until_ready(&proxy.address).await;
+    }
+    let proxy = in_front_of_closed(Balancer::HaproxyTcp, &cluster).await;
+    dsctl::run(&proxy.address, &["lock", "acquire", "tcp"]).await.expect(0);
+}
