@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::upgrade::name_as_the_first_version;
 
-const HOUR: Duration = Duration::from_hours(1);
+const HOUR: Duration = Duration::from_secs(3_600);
 /// Far less than any lease of these tests.
 const PATIENCE: Duration = Duration::from_secs(40);
 
