@@ -87,6 +87,29 @@ pub async fn keep_alive<S: Service>(
     }
 }
 
+/// The same for a caller that waits to use these grants: a keep-alive would wait for company in the log.
+///
+/// # Errors
+/// Any error of the service.
+pub async fn renew_grants<S: Service>(
+    service: &S,
+    session: SessionId,
+    grants: &[Grant],
+) -> Result<Option<Duration>, S::Failure> {
+    let Some(Grant { lock, token, .. }) = grants.first() else { return Ok(None) };
+    let command = Command::RenewLevel { lock: lock.clone(), token: *token, session, ttl_ms: None };
+    match change(service, new_key(), command).await {
+        Ok((Outcome::Renewed { expires_in_ms, .. }, _)) => {
+            Ok(Some(Duration::from_millis(expires_in_ms)))
+        }
+        Ok(_) => Ok(None),
+        Err(failure) if failure.as_ref().code == Code::Incompatible => {
+            keep_alive(service, session).await
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
 /// A request for one lock, or for several of which all or none are granted.
 #[derive(Debug, Clone)]
 pub struct AcquireRequest {
@@ -356,7 +379,7 @@ impl AcquireRequest {
         grants: &[Grant],
     ) -> Result<Option<Duration>, S::Failure> {
         let Some(grant) = grants.first().filter(|_| !pending.by_itself) else {
-            return keep_alive(service, pending.session).await;
+            return renew_grants(service, pending.session, grants).await;
         };
         let (lock, ttl_ms) = (grant.lock.clone(), Some(millis(self.ttl)));
         let command = Command::Renew { lock, token: grant.token, ttl_ms };

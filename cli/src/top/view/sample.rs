@@ -13,6 +13,7 @@ use dsync_core::queue::{Limits, Stats, Totals};
 
 use dsync_ops::cache as caches;
 use dsync_ops::cluster;
+use dsync_ops::lock::Holders;
 use dsync_ops::node::NodeRef;
 use dsync_ops::queue as queues;
 use dsync_ops::raft;
