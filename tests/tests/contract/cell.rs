@@ -102,7 +102,9 @@ impl<'a> Cell<'a> {
         let mut endpoints = self.endpoints.clone();
         endpoints.rotate_left(options.first % self.endpoints.len());
         let python = std::env::var_os("DSYNC_TEST_PYTHON").map(PathBuf::from);
-        let mut command = self.stage.remote.command(program);
+        // Dozens of drivers that start at once must not starve the nodes, which then serve nobody.
+        let mut command = self.stage.remote.command("nice");
+        command.args(["-n", "5"]).arg(program);
         command.arg(first_argument).args(step).current_dir(&self.folder).env_clear();
         command
             .env("PATH", binaries::path())

@@ -111,7 +111,7 @@ impl Driver {
 
     /// Sends a signal to all of its processes, as a terminal does with Ctrl-C.
     pub(crate) fn signal(&self, signal: Signal) {
-        self.transcript.lock().push(format!("{} gets {signal:?}", self.label));
+        self.transcript.lock().push(format!("{} gets signal {}", self.label, signal.as_raw()));
         process_tree::signal(&self.processes(), signal);
         if signal == Signal::KILL || signal == Signal::STOP {
             // Those that were started meanwhile.

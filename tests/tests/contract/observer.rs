@@ -68,7 +68,8 @@ impl Observer {
     }
 
     pub(crate) async fn force_release(&self, lock: &str) {
-        self.post("lock/force-release", lock, &format!("token={}", self.token(lock).await)).await;
+        let query = format!("token={}&reason=test", self.token(lock).await);
+        self.post("lock/force-release", lock, &query).await;
     }
 
     pub(crate) async fn lock(&self, lock: &str) -> Value {

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use dsync_core::node::Role;
 use dsync_tests::process::namespace::Remote;
 use dsync_tests::process::proxy::Rule;
-use dsync_tests::process::{Balancer, BalancerPlan, Cluster, LoadBalancer, Plan, Redis, RedisPlan};
+use dsync_tests::process::{
+    Balancer, BalancerPlan, Cluster, LoadBalancer, Node, Plan, Redis, RedisPlan,
+};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
@@ -60,7 +63,7 @@ impl World {
         for node in &self.cluster.nodes {
             let verb = format!(
                 "GET {}",
-                if node.role.as_str() == "lock" { "lock/show" } else { "queue/stats" }
+                if node.role == Role::Lock { "lock/show" } else { "queue/stats" }
             );
             Observer::new(vec![node.listen.clone()], 0).ask(&verb, "any", "", "").await;
         }
@@ -110,7 +113,7 @@ impl World {
     /// A new cluster, with the same names and addresses.
     pub(crate) async fn replace_cluster(&mut self) {
         self.cluster.kill_all();
-        self.cluster.nodes.iter_mut().for_each(dsync_tests::process::Node::wipe);
+        self.cluster.nodes.iter_mut().for_each(Node::wipe);
         self.start_nodes().await;
     }
 

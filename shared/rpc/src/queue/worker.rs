@@ -165,12 +165,7 @@ impl Consumer {
                 Ok(None) => is_empty = true,
                 Ok(Some(jobs)) => {
                     pause = RETRY_MIN;
-                    for job in jobs {
-                        let (handler, delivered) = (Arc::clone(&handler), job.delivered());
-                        // The call itself may panic before it returns a future.
-                        let handling = tokio::spawn(async move { handler(delivered).await });
-                        working.spawn(see_through(job, handling, hurry.clone()));
-                    }
+                    start(jobs, &handler, &mut working, &hurry);
                 }
                 Err(error) if error.is_retryable() => {
                     tracing::warn!(%error, "cannot take jobs; retrying");
@@ -224,6 +219,24 @@ impl Consumer {
                 note_end(ended);
             }
         }
+    }
+}
+
+/// Calls the handler for each job, in a task of its own.
+fn start<H, F>(
+    jobs: Vec<JobGuard>,
+    handler: &Arc<H>,
+    working: &mut JoinSet<()>,
+    hurry: &CancellationToken,
+) where
+    H: Fn(Delivered) -> F + Send + Sync + 'static,
+    F: Future<Output = Result<(), Failure>> + Send + 'static,
+{
+    for job in jobs {
+        let (handler, delivered) = (Arc::clone(handler), job.delivered());
+        // The call itself may panic before it returns a future.
+        let handling = tokio::spawn(async move { handler(delivered).await });
+        working.spawn(see_through(job, handling, hurry.clone()));
     }
 }
 

@@ -47,7 +47,7 @@ pub(crate) async fn drive(step: &[&str]) {
         }
         ["push", queue, payload] => push(&client, queue, Job::new(payload)).await,
         ["push", queue, payload, id] => {
-            push(&client, queue, Job::new(payload).id(id).unwrap()).await
+            push(&client, queue, Job::new(payload).id(id).unwrap()).await;
         }
         ["batch", queue, count] => batch(&client, queue, count.parse().unwrap()).await,
         [how, queue, lease] => {

@@ -5,8 +5,9 @@ use std::time::Duration;
 use dsync_core::node::Role;
 use rustix::process::Signal;
 
-use super::{LONG, PATIENT, holds_and_releases, pass};
+use super::{LONG, PATIENT, holds_and_releases, pass, releases};
 use crate::cell::{Cell, Options};
+use crate::scenario::Way;
 
 /// Shorter than the default time limits of the libraries and the recipes.
 const PROMPTLY: Duration = Duration::from_secs(8);
@@ -18,7 +19,7 @@ pub(crate) async fn the_answer_of_a_grant_is_lost(cell: &Cell<'_>) {
     let token = cell.observer.held_by(cell.name, cell.name).await;
     cell.together(async |world| world.break_connections().await).await;
     assert_eq!(driver.expect("held").await, token, "the repetition finds the same grant");
-    super::releases(cell, &driver, cell.name, &token).await;
+    releases(cell, &driver, cell.name, &token).await;
 }
 
 pub(crate) async fn the_answer_of_a_release_is_lost(cell: &Cell<'_>) {
@@ -71,7 +72,7 @@ pub(crate) async fn a_push_is_in_doubt(cell: &Cell<'_>) {
     driver.expect("failed unknown").await;
     cell.together(async |world| {
         world.start_nodes().await;
-        if cell.scenario.way != crate::scenario::Way::Addresses {
+        if cell.scenario.way != Way::Addresses {
             // Until the load balancer tries the nodes again.
             pass(6).await;
         }

@@ -5,13 +5,13 @@ use tokio::time::sleep;
 
 use super::{LONG, holds_and_releases, pass, waiter};
 use crate::cell::{Cell, Options};
-use crate::observer::until;
+use crate::observer::{text, until};
 
 pub(crate) async fn a_waiter_keeps_its_place(cell: &Cell<'_>) {
     let (lock, observer) = (cell.name, &cell.observer);
     let (driver, token) = waiter(cell, lock, Options::default()).await;
     let behind = observer.ask("POST lock/acquire", lock, "ttl=10m&wait=10m&poll=1s&owner=next", "");
-    let ticket = crate::observer::text(&behind.await.expect(202)["session"]);
+    let ticket = text(&behind.await.expect(202)["session"]);
     cell.together(async |world| world.strike()).await;
     // An abandoned request would have ended by then, and a new one would be the last in line.
     for _ in 0..16 {
