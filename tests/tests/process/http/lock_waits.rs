@@ -1,5 +1,5 @@
 //! Waiting for locks over HTTP: short leases, repetitions, and owners of several requests.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::process::local::wait_until;
 use dsync_tests::process::web::{Answer, Web, ask, ask_with};
