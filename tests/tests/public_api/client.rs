@@ -44,6 +44,7 @@ async fn proxy(config: ClientConfig, net: Net) -> Result<(), Fault> {
 
 fn client(config: ClientConfig, net: Net) -> Client {
     let client = Client::new(config, net).fail_fast().expect_cluster(Role::Lock, ClusterId(7));
+    let client = client.timeout(Duration::from_secs(3));
     let (_, _): (&ClientConfig, &Net) = (client.config(), client.net());
     client
 }

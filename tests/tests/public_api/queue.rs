@@ -25,6 +25,8 @@ async fn produce(client: &Client) -> Result<(), QueueError> {
     drop(pushed);
     let all: Result<Vec<Pushed>, PushAllError> = producer.push_all(&[job()?]).await;
     all.map_err(|failed| failed.error)?;
+    let many: Result<Vec<Pushed>, PushAllError> = producer.push_many(&[job()?]).await;
+    many.map_err(|failed| failed.error)?;
     let mut batcher = Batcher::new();
     let full: Option<Vec<NewJob>> = batcher.add(job()?.into_new_job());
     if batcher.is_empty() || batcher.len() > 1 {
@@ -54,7 +56,9 @@ async fn consume(client: &Client) -> Result<(), QueueError> {
         }
     }
     consumer.given_back().await;
+    consumer.drain(work).await?;
     consumer.shutdown();
+    consumer.shutdown_now();
     consumer.run(work).await
 }
 

@@ -18,7 +18,8 @@ from dsync_client import Client, Error, Job, Lock, LockLost, NotAcquired, Queue
 
 
 def say(*words: object) -> None:
-    os.write(1, (" ".join(map(str, words)) + "\n").encode())
+    line = " ".join(map(str, words)).replace("\n", " ")
+    os.write(1, f"{line}\n".encode())
 
 
 def steps() -> Iterator[str]:
