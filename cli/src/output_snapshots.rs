@@ -99,8 +99,13 @@ fn holder(owner: &str, token: u64, mode: Mode) -> Holder {
 fn noted() -> Holders {
     let LockView { name: lock, holders, .. } = held();
     let (note, held_ms) = (Some("build 4711\n\u{1b}[31m".to_owned()), Some(185_000));
-    let details =
-        |holder| HolderDetails { lock: lock.clone(), holder, note: note.clone(), held_ms };
+    let details = |holder| HolderDetails {
+        lock: lock.clone(),
+        holder,
+        note: note.clone(),
+        held_ms,
+        hold_left_ms: None,
+    };
     Holders(holders.into_iter().map(details).collect())
 }
 

@@ -99,7 +99,9 @@ async fn once(args: &Run, ctx: &Ctx, signals: &mut Signals) -> Result<Exit> {
     let limit = if result.is_ok() { patience } else { CLEANUP_TIMEOUT / 4 };
     let ran = ctx.net().boot_time().saturating_sub(began);
     let rest = args.hold_at_least.and_then(|least| least.checked_sub(ran));
-    let settled = match rest.filter(|rest| !rest.is_zero() && result.is_ok()) {
+    // A command that was stopped for its maximum hold time has had its turn too.
+    let has_run = result.is_ok() || held.hold_ends.is_some();
+    let settled = match rest.filter(|rest| !rest.is_zero() && has_run) {
         Some(rest) => hold::leave(ctx, &held, rest, limit, signals).await,
         None => give_back(ctx, held.session, limit, signals).await,
     };

@@ -88,6 +88,7 @@ pub async fn keep_alive<S: Service>(
 }
 
 /// The same for a caller that waits to use these grants: a keep-alive would wait for company in the log.
+/// `ttl` replaces the length of the lease, unless the cluster has not finished its upgrade.
 ///
 /// # Errors
 /// Any error of the service.
@@ -95,9 +96,11 @@ pub async fn renew_grants<S: Service>(
     service: &S,
     session: SessionId,
     grants: &[Grant],
+    ttl: Option<Duration>,
 ) -> Result<Option<Duration>, S::Failure> {
     let Some(Grant { lock, token, .. }) = grants.first() else { return Ok(None) };
-    let command = Command::RenewLevel { lock: lock.clone(), token: *token, session, ttl_ms: None };
+    let command =
+        Command::RenewLevel { lock: lock.clone(), token: *token, session, ttl_ms: ttl.map(millis) };
     match change(service, new_key(), command).await {
         Ok((Outcome::Renewed { expires_in_ms, .. }, _)) => {
             Ok(Some(Duration::from_millis(expires_in_ms)))
@@ -222,9 +225,13 @@ impl AcquireRequest {
             }
         }
         let lease = if self.wait.is_zero() { self.ttl } else { self.waiting };
-        let session = self.open(service, id, lease).await?;
-        opened(session.0);
-        self.ask_plainly(service, session).await
+        match change(service, key, self.open(lease)).await? {
+            (Outcome::SessionOpened { session, ttl_ms }, _) => {
+                opened(session);
+                self.ask_plainly(service, (session, ttl_ms)).await
+            }
+            (outcome, _) => Err(service.refusal(&outcome, &self.what())),
+        }
     }
 
     fn command(&self, self_renewing: bool) -> Command {
@@ -277,29 +284,20 @@ impl AcquireRequest {
         id: u128,
         opened: impl Fn(SessionId),
     ) -> Result<PendingAcquire, S::Failure> {
-        let session = self.open(service, id, self.ttl).await?;
-        opened(session.0);
-        self.ask_in(service, session).await
+        let key = RequestKey::Detached(id);
+        match change(service, key, self.open(self.ttl)).await? {
+            (Outcome::SessionOpened { session, ttl_ms }, _) => {
+                opened(session);
+                self.ask_in(service, (session, ttl_ms)).await
+            }
+            // An earlier attempt has needed no ticket, and its request keeps its key.
+            answer => self.pending(service, key, answer).await.inspect(|to| opened(to.session)),
+        }
     }
 
-    /// Opens the session for the request, and returns it with its lease in milliseconds.
-    async fn open<S: Service>(
-        &self,
-        service: &S,
-        id: u128,
-        lease: Duration,
-    ) -> Result<(SessionId, u64), S::Failure> {
-        let command = Command::OpenSession {
-            ttl_ms: millis(lease),
-            owner: self.owner.clone(),
-            meta: self.meta.clone(),
-            ephemeral: true,
-        };
-        let (outcome, _) = change(service, RequestKey::Detached(id), command).await?;
-        let Outcome::SessionOpened { session, ttl_ms } = outcome else {
-            return Err(service.refusal(&outcome, &self.what()));
-        };
-        Ok((session, ttl_ms))
+    fn open(&self, lease: Duration) -> Command {
+        let (owner, meta) = (self.owner.clone(), self.meta.clone());
+        Command::OpenSession { ttl_ms: millis(lease), owner, meta, ephemeral: true }
     }
 
     async fn ask_in<S: Service>(
@@ -379,7 +377,7 @@ impl AcquireRequest {
         grants: &[Grant],
     ) -> Result<Option<Duration>, S::Failure> {
         let Some(grant) = grants.first().filter(|_| !pending.by_itself) else {
-            return renew_grants(service, pending.session, grants).await;
+            return renew_grants(service, pending.session, grants, None).await;
         };
         let (lock, ttl_ms) = (grant.lock.clone(), Some(millis(self.ttl)));
         let command = Command::Renew { lock, token: grant.token, ttl_ms };

@@ -97,6 +97,18 @@ async fn a_hung_command_is_stopped_before_its_longest_hold_is_over() {
 }
 
 #[tokio::test]
+async fn a_command_that_enters_a_grant_stops_at_the_first_longest_hold() {
+    let cluster = Cluster::start(1).await;
+    for (lock, outer, inner) in [("a", "1h", "2s"), ("b", "4s", "1h")] {
+        let common = [lock, "--id", "i", "--ttl", "1h", "--max-hold"];
+        cluster.dsctl(&[&["lock", "acquire"], &common[..], &[outer]].concat()).await.expect(0);
+        let hangs = [inner, "--", "sh", "-c", "trap '' TERM; sleep 600"];
+        let run = cluster.dsctl(&[&["lock", "run"], &common[..], &hangs].concat()).await;
+        assert!(run.expect(80).stderr.contains("--max-hold"), "{run}");
+    }
+}
+
+#[tokio::test]
 async fn no_renewal_promises_more_than_the_longest_hold() {
     let cluster = Cluster::start(1).await;
     let held = http(&cluster, "POST /v1/lock/acquire/a?ttl=1h&max_hold=1m", 200).await;
@@ -112,11 +124,14 @@ async fn no_renewal_promises_more_than_the_longest_hold() {
 async fn a_guard_knows_the_end_of_its_longest_hold_without_a_node() {
     let mut cluster = Cluster::start(1).await;
     let session = session(&cluster, "hung").await;
-    let how = Acquire::exclusive().max_hold(Duration::from_secs(2));
+    let how = Acquire::exclusive().max_hold(Duration::from_secs(4));
     let guard = session.acquire("a", &how).await.unwrap();
+    let entered = session.acquire("a", &Acquire::exclusive()).await.unwrap();
     cluster.node(0).signal(Signal::STOP);
-    assert_eq!(timeout(PATIENCE, guard.lost()).await, Ok(Loss::Taken));
-    assert!(!guard.is_valid() && session.is_valid());
+    for guard in [&guard, &entered] {
+        assert_eq!(timeout(PATIENCE, guard.lost()).await, Ok(Loss::Taken));
+        assert!(!guard.is_valid() && session.is_valid());
+    }
     cluster.node(0).signal(Signal::CONT);
 }
 

@@ -290,6 +290,7 @@ fn lock_replies() {
             holder: holder(),
             note: Some("n".into()),
             held_ms: Some(9),
+            hold_left_ms: Some(8),
         }]),
     ];
     insta::assert_snapshot!(golden(

@@ -49,10 +49,14 @@ pub(crate) const MAX_HOLD_IS_OVER: &str = "the time of --max-hold is over";
 impl LeaseState {
     /// The state at `now`, with regard to the maximum hold time of these grants.
     pub(crate) fn until(self, held: &Acquired, grace: Option<Duration>, now: Duration) -> Self {
+        let Some(ends) = held.hold_ends else { return self };
         // By the first lease: the later ones get shorter towards the end.
-        let grace = deadline::grace(held.lease, grace);
-        let is_at_max_hold = held.hold_ends.is_some_and(|ends| now + grace.max(MARGIN) >= ends);
-        Self { is_at_max_hold, ..self }
+        let whole = held.lease.ttl.min(ends.saturating_sub(held.lease.confirmed));
+        let grace = deadline::grace(Lease { ttl: whole, ..held.lease }, grace);
+        // The cluster knows nothing of the time of a command that has entered a grant.
+        let ttl = self.lease.ttl.min(ends.saturating_sub(self.lease.confirmed));
+        let lease = Lease { ttl, ..self.lease };
+        Self { lease, is_at_max_hold: now + grace.max(MARGIN) >= ends, ..self }
     }
 }
 

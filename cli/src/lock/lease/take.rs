@@ -11,6 +11,7 @@ use dsync_core::{Code, Effect};
 use futures::FutureExt as _;
 
 use dsync_ops::Reason;
+use dsync_ops::lock::Holders;
 use dsync_ops::lock::refusal::id_reused;
 use dsync_ops::lock::service::time_left;
 
@@ -48,8 +49,7 @@ pub(crate) struct Acquired {
     pub(crate) grants: Vec<Grant>,
     pub(crate) session: SessionId,
     pub(crate) lease: Lease,
-    /// When the maximum hold time is over, on the boot clock. This is late by the time that the answer has
-    /// needed; the lease is not.
+    /// When the first maximum hold time of the grants is over, or that of this command, on the boot clock.
     pub(crate) hold_ends: Option<Duration>,
     pub(crate) served_by: String,
 }
@@ -158,7 +158,6 @@ async fn acquire(
     if !ask.is_answered_by(&grants) {
         return Err(id_reused(&what).into());
     }
-    let hold_ends = ask.max_hold.map(|max_hold| ctx.net().boot_time() + max_hold);
     let repeated = ctx.settings.request_id == Some(options.id);
     let short = lease.ttl < ask.ttl;
     // The machine may have been suspended meanwhile.
@@ -166,7 +165,21 @@ async fn acquire(
     if pending.grants.is_err() || repeated || short || late {
         lease = confirm(ctx, ask, &pending, &grants, repeated).await?;
     }
+    let hold_ends = end_of_hold(ctx, ask, &grants).await;
     Ok(Acquired { grants, session: pending.session, lease, hold_ends, served_by })
+}
+
+/// The cluster is asked: the grant may be older than its answer, and one that was entered has its own time.
+async fn end_of_hold(ctx: &Ctx, ask: &AcquireRequest, grants: &[Grant]) -> Option<Duration> {
+    if !ask.self_renewing || ask.max_hold.is_none() && grants.iter().all(|grant| grant.count == 1) {
+        return None;
+    }
+    let asked = ctx.net().boot_time();
+    let locks: Vec<_> = grants.iter().map(|grant| grant.lock.clone()).collect();
+    let Holders(all) = Holders::read(ctx, &locks, u32::MAX).await;
+    let own = all.iter().filter(|one| grants.iter().any(|grant| grant.token == one.holder.token));
+    let left = own.filter_map(|one| one.hold_left_ms).map(Duration::from_millis);
+    left.chain(ask.max_hold).min().map(|left| asked + left)
 }
 
 /// Begins the lease that was asked for, and checks that the locks are still held: the machine may

@@ -128,9 +128,18 @@ impl LockRole {
         if self.engine().format() >= WITH_LEVELS {
             change.command = change.command.with_keeper_named();
         }
-        let reply = self.propose(Change::Do(change), until).await.map_err(|f| {
+        let mut reply = self.propose(Change::Do(change), until).await.map_err(|f| {
             if f.effect == Effect::Unknown { name_request(f, &request.key) } else { f }
         })?;
+        // Who renews by token watches for no revocation. Not in the machine: its outcomes are a part of its state.
+        if let Command::Renew { lock, token, .. } | Command::RenewLevel { lock, token, .. } =
+            &request.command
+            && let LockReply::Outcome(Outcome::Renewed { expires_in_ms: left, .. }) = &mut reply
+        {
+            *left = self
+                .engine()
+                .peek(|state| state.machine.within_grace(lock.as_str(), *token, *left));
+        }
         if let Command::ForceRelease { lock, token, actor, reason } = &request.command
             && let LockReply::Outcome(Outcome::Released { .. }) = reply
         {

@@ -35,6 +35,14 @@ impl AdjustAge for GrantStatus {
 }
 
 impl LockMachine {
+    /// As much of a lease as is left to a grant that an older request may want.
+    pub fn within_grace(&self, lock: &str, token: Token, lease_ms: u64) -> u64 {
+        match self.holding(lock, token) {
+            GrantStatus::Revoked { grace_ms, .. } => lease_ms.min(grace_ms),
+            GrantStatus::Held | GrantStatus::Gone => lease_ms,
+        }
+    }
+
     /// The state of the grant with that token.
     pub fn holding(&self, lock: &str, token: Token) -> GrantStatus {
         let locks = &self.state.locks;

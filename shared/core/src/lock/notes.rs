@@ -42,18 +42,21 @@ pub struct HolderDetails {
     pub note: Option<String>,
     /// Time since the grant; `None`: it was granted before the upgrade to format 3 was finished.
     pub held_ms: Option<u64>,
+    /// Time until its maximum hold time is over, if it has one.
+    pub hold_left_ms: Option<u64>,
 }
 
 impl Weight for HolderDetails {
     fn weight(&self) -> usize {
-        self.lock.weight() + self.holder.weight() + self.note.as_ref().map_or(0, String::len) + 16
+        self.lock.weight() + self.holder.weight() + self.note.as_ref().map_or(0, String::len) + 32
     }
 }
 
 impl AdjustAge for HolderDetails {
     fn aged(self, by_ms: u64) -> Self {
         let held_ms = self.held_ms.map(|held| held.saturating_add(by_ms));
-        Self { holder: self.holder.aged(by_ms), held_ms, ..self }
+        let hold_left_ms = self.hold_left_ms.map(|left| left.saturating_sub(by_ms));
+        Self { holder: self.holder.aged(by_ms), held_ms, hold_left_ms, ..self }
     }
 }
 
@@ -74,6 +77,8 @@ impl LockMachine {
                     holder: self.holder_view(name, *token, held),
                     note: (!text.is_empty()).then(|| text.to_string()),
                     held_ms: since_ms.map(|since| u64::try_from(age(since)).unwrap_or(0)),
+                    hold_left_ms: (held.hold_until_ms)
+                        .map(|end| end.saturating_sub(self.state.now_ms)),
                 }
             })
         });

@@ -94,10 +94,12 @@ impl LockMachine {
         (items, false)
     }
 
-    /// The holder, if this token holds the lock.
+    /// The holder, if this token holds the lock. If an older request wants it, it expires with the grace period.
     pub fn validate(&self, lock: &str, token: Token) -> Option<Holder> {
         let (name, lock) = self.state.locks.get_key_value(lock)?;
-        Some(self.holder_view(name, token, lock.holders.get(&token)?))
+        let holder = self.holder_view(name, token, lock.holders.get(&token)?);
+        let expires_in_ms = self.within_grace(name.as_str(), token, holder.expires_in_ms);
+        Some(Holder { expires_in_ms, ..holder })
     }
 
     /// The wait-for graph, and whether there is more. A waiter that is blocked by holders waits for

@@ -18,7 +18,7 @@ pub struct Ticket {
     /// Time after which the answer is a ticket again; at most 20s
     #[param(default = "20s")]
     pub wait: Duration,
-    /// A grant keeps the short lease of the ticket until it is renewed, so that none is wasted on a caller that has died behind a proxy
+    /// A grant keeps the short lease of the ticket until it is renewed with a ttl, so that none is wasted on a caller that has died behind a proxy
     pub confirm: bool,
 }
 

@@ -1,6 +1,7 @@
 //! Turns the options of a request for locks into commands, and its grants into guards.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync_core::lock::{Command, DAY_MS, DEFAULT_TTL_MS, Grant, LockSpec, Mode, Outcome};
@@ -17,7 +18,7 @@ use crate::dial::millis;
 use crate::oneshot_acquire::WAITING;
 
 /// A grant that is known this soon after its request is counted from the request. For a later one the
-/// cluster is asked for its age.
+/// cluster is asked for what is left of it.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
 impl Session {
@@ -39,12 +40,14 @@ impl Session {
         // Guards first: they release the locks if the rest is cancelled.
         let guard = |grant| LockGuard::new(Arc::clone(&self.inner), grant);
         let mut guards: Vec<_> = grants.into_iter().map(guard).collect();
-        // A lock that was entered keeps the time that it had.
-        let new = || guards.iter().find(|guard| guard.count() == 1);
-        if let Some((max_hold, first)) = how.max_hold.filter(|hold| !hold.is_zero()).zip(new()) {
-            let granted = self.granted_at(first, sent).await;
-            let new = guards.iter_mut().filter(|guard| guard.count() == 1);
-            new.for_each(|guard| guard.end_at(granted.saturating_add(max_hold)));
+        let max_hold = how.max_hold.filter(|hold| !hold.is_zero());
+        if max_hold.is_some() {
+            self.inner.has_max_hold.store(true, Ordering::Relaxed);
+        }
+        for guard in &mut guards {
+            if let Some(end) = self.end_of_hold(guard, sent, max_hold).await {
+                guard.end_at(end);
+            }
         }
         Ok(guards)
     }
@@ -106,16 +109,28 @@ impl Session {
         }
     }
 
-    /// When a lock was granted, on the boot clock, for a request that was `sent` then.
-    async fn granted_at(&self, guard: &LockGuard, sent: Duration) -> Duration {
-        let asked = self.inner.now();
-        if asked.saturating_sub(sent) <= AT_ONCE {
-            return sent;
+    /// When the maximum hold time of a grant is over, on the boot clock, for a request that was `sent` then.
+    async fn end_of_hold(
+        &self,
+        guard: &LockGuard,
+        sent: Duration,
+        max_hold: Option<Duration>,
+    ) -> Option<Duration> {
+        // A lock that was entered keeps the time that it had.
+        let (asked, is_new) = (self.inner.now(), guard.count() == 1);
+        let own = max_hold.filter(|_| is_new);
+        if own.is_some() && asked.saturating_sub(sent) <= AT_ONCE {
+            return own.map(|hold| sent.saturating_add(hold));
         }
-        let all = holders(&self.inner.client, guard.name().as_str()).await.unwrap_or_default();
-        let own = all.iter().find(|one| one.holder.token == guard.token());
-        // If the cluster cannot tell, the lock delay covers the time that the answer has needed.
-        let held = own.and_then(|own| own.held_ms).map(Duration::from_millis);
-        asked.saturating_sub(held.unwrap_or_default()).max(sent)
+        if own.is_none() && (is_new || !self.inner.has_max_hold.load(Ordering::Relaxed)) {
+            return None;
+        }
+        let Ok(all) = holders(&self.inner.client, guard.name().as_str()).await else {
+            // The lock delay covers the time that an answer usually needs.
+            return own.map(|hold| asked.saturating_add(hold));
+        };
+        let found = all.iter().find(|one| one.holder.token == guard.token());
+        let left = found.map_or(own, |found| found.hold_left_ms.map(Duration::from_millis));
+        left.map(|left| asked.saturating_add(left))
     }
 }

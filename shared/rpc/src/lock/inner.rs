@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use dsync_core::lock::{Command, Grant, Lease, Outcome, Request, RequestKey, SessionId, Token};
@@ -27,6 +28,8 @@ pub(super) struct Inner {
     pub(super) client: Client,
     pub(super) id: SessionId,
     pub(super) owner: Name,
+    /// Some grant was given a maximum hold time, so one that is entered may have one.
+    pub(super) has_max_hold: AtomicBool,
     lease: Mutex<Lease>,
     seqs: Mutex<Seqs>,
     /// Tokens that a conversion has replaced, with the new ones: guards may still have the old
@@ -48,7 +51,20 @@ impl Inner {
         let (lease, withdrawals) = (Mutex::new(lease), watch::Sender::new(0));
         let releases = watch::Sender::new(0);
         let (upgraded, home) = (Mutex::default(), Handle::try_current().ok());
-        Self { client, id, owner, lease, seqs, upgraded, withdrawals, releases, over, home }
+        let has_max_hold = AtomicBool::new(false);
+        Self {
+            client,
+            id,
+            owner,
+            has_max_hold,
+            lease,
+            seqs,
+            upgraded,
+            withdrawals,
+            releases,
+            over,
+            home,
+        }
     }
 
     /// Where to send what nobody waits for.

@@ -59,7 +59,8 @@ async fn a_grant_during_a_poll_with_confirm_has_the_short_lease_until_it_is_rene
     let held = post(node, &format!("ticket/{session}?confirm")).await.expect(200);
     assert!(held["expires_in_ms"].as_u64().unwrap() <= SHORT_MS, "{held}");
     assert!(holder(node, "a").await["expires_in_ms"].as_u64().unwrap() <= SHORT_MS);
-    let renewed = post(node, &format!("renew/a?token={}", held["token"].as_str().unwrap())).await;
+    let renewed =
+        post(node, &format!("renew/a?ttl=1h&token={}", held["token"].as_str().unwrap())).await;
     assert_eq!(renewed.expect(200)["expires_in_ms"], 3_600_000);
 }
 
@@ -83,6 +84,54 @@ async fn a_repetition_at_another_node_has_the_same_place_in_line() {
     });
     let held = again.expect(200);
     assert_eq!((&held["owner"], &held["ttl_ms"]), (&json!("me"), &json!(600_000)), "{held}");
+}
+
+/// Else its renewal would answer for another level, and its release would end that one.
+#[tokio::test]
+async fn a_confirmed_level_is_renewed_by_its_token() {
+    let dev = Dev::start();
+    let node = &dev.lock;
+    let (a, b) = (token_of(node, "a", "id=me&ttl=1h").await, token_of(node, "b", "ttl=1h").await);
+    let ticket = post(node, "acquire?names=a&names=b&id=me&wait=1h&poll=0").await.expect(202);
+    post(node, &format!("release/b?token={b}")).await.expect(200);
+    let session = ticket["session"].as_str().unwrap();
+    post(node, &format!("ticket/{session}?confirm")).await.expect(200);
+    post(node, &format!("renew/a?token={a}&ttl=1h")).await.expect(200);
+    let other = holder(node, "b").await;
+    assert!(other["expires_in_ms"].as_u64().unwrap() > 3_000_000, "{other}");
+}
+
+#[tokio::test]
+async fn a_wounded_holder_is_promised_only_the_grace_period() {
+    let dev = Dev::start();
+    let node = &dev.lock;
+    token_of(node, "age", "id=old&ttl=1h").await;
+    let young = token_of(node, "a", "ttl=1h").await;
+    post(node, "acquire/a?id=old&policy=wound-wait&wait=1h&poll=0").await.expect(202);
+    for line in ["GET /v1/lock/validate", "POST /v1/lock/renew"] {
+        let answer = ask(node, &format!("{line}/a?token={young}"), b"").await;
+        let is_short = || answer.expect(200)["expires_in_ms"].as_u64().unwrap() <= 2_000;
+        assert!(answer.status == 409 || is_short(), "{}", answer.text());
+    }
+}
+
+/// The first Python client retries a poll for 15 s, and does not ask anew.
+#[tokio::test]
+async fn a_ticket_that_was_not_asked_for_leaves_more_time() {
+    let dev = Dev::start();
+    token_of(&dev.lock, "a", "ttl=1h").await;
+    let mut web = Web::open(&dev.lock).await;
+    web.ask("POST /v1/lock/acquire/a?ttl=1h&wait=1h", &[], b"").await;
+    let ticket = web.answer().await.unwrap().expect(202);
+    assert!((15_000..=30_000).contains(&ticket["poll_within_ms"].as_u64().unwrap()), "{ticket}");
+}
+
+#[tokio::test]
+async fn a_repetition_may_ask_for_a_longer_wait() {
+    let dev = Dev::start();
+    let first = post_as(&dev.lock, "k", "acquire/a?wait=5s").await.expect(200);
+    let again = post_as(&dev.lock, "k", "acquire/a?wait=1h").await.expect(200);
+    assert_eq!(first["token"], again["token"]);
 }
 
 /// `curl -f … && deploy` would take a ticket for a grant.

@@ -169,6 +169,7 @@ fn holder_details() -> HolderDetails {
         holder: any::<Holder>(),
         note: any::<Option<String>>(),
         held_ms: any::<Option<u64>>(),
+        hold_left_ms: any::<Option<u64>>(),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dsync::oneshot_acquire::{self, AcquireRequest, Service as _, Waiting};
+use dsync::oneshot_acquire::{self, AcquireRequest, Service as _, Waiting, only_request};
 use dsync_core::Effect;
 use dsync_core::lock::{Grant, Outcome, SessionId};
 use dsync_core::name::Name;
@@ -23,6 +23,10 @@ use crate::gateways::http::openapi::Responses;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::rollback::Rollback;
 use crate::gateways::http::route::{Endpoint, OwnEndpoint};
+
+/// Maximum lease of a ticket that was not asked for. The first Python client retries a poll for 15 s, and
+/// fails if its ticket has expired.
+const UNHURRIED: Duration = Duration::from_secs(30);
 
 impl OwnEndpoint for Acquire {
     fn endpoint() -> Endpoint {
@@ -85,13 +89,17 @@ async fn serve(
     options: AcquireOptions,
     single: bool,
 ) -> Result<Reply> {
+    let comes_back_soon = options.poll.is_some() || context.backend.has_key;
     let poll = options.poll.unwrap_or(WAIT_MAX).min(WAIT_MAX);
     // A caller that takes one field would take that of a ticket for a grant.
     let poll = if context.given.field()?.is_some() { Duration::MAX } else { poll };
     let line = options.id.iter().map(|id| caller::owner(&context.backend, id)).collect();
     let request = options.request(&context.backend, names, caller::meta(&context.backend))?;
     caller::warn_of_shared_key(&context);
-    let plan = Plan { request: AcquireRequest { line, ..request }, single, poll };
+    let mut plan = Plan { request: AcquireRequest { line, ..request }, single, poll };
+    if !plan.is_final() && !comes_back_soon {
+        plan.request.waiting = plan.request.ttl.min(UNHURRIED);
+    }
     let _permit = context.wait(plan.request.wait.min(poll))?;
     let (backend, opened) = (&context.backend, Arc::new(OnceLock::new()));
     // A caller with a key may retry, and then gets the same grant. If it does not, the short lease ends.
@@ -144,6 +152,9 @@ async fn acquire(context: &Context, plan: &Plan, opened: &OnceLock<SessionId>) -
                 Wait::Decided(outcome) => return Err(locks.not_granted(&outcome, request).await),
                 Wait::Pending(_) if plan.is_final() => {
                     return Err(locks.not_granted(&Outcome::Timeout, request).await);
+                }
+                Wait::Pending(_) if pending.key != only_request(id) => {
+                    return Err(refusal::has_no_ticket(&what));
                 }
                 Wait::Pending(position) => return Ok(ticket(context, &session, position)),
             }

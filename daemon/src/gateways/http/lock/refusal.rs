@@ -32,6 +32,12 @@ pub(super) fn partly_lost(what: &str) -> Error {
         .hint("the others end with their lease, unless they are released; acquire them again")
 }
 
+/// A repetition asks for a ticket, and the first request, which still waits, has not.
+pub(super) fn has_no_ticket(what: &str) -> Error {
+    let text = format!("the request for {what} still waits, and has no ticket");
+    still_queued(Error::new(Code::Unavailable, text).retryable())
+}
+
 /// The number in the path of a ticket is that of a session of another client.
 pub(super) fn no_ticket(what: &str) -> Error {
     let text = format!("{what} is no ticket: dsctl or a program with the library has that session");

@@ -2,7 +2,7 @@
 
 use dsync::oneshot_acquire::{close, only_request, renew_grants};
 use dsync_core::lock::{Outcome, SessionId, SessionView};
-use dsync_ops::lock::service::{Locks, decided, session, time_left};
+use dsync_ops::lock::service::{Locks, decided, session};
 use dsync_ops::lock::{Cancel, LockCancellation, LockGrant, LockGrantList, Ticket};
 use dsync_ops::{Either, Error, Long, Result, Route};
 use tokio::time::Instant;
@@ -54,22 +54,22 @@ async fn wait_on(mut context: Context) -> Result<Reply> {
     };
     let lease = Lease::of(&view, asked);
     let mut session = Session { id, owner: view.owner, lease, single: true };
-    let grants = match wait(backend, only_request(id), &mut session, 0, asked + time).await? {
+    // No renewal may race a grant that is there: it would begin the whole lease.
+    let outcome = if view.tickets == 0 { decided(backend, only_request(id)).await? } else { None };
+    let waited = match outcome {
+        Some(outcome) => Wait::Decided(outcome),
+        None => wait(backend, only_request(id), &mut session, 0, asked + time).await?,
+    };
+    let grants = match waited {
         Wait::Decided(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => grants,
         Wait::Decided(outcome) => return Err(refusal::of(&outcome, &what)),
         Wait::Pending(position) => return Ok(ticket(&context, &session, position)),
     };
-    if confirm {
-        let confirmed = Instant::now();
-        let left = time_left(backend, &grants).await?.ok_or_else(|| refusal::expired(&what))?;
-        // With other levels, a grant may outlast this session.
-        session.lease = Lease { confirmed, ttl: left.min(session.lease.left()) };
-    } else {
-        repeated::check_grants(backend, &grants, &what).await?;
-        let confirmed = Instant::now();
-        let ttl = renew_grants(&Locks(backend), id, &grants).await?;
-        session.lease = Lease { confirmed, ttl: ttl.ok_or_else(|| refusal::expired(&what))? };
-    }
+    repeated::check_grants(backend, &grants, &what).await?;
+    // The short lease is begun too: requests by token pass over a level whose caller knows of no grant.
+    let (confirmed, short) = (Instant::now(), confirm.then_some(lease.ttl));
+    let ttl = renew_grants(&Locks(backend), id, &grants, short).await?;
+    session.lease = Lease { confirmed, ttl: ttl.ok_or_else(|| refusal::expired(&what))? };
     Ok(held(&context, &session, &grants))
 }
 

@@ -138,7 +138,7 @@ impl Script {
                 writeln!(out, "{}: {}", render::key(*key), render::lookup(&m.lookup(key))).unwrap();
             }
             Read::Holders(locks) => {
-                for HolderDetails { lock, holder, note, held_ms } in m.holders(locks, 10) {
+                for HolderDetails { lock, holder, note, held_ms, .. } in m.holders(locks, 10) {
                     let holder = render::holder(&holder);
                     writeln!(out, "{lock}: {holder}, note {note:?}, held {held_ms:?}").unwrap();
                 }
