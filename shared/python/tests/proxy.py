@@ -21,7 +21,7 @@ class Fault(enum.Enum):
     HOLD_ANSWER = enum.auto()
     #: Nothing happens, as at a node that is frozen.
     HANG = enum.auto()
-    #: The client gets 503 from the proxy.
+    #: The client gets the `status` of the proxy.
     REFUSE = enum.auto()
     #: The client gets 504 if the node has not answered in `CUT_AFTER`.
     CUT = enum.auto()
@@ -56,6 +56,7 @@ class Proxy:
 
     def __init__(self, node: str, rule: Optional[Rule]) -> None:
         self.node, self.rule = node, rule
+        self.status = 503
         self.seen: list[Seen] = []
         self.connections: set[socket.socket] = set()
         self.closed = threading.Event()
@@ -108,7 +109,7 @@ class Proxy:
     def _answer(self, connection: socket.socket, method: str, headers: dict[str, str], seen: Seen) -> bool:
         """Whether the connection goes on."""
         fault = self.rule(seen) if self.rule else None
-        answer = _text(503, b"no server is available")
+        answer = _text(self.status, b"no server is available")
         if fault not in (Fault.HANG, Fault.REFUSE):
             answer = self._forward(method, headers, seen, CUT_AFTER if fault == Fault.CUT else None)
         if fault in (Fault.HANG, Fault.HOLD_ANSWER):

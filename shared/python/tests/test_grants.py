@@ -42,8 +42,8 @@ class Threads(Case):
             self.assertEqual(lock.token, token)
             lock.check()
             lock.release()
-            lock.acquire()
-            other.submit(lock.release).result(LONG)
+        lock.acquire()
+        aside(lock.release).result(LONG)
         self.assertEqual(self.shown("holders"), [])
 
     def test_a_late_release_does_not_free_the_next_grant(self) -> None:
@@ -74,9 +74,9 @@ class Threads(Case):
             lock.release()
             self.assertEqual(self.shown("holders"), [])
 
-    def test_a_lock_that_is_dropped_is_released(self) -> None:
+    def test_a_block_that_is_dropped_is_released(self) -> None:
         with self.assertLogs("dsync_client", "WARNING"):
-            lost = self.client.lock(self.name, ttl=LEASE).acquire().lost
+            lost = self.client.lock(self.name, ttl=LEASE).__enter__().lost
             self.until(lambda: not self.shown("holders"))
         self.assertTrue(lost.is_set())
 
@@ -133,6 +133,22 @@ class Forks(Case):
         self.assertRaises(NotAcquired, self.client.lock(self.name, wait=0).acquire)
         program.go_on()
         self.assertEqual(program.code(), 0)
+
+    def test_a_child_learns_of_a_loss(self) -> None:
+        self.queue.push("x")
+        program = self.program(f"""
+            lock, (job,) = client.lock(name, ttl={LEASE}).acquire(), queue.pop(lease={LEASE})
+            if os.fork() == 0:
+                print(lock.token, job.receipt, lock.lost.is_set(), job.lost.is_set())
+                print(lock.lost.wait({LONG / 3}), job.lost.wait({LONG / 3}))
+                sys.exit(0)
+            os.wait()
+        """)
+        token, receipt, *lost = program.line().split()
+        self.take_away(int(token))
+        self.client.ask("POST", f"/v1/queue/release/{self.name}", {"receipt": receipt})
+        self.queue.pop(wait=LONG)
+        self.assertEqual((lost, program.line()), (["False", "False"], "True True"))
 
 
 class Losses(Case):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
+import multiprocessing.pool
 import signal
 import sys
 import threading
@@ -45,6 +47,32 @@ class Handlers(Case):
             self.queue.work(handler, drain=True)
         self.assertEqual((len(loops), len(set(loops))), (6, 2))
         self.assertEqual((self.counts()["acked"], self.counts()["dead"]), (4, 2))
+
+    def test_a_future_is_waited_for(self) -> None:
+        def divide(job: Job) -> float:
+            return 1 / int(job.text)
+
+        with concurrent.futures.ThreadPoolExecutor(1) as pool, multiprocessing.pool.ThreadPool(1) as other:
+            for handler in (lambda job: pool.submit(divide, job), lambda job: other.apply_async(divide, [job])):
+                self.push(2)
+                self.queue.work(handler, drain=True)
+        self.assertEqual(self.counts(), {"acked": 2, "dead": 2, "failed": 2})
+
+    def test_a_coroutine_whose_job_has_failed_does_not_go_on(self) -> None:
+        ended = []
+
+        async def leave() -> None:
+            sys.exit(3)
+
+        async def handle(job: Job) -> None:
+            if job.text == "0":
+                asyncio.ensure_future(leave()).add_done_callback(lambda task: task.exception())
+            await asyncio.sleep(0.1)
+            ended.append(job.text)
+
+        self.push(2)
+        self.queue.work(handle, drain=True)
+        self.assertEqual((ended, self.counts()), (["1"], {"acked": 1, "dead": 1, "failed": 1}))
 
     def test_what_cannot_be_run_is_refused_and_costs_no_job(self) -> None:
         def steps(job: Job) -> Iterator[None]:
@@ -192,6 +220,24 @@ class GivingBack(Stops):
         program = self.worker(1, "signals=False", before="signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))")
         program.signal(signal.SIGTERM)
         self.assertEqual((program.code(), self.counts()), (7, {"ready": 1}))
+
+    def test_the_end_of_the_grace_after_a_stop_cancels_coroutines(self) -> None:
+        self.push(2)
+        stop, begun, ended = threading.Event(), list[Job](), list[Job]()
+
+        async def handle(job: Job) -> None:
+            begun.append(job)
+            try:
+                await asyncio.sleep(LEASE)
+            finally:
+                ended.append(job)
+
+        worker = aside(lambda: self.queue.work(handle, threads=2, stop=stop, grace=0.1, lease=LEASE))
+        self.until(lambda: len(begun) == 2)
+        stop.set()
+        worker.result(LONG)
+        self.until(lambda: len(ended) == 2)
+        self.assertEqual(self.counts(), {"ready": 2})
 
     def test_a_handler_learns_that_its_job_was_given_back(self) -> None:
         self.push(1)

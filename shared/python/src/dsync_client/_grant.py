@@ -9,17 +9,13 @@ from typing import TYPE_CHECKING, Any, Optional
 
 from ._clock import POLL, ms, now
 from ._errors import Error, LockLost, NotAcquired, is_gone, local, log
-from ._lease import Lease, Lost, Renewal, in_background
+from ._lease import WATCH, Lease, Lost, Renewal, in_background
 from ._request import get, post
 from ._retry import Limits
 from ._terms import Terms
 
 if TYPE_CHECKING:
     from ._client import Client
-
-#: A lock that is taken away is granted again a second later (LOCK_DELAY_MS), long before the next renewal. So while its
-#: holder pays attention, the nodes are asked this often whether it still holds.
-WATCH = 0.4
 
 
 class Grant:
@@ -45,7 +41,7 @@ class Grant:
 
     def keep(self, lost: Lost) -> None:
         """Renews it from now on."""
-        self.lost, lost.lease = lost, self.lease
+        self.lost, lost.lease, lost.confirm = lost, self.lease, self._confirm
         self._renewal = Renewal(self.lease, self.renew, self._lose)
 
     def renew(self, at_least: float = 0.1) -> None:
@@ -65,8 +61,9 @@ class Grant:
         if not self.lease.is_own and not self.ended:
             # A forked child does not hear of its parent's renewals.
             try:
-                return self._validate(Limits(self._client.timeout))
+                return self._confirm()
             except Error as error:
+                self.lost.set()
                 raise LockLost(error.status, error.problem) from error
         if not self.ended and not self.lost.is_set():
             if now() > self._asked + 2 * WATCH:
@@ -176,11 +173,14 @@ class Grant:
     def _look(self) -> None:
         """If no node answers at once, the lease says whether it holds."""
         try:
-            self._validate(Limits(min(1.0, self.terms.ttl / 6)))
+            self._validate(Limits(min(1.0, self.terms.ttl / 6), steady=True))
         except Error as error:
             if is_gone(error) and not self.ended:
                 self._lose(error)
         self._asked = now()
+
+    def _confirm(self) -> None:
+        self._validate(Limits(self._client.timeout, steady=True))
 
     def _validate(self, limits: Limits) -> None:
         for name in self.tokens:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
+import sys
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
 
 from ._blocks import is_in_loop
 from ._job import Job
+from ._signals import is_stop
 
 if TYPE_CHECKING:
     import asyncio
@@ -37,14 +39,28 @@ class Handler:
     def __init__(self, function: Callable[[Job], object]) -> None:
         self._function = function
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._task: asyncio.Future[Any] | None = None
+        self._cancelled = False
 
     def run(self, job: Job) -> None:
         # A lambda or a decorator hides the kind of a function, but not its result.
-        result = self._function(job)
-        while inspect.isawaitable(result):
-            result = self._await(result)
+        result: Any = self._function(job)
+        while True:
+            if inspect.isawaitable(result) or _is(result, "concurrent.futures", "Future"):
+                result = self._await(result)
+            elif _is(result, "multiprocessing.pool", "AsyncResult"):
+                result = result.get()
+            else:
+                break
         if inspect.isgenerator(result) or inspect.isasyncgen(result):
             raise Unfit(_GENERATOR)
+
+    def cancel(self) -> None:
+        """From any thread: cancels what is awaited for a job, now or later."""
+        self._cancelled, task = True, self._task
+        if task:
+            with contextlib.suppress(RuntimeError):  # The loop was closed.
+                task.get_loop().call_soon_threadsafe(task.cancel)
 
     def close(self) -> None:
         if self._loop is None:
@@ -60,7 +76,7 @@ class Handler:
                 loop.run_until_complete(asyncio.wait(tasks, timeout=1))
             loop.run_until_complete(loop.shutdown_asyncgens())
 
-    def _await(self, awaitable: Awaitable[object]) -> object:
+    def _await(self, awaitable: Any) -> object:
         # Most programs never get here, and need not pay for the import.
         import asyncio
 
@@ -68,5 +84,32 @@ class Handler:
             if inspect.iscoroutine(awaitable):
                 awaitable.close()
             raise Unfit(_IN_LOOP)
-        self._loop = self._loop or asyncio.new_event_loop()
-        return self._loop.run_until_complete(awaitable)
+        loop = self._loop = self._loop or asyncio.new_event_loop()
+        start = asyncio.ensure_future if inspect.isawaitable(awaitable) else asyncio.wrap_future
+        task = self._task = start(awaitable, loop=loop)
+        if self._cancelled:
+            task.cancel()
+        try:
+            return loop.run_until_complete(task)
+        except BaseException as error:
+            # `sys.exit` in another task stops the loop. The job has failed, and must not go on during the next.
+            if not is_stop(error):
+                _end(task)
+            raise
+        finally:
+            self._task = None
+
+
+def _end(task: asyncio.Future[Any]) -> None:
+    task.cancel()
+    while not task.done():
+        try:
+            task.get_loop().run_until_complete(task)
+        except BaseException as error:
+            if is_stop(error):
+                raise
+
+
+def _is(value: object, module: str, name: str) -> bool:
+    """As `isinstance`, without an import."""
+    return isinstance(value, getattr(sys.modules.get(module), name, ()))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import threading
 import weakref
 from collections.abc import Mapping, Sequence
@@ -11,7 +12,7 @@ from . import _batch
 from ._clock import CLEAN_UP, Duration, ms, now, optional_ms
 from ._errors import Error, JobLost, local, log
 from ._lease import Lease, Lost, Renewal
-from ._request import post, printable
+from ._request import get, post, printable
 from ._retry import Limits, brief
 from ._signals import is_stop
 
@@ -25,8 +26,8 @@ RECEIPTS_MAX = 1000
 class Delivery:
     """The jobs of one pop. They are renewed together, so that those which wait for their turn are not lost."""
 
-    def __init__(self, queue: Queue, length: float, sent: float) -> None:
-        self._queue = queue
+    def __init__(self, queue: Queue, length: float, sent: float, owner: Optional[str] = None) -> None:
+        self._queue, self._owner = queue, owner
         self.lease: Lease = Lease(length, sent, length)
         # A job that was dropped is not renewed.
         self.jobs: list[weakref.ref[Job]] = []
@@ -66,6 +67,13 @@ class Delivery:
         self.lease.renewed(sent, self.lease.length)
         self.rest()
 
+    def confirm(self, id: str, attempt: int) -> None:
+        """Raises `Error` unless the nodes say that the job is still on this delivery. It does not renew it."""
+        client = self._queue.client
+        job = client._call(get("queue/peek", self._queue.name, id=id), Limits(client.timeout, steady=True))
+        if job["state"] != "leased" or job["attempts"] != attempt or self._owner not in (None, job["consumer"]):
+            raise JobLost(409, local("stale_receipt", f"the lease of job {id} of {self._queue.name} is over"))
+
     def _open(self) -> list[Job]:
         return [job for job in (one() for one in self.jobs) if job and _is_open(job)]
 
@@ -98,7 +106,7 @@ class Job:
         self.lease: float = item["lease_ms"] / 1000
         self._queue, self._delivery = queue, delivery or Delivery(queue, self.lease, sent)
         self._delivery.jobs.append(weakref.ref(self))
-        self._lost = Lost(self._delivery.lease)
+        self._lost = Lost(self._delivery.lease, functools.partial(self._delivery.confirm, self.id, self.attempt))
         #: Set when the job may be somebody else's.
         self.lost: threading.Event = self._lost
         # What became of it, from when that is known here; and whether the queue has heard it.
@@ -111,7 +119,7 @@ class Job:
         return self.payload.decode()
 
     def check(self) -> None:
-        """Raises `JobLost` if the job may be somebody else's. It asks no node."""
+        """Raises `JobLost` if the job may be somebody else's. Only a forked child asks the nodes."""
         if self.lost.is_set():
             raise JobLost(409, local("stale_receipt", f"the lease of job {self.id} of {self._queue.name} is over"))
 

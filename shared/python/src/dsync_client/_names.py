@@ -12,6 +12,7 @@ import threading
 from typing import Any, Optional
 
 from ._clock import now
+from ._signals import is_from_handler
 
 #: How long a look-up is waited for if there are known addresses.
 GRACE = 0.05
@@ -74,6 +75,8 @@ def connect(address: tuple[str, int], timeout: float, *options: Any) -> socket.s
     for one in others:
         try:
             return socket.create_connection((one, port), timeout, *options)
-        except OSError:
+        except OSError as error:
+            if is_from_handler(error):
+                raise
             avoid(host, one)
     return socket.create_connection((last, port), timeout, *options)

@@ -17,6 +17,8 @@ SLOW_LINE = 256 * 1024
 ROUND = 3
 #: Refusals that may pass, but not within the time of a call.
 FULL = ("queue_full", "memory_full")
+#: A proxy that answers so finds the request too large, and will again.
+TOO_LARGE = (413, 414, 431)
 #: Routes whose repetition needs to wait only for what is left.
 POLLS = (("queue", "pop"), ("lock", "ticket"))
 
@@ -31,11 +33,14 @@ class Limits:
     repeat: bool = True
     #: Whether it goes on while every node refuses connections: a lease or a place in line is at stake.
     persist: bool = False
+    #: Whether any answer that is not a node's counts as a node that does not serve; so it does with `persist`. Otherwise
+    #: only 502 to 504 do, so that a wrong address is told at once.
+    steady: bool = False
 
 
 def brief(timeout: float) -> Limits:
     """For cleaning up after an interruption."""
-    return Limits(min(CLEAN_UP, timeout), attempt=1.0)
+    return Limits(min(CLEAN_UP, timeout), attempt=1.0, steady=True)
 
 
 class Silence(NamedTuple):
@@ -106,6 +111,9 @@ class Attempts:
         if isinstance(result, Silence):
             self._silent[self._node] = result
             status, problem = 0, self._unanswered(result)
+        elif (self._limits.steady or self._limits.persist) and result.status not in TOO_LARGE and result._is_foreign:
+            self._silent.pop(self._node, None)
+            status, problem = result.status, {**result.problem, "code": "unavailable", "retryable": True}
         elif result.status < 300 or result.status == 304:
             return result
         else:

@@ -19,7 +19,10 @@ if TYPE_CHECKING:
 class Taking:
     """The pops of one thread. After one with an unknown outcome, the next has the same key, and so finds its jobs."""
 
-    def __init__(self, queue: Queue, most: int, lease: float, owner: Optional[str], key: Optional[str] = None) -> None:
+    def __init__(
+        self, queue: Queue, most: int, lease: float, owner: Optional[str], key: Optional[str] = None, steady: bool = False
+    ) -> None:
+        self._limits = Limits(queue.client.timeout, steady=steady)
         self._queue, self._most, self._lease, self._owner = queue, most, lease, owner or queue.client.owner
         # The key of a pop that may have got jobs.
         self._unanswered = key
@@ -29,7 +32,7 @@ class Taking:
     def take(self, wait: float) -> list[Job]:
         client = self._queue.client
         try:
-            jobs = self._pop(wait, Limits(client.timeout))
+            jobs = self._pop(wait, self._limits)
             if jobs and jobs[0]._delivery.lease.is_short:
                 jobs[0]._delivery.renew(at_least=client.timeout)
         except Error as error:
@@ -64,5 +67,5 @@ class Taking:
             raise
         self.is_paused = answer["paused"] is not None
         # How much is left of the lease of an earlier pop is not known, so it is renewed before it is relied on.
-        delivery = Delivery(self._queue, self._lease, sent - self._lease if is_repetition else sent)
+        delivery = Delivery(self._queue, self._lease, sent - self._lease if is_repetition else sent, self._owner)
         return [Job(self._queue, item, sent, delivery) for item in answer["items"]]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Optional
 
 from . import _terms
@@ -29,8 +30,9 @@ KNOWN = 500.0
 class Waiting:
     """One acquisition. Whatever ends it without a grant for the caller must be followed by `withdraw`."""
 
-    def __init__(self, client: Client, terms: Terms, owner: str, id: Optional[str]) -> None:
+    def __init__(self, client: Client, terms: Terms, owner: str, id: Optional[str], is_cancelled: Callable[[], bool]) -> None:
         self._client, self._terms, self._owner, self._id = client, terms, owner, id
+        self._is_cancelled = is_cancelled
         # A request that may have a place in line or a grant, and its session once that is known.
         self._request: Optional[Request] = None
         self._session: Optional[str] = None
@@ -76,6 +78,8 @@ class Waiting:
         self._session = _first(document)["session"]
         waited = "poll_within_ms" in document
         while "poll_within_ms" in document:
+            if self._is_cancelled():
+                raise NotAcquired(0, local("cancelled", f"the wait for {self._terms.what} was cancelled"))
             if now() > until + OVERDUE:
                 raise NotAcquired(423, local("timeout", f"{self._terms.what} was not granted in time"))
             sent = now()
@@ -91,7 +95,7 @@ class Waiting:
         try:
             document = self._client._call(request, Limits(self._client.timeout, attempt, persist=True))
         except Error as error:
-            if error.status == 410 or isinstance(error, NotAcquired):
+            if (error.status == 410 and is_gone(error)) or isinstance(error, NotAcquired):
                 self._request = self._session = None
             raise
         names = {one["name"] for one in document.get("items", [document]) if "name" in one}

@@ -15,6 +15,8 @@ from ._clock import CLEAN_UP, now
 from ._errors import Error, JobLost, is_missing, log
 from ._handler import Handler, Unfit
 from ._job import Job
+from ._request import get
+from ._retry import Limits
 from ._signals import Signals, interruption, is_stop
 from ._taking import Taking
 
@@ -41,6 +43,7 @@ class Worker:
         self._caller = threading.current_thread()
         self._others: list[threading.Thread] = []
         self._running: dict[threading.Thread, Job] = {}
+        self._handlers: list[Handler] = []
         # Why it ends: no job can be taken or done, now or later.
         self._failures: list[BaseException] = []
         self._abandoned = self._ended = False
@@ -75,6 +78,7 @@ class Worker:
             self._stop.set()
         if self._abandoned:
             self._abandon()
+            self._cancel()
             # What was given back may go to a thread that still waits for a job, and must then be given back again.
             until = now() + IDLE + CLEAN_UP
             while now() < until and any(thread.is_alive() and thread not in self._running for thread in self._others):
@@ -92,6 +96,7 @@ class Worker:
             self._failures.append(error)
 
     def _work(self, handler: Handler) -> None:
+        self._handlers.append(handler)
         taking, wait, pause = self._taking(), 0.0 if self._drain else IDLE, 0.1
         while not self._is_stopping():
             try:
@@ -117,8 +122,9 @@ class Worker:
 
     def _has_ready(self) -> bool:
         """A pop also finds nothing while a limit of the queue holds jobs back."""
+        client = self._queue.client
         try:
-            stats = self._queue.stats()
+            stats = client._call(get("queue/stats", self._queue.name), Limits(client.timeout, steady=True))
         except Error as error:
             if is_missing(error):
                 return False
@@ -153,7 +159,7 @@ class Worker:
                 self._failures.append(error)
                 self._give_back(job)
                 return
-            if job._verdict is None or not isinstance(error, Error):
+            if not self._abandoned and (job._verdict is None or not isinstance(error, Error)):
                 log.exception("job %s of %s failed", job.id, self._queue.name)
             job._fail(error)
         if self._pid != os.getpid():
@@ -172,9 +178,14 @@ class Worker:
             self._abandon()
             if self._caller in self._running and not self._ended:
                 self._signals.repeat()
+            self._cancel()
+
+    def _cancel(self) -> None:
+        for handler in self._handlers:
+            handler.cancel()
 
     def _abandon(self) -> None:
-        """Gives the running jobs back. Their threads cannot be ended, and learn of it by `job.lost`."""
+        """Gives the running jobs back. A function that is not a coroutine cannot be ended, and learns of it by `job.lost`."""
         self._abandoned = True
         jobs = list(self._running.values())
         for job in jobs:

@@ -1,0 +1,69 @@
+"""Answers that are not a node's, and exceptions that are not a socket's."""
+
+from __future__ import annotations
+
+import threading
+from typing import Optional
+
+from proxy import Fault, Seen, always
+from support import LEASE, LONG, Case, aside
+
+from dsync_client import Client, Error
+
+
+class Proxies(Case):
+    def client_that_is_refused_at_first(self, *verbs: str) -> Client:
+        """Its proxy answers the first requests with each of these verbs by itself."""
+        left = {verb: [429, 500, 404, 410, 200] for verb in verbs}
+
+        def rule(seen: Seen) -> Optional[Fault]:
+            statuses = left.get(seen.target.split("/")[-2])
+            if not statuses:
+                return None
+            proxy.status = statuses.pop()
+            return Fault.REFUSE
+
+        proxy = self.proxy(rule)
+        self.left = left
+        return Client(proxy.address)
+
+    def test_a_lock_is_renewed_and_released(self) -> None:
+        with self.client_that_is_refused_at_first("renew", "release").lock(self.name, ttl=12) as lock:
+            self.until(lambda: not self.left["renew"] or lock.lost.is_set())
+            self.assertFalse(lock.lost.wait(1))
+        self.assertEqual(self.shown("holders"), [])
+
+    def test_a_worker_goes_on_and_acknowledges(self) -> None:
+        self.queue.push("x")
+        queue, stop = self.client_that_is_refused_at_first("pop", "ack").queue(self.name), threading.Event()
+        aside(lambda: queue.work(lambda job: stop.set(), stop=stop, lease=LEASE)).result(LONG)
+        self.assertEqual(self.counts(), {"acked": 1})
+
+    def test_a_wrong_address_is_told_at_once(self) -> None:
+        proxy = self.proxy(always("", Fault.REFUSE))
+        proxy.status = 404
+        client = Client(proxy.address, timeout=LEASE)
+        for call in (client.lock("x").acquire, client.queue("x").pop, lambda: client.cache.get("x")):
+            with self.assertRaisesRegex(Error, "status 404"):
+                aside(call).result(LONG)
+
+
+class Alarms(Case):
+    def test_the_timeout_of_a_signal_handler_ends_a_wait(self) -> None:
+        with self.client.lock(self.name):
+            program = self.program("""
+                import functools
+                def ring(text, *_):
+                    raise TimeoutError(text)
+                def forgetful(number, frame):
+                    del number, frame
+                    raise TimeoutError("second")
+                for handler in (functools.partial(ring, "first"), forgetful):
+                    signal.signal(signal.SIGALRM, handler)
+                    signal.alarm(1)
+                    try:
+                        client.lock(name).acquire()
+                    except TimeoutError as error:
+                        print(error)
+            """)
+            self.assertEqual([program.line(), program.line()], ["first", "second"])
