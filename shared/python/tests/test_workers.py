@@ -230,14 +230,15 @@ class GivingBack(Stops):
             try:
                 await asyncio.sleep(LEASE)
             finally:
+                # That of the calling thread ends first.
+                await asyncio.sleep(0.3 if threading.current_thread().name == "dsync worker" else 0)
                 ended.append(job)
 
         worker = aside(lambda: self.queue.work(handle, threads=2, stop=stop, grace=0.1, lease=LEASE))
         self.until(lambda: len(begun) == 2)
         stop.set()
         worker.result(LONG)
-        self.until(lambda: len(ended) == 2)
-        self.assertEqual(self.counts(), {"ready": 2})
+        self.assertEqual((len(ended), self.counts()), (2, {"ready": 2}))
 
     def test_a_handler_learns_that_its_job_was_given_back(self) -> None:
         self.push(1)

@@ -55,6 +55,10 @@ class Handler:
         if inspect.isgenerator(result) or inspect.isasyncgen(result):
             raise Unfit(_GENERATOR)
 
+    @property
+    def is_awaiting(self) -> bool:
+        return self._task is not None
+
     def cancel(self) -> None:
         """From any thread: cancels what is awaited for a job, now or later."""
         self._cancelled, task = True, self._task

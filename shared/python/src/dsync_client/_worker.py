@@ -79,11 +79,16 @@ class Worker:
         if self._abandoned:
             self._abandon()
             self._cancel()
-            # What was given back may go to a thread that still waits for a job, and must then be given back again.
             until = now() + IDLE + CLEAN_UP
-            while now() < until and any(thread.is_alive() and thread not in self._running for thread in self._others):
+            while now() < until and self._is_winding_up():
                 time.sleep(GLANCE)
         handler.close()
+
+    def _is_winding_up(self) -> bool:
+        """A cancelled coroutine cleans up. And what was given back may go to a thread that still waits for a job, and must
+        then be given back again."""
+        is_taking = any(thread.is_alive() and thread not in self._running for thread in self._others)
+        return is_taking or any(handler.is_awaiting for handler in self._handlers)
 
     def _is_stopping(self) -> bool:
         return self._stop.is_set() or self._signals.came is not None or self._abandoned or bool(self._failures)
