@@ -61,8 +61,9 @@ class Handler:
 
     def cancel(self) -> None:
         """From any thread: cancels what is awaited for a job, now or later."""
-        self._cancelled, task = True, self._task
-        if task:
+        # Only once: a second cancellation would interrupt its cleaning up.
+        is_first, self._cancelled, task = not self._cancelled, True, self._task
+        if task and is_first:
             with contextlib.suppress(RuntimeError):  # The loop was closed.
                 task.get_loop().call_soon_threadsafe(task.cancel)
 
