@@ -191,3 +191,13 @@ class Losses(Case):
         program.line()
         program.signal(signal.SIGTERM)
         self.assertEqual((program.code(), self.shown("holders")), (143, []))
+
+
+class Wounds(Case):
+    def test_a_holder_learns_of_a_wound_before_the_older_request_has_the_lock(self) -> None:
+        older = {"id": self.name, "ttl": "1m", "policy": "wound-wait", "wait": "20s"}
+        self.client.ask("POST", f"/v1/lock/acquire/{self.name}-age", older)
+        with self.assertRaises(LockLost), self.client.lock(self.name, ttl=600) as lock:
+            lost = lock.lost
+            self.client.ask("POST", f"/v1/lock/acquire/{self.name}", older, wait=20)
+            self.assertTrue(lost.is_set())

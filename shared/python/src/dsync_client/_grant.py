@@ -184,7 +184,9 @@ class Grant:
 
     def _validate(self, limits: Limits) -> None:
         for name in self.tokens:
-            self._ask("validate", name, limits)
+            sent = now()
+            # An older request may want the lock, and gets it after a grace period.
+            self.lease.at_most(sent, self._ask("validate", name, limits)["expires_in_ms"] / 1000)
 
     def _check_process(self) -> None:
         if not self.lease.is_own:
