@@ -72,6 +72,22 @@ async fn exit_codes_say_what_becomes_of_the_job() {
 }
 
 #[tokio::test]
+async fn a_drain_runs_commands_side_by_side_under_a_rate_limit() {
+    let cluster = start().await;
+    cluster.dsctl(&["queue", "limit", "q", "--rate", "2"]).await.expect(0);
+    for id in ["a", "b", "c"] {
+        push(&cluster, id, &["--max-attempts", "1"]).await;
+    }
+    // Each waits until all have begun.
+    let script = "cd \"$0\"; touch \"$DSYNC_JOB_ID\"; for _ in $(seq 150); do \
+                  [ -e a ] && [ -e b ] && [ -e c ] && exit; sleep 0.1; done; exit 1";
+    let folder = cluster.folder().to_str().unwrap();
+    let arguments = ["queue", "work", "q", "--drain", "-c", "3", "--", "sh", "-c", script, folder];
+    let run = cluster.dsctl(&arguments).await;
+    assert!(run.expect(0).stderr.contains("3 done"), "{run}");
+}
+
+#[tokio::test]
 async fn a_command_that_cannot_start_costs_no_attempt() {
     let cluster = start().await;
     push(&cluster, "a", &[]).await;

@@ -196,14 +196,17 @@ impl Worker<'_> {
         let room = self.args.concurrency.saturating_sub(working);
         let rest = self.args.max_jobs.map_or(u64::MAX, |most| most - self.tally.taken);
         let max = room.min(u32::try_from(rest).unwrap_or(u32::MAX));
-        // A running job may be returned to the queue.
-        let over = self.args.drain && self.dry;
-        if max == 0 || over || *self.stage.borrow() != Stage::Take {
+        // While commands run, a rate limit may let more jobs through, and a job may be returned to the queue.
+        let pauses = self.args.drain && self.dry;
+        if max == 0 || pauses && working == 0 || *self.stage.borrow() != Stage::Take {
             return None;
         }
         let consumer = self.consumer.clone();
         let wait = if self.args.drain { 0 } else { POP_WAIT_MAX_MS };
         Some(Box::pin(async move {
+            if pauses {
+                tokio::time::sleep(LIMITED).await;
+            }
             let taken = consumer.next_batch(max, Duration::from_millis(wait)).await;
             if taken.as_ref().is_err_and(QueueError::is_retryable) {
                 tokio::time::sleep(RETRY).await;
