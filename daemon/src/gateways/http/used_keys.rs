@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use dsync_core::Effect;
 use dsync_ops::lock::refusal::id_reused;
-use dsync_ops::{Method, Result};
+use dsync_ops::queue::{Push, PushBatch};
+use dsync_ops::{Method, Operation as _, Result};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -39,8 +40,10 @@ impl KeyUsage {
             return None;
         }
         let (mut subject, mut request) = (DefaultHasher::new(), DefaultHasher::new());
-        (context.backend.id, route.method.as_str(), route.path, context.given.name())
-            .hash(&mut subject);
+        // Both make the same job id of a key.
+        let path = if route.path == PushBatch::ROUTE.path { Push::ROUTE.path } else { route.path };
+        (context.backend.id, route.method.as_str(), path, context.given.name()).hash(&mut subject);
+        route.path.hash(&mut request);
         context.given.hash_request(&mut request);
         for (name, _) in endpoint.headers {
             context.headers.get(*name).hash(&mut request);

@@ -12,7 +12,7 @@ use super::service::{execute, find};
 use crate::documents::Document;
 use crate::parameters::word_parameters;
 use crate::view::{Cell, Table, View};
-use crate::{Answer, Backend, Operation, Parameters, Result, Route, human, parse};
+use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, human, parse};
 
 /// Show or set the limits of a queue
 ///
@@ -81,15 +81,22 @@ impl Operation for Limit {
     type Answer = QueueLimits;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueLimits> {
-        let found = find(backend, &self.queue).await?;
-        let now = found.map(|reply| reply.found.limits).unwrap_or_default();
-        let wanted = self.merged(&now);
-        if wanted != now {
-            let command = Command::Limit { limits: wanted.clone() };
+        let now = current(backend, &self.queue).await?;
+        let mut limits = self.merged(&now);
+        if limits != now {
+            let command = Command::Limit { limits: limits.clone() };
             execute(backend, &self.queue, command).await?.set()?;
+            if backend.has_chosen_id() {
+                // A queue that knows the request id has changed nothing.
+                limits = current(backend, &self.queue).await.map_err(Error::done)?;
+            }
         }
-        Ok(QueueLimits::of(&self.queue, &wanted))
+        Ok(QueueLimits::of(&self.queue, &limits))
     }
+}
+
+async fn current(backend: &dyn Backend, queue: &Name) -> Result<Limits> {
+    Ok(find(backend, queue).await?.map(|reply| reply.found.limits).unwrap_or_default())
 }
 
 /// The limits of a queue; 0 means no limit.

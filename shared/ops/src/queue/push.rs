@@ -12,6 +12,7 @@ use super::job::{DurabilityArg, JobFields, Schedule};
 use super::repetition;
 use super::service::execute_as;
 use crate::documents::ids::hex_id;
+use crate::lock::refusal::id_reused;
 use crate::parameters::{Base64, Object};
 use crate::view::View;
 use crate::{
@@ -49,7 +50,11 @@ impl Operation for Push {
         let job =
             NewJob { id: id.clone(), payload: self.payload, ..self.fields.template(backend)? };
         let wanted = self.fields.durability.map(Into::into);
-        let (mut pushed, reached) = push(backend, &self.queue, vec![job], wanted).await?;
+        let Pushes { mut pushed, reached, mistaken } =
+            push(backend, &self.queue, vec![job], wanted).await?;
+        if !mistaken.is_empty() {
+            return Err(id_reused(self.queue.as_str()));
+        }
         let pushed = pushed.pop().ok_or_else(|| Error::unexpected("a node"))?;
         if let Pushed::Refused(limit) = &pushed {
             return Err(queue_full(&self.queue, limit).of_request(request_id));
@@ -100,15 +105,31 @@ impl Operation for PushBatch {
         }
         let ids: Vec<JobId> = jobs.iter().map(|job| job.id.clone()).collect();
         let wanted = self.durability.map(Into::into);
-        let (pushed, reached) = push(backend, &self.queue, jobs, wanted).await?;
+        let Pushes { mut pushed, reached, mistaken } =
+            push(backend, &self.queue, jobs, wanted).await?;
+        for (_, one) in pushed.iter_mut().enumerate().filter(|(at, _)| mistaken.contains(at)) {
+            *one = Pushed::Refused("the request id was already used for another job".to_owned());
+        }
         let item = |(id, one): (&JobId, &Pushed)| QueuePushItem {
             push: QueuePush::of(&self.queue, id, one, reached),
             error: if let Pushed::Refused(limit) = one { Some(limit.clone()) } else { None },
         };
         let items: Vec<_> = ids.iter().zip(&pushed).map(item).collect();
         let failed = items.iter().filter(|item| item.error.is_some()).count();
+        if !mistaken.is_empty() {
+            let error = repetition::after(&pushed, id_reused(self.queue.as_str()));
+            return Err(batch::with_items(error, &items).with("failed", failed.into()));
+        }
         Ok(QueuePushList { items, queue: self.queue, failed })
     }
+}
+
+/// What became of the jobs of a push.
+struct Pushes {
+    pushed: Vec<Pushed>,
+    reached: Durability,
+    /// The indexes of the duplicates that are none: the request id was used for other jobs.
+    mistaken: Vec<usize>,
 }
 
 async fn push(
@@ -116,15 +137,15 @@ async fn push(
     queue: &Name,
     jobs: Vec<NewJob>,
     durability: Option<Durability>,
-) -> Result<(Vec<Pushed>, Durability)> {
+) -> Result<Pushes> {
     let named_by_request = repetition::named_by_request(backend, &jobs);
     let (count, command) = (jobs.len(), Command::Push { jobs });
     let reply = execute_as(backend, queue, command, Call::of(backend), durability).await?;
     if let Outcome::Pushed(pushed) = reply.outcome
         && pushed.len() == count
     {
-        repetition::check_push(backend, queue, &named_by_request, &pushed).await?;
-        return Ok((pushed, reply.durability));
+        let mistaken = repetition::mistaken(backend, queue, &named_by_request, &pushed).await?;
+        return Ok(Pushes { pushed, reached: reply.durability, mistaken });
     }
     Err(Error::unexpected(&reply.served_by))
 }

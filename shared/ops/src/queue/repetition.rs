@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 
 use super::service::query;
 use crate::lock::refusal::id_reused;
-use crate::{Backend, Result};
+use crate::{Backend, Error, Result};
 
 /// Maximum number of jobs that are looked up at the same time.
 const AT_ONCE: usize = 32;
@@ -21,27 +21,29 @@ pub(super) fn named_by_request(backend: &dyn Backend, jobs: &[NewJob]) -> Vec<(u
     named.map(|(at, (job, _))| (at, job.clone())).collect()
 }
 
-/// Checks that each duplicate among these jobs is the job that the queue has. Of a job that is done, a queue keeps
-/// only the id.
-pub(super) async fn check_push(
+/// The indexes of those among these jobs that were taken for duplicates, though the queue has another job under their
+/// id. Of a job that is done, a queue keeps only the id.
+pub(super) async fn mistaken(
     backend: &dyn Backend,
     queue: &Name,
     jobs: &[(usize, NewJob)],
     pushed: &[Pushed],
-) -> Result<()> {
+) -> Result<Vec<usize>> {
     let is_stored = |at: usize| matches!(pushed.get(at), Some(Pushed::Duplicate { state }) if *state != State::Done);
-    let duplicates: Vec<&NewJob> =
-        jobs.iter().filter(|(at, _)| is_stored(*at)).map(|(_, job)| job).collect();
+    let duplicates: Vec<_> = jobs.iter().filter(|(at, _)| is_stored(*at)).collect();
+    let mut mistaken = Vec::new();
     for some in duplicates.chunks(AT_ONCE) {
-        let lookups: Vec<_> = some.iter().map(|job| differs(backend, queue, job)).collect();
-        let checked = try_join_all(lookups).await.and_then(|differ| {
-            if differ.contains(&true) { Err(id_reused(queue.as_str())) } else { Ok(()) }
-        });
-        checked.map_err(
-            |error| if pushed.contains(&Pushed::Created) { error.done() } else { error },
-        )?;
+        let lookups: Vec<_> = some.iter().map(|(_, job)| differs(backend, queue, job)).collect();
+        let differ = try_join_all(lookups).await.map_err(|error| after(pushed, error))?;
+        let others = some.iter().zip(differ).filter(|(_, differs)| *differs);
+        mistaken.extend(others.map(|((at, _), _)| *at));
     }
-    Ok(())
+    Ok(mistaken)
+}
+
+/// An error that follows a push, which may have added jobs.
+pub(super) fn after(pushed: &[Pushed], error: Error) -> Error {
+    if pushed.contains(&Pushed::Created) { error.done() } else { error }
 }
 
 /// Whether the queue has another job under the id of this one. Times are not compared: a delay that is given as a

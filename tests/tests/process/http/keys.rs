@@ -36,6 +36,19 @@ async fn a_key_is_for_one_request(nodes: &[String]) {
     post(first, "queue/push-batch/batch", "batch", &jobs("b")).await.expect(200);
     assert_reused(&post(other, "queue/push-batch/batch", "batch", &jobs("c")).await);
 
+    post(first, "queue/push/both", "both", "one").await.expect(201);
+    let refused = post(first, "queue/push-batch/both", "both", &jobs("b")).await;
+    assert_eq!(refused.expect(409)["outcome"], "none");
+    let partly = post(other, "queue/push-batch/both", "both", &jobs("b")).await.expect(409);
+    let states = [&partly["items"][0]["status"], &partly["items"][1]["status"], &partly["outcome"]];
+    assert_eq!(states, ["refused", "created", "done"], "{partly}");
+    assert_eq!(partly["failed"], 1);
+
+    post(first, "queue/limit/both?max_jobs=500", "limit", "").await.expect(200);
+    let answer = post(other, "queue/limit/both?max_jobs=900", "limit", "").await.expect(200);
+    let stats = ask(other, "GET /v1/queue/stats/both", b"").await.expect(200);
+    assert_eq!(answer["limits"], stats["limits"]);
+
     let popped = post(first, "queue/pop/q?wait=20s&lease=10m", "pop", "").await.expect(200);
     let receipt = &popped["items"][0]["receipt"];
     assert_reused(&post(other, "queue/pop/q?ack", "pop", "").await);
