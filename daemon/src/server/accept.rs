@@ -236,9 +236,12 @@ async fn find_place<N, P>(shared: &Shared<N, P>, from: SocketAddr) -> Option<Slo
         warn_seldom(shared, from, "address", &why);
         return None;
     }
-    if shared.handshake_slots.make_slot().await {
+    // So a burst is served up to the limit of clients. Each that greets keeps its descriptor, so the sum stays the same.
+    let clients = &shared.connection_slots.clients;
+    let borrowed = || shared.limits.ungreeted_borrowed.min(clients.available_permits());
+    if shared.handshake_slots.make_slot_with(borrowed).await {
         count(&shared.counters.evicted);
-        let most = shared.limits.ungreeted;
+        let most = shared.limits.ungreeted + borrowed();
         let why = format!(
             "{most} connections have not greeted yet (MAX_UNGREETED): closing the oldest ones"
         );

@@ -11,6 +11,7 @@ use dsync::preamble::{ClientHello, Plane, Refusal};
 use dsync::secure::member_of;
 use dsync::transport::StallTimeouts;
 use dsync::transport::serve::{ConnectionLimits, Link};
+use futures::future::OptionFuture;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::error::Elapsed;
@@ -43,10 +44,19 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
         }
     };
     let Some(began) = began else { return };
-    drop(slot);
     match began {
-        Accepted::Greeted(welcome) => stay(shared, *welcome, from, connection).await,
-        Accepted::Http(http_connection) => visit(shared, http_connection, from, connection).await,
+        Accepted::Greeted(welcome) => {
+            drop(slot);
+            stay(shared, *welcome, from, connection).await;
+        }
+        Accepted::Http(http_connection) => {
+            // A probe at a full node stays in its handshake slot.
+            let slot = http_connection.slot_permit.is_none().then_some(slot);
+            tokio::select! {
+                () = visit(shared, http_connection, from, connection) => {}
+                Some(()) = OptionFuture::from(slot.as_ref().map(Slot::must_leave)) => {}
+            }
+        }
     }
 }
 
@@ -59,7 +69,7 @@ async fn visit<N: NodeHandler, P>(
 ) {
     let HttpConnection { stream, head, slot_permit } = http_connection;
     tracing::debug!(%from, connection, "connected by HTTP");
-    let _open = Gauge::up(&shared.counters.clients);
+    let _open = slot_permit.is_some().then(|| Gauge::up(&shared.counters.clients));
     let authenticator = NodeAuthenticator {
         handler: shared.handlers.node.clone(),
         identity: Arc::clone(&shared.identity),
@@ -77,6 +87,7 @@ async fn visit<N: NodeHandler, P>(
         waits: Arc::clone(&shared.connection_slots.waits),
         used_keys: Arc::clone(&shared.used_keys),
         intake: shared.intake.clone(),
+        keep_alive: slot_permit.is_some(),
         stop: shared.stop.clone(),
     };
     if let Err(error) = Box::pin(http::serve(stream, head, state)).await {
@@ -151,7 +162,8 @@ enum Accepted {
 struct HttpConnection {
     stream: Stream,
     head: BytesMut,
-    slot_permit: OwnedSemaphorePermit,
+    /// `None`: the node is full, and answers only this probe.
+    slot_permit: Option<OwnedSemaphorePermit>,
 }
 
 /// A connection that was accepted.
@@ -193,12 +205,14 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         }
         Ok((Some(mut stream), HandshakeResult::Http(head))) => {
             match reserve_slot(shared, Plane::Client) {
-                Ok(slot_permit) => {
-                    return Some(Accepted::Http(HttpConnection { stream, head, slot_permit }));
-                }
-                Err(refusal) => {
+                // If its probes failed, a full node would be restarted, or lose the clients that it has.
+                Err(refusal) if shared.stop.is_cancelled() || !http::is_probe(&head) => {
                     greeting::refuse_busy(&mut stream, &http::refuse(&refusal, true)).await;
                     refusal
+                }
+                reserved => {
+                    let slot_permit = reserved.ok();
+                    return Some(Accepted::Http(HttpConnection { stream, head, slot_permit }));
                 }
             }
         }

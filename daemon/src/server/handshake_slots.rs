@@ -93,11 +93,16 @@ impl HandshakeSlots {
     ///
     /// Returns whether a connection was closed.
     pub(crate) async fn make_slot(&self) -> bool {
+        self.make_slot_with(|| 0).await
+    }
+
+    /// The same, with as many more slots as `borrowed` returns at the moment.
+    pub(crate) async fn make_slot_with(&self, borrowed: impl Fn() -> usize) -> bool {
         loop {
             let freed = self.freed.notified();
             let wait = {
                 let mut inside = self.inside.lock();
-                if inside.slots.len() < self.limit {
+                if inside.slots.len() < self.limit + borrowed() {
                     return false;
                 }
                 let at = inside.next_to_go();

@@ -10,7 +10,7 @@ use dsync_core::config::LimitsConfig;
 const OWN_DESCRIPTORS: usize = 128;
 /// Minimum number of descriptors for accepted connections, however low the limit of the process is.
 const DESCRIPTORS_MIN: usize = 32;
-/// If descriptors are short, handshakes beyond this number get only those that clients leave.
+/// If descriptors are short, handshakes beyond this number get only those that clients do not use.
 const UNGREETED_RESERVED: usize = 256;
 
 /// Limits of the server. The defaults apply if there are enough file descriptors.
@@ -18,7 +18,9 @@ const UNGREETED_RESERVED: usize = 256;
 pub struct Limits {
     /// Maximum number of connections that have not greeted yet.
     pub ungreeted: usize,
-    /// The same for one address, except loopback.
+    /// How many more there may be, as long as that many slots of clients are free.
+    pub ungreeted_borrowed: usize,
+    /// Maximum number of them from one address, except loopback.
     pub ungreeted_per_address: usize,
     /// How long a silent connection cannot be closed to make room for another one.
     pub ungreeted_grace: Duration,
@@ -54,6 +56,7 @@ impl Limits {
     pub fn configured(config: &LimitsConfig) -> Self {
         Self {
             ungreeted: config.ungreeted,
+            ungreeted_borrowed: 0,
             ungreeted_per_address: config.ungreeted_per_address,
             ungreeted_grace: Duration::from_millis(50),
             clients: config.clients,
@@ -79,7 +82,8 @@ impl Limits {
         let nodes = self.nodes.min(left / 4);
         let clients = self.clients.min(left - reserved - nodes);
         let ungreeted = self.ungreeted.min(left - clients - nodes);
-        Self { ungreeted, clients, nodes, ..self }
+        let ungreeted_borrowed = clients.min(self.ungreeted - ungreeted);
+        Self { ungreeted, ungreeted_borrowed, clients, nodes, ..self }
     }
 }
 

@@ -21,8 +21,9 @@
 //! - S6 A stopping server refuses new connections and requests, and gives requests in flight
 //!   `drain` to finish.
 //! - S7 Clients and nodes have separate slots; the greeting names the plane. Without a free slot, a
-//!   connection is refused immediately. During a flood of clients, connections wait in handshake
-//!   slots, where silent ones are evicted first, or are refused. Either way nodes can connect.
+//!   connection is refused immediately, unless it is an HTTP probe. During a flood of clients,
+//!   connections wait in handshake slots, where silent ones are evicted first, or are refused.
+//!   Either way nodes can connect.
 
 mod accept;
 mod access;

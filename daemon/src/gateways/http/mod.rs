@@ -49,6 +49,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::probes::is_probe;
 use self::problem::Problem;
 use self::slow_client::{Progress, TimeoutStream};
 pub(crate) use self::used_keys::UsedKeys;
@@ -73,6 +74,8 @@ pub(crate) struct HttpState {
     pub(crate) used_keys: Arc<UsedKeys>,
     /// Memory for long bodies, shared by all connections.
     pub(crate) intake: MessageBudget,
+    /// Whether further requests may follow the first one.
+    pub(crate) keep_alive: bool,
     /// Cancelled when the node stops.
     pub(crate) stop: CancellationToken,
 }
@@ -85,7 +88,7 @@ pub(crate) struct HttpState {
 pub(crate) async fn serve(stream: Stream, head: BytesMut, state: HttpState) -> io::Result<()> {
     let progress = Progress::new();
     let stream = TimeoutStream::new(stream, head, &state.limits, Arc::clone(&progress));
-    let (stop, drain) = (state.stop.clone(), state.limits.drain);
+    let (stop, drain, keep_alive) = (state.stop.clone(), state.limits.drain, state.keep_alive);
     let (state, of_requests) = (Arc::new(state), Arc::clone(&progress));
     let service = service_fn(move |request: Request<Incoming>| {
         let (state, progress) = (Arc::clone(&state), Arc::clone(&of_requests));
@@ -93,6 +96,7 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: HttpState) -> i
     });
     let mut http = http1::Builder::new();
     http.max_headers(HEADERS_MAX).max_header_size(HEAD_MAX).header_read_timeout(None);
+    http.keep_alive(keep_alive);
     let mut connection = http.serve_connection(TokioIo::new(stream), service);
     let mut serving = Pin::new(&mut connection);
     let ended = tokio::select! {

@@ -3,12 +3,12 @@
 use dsync::api::{AdminReply, AdminRequest, RequestHeader};
 use dsync_core::Code;
 use dsync_ops::{Error, Result, Route};
-use http::HeaderMap;
+use http::{HeaderMap, Method, Uri};
 use tokio::time::Instant;
 
 use super::node::ANSWER_TIMEOUT;
 use super::reply::Reply;
-use super::route::Endpoint;
+use super::route::{self, Endpoint, Handler};
 use super::{HttpState, request};
 
 /// The path of the readiness probe.
@@ -26,6 +26,17 @@ pub(super) fn endpoints() -> [Endpoint; 2] {
             |state, headers| Box::pin(readiness(state, headers)),
         ),
     ]
+}
+
+/// Whether these bytes begin a request for one of the routes.
+pub(crate) fn is_probe(head: &[u8]) -> bool {
+    let mut words = head.trim_ascii_start().split(|byte| *byte == b' ');
+    let method = words.next().and_then(|word| Method::from_bytes(word).ok());
+    let uri = words.next().and_then(|word| Uri::try_from(word).ok());
+    method.zip(uri).is_some_and(|(method, uri)| {
+        let found = route::find(&method, uri.path());
+        matches!(found, Ok((Endpoint { handler: Handler::Probe(_), .. }, _)))
+    })
 }
 
 /// Whether this node serves requests. Only a caller that is let in learns its name, and why not.

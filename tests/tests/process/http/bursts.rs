@@ -78,3 +78,23 @@ async fn silent_connections_are_closed_and_keep_nobody_out() {
         assert_eq!(web.end().await, "");
     }
 }
+
+/// Such a node has 448 slots for clients, and 224 for handshakes.
+#[tokio::test]
+async fn few_descriptors_suffice_for_a_burst_below_the_limit_of_clients() {
+    many_descriptors();
+    let plan = Plan { size: 1, lines: PATIENT.to_owned(), ..Plan::default() };
+    let mut cluster = Cluster::start_plan(plan).await;
+    cluster.node(0).kill();
+    cluster.node(0).ulimit = Some("-n 1024".to_owned());
+    cluster.node(0).spawn();
+    cluster.wait_for_leader().await;
+    let address = &cluster.nodes[0].listen;
+    let mut all = join_all((0..400).map(|_| Web::open(address))).await;
+    // The node accepts in order, so it has accepted all others when it answers the last.
+    all.push(Web::open(address).await);
+    for web in all.iter_mut().rev() {
+        web.ask("GET /v1/lock/list", &[], b"").await;
+        web.answer().await.unwrap().expect(200);
+    }
+}

@@ -121,7 +121,7 @@ async fn too_much_is_refused() {
     let mut all = Vec::new();
     let refused = loop {
         let mut one = Web::open(address).await;
-        one.ask("GET /livez", &[], b"").await;
+        one.ask("GET /v1/openapi.json", &[], b"").await;
         match one.answer().await.unwrap() {
             answer if answer.status == 200 => all.push(one),
             answer => break answer,

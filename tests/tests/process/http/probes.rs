@@ -2,9 +2,9 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::access::Right;
-use dsync_tests::process::Cluster;
 use dsync_tests::process::local::wait_until;
 use dsync_tests::process::web::{Answer, Web};
+use dsync_tests::process::{Cluster, Plan};
 
 use super::closed::{closed_plan, secret};
 
@@ -42,4 +42,32 @@ async fn a_closed_node_tells_everybody_whether_it_is_ready_but_not_why() {
     let token = format!("Authorization: Bearer {}\r\n", secret().token(Right::Reader).expose());
     assert_eq!(ask("GET /readyz", &token).await.expect(503)["detail"], "node-lock-1 is no-leader");
     assert_eq!(ask("GET /livez", "").await.status, 200);
+}
+
+#[tokio::test]
+async fn a_full_node_answers_probes_and_nothing_else() {
+    let plan = Plan { size: 1, lines: "MAX_CLIENTS=3".to_owned(), ..Plan::default() };
+    let cluster = Cluster::start_plan(plan).await;
+    let (address, list) = (&cluster.nodes[0].listen, "GET /v1/lock/list");
+    let mut clients = Vec::new();
+    for _ in 0..3 {
+        let client = wait_until("a free slot", async || {
+            let mut web = Web::open(address).await;
+            web.ask(list, &[], b"").await;
+            (web.answer().await?.status == 200).then_some(web)
+        });
+        clients.push(client.await);
+    }
+    for line in ["GET /livez", "GET /readyz", "OPTIONS /"] {
+        let mut web = Web::open(address).await;
+        web.ask(line, &[], b"").await;
+        let answer = web.answer().await.unwrap();
+        assert_eq!((answer.status, answer.header("connection")), (200, "close"), "{line}");
+        assert_eq!(web.end().await, "");
+    }
+    probe(Web::open(address).await, list, "").await.expect(503);
+    for client in &mut clients {
+        client.ask(list, &[], b"").await;
+        client.answer().await.unwrap().expect(200);
+    }
 }
