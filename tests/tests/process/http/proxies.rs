@@ -206,23 +206,65 @@ async fn waits_with_a_key_outlast_a_node() {
         cluster.wait_for_convergence().await;
         let proxy = in_front_of(BalancerPlan::of(kind), &nodes).await;
         let held = ask(&proxy.address, "POST /v1/lock/acquire/x?ttl=10m", b"").await.expect(200);
-        // The proxy gives one to each node.
+        // The proxy gives one of each kind to each node.
         let mut waiters = Vec::new();
-        for key in ["a", "b", "c"] {
-            let mut web = Web::open(&proxy.address).await;
-            let line = format!("POST /v1/lock/acquire/x?shared&wait=20s&owner={key}");
-            web.ask(&line, &[("Idempotency-Key", key)], b"").await;
-            waiters.push(web);
+        for wait in ["20s", "1h&field=token"] {
+            for _ in 0..3 {
+                let (mut web, key) = (Web::open(&proxy.address).await, waiters.len().to_string());
+                let line = format!("POST /v1/lock/acquire/x?shared&owner={key}&wait={wait}");
+                web.ask(&line, &[("Idempotency-Key", &key)], b"").await;
+                waiters.push(web);
+            }
+            until_waiters(&nodes[leader], "x", waiters.len()).await;
         }
-        until_waiters(&nodes[leader], "x", 3).await;
         cluster.node((leader + 1) % 3).kill();
         let release = format!("POST /v1/lock/release/x?token={}", held["token"].as_str().unwrap());
         ask_with(&proxy.address, &release, &[("Idempotency-Key", "r")], b"").await.expect(200);
         for waiter in &mut waiters {
-            waiter.answer().await.unwrap().expect(200);
+            let answer = waiter.answer().await.unwrap();
+            assert_eq!(answer.status, 200, "{kind:?}: {}", answer.text());
         }
         let shown = ask(&nodes[leader], "GET /v1/lock/show/x", b"").await.expect(200);
-        assert_eq!(shown["holders"].as_array().unwrap().len(), 3, "{kind:?}: {shown}");
+        assert_eq!(shown["holders"].as_array().unwrap().len(), 6, "{kind:?}: {shown}");
+    }
+}
+
+#[tokio::test]
+async fn a_long_wait_may_be_asked_for_in_the_body() {
+    let dev = Dev::start();
+    let nodes = ready(&dev).await;
+    ask(&dev.lock, "POST /v1/lock/acquire/x?ttl=10m", b"").await.expect(200);
+    let edited = |kind, edits| BalancerPlan { edits, ..BalancerPlan::of(kind) };
+    let nginx = edited(Balancer::Nginx, &[("read_timeout 35s", "read_timeout 1s")]);
+    let haproxy = edited(Balancer::Haproxy, &[("timeout server 35s", "timeout server 1s")]);
+    let (nginx, haproxy) = (in_front_of(nginx, &nodes).await, in_front_of(haproxy, &nodes).await);
+    let waits = async |proxy: &LoadBalancer, query: &str, body: &str| {
+        let line = format!("POST /v1/lock/acquire/x{query}");
+        ask(&proxy.address, &line, body.as_bytes()).await.expect(423);
+    };
+    tokio::join!(
+        waits(&nginx, "?field=token", r#"{"wait": "3s"}"#),
+        waits(&haproxy, "?field=token", r#"{"wait": "3s"}"#),
+        waits(&haproxy, "", r#"{"wait": "3s", "field": "token"}"#),
+    );
+}
+
+#[tokio::test]
+async fn nginx_serves_though_every_node_has_failed_lately() {
+    let mut cluster = Cluster::start(3).await;
+    let edits = &[("fail_timeout=5s", "fail_timeout=1h")];
+    let plan = BalancerPlan { edits, ..BalancerPlan::of(Balancer::Nginx) };
+    let proxy = in_front_of(plan, &addresses(&cluster)).await;
+    for at in 0..3 {
+        cluster.node(at).kill();
+        for _ in 0..6 {
+            assert_eq!(ask(&proxy.address, "GET /livez", b"").await.status, 200, "node {at}");
+        }
+        cluster.node(at).spawn();
+        wait_until("the node to listen", async || {
+            Web::try_open(&cluster.nodes[at].listen).await.ok()
+        })
+        .await;
     }
 }
 
