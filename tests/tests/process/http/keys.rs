@@ -36,10 +36,20 @@ async fn a_key_is_for_one_request(nodes: &[String]) {
     post(first, "queue/push-batch/batch", "batch", &jobs("b")).await.expect(200);
     assert_reused(&post(other, "queue/push-batch/batch", "batch", &jobs("c")).await);
 
+    let popped = post(first, "queue/pop/q?wait=20s&lease=10m", "pop", "").await.expect(200);
+    let receipt = &popped["items"][0]["receipt"];
+    assert_reused(&post(other, "queue/pop/q?ack", "pop", "").await);
+    post(first, "queue/ack/q", "ack", &json!({"receipt": receipt}).to_string()).await.expect(200);
+    assert_reused(&post(first, push, "push", "B").await);
+}
+
+async fn an_answer_to_a_used_key_is_true(nodes: &[String]) {
+    let (first, other) = (&nodes[0], &nodes[1]);
+    let jobs = r#"{"jobs": [{"payload": "a"}, {"payload": "b"}]}"#;
     post(first, "queue/push/both", "both", "one").await.expect(201);
-    let refused = post(first, "queue/push-batch/both", "both", &jobs("b")).await;
+    let refused = post(first, "queue/push-batch/both", "both", jobs).await;
     assert_eq!(refused.expect(409)["outcome"], "none");
-    let partly = post(other, "queue/push-batch/both", "both", &jobs("b")).await.expect(409);
+    let partly = post(other, "queue/push-batch/both", "both", jobs).await.expect(409);
     let states = [&partly["items"][0]["status"], &partly["items"][1]["status"], &partly["outcome"]];
     assert_eq!(states, ["refused", "created", "done"], "{partly}");
     assert_eq!(partly["failed"], 1);
@@ -48,12 +58,6 @@ async fn a_key_is_for_one_request(nodes: &[String]) {
     let answer = post(other, "queue/limit/both?max_jobs=900", "limit", "").await.expect(200);
     let stats = ask(other, "GET /v1/queue/stats/both", b"").await.expect(200);
     assert_eq!(answer["limits"], stats["limits"]);
-
-    let popped = post(first, "queue/pop/q?wait=20s&lease=10m", "pop", "").await.expect(200);
-    let receipt = &popped["items"][0]["receipt"];
-    assert_reused(&post(other, "queue/pop/q?ack", "pop", "").await);
-    post(first, "queue/ack/q", "ack", &json!({"receipt": receipt}).to_string()).await.expect(200);
-    assert_reused(&post(first, push, "push", "B").await);
 }
 
 async fn waiting_pops(cluster: &Cluster) -> u32 {
@@ -97,6 +101,7 @@ async fn a_pop_ends_with_its_connection(cluster: &Cluster, nodes: &[String]) {
 async fn of_queues(store: Store) {
     let nodes = Nodes::start(Role::Queue, store, 3).await;
     a_key_is_for_one_request(&nodes.addresses()).await;
+    an_answer_to_a_used_key_is_true(&nodes.addresses()).await;
     a_pop_ends_with_its_connection(&nodes.cluster, &nodes.addresses()).await;
 }
 
