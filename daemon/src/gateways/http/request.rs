@@ -18,7 +18,6 @@ use hyper::body::{Body as _, Incoming};
 use ring::digest;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::HttpState;
 use super::backend::NodeBackend;
 use super::context::Context;
 use super::node::Node;
@@ -28,6 +27,7 @@ use super::reply::{Body, Outgoing, failed};
 use super::route::{self, Endpoint, Handler};
 use super::slow_client::Progress;
 use super::used_keys::KeyUsage;
+use super::{HttpState, abandoned};
 use crate::server::NodeAccess;
 
 /// Maximum size of a body.
@@ -99,6 +99,10 @@ async fn answer(
     let arrivals = state.intake.of(node.access.caller().admission.right);
     let (body, _space) = receive(&arrivals, &head.headers, body).await?;
     progress.request_received();
+    // A node that was frozen finds requests whose callers have long gone on.
+    if progress.is_abandoned() && endpoint.route.method != Method::Get {
+        return Err(abandoned());
+    }
     let query = head.uri.query().unwrap_or_default();
     let given = Given::of_request(endpoint.specs, name, query, &body)?;
     let (field, backend) = (given.field()?, NodeBackend::new(node, *id));

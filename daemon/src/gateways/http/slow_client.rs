@@ -4,7 +4,9 @@
 //! arrive within `GREET_TIMEOUT_MS`, and its body within [`WHOLE`]. While the node handles a request no read
 //! timeout applies; only a disconnect matters.
 
+use std::any::Any;
 use std::io;
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +16,9 @@ use std::time::Duration;
 use bytes::{Buf as _, BytesMut};
 use dsync::net::Stream;
 use parking_lot::Mutex;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::rollback::Rollback;
@@ -53,6 +57,8 @@ pub(super) struct Progress {
     overdue: AtomicBool,
     /// A request was answered before all of it was read.
     early: AtomicBool,
+    /// The end of the stream follows what was read.
+    closed: AtomicBool,
 }
 
 impl Progress {
@@ -62,6 +68,7 @@ impl Progress {
             unheard: Mutex::default(),
             overdue: AtomicBool::new(false),
             early: AtomicBool::new(false),
+            closed: AtomicBool::new(false),
         })
     }
 
@@ -82,6 +89,11 @@ impl Progress {
     /// The whole request has arrived.
     pub(super) fn request_received(&self) {
         self.enter(Phase::Working);
+    }
+
+    /// Whether the client had closed its side when the last bytes of its request were read.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.closed.load(Ordering::Relaxed)
     }
 
     /// The response is ready. `rollback` runs if it cannot be written.
@@ -204,6 +216,9 @@ impl TimeoutStream {
         if count > 0 && self.progress.phase() == Phase::Idle {
             self.progress.enter(Phase::Head);
         }
+        if count > 0 && self.head.is_empty() && is_at_end(&self.stream) {
+            self.progress.closed.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Fails if the client accepts almost nothing for a while.
@@ -222,6 +237,18 @@ impl TimeoutStream {
         let why = "the client does not read its answer";
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)))
     }
+}
+
+/// Asks the system whether the client has closed its side. A read would not tell on a new connection: the runtime may
+/// not have heard of its events yet. With TLS it has, since the handshake.
+fn is_at_end(stream: &Stream) -> bool {
+    let stream: &dyn Any = &**stream;
+    stream.downcast_ref::<TcpStream>().is_some_and(|socket| {
+        match SockRef::from(socket).peek(&mut [MaybeUninit::uninit()]) {
+            Ok(count) => count == 0,
+            Err(error) => error.kind() == io::ErrorKind::ConnectionReset,
+        }
+    })
 }
 
 impl AsyncRead for TimeoutStream {

@@ -4,6 +4,7 @@ mod batches;
 mod bursts;
 mod cache;
 mod closed;
+mod frozen;
 mod generated;
 mod input;
 mod keys;

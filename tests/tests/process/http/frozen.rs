@@ -1,0 +1,67 @@
+//! A node that is frozen for a while.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::process::Command;
+
+use dsync_core::node::Role;
+use dsync_tests::process::local::wait_until;
+use dsync_tests::process::web::{Web, ask};
+use dsync_tests::process::{Cluster, Plan};
+use dsync_tests::source::root;
+use rustix::process::Signal;
+
+fn is_stopped(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
+    let mut states = threads.map(|one| std::fs::read_to_string(one.unwrap().path().join("status")));
+    states.all(|status| status.is_ok_and(|status| status.contains("State:\tT")))
+}
+
+#[tokio::test]
+async fn changes_that_were_abandoned_meanwhile_are_not_executed() {
+    let plan = Plan { size: 1, role: Some(Role::Queue), ..Plan::default() };
+    let cluster = Cluster::start_plan(plan).await;
+    let node = &cluster.nodes[0];
+    let push = "POST /v1/queue/push/q";
+    ask(&node.listen, push, b"first").await.expect(201);
+    for size in [0, 100, 4_000, 20_000].repeat(3) {
+        node.signal(Signal::STOP);
+        wait_until("the node to freeze", async || is_stopped(node.pid()?).then_some(())).await;
+        let mut gone = Vec::new();
+        for _ in 0..5 {
+            let mut web = Web::open(&node.listen).await;
+            web.ask(push, &[], &vec![b'o'; size]).await;
+            web.half_close().await;
+            gone.push(web);
+        }
+        node.signal(Signal::CONT);
+        for web in &mut gone {
+            assert_eq!(web.answer().await.unwrap().expect(400)["code"], "connection_closed");
+        }
+    }
+    // It comes after all of them.
+    ask(&node.listen, push, b"last").await.expect(201);
+    let stats = ask(&node.listen, "GET /v1/queue/stats/q", b"").await.expect(200);
+    assert_eq!(stats.get("ready"), Some(&2.into()));
+}
+
+/// The command freezes the node, and ends as soon as a renewal is on its way.
+const KEEP: &str = r#"
+source <(awk '/^```/ { code = /^```bash/; next } code' "$1")
+nodes=("$2") lease=9 stops=0
+ask "lock/acquire/x?ttl=5m" || exit 1
+curl() { [[ ! -e frozen ]] || : >renewing; command curl "$@"; }
+job() { kill -STOP "$1"; : >frozen; until [[ -e renewing ]]; do sleep 0.1; done; return 7; }
+keep "lock/renew/x?token=$(field .token)&ttl=5m" job "$3"
+"#;
+
+#[tokio::test]
+async fn the_recipe_has_the_result_of_a_command_that_ends_while_a_renewal_hangs() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let mut bash = Command::new("bash");
+    bash.args(["-c", KEEP, "keep"]).arg(root().join("docs/http.md")).current_dir(cluster.folder());
+    bash.args([&node.listen, &node.pid().unwrap().to_string()]);
+    let run = tokio::task::spawn_blocking(move || bash.output().unwrap()).await.unwrap();
+    node.signal(Signal::CONT);
+    assert_eq!(run.status.code(), Some(7), "{run:?}");
+}
