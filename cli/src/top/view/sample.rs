@@ -20,7 +20,6 @@ use dsync_ops::raft;
 use dsync_ops::raft::group::Group;
 
 use crate::error::{Failure, Result};
-use dsync_ops::lock::Holders;
 
 use super::{Caches, Cluster, Fetched, Locks, NodeReply, Queues, Sample};
 
