@@ -83,6 +83,8 @@ const OWNERS: [Owner; 9] = [
             "daemon/src/store/redis/connect.rs",
             // Whether what answers is a Redis at all: the redis crate takes anything for one.
             "daemon/src/store/redis/inspect.rs",
+            // Whether the client of an accepted socket has gone, before the runtime knows.
+            "daemon/src/gateways/http/slow_client.rs",
         ],
     },
     Owner {
