@@ -43,6 +43,23 @@ async fn a_key_is_for_one_request(nodes: &[String]) {
     assert_reused(&post(first, push, "push", "B").await);
 }
 
+async fn an_answer_to_a_used_key_is_true(nodes: &[String]) {
+    let (first, other) = (&nodes[0], &nodes[1]);
+    let jobs = r#"{"jobs": [{"payload": "a"}, {"payload": "b"}]}"#;
+    post(first, "queue/push/both", "both", "one").await.expect(201);
+    let refused = post(first, "queue/push-batch/both", "both", jobs).await;
+    assert_eq!(refused.expect(409)["outcome"], "none");
+    let partly = post(other, "queue/push-batch/both", "both", jobs).await.expect(409);
+    let states = [&partly["items"][0]["status"], &partly["items"][1]["status"], &partly["outcome"]];
+    assert_eq!(states, ["refused", "created", "done"], "{partly}");
+    assert_eq!(partly["failed"], 1);
+
+    post(first, "queue/limit/both?max_jobs=500", "limit", "").await.expect(200);
+    let answer = post(other, "queue/limit/both?max_jobs=900", "limit", "").await.expect(200);
+    let stats = ask(other, "GET /v1/queue/stats/both", b"").await.expect(200);
+    assert_eq!(answer["limits"], stats["limits"]);
+}
+
 async fn waiting_pops(cluster: &Cluster) -> u32 {
     let mut all = 0;
     for node in &cluster.nodes {
@@ -84,6 +101,7 @@ async fn a_pop_ends_with_its_connection(cluster: &Cluster, nodes: &[String]) {
 async fn of_queues(store: Store) {
     let nodes = Nodes::start(Role::Queue, store, 3).await;
     a_key_is_for_one_request(&nodes.addresses()).await;
+    an_answer_to_a_used_key_is_true(&nodes.addresses()).await;
     a_pop_ends_with_its_connection(&nodes.cluster, &nodes.addresses()).await;
 }
 
