@@ -369,7 +369,7 @@ async fn an_open_node_answers_to_the_names_of_kubernetes_and_consul() {
         [("dsync.default.svc", 200), ("dsync.service.consul", 200), ("dsync.example.org", 421)]
     {
         let mut node = web::Web::open(&cluster.nodes[0].listen).await;
-        node.send(format!("GET /livez HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes()).await;
+        node.send(format!("GET /v1/lock/list HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes()).await;
         assert_eq!(node.answer().await.unwrap().status, status, "{host}");
     }
 }
