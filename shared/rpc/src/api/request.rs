@@ -18,6 +18,11 @@ pub trait ServiceRequest: Clone + Send + Sync {
     /// Its description: right, idempotency, metric label and format.
     fn spec(&self) -> Spec;
 
+    /// How much longer than other requests a healthy node may need for it.
+    fn extra_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// How long it asks the node to wait for something to happen.
     fn wait(&self) -> Duration;
 

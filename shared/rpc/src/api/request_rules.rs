@@ -179,6 +179,12 @@ impl ServiceRequest for QueueRequest {
         Duration::from_millis(*wait_ms)
     }
 
+    /// A node waits for a sync of Redis, or for its replicas, and may have to probe Redis first.
+    fn extra_time(&self) -> Duration {
+        let waits = matches!(self, Self::Do { durability: Some(_), .. });
+        if waits { Duration::from_secs(3) } else { Duration::ZERO }
+    }
+
     fn audit_subject(&self) -> Option<String> {
         let Self::Do { queue, .. } = self else { return None };
         Some(queue.to_string())

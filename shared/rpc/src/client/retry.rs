@@ -101,7 +101,7 @@ impl<'a> CallInProgress<'a> {
             refusal: None,
             in_doubt: None,
             broke: Vec::new(),
-            attempt_timeout: ATTEMPT_TIMEOUT,
+            attempt_timeout: ATTEMPT_TIMEOUT + request.extra_time(),
             may_redial: false,
         }
     }
@@ -158,8 +158,11 @@ impl<'a> CallInProgress<'a> {
                 let is_stuck =
                     |fault: &Fault| matches!(fault.code, Code::Unavailable | Code::Timeout);
                 if routes.may_be_balanced() && answer.result.as_ref().is_err_and(is_stuck) {
-                    // This node may be cut off from the others.
+                    // This node may be cut off from the others, or need more time than it had.
                     link.retire(&lane);
+                    if self.begun.elapsed().saturating_sub(self.sent) > limit / 2 {
+                        self.attempt_timeout = (self.attempt_timeout * 2).min(DAY);
+                    }
                 }
                 let asked = lane.connection.greeting().id.as_str();
                 if let Some(affinity) = self.affinity
