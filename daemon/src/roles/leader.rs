@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::isolation::{Isolation, cut_off};
 use super::leader_route::{POLL_INTERVAL, monitor_route};
 use crate::cluster::forward::Forwarder;
 use crate::raft::{Core, Engine, Leadership, Machine, ProposeError, RaftNode};
@@ -59,6 +60,7 @@ pub struct LeaderClient<M: Machine> {
     forwarder: Arc<Forwarder>,
     role: Role,
     stopping: CancellationToken,
+    isolation: Isolation,
 }
 
 impl<M: Machine> Clone for LeaderClient<M> {
@@ -69,6 +71,7 @@ impl<M: Machine> Clone for LeaderClient<M> {
             forwarder: Arc::clone(&self.forwarder),
             role: self.role,
             stopping: self.stopping.clone(),
+            isolation: self.isolation.clone(),
         }
     }
 }
@@ -103,7 +106,10 @@ impl<M: Machine> LeaderClient<M> {
         let way =
             monitor_route(Core::clone(&engine), Arc::clone(&forwarder), role, stopping.clone());
         spawn(way);
-        Self { engine, leadership, forwarder, role, stopping }
+        let isolation = Isolation::default();
+        let monitor = isolation.clone().monitor(Core::clone(&engine), Arc::clone(&forwarder));
+        spawn(stopping.clone().run_until_cancelled_owned(monitor));
+        Self { engine, leadership, forwarder, role, stopping, isolation }
     }
 
     /// The Raft engine.
@@ -191,6 +197,10 @@ impl<M: Machine> LeaderClient<M> {
                 Err(None) => {}
             }
             until = begun + unknown.deadline(until.saturating_duration_since(begun));
+            if self.is_in_vain(begun) {
+                let fault = unknown.worst(or_no_leader(last));
+                return self.forwarder.answer(Err(cut_off(self.forwarder.node(), fault)));
+            }
             if Instant::now() + RETRY >= until {
                 return self.forwarder.answer(Err(unknown.worst(or_no_leader(last))));
             }
@@ -203,6 +213,14 @@ impl<M: Machine> LeaderClient<M> {
                 () = pause => {}
             }
         }
+    }
+
+    /// Whether waiting for a leader would only keep the caller from a node that has one. It waits a
+    /// little even so: some callers ask again without a pause.
+    fn is_in_vain(&self, begun: Instant) -> bool {
+        self.isolation.is_cut_off()
+            && begun.elapsed() >= POLL_INTERVAL
+            && matches!(self.route(), Route::Alone(_) | Route::Nowhere)
     }
 
     /// Sends a request to the leader, at this address or through another follower.

@@ -37,7 +37,7 @@ pub(super) async fn monitor_route(
     role: Role,
     stop: CancellationToken,
 ) {
-    let ping_timeout = PING.max(Duration::from_millis(engine.timers().election_min_ms));
+    let ping_timeout = ping_timeout(&engine);
     let keeping = keep_others(engine.clone(), Arc::clone(&forwarder));
     let started = Instant::now();
     let mut way = LeaderRoute {
@@ -59,6 +59,11 @@ pub(super) async fn monitor_route(
     stop.run_until_cancelled(async { tokio::join!(biased; looking, keeping) }).await;
 }
 
+/// Time for the answer to a ping.
+pub(super) fn ping_timeout(engine: &Core) -> Duration {
+    PING.max(Duration::from_millis(engine.timers().election_min_ms))
+}
+
 /// Keeps the connections to the members open that do not lead.
 async fn keep_others(engine: Core, forwarder: Arc<Forwarder>) {
     loop {
@@ -73,7 +78,7 @@ async fn keep_others(engine: Core, forwarder: Arc<Forwarder>) {
 }
 
 /// The members except this node.
-fn others(engine: &Core) -> Vec<(RaftId, RaftNode)> {
+pub(super) fn others(engine: &Core) -> Vec<(RaftId, RaftNode)> {
     let (metrics, me) = (engine.metrics(), engine.transport().raft_id());
     let others = metrics.membership_config.membership().nodes().filter(|(id, _)| **id != me);
     others.map(|(id, node)| (*id, node.clone())).collect()

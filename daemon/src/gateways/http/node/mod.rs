@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::limited::{Confined, Limited};
 use self::scope::NameScope;
+use crate::roles::isolation::is_from_cut_off;
 use crate::server::{Authenticator, NodeAccess};
 
 /// Time limit of a request, not counting its `wait`.
@@ -141,7 +142,7 @@ impl Node {
             };
             doubt.add(sent, &fault);
             until = begun + doubt.deadline(until.saturating_duration_since(begun));
-            let again = fault.retryable && fault.effect != Effect::Done;
+            let again = fault.retryable && fault.effect != Effect::Done && !is_from_cut_off(&fault);
             let is_late = Instant::now() + PAUSE + LAST_ATTEMPT > until;
             if !again || is_late || self.stop.is_cancelled() {
                 if doubt.is_there() && fault.effect == Effect::None {

@@ -1,0 +1,72 @@
+//! Notices that this node is cut off from the majority of its group.
+//!
+//! Without a leader, a node holds requests until one is elected. A node that is cut off would hold
+//! each for its whole time, while the others serve: behind a proxy that keeps choosing it, a caller
+//! has only a few attempts, and a lease ends. So such a node refuses, and the caller tries again.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dsync_core::Fault;
+use tokio::time::Instant;
+
+use super::leader_route::{POLL_INTERVAL, others, ping_timeout};
+use crate::cluster::forward::Forwarder;
+use crate::raft::Core;
+use crate::task::join_few;
+
+const CUT_OFF: &str = "has no connection to a majority";
+
+/// Adds to a refusal that its node is cut off.
+pub(super) fn cut_off(node: &str, fault: Fault) -> Fault {
+    Fault { message: format!("{fault}; {node} {CUT_OFF}"), ..fault }
+}
+
+/// Whether a refusal is that of a node that is cut off, so that only another node is worth asking.
+pub fn is_from_cut_off(fault: &Fault) -> bool {
+    fault.message.contains(CUT_OFF)
+}
+
+/// Whether this node has lost its leader, and reaches too few members to elect one. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Isolation(Arc<AtomicBool>);
+
+impl Isolation {
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Keeps the answer up to date. It never returns.
+    pub(super) async fn monitor(self, engine: Core, forwarder: Arc<Forwarder>) {
+        let patience = Duration::from_millis(2 * engine.timers().election_max_ms);
+        // While the nodes start one by one, requests wait for the others.
+        let mut led_at = None;
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if has_leader(&engine) {
+                led_at = Some(Instant::now());
+            }
+            let is_lost = led_at.is_some_and(|at| at.elapsed() > patience);
+            let is_cut_off = is_lost && !reaches_majority(&engine, &forwarder).await;
+            self.0.store(is_cut_off, Ordering::Relaxed);
+        }
+    }
+}
+
+fn has_leader(engine: &Core) -> bool {
+    if engine.leader_time().is_some() {
+        engine.quorum_lost_for().is_none()
+    } else {
+        engine.hears_leader() || engine.transport().relay().is_some()
+    }
+}
+
+async fn reaches_majority(engine: &Core, forwarder: &Forwarder) -> bool {
+    let within = ping_timeout(engine);
+    let answers = join_few(others(engine).into_iter().map(|(_, other)| async move {
+        forwarder.is_up(&forwarder.address_of(&other), &other.node, within).await
+    }))
+    .await;
+    2 * answers.iter().filter(|is_up| **is_up).count() >= answers.len()
+}
