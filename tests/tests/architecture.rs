@@ -114,6 +114,9 @@ const OWNERS: [Owner; 9] = [
             // The drawn name of NODE_ID=auto, and what a dev cluster leaves.
             "daemon/src/app/config.rs",
             "daemon/src/app/dev.rs",
+            // Notes on this machine: where a node had its data, and why it has ended.
+            "daemon/src/app/data_dir.rs",
+            "daemon/src/app/last_words.rs",
             "cli/src/output",
             "cli/src/settings/files.rs",
             "cli/src/debug",

@@ -13,7 +13,7 @@ use crate::about::args::{Completion, Help, Man};
 use crate::access::args::{Init, Token};
 use crate::bench::args::Bench;
 use crate::context::args::Context;
-use crate::doctor::args::Doctor;
+use crate::doctor::args::{Doctor, DoctorArgs};
 use crate::logs::args::DebugVerb;
 use crate::output::style::Format;
 use crate::top::args::Top;
@@ -76,11 +76,12 @@ pub(crate) enum Command {
     #[command(subcommand, before_help = "Example:\n  dsctl node info 127.0.0.1:8001")]
     Node(node::Verb),
     /// Find out what is wrong, and how to fix it
+    ///
+    /// Without a subcommand it checks the cluster, and its containers if it has some on this machine.
     #[command(
-        subcommand,
-        before_help = "Example:\n  dsctl doctor cluster health\n  dsctl doctor explain DS-NET-002"
+        before_help = "Example:\n  dsctl doctor\n  dsctl doctor cluster health\n  dsctl doctor explain DS-NET-002"
     )]
-    Doctor(Doctor),
+    Doctor(DoctorArgs),
     #[command(
         before_help = "Example:\n  dsctl logs --follow --level warn\n  dsctl logs node-lock-1 --since 10m"
     )]
@@ -139,12 +140,8 @@ impl Command {
         !format.is_for_monitoring()
             || matches!(
                 self,
-                Self::Doctor(
-                    Doctor::Cluster(_)
-                        | Doctor::Config { .. }
-                        | Doctor::Docker { .. }
-                        | Doctor::Host { .. }
-                )
+                Self::Doctor(DoctorArgs { verb, .. })
+                    if !matches!(verb, Some(Doctor::List(_) | Doctor::Explain(_)))
             )
     }
 
@@ -158,7 +155,7 @@ impl Command {
             | Self::Cluster(_)
             | Self::Top(_)
             | Self::Node(_)
-            | Self::Doctor(Doctor::Cluster(_) | Doctor::Host { .. })
+            | Self::Doctor(DoctorArgs { verb: None | Some(Doctor::Cluster(_) | Doctor::Host { .. }), .. })
             | Self::Logs(_)
             | Self::Events(_)
             | Self::Ca
@@ -171,12 +168,7 @@ impl Command {
             Self::Context(_)
             | Self::Init(_)
             | Self::Token(_)
-            | Self::Doctor(
-                Doctor::Config { .. }
-                | Doctor::Docker { .. }
-                | Doctor::List(_)
-                | Doctor::Explain(_),
-            )
+            | Self::Doctor(_)
             | Self::Completion(_)
             | Self::Man(_)
             | Self::Version

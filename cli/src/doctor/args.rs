@@ -6,6 +6,15 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use dsync_ops::parse;
 
+/// `doctor`, with a verb or without.
+#[derive(Debug, Args)]
+pub(crate) struct DoctorArgs {
+    #[command(subcommand)]
+    pub(crate) verb: Option<Doctor>,
+    #[command(flatten)]
+    pub(crate) options: DoctorOptions,
+}
+
 /// Verbs of `doctor`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Doctor {
@@ -50,7 +59,8 @@ pub(crate) enum Doctor {
 pub(crate) enum DoctorCluster {
     /// Check everything: connections between nodes, leaders, Redis, a write
     ///
-    /// Exit code 1 if something does not work. The only changes are a no-op in the log of each leader and a key in Redis that expires after a second; --no-write skips them.
+    /// Exit code 1 if something does not work. It writes only under the reserved name dsync:doctor,
+    /// and a no-op to the log of each leader; --no-write skips that.
     #[command(
         before_help = "Example:\n  dsctl doctor cluster health\n  dsctl doctor cluster health --wait 30s -o json"
     )]
@@ -72,12 +82,12 @@ pub(crate) enum DoctorCluster {
 }
 
 /// How to look.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct DoctorOptions {
     /// Repeat while there are failures, for at most this long
     #[arg(long, value_name = "DURATION", value_parser = parse::positive, allow_hyphen_values = true)]
     pub(crate) wait: Option<Duration>,
-    /// Skip the checks that write: a no-op in a log, a key in Redis
+    /// Skip the checks that write: a lock, a job, a key, a no-op in a log
     #[arg(long)]
     pub(crate) no_write: bool,
     /// Which results cause an exit code other than 0
@@ -86,9 +96,10 @@ pub(crate) struct DoctorOptions {
 }
 
 /// Which results cause an exit code other than 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum FailOn {
     /// Failures (exit code 1)
+    #[default]
     Fail,
     /// Failures, and warnings (exit code 2)
     Warning,

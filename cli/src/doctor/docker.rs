@@ -23,14 +23,7 @@ const EACH: Duration = Duration::from_secs(3);
 
 /// Runs all checks.
 pub(super) async fn examine(file: &str) -> DockerObservation {
-    let compose = read(file).and_then(|text| {
-        let beside = node_file::read(&folder(file).join(".env").to_string_lossy()).file.lines;
-        let of_file = |name: &str| beside.iter().rev().find(|line| line.key == name);
-        let known = |name: &str| {
-            process_vars(name).or_else(|| of_file(name).map(|line| line.value.clone()))
-        };
-        compose::parse(&text, &known).map(|compose| with_env_files(file, compose))
-    });
+    let compose = read_compose(file);
     let dockerfiles =
         compose.as_ref().map(|compose| dockerfiles(file, compose)).unwrap_or_default();
     let client = match run_docker(&["--version"]).await {
@@ -59,6 +52,18 @@ pub(super) async fn examine(file: &str) -> DockerObservation {
         ask(&mut observed, file).await;
     }
     observed
+}
+
+/// A compose file, with its variables.
+pub(super) fn read_compose(file: &str) -> Result<Compose, String> {
+    read(file).and_then(|text| {
+        let beside = node_file::read(&folder(file).join(".env").to_string_lossy()).file.lines;
+        let of_file = |name: &str| beside.iter().rev().find(|line| line.key == name);
+        let known = |name: &str| {
+            process_vars(name).or_else(|| of_file(name).map(|line| line.value.clone()))
+        };
+        compose::parse(&text, &known).map(|compose| with_env_files(file, compose))
+    })
 }
 
 /// The text of a compose file, in any encoding.
@@ -100,6 +105,17 @@ pub(super) enum DockerOutput {
 /// Runs `docker` with these arguments.
 pub(super) async fn run_docker(arguments: &[&str]) -> DockerOutput {
     run("docker", arguments).await
+}
+
+/// The last lines of a container's log; empty if they cannot be read.
+pub(super) async fn log_of(container: &str) -> String {
+    let mut command = Command::new("docker");
+    command.args(["logs", "--tail", "30", container]).stdin(Stdio::null()).kill_on_drop(true);
+    let output = tokio::time::timeout(EACH, command.output()).await.ok().and_then(Result::ok);
+    let output = output.filter(|output| output.status.success());
+    // A node writes to stderr, Redis to stdout.
+    let both = output.map(|output| [output.stdout, output.stderr].concat()).unwrap_or_default();
+    String::from_utf8_lossy(&both).into_owned()
 }
 
 async fn run(program: &str, arguments: &[&str]) -> DockerOutput {
@@ -193,14 +209,14 @@ async fn made_from(observed: &mut DockerObservation, file: &str) {
             || one == file
     };
     let mut projects = Vec::new();
-    for made in
-        containers::all(None).await.into_iter().filter(|one| one.files.split(',').any(is_ours))
+    for made in containers::all().await.into_iter().filter(|one| one.files.split(',').any(is_ours))
     {
         if !projects.contains(&made.seen.project) {
             projects.push(made.seen.project.clone());
         }
         observed.containers.push(made.seen);
     }
+    containers::add_logs(observed.containers.iter_mut()).await;
     for project in projects {
         let filter = format!("label=com.docker.compose.project={project}");
         let list = ["volume", "ls", "--filter", &filter, "--format", "{{.Name}}"];

@@ -12,26 +12,41 @@ mod observe;
 mod queues;
 mod upgrades;
 pub(crate) mod view;
+mod writes;
 
 use std::time::Duration;
 
 use dsync_core::doctor::{self, Report, Scope, Verdict};
 
 use crate::ctx::Ctx;
-use crate::error::Result;
+use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::progress;
 use crate::output::style::Format;
 use crate::settings::node_file;
 use crate::verbs::Execute as _;
 
-use self::args::{Doctor, DoctorCluster, DoctorOptions, FailOn};
+use self::args::{Doctor, DoctorArgs, DoctorCluster, DoctorOptions, FailOn};
+use self::observe::Plan;
 
 /// Time between two checks with `--wait`.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Runs a subcommand.
-pub(super) async fn run(verb: Doctor, ctx: &Ctx) -> Result<Exit> {
+pub(super) async fn run(args: DoctorArgs, ctx: &Ctx) -> Result<Exit> {
+    let plan = |scope, options: &DoctorOptions| Plan {
+        scope,
+        writes: !options.no_write,
+        containers: false,
+    };
+    let Some(verb) = args.verb else {
+        let plan = Plan { containers: true, ..plan(Scope::Cluster, &args.options) };
+        return check_and_report(&args.options, plan, ctx).await;
+    };
+    if args.options != DoctorOptions::default() {
+        return Err(Failure::usage("--wait, --no-write and --fail-on belong after the subcommand")
+            .hint("dsctl doctor cluster health --wait 30s"));
+    }
     match verb {
         Doctor::Cluster(verb) => {
             let (options, scope) = match verb {
@@ -41,7 +56,7 @@ pub(super) async fn run(verb: Doctor, ctx: &Ctx) -> Result<Exit> {
                 DoctorCluster::Redis(options) => (options, Scope::Redis),
                 DoctorCluster::Write(options) => (options, Scope::Write),
             };
-            check_and_report(&options, scope, ctx).await
+            check_and_report(&options, plan(scope, &options), ctx).await
         }
         Doctor::Config { files, fail_on } => {
             let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -71,16 +86,17 @@ pub(super) async fn run(verb: Doctor, ctx: &Ctx) -> Result<Exit> {
 
 /// The report on the cluster, without test writes.
 pub(super) async fn report(ctx: &Ctx) -> Report {
-    doctor::diagnose(&Box::pin(observe::observe(ctx, Scope::Cluster, false)).await, Scope::Cluster)
+    let plan = Plan { scope: Scope::Cluster, writes: false, containers: false };
+    doctor::diagnose(&Box::pin(observe::observe(ctx, plan)).await, plan.scope)
 }
 
 /// Checks once, or until nothing is found that `--fail-on` counts, and prints the report.
-async fn check_and_report(options: &DoctorOptions, scope: Scope, ctx: &Ctx) -> Result<Exit> {
+async fn check_and_report(options: &DoctorOptions, plan: Plan, ctx: &Ctx) -> Result<Exit> {
     let spinner = progress::spinner(&ctx.out, "looking".to_owned());
     let until = tokio::time::Instant::now() + options.wait.unwrap_or_default();
     let report = loop {
-        let seen = Box::pin(observe::observe(ctx, scope, !options.no_write)).await;
-        let report = doctor::diagnose(&seen, scope);
+        let seen = Box::pin(observe::observe(ctx, plan)).await;
+        let report = doctor::diagnose(&seen, plan.scope);
         // Nagios has a code for warnings of its own, whatever --fail-on says.
         let is_good = exit(&report, options.fail_on, Format::Json) == Exit::Done;
         if is_good || tokio::time::Instant::now() + PAUSE >= until {

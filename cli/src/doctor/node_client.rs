@@ -7,7 +7,7 @@ use dsync::api::{
     AdminReply, AdminRequest, NodeEnvironment, NodeInfo, QueueReply, QueueRequest, RaftStatus,
 };
 use dsync::{CallOptions, Client};
-use dsync_core::doctor::Dial;
+use dsync_core::doctor::{Dial, SelfReport};
 use dsync_core::node::DirectoryEntry;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
@@ -71,6 +71,13 @@ impl Route {
     pub(super) async fn raft(&self, ctx: &Ctx) -> Option<RaftStatus> {
         match self.ask(ctx, AdminRequest::RaftStatus, EACH).await {
             Ok(AdminReply::Raft(status)) => Some(*status),
+            _ => None,
+        }
+    }
+
+    pub(super) async fn report(&self, ctx: &Ctx) -> Option<SelfReport> {
+        match self.ask(ctx, AdminRequest::SelfReport, FROM_INSIDE).await {
+            Ok(AdminReply::SelfReport(report)) => Some(report),
             _ => None,
         }
     }

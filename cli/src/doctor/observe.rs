@@ -6,16 +6,14 @@
 
 use std::time::Duration;
 
-use dsync::CallOptions;
-use dsync::api::{AdminReply, AdminRequest, NodeInfo};
+use dsync::api::NodeInfo;
 use dsync::preamble::{ClientHello, Plane};
 use dsync_core::doctor::{
-    self, AddressSource, Dial, DialClass, DialResult, ForwardedWrite, NodeObservation,
-    Observations, ProbeObservation, Scope, Unanswered, WriteObservation,
+    self, About, AddressSource, Departure, Dial, DialClass, DialResult, NodeObservation,
+    Observations, Scope, SelfReport, Unanswered,
 };
 use dsync_core::node::Role;
-use dsync_core::{Code, Fault};
-use dsync_ops::doctor::observations as seen;
+use dsync_ops::doctor::{notes, observations as seen};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -23,52 +21,92 @@ use crate::ctx::Ctx;
 use crate::output::human;
 use crate::settings::LOCAL_PORTS;
 
-use super::node_client::{ReachedNode, Route, options};
-use super::{containers, queues, upgrades};
+use super::node_client::{ReachedNode, Route};
+use super::{containers, queues, upgrades, writes};
 
 /// Timeout of one request.
 pub(super) const EACH: Duration = Duration::from_secs(1);
 /// Time between two readings of the Raft status if there is a problem.
 const BETWEEN: Duration = Duration::from_millis(1_500);
-/// Number of test writes.
-const WRITES: usize = 3;
-/// Timeout of a test write: on a slow disk, a successful write may take this long.
-const WRITE: Duration = Duration::from_secs(3);
 /// Maximum time for everything before the last test write.
 const WHOLE: Duration = Duration::from_millis(4_500);
 
-/// Collects everything that `scope` needs. `writes`: includes tests that write something for a
-/// moment.
-pub(super) async fn observe(ctx: &Ctx, scope: Scope, writes: bool) -> Observations {
+/// What to look at.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Plan {
+    pub(super) scope: Scope,
+    /// Includes tests that write something for a moment.
+    pub(super) writes: bool,
+    /// Checks the containers of the nodes too, also if nothing points to them.
+    pub(super) containers: bool,
+}
+
+/// Collects everything that the plan needs.
+pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let until = Instant::now() + WHOLE;
+    let covers = |scope| plan.scope == Scope::Cluster || plan.scope == scope;
     let (mut reach, mut met) = meet_endpoints(ctx).await;
     meet_those_told_of(ctx, &mut reach, &mut met).await;
-    let writes_redis = writes && matches!(scope, Scope::Cluster | Scope::Redis);
-    let tries_writes = writes && matches!(scope, Scope::Cluster | Scope::Write);
     let begun = Instant::now();
-    let mut nodes = join_all(met.iter().map(|one| view(ctx, one, writes_redis))).await;
+    let writes_redis = plan.writes && covers(Scope::Redis);
+    let views = join_all(met.iter().map(|one| view(ctx, one, writes_redis))).await;
+    let (mut nodes, reports): (Vec<_>, Vec<_>) = views.into_iter().unzip();
+    // Nodes of earlier versions would show the probes in their listings.
+    let probes = (writes_redis || plan.writes && covers(Scope::Write))
+        && reports.iter().all(Option::is_some);
     let infos: Vec<&NodeInfo> = met.iter().map(|one| &one.info).collect();
-    for (node, info) in nodes.iter_mut().zip(&infos) {
+    let mut departures: Vec<Departure> = reach.iter().filter_map(left_here).collect();
+    for ((node, info), report) in nodes.iter_mut().zip(&infos).zip(reports) {
         seen::greetings(node, info, &infos);
+        let report = report.unwrap_or_else(|| seen::report_of(info));
+        node.problems = report.problems;
+        departures.extend(report.departures);
     }
-    let has_queues = matches!(scope, Scope::Cluster | Scope::Redis);
-    let has_network = matches!(scope, Scope::Cluster | Scope::Network);
-    let is_missed = doctor::is_missed(&reach, &nodes);
-    let (write, queues, upgrades, containers) = tokio::join!(
-        async { if tries_writes { try_writes(ctx, &met, &nodes, until).await } else { None } },
-        async { if has_queues { queues::audit(ctx, &met).await } else { None } },
-        async { if has_network { upgrades::examine(ctx, &met).await } else { Vec::new() } },
-        async { if is_missed { containers::examine(EACH).await } else { Vec::new() } },
-    );
-    if nodes.iter().any(NodeObservation::needs_second_sample) {
+    let lacks_redis =
+        |node: &NodeObservation| node.problems.iter().any(|it| it.about == About::Store);
+    let is_missed = doctor::is_missed(&reach, &nodes) || nodes.iter().any(lacks_redis);
+    let (write, probes, queues, upgrades, containers, again) = tokio::join!(
+        when(plan.writes && covers(Scope::Write), writes::try_writes(ctx, &met, &nodes, until)),
+        when(probes, writes::probe(ctx, &met, until)),
+        when(covers(Scope::Redis), queues::audit(ctx, &met)),
+        when(covers(Scope::Network), upgrades::examine(ctx, &met)),
+        when(is_missed || plan.containers, containers::examine(&reach, until)),
         // A second reading shows whether anything has changed.
-        tokio::time::sleep_until(begun + BETWEEN).await;
-        let again = join_all(met.iter().map(|one| one.route.raft(ctx))).await;
-        for (node, status) in nodes.iter_mut().zip(again) {
-            node.raft.extend(status.map(seen::raft));
-        }
+        when(nodes.iter().any(NodeObservation::needs_second_sample), async {
+            tokio::time::sleep_until(begun + BETWEEN).await;
+            join_all(met.iter().map(|one| one.route.raft(ctx))).await
+        }),
+    );
+    for (node, status) in nodes.iter_mut().zip(again) {
+        node.raft.extend(status.map(seen::raft));
     }
-    Observations { reach, nodes, write, queues, upgrades, containers }
+    let of_containers = if plan.containers { containers::checks(&containers) } else { Vec::new() };
+    let containers = containers.into_iter().map(|one| one.seen).collect();
+    Observations {
+        reach,
+        nodes,
+        write,
+        queues,
+        upgrades,
+        containers,
+        of_containers,
+        probes,
+        departures,
+    }
+}
+
+/// The result of `work` if it is wanted, else nothing.
+async fn when<T: Default>(is_wanted: bool, work: impl Future<Output = T>) -> T {
+    if is_wanted { work.await } else { T::default() }
+}
+
+/// The last words that a node has left on this machine, if nothing listens at its address.
+fn left_here(dialed: &DialResult) -> Option<Departure> {
+    let (host, port) = dialed.address.rsplit_once(':')?;
+    let words =
+        notes::read(port.parse().ok()?).filter(|_| dialed.dial.class == DialClass::Refused)?;
+    let is_its = matches!(host, "127.0.0.1" | "localhost") || words.address == dialed.address;
+    is_its.then(|| Departure { address: dialed.address.clone(), ..words })
 }
 
 pub(super) fn hail() -> ClientHello {
@@ -260,119 +298,21 @@ async fn ask_told(ctx: &Ctx, discovered: DiscoveredNode) -> (DialResult, Option<
     }
 }
 
-/// The whole view of one node.
-async fn view(ctx: &Ctx, one: &ReachedNode, writes: bool) -> NodeObservation {
+/// The whole view of one node, and its report if it can make one.
+async fn view(ctx: &Ctx, one: &ReachedNode, writes: bool) -> (NodeObservation, Option<SelfReport>) {
     let mut node = seen::node(&one.reached, &one.info);
     let addresses: Vec<String> = one.info.peers.iter().map(|peer| peer.address.clone()).collect();
     let dials = addresses.iter().map(|address| one.route.dial(ctx, address));
     let wall_ms = || human::millis(human::since_1970());
     let asked = wall_ms();
     let around = async { (one.route.around(ctx, writes).await, wall_ms()) };
-    let (dials, raft, (around, answered)) =
-        tokio::join!(join_all(dials), one.route.raft(ctx), around);
+    let (dials, raft, (around, answered), report) =
+        tokio::join!(join_all(dials), one.route.raft(ctx), around, one.route.report(ctx));
     let dialed = addresses.iter().cloned().zip(dials);
     node.dials = dialed.filter_map(|(address, dial)| Some((address, dial?))).collect();
     node.raft.extend(raft.map(seen::raft));
     if let Some(around) = around {
         seen::around(&mut node, around, (asked, answered));
     }
-    node
-}
-
-/// Measures some test writes, at each leader and through its followers.
-async fn try_writes(
-    ctx: &Ctx,
-    met: &[ReachedNode],
-    nodes: &[NodeObservation],
-    until: Instant,
-) -> Option<WriteObservation> {
-    let leads =
-        |node: &NodeObservation| node.raft.last().is_some_and(|raft| raft.state == "leader");
-    let (leaders, others): (Vec<_>, Vec<_>) =
-        met.iter().zip(nodes).partition(|(_, node)| leads(node));
-    let leaders: Vec<&ReachedNode> = leaders.into_iter().map(|(one, _)| one).collect();
-    let timeout_ms = human::millis(ctx.settings.timeout);
-    let mut write = WriteObservation { timeout_ms, ..WriteObservation::default() };
-    if leaders.is_empty() {
-        write.failures.push("no leader accepts writes".to_owned());
-        return nodes.iter().any(|node| !node.raft.is_empty()).then_some(write);
-    }
-    let timed = leaders.iter().map(|leader| time_writes(ctx, leader, until));
-    for (probes, failure) in join_all(timed).await {
-        write.probes.extend(probes);
-        match failure {
-            Some(fault) if fault.code == Code::Denied => write.denied = true,
-            Some(fault) => write.failures.push(fault.message),
-            None => {}
-        }
-    }
-    // If the leader itself is slow, writes through another node show nothing new.
-    if write.denied || !write.failures.is_empty() || write.probes.iter().any(is_slow) {
-        return Some(write);
-    }
-    // A node that is itself reached through another one says nothing about its own connection.
-    let near = others.into_iter().filter(|(by, _)| by.route.target.is_none());
-    let ways = near.filter_map(|(by, node)| {
-        let follows = node.raft.last()?.leader.as_ref()?;
-        Some((by, *leaders.iter().find(|leader| leader.info.node == *follows)?))
-    });
-    write.handed = join_all(ways.map(|(by, leader)| forward_request(ctx, by, leader))).await;
-    Some(write)
-}
-
-/// Whether a write took so long that another one would show nothing new.
-fn is_slow(probe: &ProbeObservation) -> bool {
-    probe.trip_us > human::micros(EACH / 2)
-}
-
-/// Measures writes at a leader, as long as they are fast and there is time. Also returns the error
-/// of a failed one.
-async fn time_writes(
-    ctx: &Ctx,
-    leader: &ReachedNode,
-    until: Instant,
-) -> (Vec<ProbeObservation>, Option<Fault>) {
-    let name = &leader.info.node;
-    let mut probes: Vec<ProbeObservation> = Vec::new();
-    while probes.len() < WRITES && !probes.iter().any(is_slow) && Instant::now() + EACH < until {
-        let begun = Instant::now();
-        // The configured timeout is ignored, because slow writes are to be found.
-        let options = CallOptions {
-            timeout: WRITE.min(until - begun),
-            request_id: ctx.request_id,
-            target: leader.route.target.clone(),
-        };
-        let asked = leader.route.client.admin(AdminRequest::RaftProbe, options).await;
-        match asked.map(|answer| answer.result) {
-            Ok(Ok(AdminReply::Probe(probe))) => probes.push(ProbeObservation {
-                leader: name.clone(),
-                trip_us: human::micros(begun.elapsed()),
-                flushed_us: probe.flushed_us,
-                acked_us: probe.acked_us,
-                committed_us: probe.committed_us,
-                applied_us: probe.applied_us,
-            }),
-            Ok(Ok(_)) => {
-                let text = format!("{name} sent an unexpected reply");
-                return (probes, Some(Fault::new(Code::Internal, text)));
-            }
-            Ok(Err(fault)) | Err(fault) => {
-                let message = format!("{name}: {fault}");
-                return (probes, Some(Fault { message, ..fault }));
-            }
-        }
-    }
-    (probes, None)
-}
-
-/// Measures one write that a node forwards to its leader.
-async fn forward_request(ctx: &Ctx, by: &ReachedNode, leader: &ReachedNode) -> ForwardedWrite {
-    let begun = Instant::now();
-    let options = options(ctx, EACH, Some(leader.info.address.clone()));
-    let asked = by.route.client.admin(AdminRequest::RaftProbe, options).await;
-    let trip_us = match asked.map(|answer| answer.result) {
-        Ok(Ok(_)) => Ok(human::micros(begun.elapsed())),
-        Ok(Err(fault)) | Err(fault) => Err(fault.to_string()),
-    };
-    ForwardedWrite { by: by.info.node.clone(), leader: leader.info.node.clone(), trip_us }
+    (node, report)
 }

@@ -5,8 +5,8 @@ use dsync_ops::Answer as _;
 use dsync_ops::doctor::DoctorReport;
 
 use crate::error::Result;
-use crate::output::Output;
 use crate::output::style::Format;
+use crate::output::{self, Output};
 
 use super::monitoring;
 
@@ -16,8 +16,11 @@ pub(crate) fn show(report: &Report, out: &Output) -> Result<()> {
         Format::Junit => out.raw(&monitoring::junit(report)),
         Format::Nagios => out.raw(&monitoring::nagios(report)),
         Format::Prometheus => out.raw(&monitoring::prometheus(report)),
-        Format::Table
-        | Format::Json
+        Format::Table if out.is_verbose() => {
+            out.show(&DoctorReport::of(report).full(output::width()))
+        }
+        Format::Table => out.show(&DoctorReport::of(report).brief(output::width())),
+        Format::Json
         | Format::Jsonl
         | Format::Yaml
         | Format::Plain

@@ -24,6 +24,13 @@ pub(crate) use dsync_ops::documents::ids;
 pub(crate) use dsync_ops::human;
 pub(crate) use dsync_ops::view::{self, Cell, Table, View};
 
+/// Columns for running text: those of the terminal, within what reads well. Without one, lines are not
+/// broken, so that programs find them whole.
+pub(crate) fn width() -> usize {
+    let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0);
+    size.map_or(usize::MAX, |size| usize::from(size.ws_col).clamp(40, 120))
+}
+
 /// Where results are printed, and in which style.
 #[derive(Debug, Clone)]
 pub(crate) struct Output {
@@ -57,6 +64,11 @@ impl Output {
     /// The requested format.
     pub(crate) fn format(&self) -> Format {
         self.format
+    }
+
+    /// Whether --verbose was given.
+    pub(crate) fn is_verbose(&self) -> bool {
+        self.verbosity == Verbosity::Details
     }
 
     /// Whether results have colours.

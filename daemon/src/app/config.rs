@@ -109,6 +109,11 @@ pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refu
     Ok(loaded(resolved))
 }
 
+/// What is valid of a configuration that was refused.
+pub fn salvage(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> NodeConfig {
+    config::salvage(gather(files, flags))
+}
+
 /// Makes DATA_DIR absolute. A relative one names other data in another working directory, which nobody
 /// who reads of it in the log or at the doctor can know.
 fn anchor_data_dir(resolved: &mut Resolved) {

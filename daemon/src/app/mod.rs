@@ -5,11 +5,13 @@
 pub mod args;
 pub mod bootstrap;
 pub mod config;
+mod data_dir;
 pub mod demo;
 pub mod dev;
 pub mod exit;
 pub mod fd_limit;
 pub mod healthcheck;
+mod last_words;
 pub mod report;
 pub mod run;
 pub mod shutdown_notice;

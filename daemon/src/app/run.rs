@@ -10,9 +10,9 @@ use dsync_core::config::{Key, LimitsConfig};
 use dsync_core::logs::NodeEvent;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::app::bootstrap::{Host, RunningNode};
+use crate::app::bootstrap::{CannotStart, Host, RunningNode};
 use crate::app::config::Loaded;
-use crate::app::{exit, fd_limit, report};
+use crate::app::{data_dir, fd_limit, last_words};
 use crate::raft::EngineOptions;
 use crate::raft::fs::RealFs;
 use crate::raft::log::LogOptions;
@@ -23,50 +23,35 @@ use crate::telemetry::{HttpServer, Telemetry};
 /// Timeout of a stop, after which the process exits anyway.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
-/// Runs one node and returns the exit code.
+/// Runs one node until it is asked to stop, and returns the exit code.
+///
+/// # Errors
+/// Why it could not start, or cannot go on.
 ///
 /// # Cancel safety
 /// Not cancel safe: run it to its end.
-pub async fn run(loaded: Loaded, telemetry: Telemetry) -> ExitCode {
-    let security = match Security::open(&loaded.config) {
-        Ok(security) => security,
-        Err(why) => {
-            report::failure(why);
-            return exit::CONFIG.into();
-        }
-    };
+pub async fn run(loaded: Loaded, telemetry: Telemetry) -> Result<ExitCode, CannotStart> {
+    let security = Security::open(&loaded.config).map_err(CannotStart::config)?;
     let http = match &loaded.config.metrics_addr {
         None => None,
         Some(address) => {
-            match HttpServer::start(address, telemetry.clone(), security.clone()).await {
-                Ok(server) => Some(server),
-                Err(error) => {
-                    report::failure(error);
-                    return exit::UNAVAILABLE.into();
-                }
-            }
+            let server = HttpServer::start(address, telemetry.clone(), security.clone()).await;
+            Some(server.map_err(CannotStart::unavailable)?)
         }
     };
-    let mut signals = match outlive_hangups().and_then(|()| Signals::new()) {
-        Ok(signals) => signals,
-        Err(error) => {
-            report::failure(format_args!("cannot listen for signals: {error}"));
-            return exit::INTERNAL.into();
-        }
-    };
+    let mut signals = outlive_hangups().and_then(|()| Signals::new()).map_err(|error| {
+        CannotStart::internal(format_args!("cannot listen for signals: {error}"))
+    })?;
     let host = Host { security, ..real_host(1, &loaded.config.limits) };
-    let started = RunningNode::start(loaded.config, loaded.settings, telemetry, host).await;
-    let code = match started {
-        Ok(node) => until_stopped(node, &mut signals).await,
-        Err(error) => {
-            report::failure(&error);
-            error.exit.into()
-        }
-    };
+    let config = loaded.config.clone();
+    let node = RunningNode::start(loaded.config, loaded.settings, telemetry, host).await?;
+    last_words::forget(config.port);
+    data_dir::remember(&config);
+    let code = until_stopped(node, &mut signals).await?;
     if let Some(http) = http {
         http.stop().await;
     }
-    code
+    Ok(code)
 }
 
 /// The environment of a node on this machine, for this many nodes in the process; lowers the
@@ -116,7 +101,7 @@ async fn end_of(node: &RunningNode, signals: &mut Signals) -> StopReason {
 }
 
 /// Runs a node until a signal or a failure, then stops it.
-async fn until_stopped(node: RunningNode, signals: &mut Signals) -> ExitCode {
+async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitCode, CannotStart> {
     match end_of(&node, signals).await {
         StopReason::Asked(signal) => {
             tracing::info!(
@@ -124,19 +109,17 @@ async fn until_stopped(node: RunningNode, signals: &mut Signals) -> ExitCode {
                 signal,
                 "stopping; signal again to stop immediately"
             );
-            stop(node, signals).await
+            Ok(stop(node, signals).await)
         }
         StopReason::Failed(why) => {
-            report::failure(format_args!("this node has failed: {why}"));
-            node.shutdown_reason(&why).await;
-            exit::INTERNAL.into()
+            Err(CannotStart::internal(format_args!("this node has failed: {why}")))
         }
-        StopReason::Called(address) => again(node, signals, &address).await,
+        StopReason::Called(address) => Err(again(node, signals, &address).await),
     }
 }
 
 /// Replaces this process by a new one, so that nothing uses the old address any more.
-async fn again(node: RunningNode, signals: &mut Signals, address: &str) -> ExitCode {
+async fn again(node: RunningNode, signals: &mut Signals, address: &str) -> CannotStart {
     tracing::info!(
         "the other nodes know this node as {address}: restarting with that address (set \
          NODE_ADVERTISE={address} to avoid this)"
@@ -148,8 +131,7 @@ async fn again(node: RunningNode, signals: &mut Signals, address: &str) -> ExitC
     let mut command = Command::new("/proc/self/exe");
     command.arg0(name).args(arguments).env(Key::NodeAdvertise.name(), address);
     let error = command.exec();
-    report::failure(format_args!("cannot restart: {error}; set NODE_ADVERTISE={address}"));
-    exit::UNAVAILABLE.into()
+    CannotStart::unavailable(format_args!("cannot restart: {error}; set NODE_ADVERTISE={address}"))
 }
 
 async fn stop(node: RunningNode, signals: &mut Signals) -> ExitCode {

@@ -12,7 +12,6 @@ use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::node::{DirectoryEntry, Role};
 
-use crate::app::bootstrap::CannotStart;
 use crate::cluster::directory::OwnGreeting;
 use crate::task::join_few;
 
@@ -71,21 +70,4 @@ impl ShutdownNotice {
         });
         drop(tokio::time::timeout(WITHIN, join_few(telling)).await);
     }
-}
-
-/// If a node cannot start, notifies the others of the reason, because nobody may read its own log.
-///
-/// # Errors
-/// Why it could not start.
-///
-/// # Cancel safety
-/// Cancel safe.
-pub async fn unless_started<T>(
-    notice: Option<&ShutdownNotice>,
-    started: Result<T, CannotStart>,
-) -> Result<T, CannotStart> {
-    if let (Err(why), Some(notice)) = (&started, notice) {
-        notice.tell(&why.what).await;
-    }
-    started
 }

@@ -1,13 +1,16 @@
 //! Executes the command line.
 
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::process::ExitCode;
 
 use dsync_core::config::{NodeConfig, Refused};
+use futures::FutureExt as _;
 
 use crate::app::args::{Args, BackupArgs, Command, NodeArgs};
-use crate::app::config;
-use crate::app::{demo, dev, exit, report, run};
+use crate::app::bootstrap::CannotStart;
+use crate::app::config::{self, Loaded};
+use crate::app::{data_dir, demo, dev, exit, last_words, report, run};
 use crate::raft::fs::{RealFs, write_new};
 use crate::raft::offline;
 use crate::security::Security;
@@ -61,18 +64,53 @@ fn node(args: &NodeArgs) -> ExitCode {
             Err(refused) => refuse(refused),
         };
     }
-    let loaded = match config::load(&args.env_file, args.flags()) {
-        Ok(loaded) => loaded,
-        Err(refused) => return refuse(refused),
+    // The one place where a node ends with an error.
+    let (code, config, why) = match config::load(&args.env_file, args.flags()) {
+        Err(refused) => {
+            let why = refused.without_values();
+            (refuse(refused), config::salvage(&args.env_file, args.flags()), why)
+        }
+        Ok(loaded) => {
+            let config = loaded.config.clone();
+            match run_node(loaded) {
+                Ok(code) => return code,
+                Err(CannotStart { what, exit }) => {
+                    let why = data_dir::with_advice(&config, what);
+                    (fail(exit, &why), config, why)
+                }
+            }
+        }
     };
-    let recent = match telemetry::init(&loaded.config) {
-        Ok(recent) => recent,
-        Err(error) => return fail(exit::CONFIG, error),
-    };
+    last_words::leave(config, &why);
+    code
+}
+
+fn run_node(loaded: Loaded) -> Result<ExitCode, CannotStart> {
+    let recent = telemetry::init(&loaded.config).map_err(CannotStart::config)?;
     for warning in &loaded.warnings {
         tracing::warn!(place = warning.place, "{}", warning.message);
+        if warning.is_mistake {
+            recent.add_mistake(warning.to_string());
+        }
     }
-    in_runtime(run::run(loaded, Telemetry::new(recent)))
+    if let Some(why) = data_dir::left_behind(&loaded.config) {
+        tracing::warn!("{why}");
+        recent.add_mistake(why);
+    }
+    let cannot = |error| CannotStart::internal(format_args!("cannot start the runtime: {error}"));
+    let runtime = runtime().enable_all().build().map_err(cannot)?;
+    let work = AssertUnwindSafe(run::run(loaded, Telemetry::new(recent))).catch_unwind();
+    let crashed = |_| {
+        Err(CannotStart::internal(
+            "it has crashed; start it again, and report this bug with its log",
+        ))
+    };
+    let ended = runtime.block_on(work).unwrap_or_else(crashed);
+    if ended.is_err() {
+        // Its greetings would make the others forget its last words, and its disk may hang.
+        runtime.shutdown_background();
+    }
+    ended
 }
 
 /// A summary of a configuration.

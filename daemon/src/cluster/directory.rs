@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dsync::preamble::{ClientHello, Plane};
-use dsync_core::node::{Directory, DirectoryEntry, Role};
+use dsync_core::node::{Directory, DirectoryEntry, Role, same_node};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -64,9 +64,12 @@ impl Nodes {
         self.directory.lock().of_role(role)
     }
 
-    /// The node with that name or address.
+    /// The node with that name or address, or else the only one whose name is spelt like it.
     pub fn find(&self, target: &str) -> Option<DirectoryEntry> {
-        self.list().into_iter().find(|e| e.node.as_str() == target || e.address == target)
+        let (exact, others): (Vec<_>, Vec<_>) =
+            self.list().into_iter().partition(|e| e.node.as_str() == target || e.address == target);
+        let mut alike = others.into_iter().filter(|e| same_node(e.node.as_str(), target));
+        exact.into_iter().next().or_else(|| alike.next().filter(|_| alike.next().is_none()))
     }
 }
 

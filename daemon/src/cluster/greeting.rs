@@ -11,7 +11,7 @@ use dsync::net::Net;
 use dsync::peer::{LEFT, ShutdownReason};
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
-use dsync_core::doctor::ENDED;
+use dsync_core::doctor::Departure;
 use dsync_core::format::{Format, Member};
 use dsync_core::node::{DirectoryEntry, Hello, Role};
 use dsync_core::raft::advertise::{is_itself, observed_address};
@@ -21,11 +21,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::cluster::departures::{Departures, Shared};
 use crate::cluster::directory::{Nodes, OwnGreeting};
 use crate::task::join_few;
-
-/// Maximum length of the reason that a stopped node reported.
-const WORDS_MAX: usize = 1_000;
 
 /// Timeout of one greeting.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
@@ -60,8 +58,7 @@ struct Inner {
     slots: Mutex<VecMap<String, Slot>>,
     /// Current addresses of members that have moved and are in no list.
     moved: Mutex<BTreeSet<String>>,
-    /// Why and when nodes stopped, by NODE_ID, until they are back.
-    ended: Mutex<VecMap<String, (Instant, ShutdownReason)>>,
+    ended: Departures,
     /// The address that the others use for this node, once it was verified.
     called: watch::Sender<Option<String>>,
 }
@@ -83,7 +80,7 @@ impl Greeter {
             nodes,
             slots: Mutex::new(VecMap::new()),
             moved: Mutex::new(BTreeSet::new()),
-            ended: Mutex::default(),
+            ended: Departures::default(),
             called: watch::Sender::new(None),
         };
         Self { inner: Arc::new(inner) }
@@ -219,7 +216,7 @@ impl Greeter {
 
     /// Processes a validated greeting in either direction.
     pub fn heard(&self, hello: &Hello) {
-        self.inner.ended.lock().remove(hello.node.as_str());
+        self.inner.ended.heard(hello);
         let itself = DirectoryEntry {
             node: hello.node.clone(),
             role: hello.role,
@@ -231,50 +228,52 @@ impl Greeter {
         self.inner.nodes.merge(hello.directory.iter().cloned().chain([itself]));
     }
 
-    /// Handles the notice of a known or configured node that it has stopped, with the reason.
+    /// Handles the notice of a node that it has stopped, with the reason.
     pub fn ended(&self, words: &ShutdownReason) {
         let (node, inner) = (words.node.as_str(), &self.inner);
         if words.why == LEFT {
             inner.nodes.leave(node, &words.address);
             return;
         }
+        let running = if Departure::is_displaced(&words.why) { self.running() } else { Vec::new() };
+        let shared = match running.iter().find(|(_, at)| *at == words.address) {
+            // The node was started twice by mistake: the first process keeps running.
+            Some((name, _)) if name == node => return,
+            Some(_) => Shared::Address,
+            None if running.iter().any(|(name, _)| name == node) => Shared::Name,
+            None => Shared::Nothing,
+        };
         let mut listed = inner.peers.iter().chain(&inner.others);
-        if inner.nodes.address_of(node).is_some() || listed.any(|one| *one == words.address) {
-            // The node was started twice by mistake: the first process has the port and the files,
-            // and keeps running.
-            let is_twin = ["cannot listen on", "is in use by another process"];
-            if is_twin.iter().any(|text| words.why.contains(text))
-                && self.answers_at(&words.address)
-            {
-                return;
-            }
+        let is_known =
+            inner.nodes.address_of(node).is_some() || listed.any(|one| *one == words.address);
+        if is_known && shared != Shared::Name {
             tracing::warn!(node, why = words.why, "a node has ended");
-            let short = |text: &str| text.chars().take(WORDS_MAX).collect();
-            let (address, why) = (short(&words.address), short(&words.why));
-            let words = ShutdownReason { address, why, ..words.clone() };
-            let mut ended = inner.ended.lock();
-            // Keep one entry per address, whatever the names are.
-            ended.retain(|_, (_, before)| before.address != words.address);
-            ended.insert(node.to_owned(), (Instant::now(), words));
         }
+        // Also of an unknown one: its name and its port may be the mistake.
+        inner.ended.add(words, shared);
     }
 
-    /// True if a node answered the last greeting at that address.
-    fn answers_at(&self, address: &str) -> bool {
+    /// Names and addresses of this node, and of those that answered the last greeting.
+    fn running(&self) -> Vec<(String, String)> {
         let slots = self.inner.slots.lock();
-        let answered = |slot: &Slot| slot.error.is_none() && slot.hello.is_some();
-        slots.get(address).is_some_and(answered)
+        let answered = slots.values().filter(|slot| slot.error.is_none());
+        let others = answered.filter_map(|slot| slot.hello.as_ref());
+        let me = (self.node().to_owned(), self.inner.me.1.clone());
+        others
+            .map(|(_, hello)| (hello.node.to_string(), hello.address.clone()))
+            .chain([me])
+            .collect()
     }
 
     /// The reason that the node at that address reported when it stopped.
     pub fn shutdown_reason(&self, address: &str) -> Option<String> {
         let met = self.inner.nodes.find(address);
-        let is_it = |words: &ShutdownReason| {
-            words.address == address || met.as_ref().is_some_and(|met| met.node == words.node)
-        };
-        let ended = self.inner.ended.lock();
-        let (at, words) = ended.values().find(|(_, words)| is_it(words))?;
-        Some(format!("{ENDED} {} s ago: {}", at.elapsed().as_secs(), words.why))
+        self.inner.ended.reason(met.as_ref().map_or("", |met| met.node.as_str()), address)
+    }
+
+    /// The last words of all nodes that have not come back.
+    pub fn departures(&self) -> Vec<Departure> {
+        self.inner.ended.list()
     }
 
     /// The last answer of each peer, or why there is none.

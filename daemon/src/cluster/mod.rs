@@ -1,5 +1,6 @@
 //! The other nodes, of any role: how they are discovered, and how requests are forwarded to them.
 
+mod departures;
 pub mod directory;
 pub mod forward;
 pub mod greeting;

@@ -40,6 +40,7 @@ pub async fn watch(
 async fn refresh(service: &NodeService, now: &Leadership) {
     let parts = service.parts();
     let metrics = &parts.telemetry.metrics;
+    drop(service.lasting_problems());
     let connections = parts.counters.read();
     metrics.open_connections(Plane::Client, connections.clients);
     metrics.open_connections(Plane::Peer, connections.peers);
@@ -63,7 +64,7 @@ async fn refresh(service: &NodeService, now: &Leadership) {
     match &parts.role {
         RunningRole::Lock(_) => {}
         RunningRole::Queue(role) => {
-            is_refused = !role.takes_writes();
+            is_refused = role.write_refusal().is_some();
             metrics.consumers.set(u64::try_from(role.waiters()).unwrap_or(u64::MAX));
         }
         RunningRole::Cache(role) => role.show(&metrics.cache),

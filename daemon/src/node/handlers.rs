@@ -12,6 +12,7 @@ use dsync_core::spec::RequestKind;
 use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
 
+use super::hidden::{Listing as _, reserved, without_probes};
 use super::refused::Reply;
 use super::{NodeService, RunningRole};
 use crate::server::{Call, NodeHandler, PeerHandler};
@@ -45,7 +46,12 @@ impl NodeHandler for NodeService {
         let begun = Instant::now();
         let kind = request.spec().kind;
         // Boxed, so that the large future is not moved by each caller.
-        let answer = Box::pin(self.serve_lock(&head, request, &call)).await;
+        let answer = if request.is_listing() {
+            let ask = |request| self.serve_lock(&head, request, call.deadline);
+            Box::pin(without_probes(request, ask)).await
+        } else {
+            Box::pin(self.serve_lock(&head, request, call.deadline)).await
+        };
         warn_of_unknown(&head, &call, &answer);
         self.account(&head, kind, begun, &answer);
         answer
@@ -59,7 +65,16 @@ impl NodeHandler for NodeService {
     ) -> Answer<QueueReply> {
         let begun = Instant::now();
         let kind = request.spec().kind;
-        let answer = Box::pin(self.serve_queue(&head, request, &call)).await;
+        let answer = if let (QueueRequest::Do { queue, .. }, 0) = (&request, head.hops)
+            && let Some(fault) = reserved(std::iter::once(queue))
+        {
+            self.parts.forwarder.answer(Err(fault))
+        } else if request.is_listing() {
+            let ask = |request| self.serve_queue(&head, request, call.deadline);
+            Box::pin(without_probes(request, ask)).await
+        } else {
+            Box::pin(self.serve_queue(&head, request, call.deadline)).await
+        };
         warn_of_unknown(&head, &call, &answer);
         self.account(&head, kind, begun, &answer);
         answer
@@ -73,7 +88,16 @@ impl NodeHandler for NodeService {
     ) -> Answer<CacheReply> {
         let begun = Instant::now();
         let kind = request.spec().kind;
-        let answer = Box::pin(self.serve_cache(&head, request, &call)).await;
+        let answer = if let (CacheRequest::Do { changes }, 0) = (&request, head.hops)
+            && let Some(fault) = reserved(changes.iter().map(|(key, _)| key))
+        {
+            self.parts.forwarder.answer(Err(fault))
+        } else if request.is_listing() {
+            let ask = |request| self.serve_cache(&head, request, call.deadline);
+            Box::pin(without_probes(request, ask)).await
+        } else {
+            Box::pin(self.serve_cache(&head, request, call.deadline)).await
+        };
         warn_of_unknown(&head, &call, &answer);
         self.account(&head, kind, begun, &answer);
         answer

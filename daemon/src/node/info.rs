@@ -42,7 +42,8 @@ impl NodeService {
         let parts = &*self.parts;
         let me = &parts.me;
         let hello = self.hello_of_mine().await;
-        let mut problems = parts.raft.problems();
+        let mut problems: Vec<String> =
+            self.lasting_problems().into_iter().map(|one| one.cause).collect();
         problems.extend(parts.raft.pending_format().await.map(Format::pending));
         // A node that lost its data first receives the log, and only then votes; until then, do not
         // count on it.

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader, ServiceRequest, Setting,
+    Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest,
+    RequestHeader, ServiceRequest, Setting,
 };
 use dsync::net::Net;
 use dsync_core::config::NodeConfig;
-use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::node::{DirectoryEntry, Hello, Role};
 use dsync_core::raft::formation::{self, PeerAnswer};
@@ -22,23 +20,27 @@ use self::environment::RedisProbeCache;
 use crate::cluster::directory::Nodes;
 use crate::cluster::forward::Forwarder;
 use crate::cluster::greeting::Greeter;
-use crate::raft::{Group, RaftNode, backup};
+use crate::raft::Group;
+use crate::raft::fs::Fs;
 use crate::roles::cache::CacheRole;
-use crate::roles::leader::no_leader;
 use crate::roles::lock::LockRole;
 use crate::roles::queue::QueueRole;
 use crate::security::Security;
-use crate::server::{Call, Counters};
+use crate::server::Counters;
 use crate::store::redis::RedisLink;
-use crate::telemetry::{LogFilter, Telemetry};
+use crate::telemetry::Telemetry;
 
+mod admin;
 mod discovered_nodes;
 pub mod environment;
 pub mod gauges;
 mod handlers;
+mod hidden;
 mod info;
 mod logs;
+mod probes;
 mod refused;
+pub mod self_report;
 mod stop;
 mod upgrade;
 
@@ -100,6 +102,8 @@ pub struct Parts {
     pub me: LocalNode,
     /// Its network.
     pub net: Net,
+    /// Its disk.
+    pub fs: Arc<dyn Fs>,
     /// The nodes that it knows.
     pub nodes: Arc<Nodes>,
     /// Greets other nodes.
@@ -116,6 +120,10 @@ pub struct Parts {
     pub counters: Arc<Counters>,
     /// The last checks of its Redis.
     pub redis_probes: RedisProbeCache,
+    /// How many clients it accepts.
+    pub clients_max: usize,
+    /// Since when it has its problems.
+    pub problem_ages: self_report::ProblemAges,
     /// Who may connect; `None`: everybody.
     pub security: Option<Arc<Security>>,
     /// Cancelled when the node stops accepting requests. Long polls end then.
@@ -200,162 +208,11 @@ impl NodeService {
         members.chain(config.peers.iter().chain(&config.cluster).cloned()).collect()
     }
 
-    async fn serve_admin(
-        &self,
-        head: &RequestHeader,
-        request: AdminRequest,
-        until: Instant,
-    ) -> Answer<AdminReply> {
-        let forwarder = &self.parts.forwarder;
-        if let Some(target) = head.target.as_deref().filter(|t| !self.is_me(t)) {
-            return match self.address_of_target(target) {
-                // A request about one node must fail fast if that node does not answer.
-                Ok(address) => {
-                    let mut answer = self.forward_request(&address, head, request, until).await;
-                    if let Err(fault) = answer.result.as_mut() {
-                        fault.retryable = false;
-                    }
-                    answer
-                }
-                Err(fault) => forwarder.answer(Err(fault)),
-            };
-        }
-        if needs_leader(&request) {
-            if let Some(leader) = self.leader_elsewhere(&request) {
-                // With the target set, the leader would send the request back.
-                let head = RequestHeader { target: None, ..head.clone() };
-                let known = forwarder.address_of(&leader);
-                let answer = self.forward_request(&known, &head, request.clone(), until).await;
-                let unsent = |fault: &Fault| fault.retryable && fault.effect == Effect::None;
-                let reached = answer.served_by != forwarder.node();
-                if reached || leader.address == known || !answer.result.as_ref().is_err_and(unsent)
-                {
-                    return answer;
-                }
-                // The directory may still have the address of an earlier process.
-                return self.forward_request(&leader.address, &head, request, until).await;
-            }
-            // This request also works without a leader.
-            if !self.parts.raft.has_leader() && request != AdminRequest::Formats {
-                return forwarder.answer(Err(no_leader(self.parts.me.config.role)));
-            }
-        }
-        forwarder.answer(self.admin_here(request, until).await)
-    }
-
-    async fn forward_request(
-        &self,
-        address: &str,
-        head: &RequestHeader,
-        request: AdminRequest,
-        until: Instant,
-    ) -> Answer<AdminReply> {
-        let forwarder = &self.parts.forwarder;
-        let sent = forwarder.forward_request(address, head, request, until).await;
-        sent.unwrap_or_else(|fault| forwarder.answer(Err(fault)))
-    }
-
-    fn is_me(&self, target: &str) -> bool {
-        let config = &self.parts.me.config;
-        target == config.node_id || target == config.advertise
-    }
-
-    /// Only nodes that this one knows: a request must not make it connect to other addresses.
-    fn address_of_target(&self, target: &str) -> Result<String, Fault> {
-        if let Some(entry) = self.parts.nodes.find(target) {
-            return Ok(entry.address);
-        }
-        let config = &self.parts.me.config;
-        let configured = config.peers.iter().chain(&config.cluster).find(|a| *a == target);
-        configured.cloned().ok_or_else(|| {
-            let known = self.parts.nodes.list();
-            let names: Vec<&str> = known.iter().map(|entry| entry.node.as_str()).collect();
-            Fault::new(
-                Code::NotFound,
-                format!(
-                    "{} does not know a node {target:?}; it knows {}",
-                    config.node_id,
-                    names.join(", ")
-                ),
-            )
-        })
-    }
-
-    /// The leader, if it is another node that can read the request.
-    fn leader_elsewhere(&self, request: &AdminRequest) -> Option<RaftNode> {
-        let parts = &*self.parts;
-        if parts.raft.leads() {
-            return None;
-        }
-        let (id, node) = parts.raft.leader()?;
-        // A leader of an earlier version would take its own format for the end of the upgrade.
-        let is_upgrade = matches!(request, AdminRequest::Formats | AdminRequest::FinishUpgrade);
-        let needed = if is_upgrade { Format::LATEST } else { request.spec().since };
-        if needed > Format::FIRST && !self.has_announced(&node, needed) || id == parts.me.raft_id {
-            return None;
-        }
-        Some(node)
-    }
-
-    async fn admin_here(&self, request: AdminRequest, until: Instant) -> Result<AdminReply, Fault> {
-        let parts = &*self.parts;
-        let within = until.saturating_duration_since(Instant::now());
-        match request {
-            AdminRequest::Ping => Ok(AdminReply::Pong),
-            AdminRequest::NodeInfo => Ok(AdminReply::Node(Box::new(self.info().await))),
-            AdminRequest::Directory => Ok(AdminReply::Directory(parts.nodes.list())),
-            AdminRequest::RaftStatus => {
-                let me = self.hello_of_mine().await;
-                parts.raft.status(&me).map(|status| AdminReply::Raft(Box::new(status)))
-            }
-            AdminRequest::RaftProbe => parts.raft.probe(within).await.map(AdminReply::Probe),
-            AdminRequest::RaftTransfer { to } => {
-                parts.raft.transfer(&to, within).await.map(AdminReply::Done)
-            }
-            AdminRequest::RaftReplace { node } => {
-                // Its last greeting may be from before its data was lost.
-                let (me, answers) = self.greet().await;
-                parts.raft.replace(&node, &me, &answers).await.map(AdminReply::Done)
-            }
-            AdminRequest::SnapshotRead { id, offset } => {
-                parts.raft.read_backup(id, offset, within).await
-            }
-            AdminRequest::SnapshotWrite { id, offset, data, done } => {
-                let piece = backup::Upload { id, offset, data, done };
-                let written = parts.raft.write_backup(piece, within).await?;
-                if done && matches!(parts.role, RunningRole::Cache(_)) {
-                    // Until the nodes learn of the restore, they answer from their cache lines, for
-                    // at most one lease.
-                    let lease = Duration::from_millis(parts.me.config.cache.lease_ms);
-                    tokio::time::sleep(lease).await;
-                }
-                Ok(AdminReply::Done(written))
-            }
-            AdminRequest::DialCheck { address } => {
-                let address = self.address_of_target(&address)?;
-                Ok(AdminReply::Dial(self.dial_check(&address).await))
-            }
-            AdminRequest::Surroundings { writes } => {
-                let servers = parts.raft.redis().map(RedisLink::servers).unwrap_or_default();
-                let seen =
-                    environment::look(&parts.me.config, &servers, writes, &parts.redis_probes)
-                        .await;
-                Ok(AdminReply::Surroundings(Box::new(seen)))
-            }
-            AdminRequest::Logs { after, level, events_only, limit, wait_ms } => {
-                let filter = LogFilter { after, level, events_only, limit };
-                Ok(AdminReply::Logs(self.logs(filter, wait_ms, until).await))
-            }
-            AdminRequest::Formats => self.upgrade().await,
-            AdminRequest::FinishUpgrade => self.finish_upgrade(within).await,
-        }
-    }
-
     async fn serve_lock(
         &self,
         head: &RequestHeader,
         request: LockRequest,
-        call: &Call,
+        until: Instant,
     ) -> Answer<LockReply> {
         if head.target.is_some() {
             return self.parts.forwarder.answer(Err(Fault::new(
@@ -364,16 +221,16 @@ impl NodeService {
             )));
         }
         if let RunningRole::Lock(role) = &self.parts.role {
-            return role.call(head, request, call.time_left()).await;
+            return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
         }
-        self.elsewhere(Role::Lock, head, request, call).await
+        self.elsewhere(Role::Lock, head, request, until).await
     }
 
     async fn serve_queue(
         &self,
         head: &RequestHeader,
         request: QueueRequest,
-        call: &Call,
+        until: Instant,
     ) -> Answer<QueueReply> {
         if head.target.is_some() {
             return self.parts.forwarder.answer(Err(Fault::new(
@@ -386,16 +243,16 @@ impl NodeService {
             .then(|| RequestHeader { request_id: rand::random(), ..RequestHeader::default() });
         let head = named.as_ref().unwrap_or(head);
         if let RunningRole::Queue(role) = &self.parts.role {
-            return role.call(head, request, call.time_left()).await;
+            return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
         }
-        self.elsewhere(Role::Queue, head, request, call).await
+        self.elsewhere(Role::Queue, head, request, until).await
     }
 
     async fn serve_cache(
         &self,
         head: &RequestHeader,
         request: CacheRequest,
-        call: &Call,
+        until: Instant,
     ) -> Answer<CacheReply> {
         if let Some(target) = head.target.as_deref() {
             if !is_about_one_node(&request) {
@@ -408,7 +265,7 @@ impl NodeService {
                 let sent = match self.address_of_target(target) {
                     Ok(address) => {
                         let forwarder = &self.parts.forwarder;
-                        forwarder.forward_request(&address, head, request, call.deadline).await
+                        forwarder.forward_request(&address, head, request, until).await
                     }
                     Err(fault) => Err(fault),
                 };
@@ -419,13 +276,13 @@ impl NodeService {
             }
         }
         if let RunningRole::Cache(role) = &self.parts.role {
-            return role.call(head, request, call.time_left()).await;
+            return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
         }
         if head.target.is_some() {
             let text = format!("{} is not a cache node", self.parts.me.name);
             return self.parts.forwarder.answer(Err(Fault::new(Code::WrongRole, text)));
         }
-        self.elsewhere(Role::Cache, head, request, call).await
+        self.elsewhere(Role::Cache, head, request, until).await
     }
 
     /// Forwards a request to a node of another role: the first one that can be reached.
@@ -434,10 +291,9 @@ impl NodeService {
         role: Role,
         head: &RequestHeader,
         request: R,
-        call: &Call,
+        until: Instant,
     ) -> Answer<R::Reply> {
         let parts = &*self.parts;
-        let until = call.deadline;
         let known = parts.nodes.of_role(role);
         let others = &parts.me.config.cluster;
         let mut last = Fault::unavailable(format!(
@@ -479,19 +335,5 @@ fn is_about_one_node(request: &CacheRequest) -> bool {
             | CacheRequest::Lost { .. }
             | CacheRequest::View
             | CacheRequest::Line { .. }
-    )
-}
-
-fn needs_leader(request: &AdminRequest) -> bool {
-    matches!(
-        request,
-        AdminRequest::RaftProbe
-            | AdminRequest::RaftTransfer { .. }
-            | AdminRequest::RaftReplace { .. }
-            // The rest of a backup is where its beginning was.
-            | AdminRequest::SnapshotRead { id: 0, .. }
-            | AdminRequest::SnapshotWrite { .. }
-            | AdminRequest::Formats
-            | AdminRequest::FinishUpgrade
     )
 }

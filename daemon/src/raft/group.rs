@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use dsync::api::{AdminReply, Probe, RaftStatus};
 use dsync::peer::{Destination, RaftCall, RaftReply};
 use dsync_core::Fault;
+use dsync_core::doctor::NodeProblem;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::formation::PeerAnswer;
@@ -73,7 +74,7 @@ pub trait Group: fmt::Debug + Send + Sync {
     /// `WrongRole`: the node has no Raft group.
     fn status(&self, me: &Hello) -> Result<RaftStatus, Fault>;
     /// Current problems.
-    fn problems(&self) -> Vec<String>;
+    fn problems(&self) -> Vec<NodeProblem>;
     /// The state for metrics.
     fn figures(&self, initialized: bool) -> EngineStats;
     /// Proposes an empty entry and measures its stages.
@@ -218,7 +219,7 @@ impl Group for RaftGroup {
         Ok(status::status(&self.engine, me, &self.members.waiting_for()))
     }
 
-    fn problems(&self) -> Vec<String> {
+    fn problems(&self) -> Vec<NodeProblem> {
         status::problems(&self.engine, &self.members.waiting_for())
     }
 

@@ -167,7 +167,7 @@ async fn a_damaged_snapshot_is_made_anew_from_memory() {
     let current = machine.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!(current.meta, built.meta);
     assert!(shared.snapshots.store.current().unwrap().is_some());
-    assert_eq!(shared.snapshots.active_problems.list(), [""; 0], "it is mended");
+    assert_eq!(shared.snapshots.active_problems.list(), [], "it is mended");
 }
 
 #[tokio::test]
@@ -181,7 +181,7 @@ async fn a_snapshot_without_room_is_put_off_and_told() {
     assert_eq!(none.meta, SnapshotMeta::default(), "openraft keeps the log");
     let active_problems = shared.snapshots.active_problems.list();
     assert!(
-        active_problems[0].starts_with("its disk is nearly full: a snapshot"),
+        active_problems[0].cause.starts_with("its disk is nearly full: a snapshot"),
         "{active_problems:?}"
     );
     assert!(machine.try_create_snapshot_builder(false).await.is_none());

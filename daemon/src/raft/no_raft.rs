@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dsync::api::{AdminReply, Probe, RaftStatus};
 use dsync::peer::{Destination, RaftCall, RaftReply};
+use dsync_core::doctor::NodeProblem;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::formation::PeerAnswer;
@@ -178,12 +179,12 @@ impl Group for NoGroup {
         Err(Self::refusal())
     }
 
-    fn problems(&self) -> Vec<String> {
+    fn problems(&self) -> Vec<NodeProblem> {
         let mut all = (self.problems)();
         all.extend(self.others.lock().iter().cloned());
         all.extend(self.link.emptied());
         all.extend(self.link.outages());
-        all
+        all.iter().map(|message| NodeProblem::of_message(message)).collect()
     }
 
     fn figures(&self, _: bool) -> EngineStats {

@@ -1,7 +1,12 @@
 //! Problems with which a node keeps running: reported in its status, and so by the doctor.
 
+use dsync_core::doctor::NodeProblem;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
+
+/// The fix for a full disk.
+pub(super) const FREE_SPACE: &str =
+    "free space on the disk of its DATA_DIR, but delete nothing in that folder";
 
 /// The affected part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +45,23 @@ impl Problems {
     }
 
     /// All current problems.
-    pub(super) fn list(&self) -> Vec<String> {
-        self.0.lock().values().cloned().collect()
+    pub(super) fn list(&self) -> Vec<NodeProblem> {
+        let typed = |(kind, text): (&ProblemKind, &String)| match kind {
+            ProblemKind::Room | ProblemKind::Received => {
+                NodeProblem::failure("DS-RAFT-009", text, FREE_SPACE)
+            }
+            ProblemKind::Snapshot | ProblemKind::Log => NodeProblem::warning(
+                "DS-RAFT-012",
+                text,
+                "replace the disk of its DATA_DIR: docs/operations.md, \"Damaged disks\"",
+            ),
+            ProblemKind::Packets => NodeProblem::failure(
+                "DS-NET-009",
+                text,
+                "check the MTU of its machine and of its routes to the other nodes (ip link, \
+                 tracepath), and that no firewall drops ICMP",
+            ),
+        };
+        self.0.lock().iter().map(typed).collect()
     }
 }

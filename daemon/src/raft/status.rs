@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dsync::api::{Probe, RaftStatus, Replication};
+use dsync_core::doctor::{About, NodeProblem};
 use dsync_core::node::{Hello, RaftId};
 use dsync_core::{Code, Fault};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -10,6 +11,7 @@ use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
 
 use super::engine::{Core, Metrics, ProposeError};
+use super::problems::FREE_SPACE;
 use super::types::LogId;
 
 /// A flush that takes longer than this counts as hanging, not as slow.
@@ -77,7 +79,7 @@ pub fn status(engine: &Core, me: &Hello, waiting_for: &str) -> RaftStatus {
         fingerprint: me.fingerprint,
         state_hash,
         election_timeout_ms: (engine.timers().election_min_ms, engine.timers().election_max_ms),
-        problems: problems(engine, waiting_for),
+        problems: problems(engine, waiting_for).into_iter().map(|one| one.cause).collect(),
     }
 }
 
@@ -116,42 +118,49 @@ fn replication(engine: &Core, m: &Metrics) -> Vec<Replication> {
 }
 
 /// Current problems.
-pub fn problems(engine: &Core, waiting_for: &str) -> Vec<String> {
+pub fn problems(engine: &Core, waiting_for: &str) -> Vec<NodeProblem> {
     let m = &engine.metrics();
     let mut found = Vec::new();
     if let Err(fatal) = &m.running_state {
-        found.push(format!("raft has stopped: {}", engine.why(fatal)));
+        let cause = format!("raft has stopped: {}", engine.why(fatal));
+        found.push(NodeProblem::failure("DS-NET-017", cause, ""));
     }
     if !waiting_for.is_empty() {
-        found.push(waiting_for.to_owned());
+        found.push(NodeProblem::waiting(waiting_for));
     }
     if let Some(since) = engine.log().status().syncing.filter(|since| *since > HANGS) {
-        found.push(format!("its disk hangs: a write has not finished after {} ms", millis(since)));
+        let cause = format!("its disk hangs: a write has not finished after {} ms", millis(since));
+        let fix =
+            "check the disk of its DATA_DIR (dmesg, its mount); if it does not recover, stop it";
+        found.push(NodeProblem::failure("DS-RAFT-011", cause, fix));
     }
     if engine.is_short() {
-        found.push("its disk is nearly full: free space on the disk of DATA_DIR".to_owned());
+        let cause = "its disk is nearly full: free space on the disk of DATA_DIR";
+        found.push(NodeProblem::failure("DS-RAFT-009", cause, FREE_SPACE));
     }
     found.extend(engine.active_problems().list());
-    found.extend(engine.differences());
+    let differs = |cause| NodeProblem::failure("DS-RAFT-015", cause, "").about(About::Group);
+    found.extend(engine.differences().into_iter().map(differs));
     let patience = Duration::from_millis(2 * engine.timers().election_max_ms);
     if m.state == ServerState::Leader {
         if let Some(age) = engine.quorum_ack_age()
             && age > patience
         {
-            found.push(format!(
+            found.push(NodeProblem::waiting(format!(
                 "leads, but its last quorum acknowledgement is {} ms old",
                 millis(age)
-            ));
+            )));
         }
     } else if waiting_for.is_empty() && m.current_leader.is_none() {
-        found.push("knows no leader".to_owned());
+        found.push(NodeProblem::waiting("knows no leader"));
     }
     let heard = engine.transport().leader_heard();
     if let (ServerState::Follower, Some((leader, at))) = (m.state, heard)
         && at.elapsed() > patience
     {
         let name = engine.transport().name_of(leader);
-        found.push(format!("heard nothing of {name} for {} ms", millis(at.elapsed())));
+        let cause = format!("heard nothing of {name} for {} ms", millis(at.elapsed()));
+        found.push(NodeProblem::waiting(cause));
     }
     found
 }

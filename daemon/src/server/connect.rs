@@ -279,7 +279,7 @@ fn reserve_slot<N, P>(
     let limits = &shared.limits;
     let (connection_slots, most, whose, key) = match plane {
         Plane::Client => {
-            (&shared.connection_slots.clients, limits.clients, "clients", "MAX_CLIENTS")
+            (&shared.connection_slots.clients, limits.clients, "clients", limits.clients_set_by)
         }
         Plane::Forward => {
             let half = limits.nodes.div_ceil(2);

@@ -26,6 +26,8 @@ pub struct Limits {
     pub ungreeted_grace: Duration,
     /// Maximum number of client connections after their greeting.
     pub clients: usize,
+    /// The setting that this number comes from, for messages.
+    pub clients_set_by: &'static str,
     /// Maximum number of connections from nodes: for Raft, and for requests that they forward.
     /// Clients cannot use them.
     pub nodes: usize,
@@ -60,6 +62,7 @@ impl Limits {
             ungreeted_per_address: config.ungreeted_per_address,
             ungreeted_grace: Duration::from_millis(50),
             clients: config.clients,
+            clients_set_by: "MAX_CLIENTS",
             nodes: config.nodes,
             greet: Duration::from_millis(config.greet_ms),
             accept_pause: Duration::from_millis(50),
@@ -83,7 +86,12 @@ impl Limits {
         let clients = self.clients.min(left - reserved - nodes);
         let ungreeted = self.ungreeted.min(left - clients - nodes);
         let ungreeted_borrowed = clients.min(self.ungreeted - ungreeted);
-        Self { ungreeted, ungreeted_borrowed, clients, nodes, ..self }
+        let clients_set_by = if clients < self.clients {
+            "its limit of open files, ulimit -n"
+        } else {
+            self.clients_set_by
+        };
+        Self { ungreeted, ungreeted_borrowed, clients, clients_set_by, nodes, ..self }
     }
 }
 
@@ -111,6 +119,7 @@ mod tests {
         }
         assert_eq!(usual.within(5_000).clients, usual.clients, "clients come before handshakes");
         let fewest = usual.within(0);
+        assert!(fewest.clients_set_by.contains("ulimit"), "{fewest:?}");
         assert!(fewest.ungreeted.min(fewest.clients).min(fewest.nodes) > 0, "{fewest:?}");
     }
 }

@@ -129,7 +129,7 @@ impl HttpServer {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the list of kinds is open")]
 const fn fix(kind: io::ErrorKind) -> &'static str {
     match kind {
-        io::ErrorKind::AddrInUse => "stop the process that uses that port, or set another port",
+        io::ErrorKind::AddrInUse => "set another port, or stop the process that uses that one",
         io::ErrorKind::AddrNotAvailable => "use an address of this machine",
         io::ErrorKind::PermissionDenied => "use a port above 1023",
         _ => "set METRICS_ADDR=127.0.0.1:9100, or leave it empty to disable metrics",

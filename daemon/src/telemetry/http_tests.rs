@@ -94,7 +94,7 @@ async fn an_address_that_cannot_be_had_is_named_with_its_fix() {
         HttpServer::start(&address, Telemetry::new(Recent::default()), None).await.unwrap_err();
     let text = error.to_string();
     assert!(text.starts_with(&format!("METRICS_ADDR={address}: cannot listen: ")), "{text}");
-    assert!(text.ends_with("stop the process that uses that port, or set another port"), "{text}");
+    assert!(text.ends_with("set another port, or stop the process that uses that one"), "{text}");
     let nowhere = "no-such-host.invalid:1";
     let error =
         HttpServer::start(nowhere, Telemetry::new(Recent::default()), None).await.unwrap_err();

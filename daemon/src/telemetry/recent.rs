@@ -3,9 +3,11 @@
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dsync_core::config::LogFormat;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::fmt::format::Writer;
@@ -20,12 +22,29 @@ use super::lines::Lines;
 const KEPT: usize = 50;
 /// Maximum length of a warning, in characters.
 const LONGEST: usize = 512;
+/// A warning keeps coming if it was logged so often, over at least so long.
+const REPEATED: (usize, Duration) = (5, Duration::from_secs(15));
+/// After a pause of this length, a warning counts anew.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// Warnings with one message, without a long pause.
+#[derive(Debug)]
+struct Series {
+    message: String,
+    /// The last one, with its fields.
+    text: String,
+    first: Instant,
+    last: Instant,
+    count: usize,
+}
 
 /// The latest 50 warnings and errors at any LOG_LEVEL, and the latest written lines; cheap to
 /// clone.
 #[derive(Debug, Clone, Default)]
 pub struct Recent {
     warnings: Arc<Mutex<VecDeque<String>>>,
+    series: Arc<Mutex<Vec<Series>>>,
+    mistakes: Arc<Mutex<Vec<String>>>,
     lines: Lines,
 }
 
@@ -38,6 +57,38 @@ impl Recent {
     /// The latest written lines.
     pub fn lines(&self) -> &Lines {
         &self.lines
+    }
+
+    /// Keeps a warning about the settings, which holds for as long as the node runs.
+    pub fn add_mistake(&self, text: String) {
+        self.mistakes.lock().push(text);
+    }
+
+    /// These warnings.
+    pub fn mistakes(&self) -> Vec<String> {
+        self.mistakes.lock().clone()
+    }
+
+    /// The warning that keeps coming most often, if any, and for how long it has.
+    pub fn repeated(&self) -> Option<(String, Duration)> {
+        let all = self.series.lock();
+        let lasts = |one: &&Series| {
+            one.count >= REPEATED.0
+                && one.last - one.first >= REPEATED.1
+                && one.last.elapsed() < PAUSE
+        };
+        let most = all.iter().filter(lasts).max_by_key(|one| one.count)?;
+        Some((most.text.clone(), most.first.elapsed()))
+    }
+
+    fn count(&self, message: &str, text: String) {
+        let (now, mut all) = (Instant::now(), self.series.lock());
+        all.retain(|one| now - one.last < PAUSE);
+        if let Some(one) = all.iter_mut().find(|one| one.message == message) {
+            (one.text, one.last, one.count) = (text, now, one.count.saturating_add(1));
+        } else if all.len() < KEPT {
+            all.push(Series { message: message.to_owned(), text, first: now, last: now, count: 1 });
+        }
     }
 
     fn push(&self, line: String) {
@@ -62,11 +113,32 @@ impl<S: Subscriber> Layer<S> for Recent {
         line.push_str(event.metadata().level().as_str());
         let words = EventText::of(event);
         line.push(' ');
+        let head = line.len();
         line.push_str(&words.message);
         for (name, value) in &words.fields {
             // Writing to a String cannot fail.
             write!(line, " {name}={value}").unwrap_or_default();
         }
-        self.push(shortened(escape(&line, LogFormat::Text), LONGEST));
+        let safe = |text: &str| shortened(escape(text, LogFormat::Text), LONGEST);
+        self.count(&words.message, safe(line.get(head..).unwrap_or_default()));
+        self.push(safe(&line));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_warning_is_reported_only_while_it_keeps_coming() {
+        let recent = Recent::default();
+        for second in 0..=15 {
+            assert_eq!(recent.repeated(), None, "after {second} s");
+            tokio::time::advance(Duration::from_secs(1)).await;
+            recent.count("refused", format!("refused {second}"));
+        }
+        assert_eq!(recent.repeated(), Some(("refused 15".to_owned(), REPEATED.1)));
+        tokio::time::advance(PAUSE).await;
+        assert_eq!(recent.repeated(), None);
     }
 }

@@ -9,8 +9,10 @@ use crate::format::Format;
 use crate::name::{NAME_MAX, Name};
 
 mod directory;
+mod names;
 mod stores;
 
+pub use self::names::same_node;
 pub use self::stores::data_id;
 
 pub use directory::{DIRECTORY_MAX, Directory, FORGET_MS};

@@ -6,7 +6,9 @@
 pub use crate::access::{Member, Right};
 /// The former name of [`RedisObservation`].
 pub use crate::doctor::RedisObservation as RedisSeen;
-pub use crate::doctor::{DialClass as Class, RedisClass, RedisObservation};
+pub use crate::doctor::{
+    About, Departure, DialClass as Class, NodeProblem, RedisClass, RedisObservation, SelfReport,
+};
 pub use crate::fault::{Code, Effect, Fault};
 pub use crate::format::{Format, Member as Upgrading, Upgrade};
 pub use crate::name::Name;

@@ -3,6 +3,7 @@
 //! Append only: the position of a method or variant is its number on the wire (golden-byte tests).
 
 use dsync_core::Fault;
+use dsync_core::doctor::SelfReport;
 use dsync_core::format::Upgrade;
 use dsync_core::lock::{
     CycleStep, Event, GrantStatus, Holder, HolderDetails, LockView, Lookup, Outcome, Request,
@@ -267,6 +268,15 @@ pub enum AdminRequest {
     Formats,
     /// Activates the latest format, if every member has announced it. Forwarded to the leader.
     FinishUpgrade,
+    /// The node's problems, and why other nodes have ended. Since format 3.
+    SelfReport,
+    /// Does through this node what a client of that role does, under a reserved name. Since format 3.
+    ClientProbe {
+        /// The role.
+        role: Role,
+        /// Time limit (up to 5 s).
+        within_ms: u64,
+    },
 }
 
 /// Replies about nodes.
@@ -301,6 +311,10 @@ pub enum AdminReply {
     Logs(LogPage),
     /// Reply to `Formats` and `FinishUpgrade`.
     Formats(Box<Upgrade>),
+    /// Reply to `SelfReport`.
+    SelfReport(SelfReport),
+    /// Reply to `ClientProbe`: the error that a client would have got, if any.
+    Probed(Option<Fault>),
 }
 
 /// A configuration value and its source.

@@ -60,6 +60,7 @@ pub mod admin {
     /// The former name of [`RedisObservation`].
     pub use dsync_core::public_api::RedisObservation as RedisSeen;
     pub use dsync_core::public_api::{
-        DirectoryEntry, Format, RaftId, RedisClass, RedisObservation, Upgrade, Upgrading,
+        About, Departure, DirectoryEntry, Format, NodeProblem, RaftId, RedisClass,
+        RedisObservation, SelfReport, Upgrade, Upgrading,
     };
 }

@@ -70,6 +70,8 @@ pub fn command(endpoints: &str, arguments: &[&str]) -> Command {
         .env("PATH", std::env::var_os("PATH").unwrap_or_default())
         .env("RUST_BACKTRACE", "1")
         .env("HOME", "/nonexistent")
+        // The doctor must not find the last words of nodes that others have run on this machine.
+        .env("TMPDIR", "/var/tmp")
         .env("DSCTL_OWNER", "tester@bench")
         .stdin(Stdio::null());
     if let Some(access) = access::used() {

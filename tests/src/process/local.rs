@@ -8,6 +8,7 @@ use std::time::Duration;
 use dsd::app::bootstrap::{Host, RunningNode};
 use dsd::app::dev::{self, Ports as DevPorts};
 use dsd::app::run::real_host;
+use dsd::app::shutdown_notice::ShutdownNotice;
 use dsd::raft::EngineOptions;
 use dsd::raft::fs::{Fs, RealFs};
 use dsd::telemetry::{Recent, Telemetry};
@@ -77,7 +78,12 @@ impl Local {
         let fs = Arc::clone(self.disks.get(at).expect("a disk of that place"));
         let host = Host { engine: self.engine, fs, ..real_host(1, &LimitsConfig::default()) };
         let (config, telemetry) = (self.config(at).clone(), Telemetry::new(Recent::default()));
+        let notice = ShutdownNotice::of(&config, &host.net).expect("its name is valid");
         let node = RunningNode::start(config, Vec::new(), telemetry, host).await;
+        // As `dsd` does when it ends.
+        if let Err(error) = &node {
+            notice.tell(&error.what).await;
+        }
         let node = node.map_err(|error| error.to_string())?;
         *self.nodes.get_mut(at).expect("a node of that place") = Some(node);
         Ok(())

@@ -120,6 +120,8 @@ impl Node {
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .env("RUST_BACKTRACE", "1")
+            // Its last words must not outlive the test: another one gets its port.
+            .env("TMPDIR", self.env_file.parent().expect("its file is in a folder"))
             // Tests name tokens and versions; `environment` can take this back with an empty value.
             .env("COUNT_FROM", "1")
             .envs(self.environment.iter().map(|(k, v)| (k, v)))

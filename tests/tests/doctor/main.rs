@@ -2,6 +2,7 @@
 
 mod compose;
 mod files;
+mod generated;
 mod lock;
 mod machine;
 mod membership_changes;

@@ -17,7 +17,8 @@ use proptest::prelude::*;
 /// `dsd` in an empty environment, in a directory of its own.
 fn dsd(dir: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(binaries::dsd());
-    command.args(args).env_clear().current_dir(dir);
+    // Without a folder for it, a refused start leaves no note for the doctor of this machine.
+    command.args(args).env_clear().env("TMPDIR", "/nonexistent").current_dir(dir);
     command
 }
 
@@ -31,7 +32,7 @@ fn told(output: &Output) -> (i32, String, String) {
     (output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr))
 }
 
-const NODE: &str = "NODE_ID=lock-node-1\nNODE_PORT=8001\nPEER_ADDRESSES=a:8002, b:8003\n";
+const NODE: &str = "NODE_ID=lock-node-1\nNODE_PORT=8001\nPEER_ADDRESSES=127.0.0.1:2, 127.0.0.1:3\n";
 
 /// A directory with `node.env` in it.
 fn with_file(text: impl AsRef<[u8]>) -> tempfile::TempDir {
@@ -63,7 +64,8 @@ fn lock() -> Flag {
 }
 
 /// What the check says of [`NODE`].
-const VALID: &str = "valid: lock node lock-node-1 at 127.0.0.1:8001, with a:8002 and b:8003\n";
+const VALID: &str =
+    "valid: lock node lock-node-1 at 127.0.0.1:8001, with 127.0.0.1:2 and 127.0.0.1:3\n";
 
 #[test]
 fn a_good_configuration_is_0_and_told_in_a_line() {
@@ -85,7 +87,7 @@ fn all_problems_come_together_and_are_78() {
         b"\xef\xbb\xbfNODE_ID=lock node\r\n\
           NODE_PROT=8001\r\n\
           REDIS_PASSWORD hunter2\r\n\
-          PEER_ADDRESSES=\"a:1, b\"\r\n\
+          PEER_ADDRESSES=\"127.0.0.1:1, b\"\r\n\
           REDIS_PASSWORD=\"hunter2\\d\"\r\n\
           \xff=1\r\n",
     );
@@ -372,7 +374,8 @@ fn run_as_nobody(dir: &Path, args: &[&str]) -> (i32, String, String) {
     // By its descriptor: the folders above the program may be closed to that user.
     let program = fs::File::open(binaries::dsd()).unwrap();
     let mut command = Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()));
-    command.args(args).env_clear().current_dir(dir);
+    // Without a folder for it, a refused start leaves no note for the doctor of this machine.
+    command.args(args).env_clear().env("TMPDIR", "/nonexistent").current_dir(dir);
     if rustix::process::geteuid().is_root() {
         command.uid(65_534);
     }

@@ -5,7 +5,6 @@
 
 use dsync::api::*;
 use dsync::peer::*;
-use dsync_core::doctor::{RedisClass, RedisObservation};
 use dsync_core::lock::*;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DirectoryEntry, Hello, Role};
@@ -317,6 +316,8 @@ pub(super) fn admin_requests_all() -> Vec<AdminRequest> {
         golden_logs::request(),
         AdminRequest::Formats,
         AdminRequest::FinishUpgrade,
+        AdminRequest::SelfReport,
+        AdminRequest::ClientProbe { role: Role::Queue, within_ms: 1 },
     ]
 }
 
@@ -326,34 +327,9 @@ fn admin_requests() {
     insta::assert_snapshot!(golden(
         &samples,
         variants!(AdminRequest: Ping NodeInfo Directory RaftStatus RaftProbe RaftTransfer RaftReplace
-            SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade)
+            SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade SelfReport
+            ClientProbe)
     ));
-}
-
-fn surroundings() -> NodeEnvironment {
-    NodeEnvironment {
-        container: true,
-        host_name: "h".into(),
-        disk: Some((1, 2)),
-        open_files: Some(3),
-        wall_ms: 4,
-        redis: Some(RedisObservation {
-            address: "r:1".into(),
-            class: RedisClass::Ok,
-            detail: "d".into(),
-            run_id: Some("i".into()),
-            version: Some("7".into()),
-            replica: Some(false),
-            aof: Some(true),
-            disk_fault: Some("f".into()),
-            eviction: Some("e".into()),
-            used: Some(5),
-            limit: Some(6),
-            clock_ahead_ms: Some(-7),
-            refuses_writes: Some("w".into()),
-            ping_us: Some(8),
-        }),
-    }
 }
 
 fn raft_status() -> RaftStatus {
@@ -432,14 +408,16 @@ fn admin_replies() {
         AdminReply::Done("d".into()),
         AdminReply::Snapshot { id: 1, total: 2, data: vec![3] },
         AdminReply::Dial(dial),
-        AdminReply::Surroundings(Box::new(surroundings())),
+        AdminReply::Surroundings(Box::new(golden_logs::surroundings())),
         AdminReply::Logs(golden_logs::page()),
         AdminReply::Formats(Box::new(golden_logs::upgrade())),
+        AdminReply::SelfReport(golden_logs::self_report()),
+        AdminReply::Probed(None),
     ];
     insta::assert_snapshot!(golden(
         &samples,
         variants!(AdminReply: Pong Node Directory Raft Probe Done Snapshot Dial Surroundings Logs
-            Formats)
+            Formats SelfReport Probed)
     ));
 }
 

@@ -1,6 +1,7 @@
 //! Samples of what a node says of itself and of its log, for the golden bytes.
 
 use dsync::api::*;
+use dsync_core::doctor::{About, Departure, NodeProblem, RedisClass, RedisObservation, SelfReport};
 use dsync_core::format::{Format, Member, Upgrade};
 use dsync_core::node::{ClusterId, Role};
 use dsync_tests::variants;
@@ -71,4 +72,40 @@ fn log_levels() {
     let samples =
         [LogLevel::Error, LogLevel::Warn, LogLevel::Info, LogLevel::Debug, LogLevel::Trace];
     insta::assert_snapshot!(golden(&samples, variants!(LogLevel: Error Warn Info Debug Trace)));
+}
+
+pub(super) fn self_report() -> SelfReport {
+    let problem =
+        |about| NodeProblem { since_ms: 1, ..NodeProblem::failure("c", "w", "f").about(about) };
+    let (node, address, why) = ("n".into(), "a:1".into(), "w".into());
+    SelfReport {
+        problems: [About::Node, About::Store, About::Group].map(problem).into(),
+        departures: vec![Departure { node, role: Role::Cache, address, why, ms_ago: 2 }],
+    }
+}
+
+pub(super) fn surroundings() -> NodeEnvironment {
+    NodeEnvironment {
+        container: true,
+        host_name: "h".into(),
+        disk: Some((1, 2)),
+        open_files: Some(3),
+        wall_ms: 4,
+        redis: Some(RedisObservation {
+            address: "r:1".into(),
+            class: RedisClass::Ok,
+            detail: "d".into(),
+            run_id: Some("i".into()),
+            version: Some("7".into()),
+            replica: Some(false),
+            aof: Some(true),
+            disk_fault: Some("f".into()),
+            eviction: Some("e".into()),
+            used: Some(5),
+            limit: Some(6),
+            clock_ahead_ms: Some(-7),
+            refuses_writes: Some("w".into()),
+            ping_us: Some(8),
+        }),
+    }
 }

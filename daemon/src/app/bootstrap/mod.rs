@@ -22,11 +22,12 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 
 use crate::app::exit::{self, Exit};
-use crate::app::shutdown_notice::{self, ShutdownNotice};
+use crate::app::shutdown_notice::ShutdownNotice;
 use crate::cluster::directory::{Nodes, OwnGreeting};
 use crate::cluster::forward::Forwarder;
 use crate::cluster::greeting::Greeter;
 use crate::node::environment::RedisProbeCache;
+use crate::node::self_report::ProblemAges;
 use crate::node::{LocalNode, NodeService, Parts, RunningRole};
 use crate::raft::fs::Fs;
 use crate::raft::identity::Identity;
@@ -76,7 +77,7 @@ pub struct Host {
     pub started_ms: u64,
 }
 
-/// Why a node could not start.
+/// Why a node could not start, or cannot go on.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
 pub struct CannotStart {
@@ -87,11 +88,15 @@ pub struct CannotStart {
 }
 
 impl CannotStart {
-    fn unavailable(what: impl fmt::Display) -> Self {
+    pub(super) fn unavailable(what: impl fmt::Display) -> Self {
         Self { what: what.to_string(), exit: exit::UNAVAILABLE }
     }
 
-    fn config(what: impl fmt::Display) -> Self {
+    pub(super) fn internal(what: impl fmt::Display) -> Self {
+        Self { what: what.to_string(), exit: exit::INTERNAL }
+    }
+
+    pub(super) fn config(what: impl fmt::Display) -> Self {
         Self { what: what.to_string(), exit: exit::CONFIG }
     }
 
@@ -146,13 +151,11 @@ impl RunningNode {
         let listener = host.net.listen(&listen).await.map_err(|error| {
             CannotStart::unavailable(format!(
                 "cannot listen on {listen}: {error}; set NODE_HOST and NODE_PORT to a free \
-                 address of this host"
+                 address of this host, or stop the program that listens there (ss -ltnp)"
             ))
-        });
-        let listener = shutdown_notice::unless_started(notice.as_ref(), listener).await?;
+        })?;
         let stop = CancellationToken::new();
-        let built = build(config, settings, &telemetry, &host, &stop).await;
-        let (service, leadership) = shutdown_notice::unless_started(notice.as_ref(), built).await?;
+        let (service, leadership) = build(config, settings, &telemetry, &host, &stop).await?;
         let counters = Arc::clone(&service.parts().counters);
         let identity = server_identity(&service);
         let (limits, security) = (host.limits, host.security.clone());
@@ -383,11 +386,12 @@ async fn build(
     stop: &CancellationToken,
 ) -> Result<(NodeService, watch::Receiver<Leadership>), CannotStart> {
     let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::config)?;
-    other_store::warn(&config, &*host.fs);
+    other_store::warn(&config, &*host.fs, &telemetry.recent);
     let (common, started) = start_role(config, telemetry, host, stop).await?;
     let Common { config, nodes, own_greeting, forwarder, incarnation, raft_id } = common;
     let parts = Parts {
         net: Arc::clone(&host.net),
+        fs: Arc::clone(&host.fs),
         greeter: Greeter::new(Arc::clone(&host.net), own_greeting, &config, Arc::clone(&nodes)),
         raft: started.raft,
         me: LocalNode { name, settings, incarnation, raft_id, started: Instant::now(), config },
@@ -396,6 +400,8 @@ async fn build(
         role: started.role,
         telemetry: telemetry.clone(),
         counters: Arc::new(Counters::default()),
+        clients_max: host.limits.clients,
+        problem_ages: ProblemAges::default(),
         redis_probes: RedisProbeCache::default(),
         security: host.security.clone(),
         stop: stop.clone(),

@@ -8,12 +8,14 @@ use dsync_core::node::Role;
 use crate::raft::fs::Fs;
 use crate::raft::log::holds_log;
 use crate::store::redis::LastUsed;
+use crate::telemetry::Recent;
 
 /// Warns if the setting STORE was changed or lost: all jobs or values seem to be gone, and the node is
 /// healthy.
-pub(super) fn warn(config: &NodeConfig, fs: &dyn Fs) {
+pub(super) fn warn(config: &NodeConfig, fs: &dyn Fs, recent: &Recent) {
     if let Some(why) = left_behind(config, fs) {
         tracing::warn!("{why}");
+        recent.add_mistake(why);
     }
 }
 

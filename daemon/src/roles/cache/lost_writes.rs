@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dsync_core::cache::losses::LostKey;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::View;
+use dsync_core::doctor::is_probe;
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
 
@@ -24,6 +25,9 @@ impl Cache {
     /// it is unknown whether it did.
     pub(super) fn lose(&self, key: Key, version: u64, certain: bool) {
         let shared = &*self.shared;
+        if is_probe(key.as_str()) {
+            return;
+        }
         if certain {
             tracing::error!(
                 %key,
@@ -68,7 +72,8 @@ impl Cache {
         self.may_be_lost(all);
     }
 
-    fn may_be_lost(&self, unwritten: Vec<UnwrittenKey>) {
+    fn may_be_lost(&self, mut unwritten: Vec<UnwrittenKey>) {
+        unwritten.retain(|one| !is_probe(one.key.as_str()));
         if unwritten.is_empty() {
             return;
         }

@@ -143,11 +143,11 @@ impl QueueRole {
     }
 
     /// False if Redis is reachable but accepts no writes. Commands that only remove jobs may still
-    /// work.
-    pub fn takes_writes(&self) -> bool {
+    /// Why its Redis, which is reachable, accepts no writes.
+    pub fn write_refusal(&self) -> Option<String> {
         match self {
-            Self::Raft(_) => true,
-            Self::Redis(queues) => !queues.is_refused(),
+            Self::Raft(_) => None,
+            Self::Redis(queues) => queues.write_refusal(),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Converts Redis errors and connection errors to faults.
 
+use dsync_core::redis::errors::KnownError;
 use dsync_core::{Code, Effect, Fault};
 use redis::{ErrorKind, RedisError};
 
@@ -13,6 +14,20 @@ pub(super) struct ErrorClass {
     pub(super) no_script: bool,
 }
 
+/// Errors after which the connection leads to the wrong server, or is of no use.
+const BREAKING: [&str; 10] = [
+    "READONLY",
+    "REPLACED",
+    "DSYNCFORMAT",
+    "MASTERDOWN",
+    "CLUSTERDOWN",
+    "MOVED",
+    "ASK",
+    "NOAUTH",
+    "WRONGPASS",
+    "DENIED",
+];
+
 /// Classifies an error of a command that was sent to `server`.
 pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
     if error.kind() == ErrorKind::Io || error.is_io_error() || error.is_timeout() {
@@ -20,45 +35,21 @@ pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
     }
     let code = code(error);
     let said = error_message(error);
-    let (fault, broken) = match code {
-        "READONLY" => (unavailable(server, "is now a replica: it accepts no writes", &said), true),
-        "REPLACED" => (unavailable(server, "may have other data now", &said), true),
-        "DSYNCFORMAT" => (unavailable(server, "has data of a later format", &said), true),
-        "LOADING" => (unavailable(server, "is still loading its data", &said), false),
-        "MASTERDOWN" | "CLUSTERDOWN" | "TRYAGAIN" | "MOVED" | "ASK" => {
-            (unavailable(server, "cannot serve this request now", &said), code != "TRYAGAIN")
+    let known = KnownError::of_code(code);
+    let (fault, broken) = match known.or_else(|| is_hidden(&said).then(|| KnownError::of(&said))) {
+        Some(known) => {
+            // An operator must mend rights, passwords and commands: a retry does not help.
+            let retryable = !matches!(known.check, "DS-REDIS-003" | "DS-REDIS-006");
+            (Fault { retryable, ..worded(server, known, &said) }, BREAKING.contains(&code))
         }
-        "BUSY" => (unavailable(server, "is busy with a script from another program", &said), false),
-        "MISCONF" => {
-            let fault =
-                unavailable(server, "cannot write to its disk and accepts no writes", &said);
-            (fault.hint("free space on the disk of Redis, or check its log"), false)
-        }
-        "OOM" => (out_of_memory(server, &said), false),
-        "NOREPLICAS" => {
-            (unavailable(server, "has too few replicas to accept writes", &said), false)
-        }
-        "NOAUTH" | "WRONGPASS" | "NOPERM" => (denied(server, &said), code != "NOPERM"),
-        "NOSCRIPT" => (unavailable(server, "has forgotten the script", &said), false),
-        _ if is_hidden(&said) => {
-            let text = format!("Redis at {server} lacks a command that this node needs: {said}");
-            let hint = "it was renamed (rename-command), or the hosting service disables it: use \
-                 a Redis that has it, or STORE=raft, which needs no Redis";
-            (Fault::new(Code::Unavailable, text).hint(hint), false)
-        }
-        _ if error.kind() == ErrorKind::Parse => {
+        None if error.kind() == ErrorKind::Parse => {
             let text = format!("the server at {server} does not answer like Redis");
             let fault = Fault { code: Code::Unavailable, ..Fault::unknown(text) };
-            (
-                fault.hint(
-                    "check that REDIS_PORT is the port of redis-server, and that REDIS_TLS matches \
-                 its settings",
-                ),
-                true,
-            )
+            let fix = KnownError::of(&fault.message).fix(server);
+            (fault.hint(fix), true)
         }
-        _ if error.kind() == ErrorKind::AuthenticationFailed => (denied(server, &said), true),
-        _ => {
+        None if error.kind() == ErrorKind::AuthenticationFailed => (denied(server, &said), true),
+        None => {
             let text = format!("Redis at {server} rejected a command of this node: {said}");
             (Fault { effect: Effect::Unknown, ..Fault::new(Code::Internal, text) }, false)
         }
@@ -115,19 +106,18 @@ fn unavailable(server: &str, what: &str, said: &str) -> Fault {
     Fault::unavailable(format!("Redis at {server} {what}: {said}"))
 }
 
+fn worded(server: &str, known: KnownError, said: &str) -> Fault {
+    unavailable(server, known.what, said).hint(known.fix(server))
+}
+
 /// The memory of Redis is full.
 pub(super) fn out_of_memory(server: &str, said: &str) -> Fault {
-    unavailable(server, "is out of memory (maxmemory) and accepts no writes", said)
-        .hint("raise maxmemory, or delete unneeded data (for queues: let consumers catch up)")
+    worded(server, KnownError::of("OOM"), said)
 }
 
 /// A retry does not help: an operator must fix this.
 pub(super) fn denied(server: &str, said: &str) -> Fault {
-    let text = format!("Redis at {server} denies this node access: {said}");
-    Fault::new(Code::Unavailable, text).hint(
-        "set REDIS_PASSWORD (and REDIS_USERNAME) to those of that Redis; docs/queues.md lists the \
-         rights that the user needs",
-    )
+    Fault { retryable: false, ..worded(server, KnownError::of("NOAUTH"), said) }
 }
 
 /// The message of Redis, or of the system.

@@ -67,15 +67,30 @@ impl Resolved {
 pub fn resolve(inputs: Inputs) -> Result<Resolved, Refused> {
     let host_name = inputs.host_name.clone();
     let mut values = Values::collect(inputs);
-    let values = &mut values;
+    let config = build(&mut values, &host_name);
+    let warnings = std::mem::take(&mut values.warnings);
+    if !values.problems.is_empty() {
+        return Err(Refused { problems: values.problems, warnings });
+    }
+    Ok(Resolved { config, settings: values.settings(), warnings, host_name })
+}
 
+/// What is valid of a refused configuration, so that the node can tell the others why it does not start. A
+/// missing name is empty, a missing port 0. It must not be used to run a node.
+pub fn salvage(inputs: Inputs) -> NodeConfig {
+    let host_name = inputs.host_name.clone();
+    build(&mut Values::collect(inputs), &host_name)
+}
+
+/// Reads all values. Whatever is missing or not valid is added to the problems, and replaced.
+fn build(values: &mut Values, host_name: &str) -> NodeConfig {
     let role = role(values);
     let node_id = node_id(values);
     let host = host(values);
     let port = port(values);
-    let advertise = advertise(values, &host, port, &host_name);
+    let advertise = advertise(values, &host, port, host_name);
     let (peers, cluster) = neighbours(values, advertise.as_ref(), &host);
-    let data_dir = data_dir(values, role, node_id.as_deref(), &host_name, port);
+    let data_dir = data_dir(values, role, node_id.as_deref(), host_name, port);
     if role == Some(Role::Lock) {
         // It does not use Redis, and may not have its secret.
         values.forget_unreadable(Key::RedisPasswordFile, Key::RedisUsername);
@@ -93,18 +108,12 @@ pub fn resolve(inputs: Inputs) -> Result<Resolved, Refused> {
     let log_level = log_level(values);
     let metrics_addr = metrics_addr(values, (&host, port), security.is_closed());
 
-    let (Some(role), Some(node_id), Some(port), Some(advertise), true) =
-        (role, node_id, port, advertise, values.problems.is_empty())
-    else {
-        let warnings = std::mem::take(&mut values.warnings);
-        return Err(Refused { problems: std::mem::take(&mut values.problems), warnings });
-    };
-    let config = NodeConfig {
-        node_id,
-        role,
+    NodeConfig {
+        node_id: node_id.unwrap_or_default(),
+        role: role.unwrap_or(Role::Lock),
         host,
-        port,
-        advertise: advertise.to_string(),
+        port: port.unwrap_or_default(),
+        advertise: advertise.as_ref().map(Address::to_string).unwrap_or_default(),
         peers: peers.iter().map(Address::to_string).collect(),
         cluster: cluster.iter().map(Address::to_string).collect(),
         absolute_names: absolute_names(values),
@@ -121,7 +130,5 @@ pub fn resolve(inputs: Inputs) -> Result<Resolved, Refused> {
         cache,
         security,
         limits,
-    };
-    let settings = values.settings();
-    Ok(Resolved { config, settings, warnings: std::mem::take(&mut values.warnings), host_name })
+    }
 }

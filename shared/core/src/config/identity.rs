@@ -204,7 +204,7 @@ fn heard_here_alone(values: &mut Values, host: &str, peers: &[Address]) {
             "NODE_HOST={host} can only be reached from this machine, but PEER_ADDRESSES has \
              {peer}: set NODE_HOST to an address that the others can reach, or 0.0.0.0"
         );
-        values.warn(&place, message);
+        values.mistake(&place, message);
     }
 }
 
@@ -217,7 +217,8 @@ pub(super) fn addresses(values: &mut Values, key: Key) -> Vec<Address> {
             for why in problems {
                 values.problem(&given.place, format!("{}: {why}", key.name()), fix.clone());
             }
-            Vec::new()
+            // The node does not start, and tells these why.
+            given.value.split(',').filter_map(|one| Address::parse(one.trim()).ok()).collect()
         }
     }
 }

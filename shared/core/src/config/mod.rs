@@ -13,6 +13,7 @@
 //! `\ ` and `\n`. Ambiguous lines are refused.
 
 mod address;
+mod agreement;
 mod build;
 mod cache;
 mod identity;
@@ -31,7 +32,8 @@ pub mod dotenv;
 mod tests;
 
 pub use address::{ADDRESSES_MAX, Address};
-pub use build::{AUTO, Resolved, resolve};
+pub use agreement::Agreement;
+pub use build::{AUTO, Resolved, resolve, salvage};
 pub use cache::CacheConfig;
 pub use key::Key;
 pub use limits::LimitsConfig;

@@ -39,12 +39,14 @@ pub struct Warning {
     pub place: String,
     /// What is suspicious, and what to do.
     pub message: String,
+    /// It is very likely a mistake, so that the doctor reports it for as long as the node runs.
+    pub is_mistake: bool,
 }
 
 impl Warning {
     /// Creates a warning.
     pub fn new(place: impl Into<String>, message: impl Into<String>) -> Self {
-        Self { place: place.into(), message: message.into() }
+        Self { place: place.into(), message: message.into(), is_mistake: false }
     }
 }
 
@@ -61,6 +63,27 @@ pub struct Refused {
     pub problems: Vec<Problem>,
     /// Warnings, which often show the cause, such as a misspelled key.
     pub warnings: Vec<Warning>,
+}
+
+impl Refused {
+    /// The first problem with its fix in one line, for other nodes and their readers. It has no refused value,
+    /// which may be a secret in the wrong line.
+    pub fn without_values(&self) -> String {
+        let Some(Problem { place, message, fix }) = self.problems.first() else {
+            return String::new();
+        };
+        let message = match message.split_once('"').zip(message.rsplit_once('"')) {
+            Some(((before, _), (_, after))) => format!("{before}\"…\"{after}"),
+            None => message.clone(),
+        };
+        let typo = self.warnings.iter().find(|warning| warning.is_mistake);
+        let typo = typo.map_or(String::new(), |warning| format!(" ({warning})"));
+        let more = match self.problems.len() - 1 {
+            0 => String::new(),
+            more => format!(", and correct the {more} more that `dsd --check-config` lists"),
+        };
+        format!("its configuration is not valid: {place}: {message}{typo}; fix: {fix}{more}")
+    }
 }
 
 impl fmt::Display for Refused {

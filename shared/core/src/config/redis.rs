@@ -40,9 +40,7 @@ pub(super) fn redis(values: &mut Values) -> Option<Redis> {
     values.settle(Key::RedisTls, tls.to_string());
     let sentinels = addresses(values, Key::RedisSentinels);
     let cluster = addresses(values, Key::RedisCluster);
-    let master = values.get(Key::RedisSentinelMaster).map(|given| given.value);
-    let sentinel_master = master.unwrap_or_else(|| SENTINEL_MASTER.to_owned());
-    values.settle(Key::RedisSentinelMaster, sentinel_master.clone());
+    let sentinel_master = sentinel_master(values, !sentinels.is_empty());
     let allow_unsafe = values.read(Key::RedisAllowUnsafe, false, UNSAFE_FIX, parse_bool);
     values.settle(Key::RedisAllowUnsafe, allow_unsafe.to_string());
     if !sentinels.is_empty() && !cluster.is_empty() {
@@ -85,4 +83,15 @@ fn addresses(values: &mut Values, key: Key) -> Vec<String> {
     let list: Vec<String> = address_list(values, key).iter().map(Address::to_string).collect();
     values.settle(key, list.join(","));
     list
+}
+
+fn sentinel_master(values: &mut Values, has_sentinels: bool) -> String {
+    let master = values.get(Key::RedisSentinelMaster).map(|given| given.value);
+    if master.is_some() && !has_sentinels {
+        let message = "REDIS_SENTINEL_MASTER has no effect without REDIS_SENTINELS".to_owned();
+        values.mistake(&values.place(Key::RedisSentinelMaster), message);
+    }
+    let sentinel_master = master.unwrap_or_else(|| SENTINEL_MASTER.to_owned());
+    values.settle(Key::RedisSentinelMaster, sentinel_master.clone());
+    sentinel_master
 }

@@ -155,11 +155,19 @@ impl Values {
     }
 
     fn unknown(&mut self, place: &str, name: &str) {
-        let known = match Key::nearest(name) {
-            Some(key) => format!("{} is not a key; did you mean {}?", shown(name), key.name()),
-            None => format!("{} is not a key of dsync and has no effect", shown(name)),
+        let name_shown = shown(name);
+        // The unit is wrong or left out: `LOCK_DELAY`, `RAFT_HEARTBEAT_SECONDS`.
+        let has_stem = |key: &Key| {
+            let stem = key.name().strip_suffix("_MS").or_else(|| key.name().strip_suffix("_BYTES"));
+            stem.is_some_and(|stem| stem.contains('_') && name.starts_with(stem))
         };
-        self.warn(place, known);
+        match Key::nearest(name).or_else(|| Key::ALL.into_iter().find(has_stem)) {
+            Some(key) => self
+                .mistake(place, format!("{name_shown} is not a key; did you mean {}?", key.name())),
+            None => {
+                self.warn(place, format!("{name_shown} is not a key of dsync and has no effect"));
+            }
+        }
     }
 
     /// Remembers a secret in a file that the environment overrides.
@@ -297,6 +305,13 @@ impl Values {
     pub(super) fn warn(&mut self, place: &str, message: impl Into<String>) {
         if self.warnings.len() < WARNINGS_MAX {
             self.warnings.push(Warning::new(place, message));
+        }
+    }
+
+    /// Adds a warning about what is very likely a mistake.
+    pub(super) fn mistake(&mut self, place: &str, message: String) {
+        if self.warnings.len() < WARNINGS_MAX {
+            self.warnings.push(Warning { is_mistake: true, ..Warning::new(place, message) });
         }
     }
 

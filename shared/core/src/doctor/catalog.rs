@@ -37,7 +37,7 @@ pub struct Entry {
     pub id: &'static str,
     /// Its category.
     pub category: Category,
-    /// Lower ranks explain higher ones: the lowest finding is the root cause.
+    /// Of findings that explain as much, the one with the lowest rank is the root cause.
     #[serde(skip)]
     pub rank: u8,
     /// What it checks, in one line.

@@ -57,7 +57,18 @@ fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
     let is_missed = |node: &NodeObservation| voters().any(|(name, _)| *name == node.node);
     let strayed = others.iter().flatten().all(|(node, _)| is_missed(node));
     let strangers = names(&others.concat());
-    let (text, fix) = if strayed {
+    let (text, fix) = if strayed && node.peers().is_empty() {
+        let addresses: Vec<String> = first.iter().map(|(node, _)| node.address.clone()).collect();
+        (
+            format!("{} has no PEER_ADDRESSES, and has formed a cluster of its own", node.node),
+            format!(
+                "set PEER_ADDRESSES={} for {}, move its DATA_DIR away (in a container: its volume), \
+                 and restart it",
+                addresses.join(","),
+                node.node
+            ),
+        )
+    } else if strayed {
         let (verb, them) =
             if strangers.contains(' ') { ("belong", "them") } else { ("belongs", "it") };
         (

@@ -6,6 +6,7 @@ mod peer_lists;
 use std::net::IpAddr;
 
 use self::peer_lists::Node;
+use super::settings::{self, Settings};
 use super::{Check, Report};
 use crate::config::{self, EnvFile, EnvLine, Inputs, Key, Problem};
 use crate::node::Role;
@@ -42,6 +43,13 @@ pub fn check_files(files: Vec<NodeFile>, host_name: &str) -> Report {
     peer_lists::locate(&mut nodes);
     checks.extend(doubles(&nodes));
     checks.extend(peer_lists::checks(&nodes));
+    let settings = nodes.iter().map(|node| Settings {
+        node: &node.config.node_id,
+        role: node.config.role,
+        values: &node.values,
+        sources: &node.sources,
+    });
+    checks.extend(settings::compare(&settings.collect::<Vec<_>>()));
     for (id, text) in [
         ("DS-CONF-001", format!("{} files are valid", nodes.len())),
         ("DS-CONF-003", "every NODE_ID is unique".to_owned()),
@@ -133,7 +141,7 @@ fn valid(one: NodeFile, role: Role, host_name: &str, checks: &mut Vec<Check>) ->
         ..Inputs::default()
     };
     let (warnings, config) = match config::resolve(inputs) {
-        Ok(resolved) => (resolved.warnings, Some(resolved.config)),
+        Ok(resolved) => (resolved.warnings, Some((resolved.config, resolved.settings))),
         Err(refused) => {
             let fix = refused.problems.first().map_or(String::new(), |problem| problem.fix.clone());
             checks.push(
@@ -154,9 +162,11 @@ fn valid(one: NodeFile, role: Role, host_name: &str, checks: &mut Vec<Check>) ->
                 .fix(format!("dsd --env-file {name} --node-type {role} --print-config")),
         );
     }
-    let config = config?;
+    let (config, settings) = config?;
+    let values = settings.iter().map(|one| (one.key.to_owned(), one.value.clone())).collect();
+    let sources = settings.into_iter().map(|one| (one.key.to_owned(), one.source)).collect();
     let peers = config.peers.iter().map(|peer| config::spelt(peer)).collect();
-    Some(Node { file: name, config, peers, tells, own: Vec::new() })
+    Some(Node { file: name, config, peers, tells, own: Vec::new(), values, sources })
 }
 
 fn doubles(nodes: &[Node]) -> Vec<Check> {

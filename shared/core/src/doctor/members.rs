@@ -1,7 +1,8 @@
 //! Nodes that are not in the cluster of their peers: left out when it formed, renamed, or with a
 //! different advertised address.
 
-use super::observations::{DialClass, NodeObservation, Observations};
+use super::dial::DialClass;
+use super::observations::{NodeObservation, Observations};
 use super::raft::Group;
 use super::{Check, list};
 
@@ -38,7 +39,9 @@ fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
     };
     let founders = group.nodes.iter().map(|(node, _)| *node).filter(|node| is_founder(node));
     let founders: Vec<&NodeObservation> = founders.collect();
-    let first = founders.first()?;
+    // A whole cluster that has served is not formed anew for a latecomer.
+    let is_complete = group.voters.len() >= 3 && outside.len() < group.voters.len();
+    let first = founders.first().filter(|_| !is_complete)?;
     let names = |nodes: &[&NodeObservation]| {
         list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
     };
@@ -46,7 +49,8 @@ fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
     let (inside, others) = (names(&founders), names(outside));
     let anew = format!(
         "save the data of {inside} (dsctl raft snapshot save FILE), stop {inside}, move its \
-         DATA_DIR away and start it again: then all nodes form one cluster"
+         DATA_DIR away and start it again: then all nodes form one empty cluster, into which you \
+         restore that data (dsctl raft snapshot restore FILE) before clients use it"
     );
     let fix = if founders.iter().any(|node| lacks(node)) {
         format!("add {} to PEER_ADDRESSES of {inside}, {anew}", addresses.join(","))
@@ -79,8 +83,8 @@ fn stranger(group: &Group<'_>, node: &NodeObservation) -> Check {
     let fix = match missing.as_slice() {
         [former] => format!("NODE_ID={former} for {name}: the cluster knows it by that name"),
         [] => format!(
-            "stop {name}, or start it with the NODE_ID of a member that it should replace: \
-             docs/operations.md"
+            "stop {name}: a cluster keeps the members that it has formed with; docs/operations.md \
+             has how to replace one, or to change their number"
         ),
         several => format!("give {name} its old NODE_ID, one of {}", several.join(", ")),
     };
@@ -130,7 +134,8 @@ fn without_a_word(observed: &Observations, group: &Group<'_>) -> Vec<Check> {
         observed.nodes.iter().filter(|node| node.raft.is_empty() && missing.contains(&node.node));
     mute.map(|node| {
         let name = &node.node;
-        Check::fail("DS-RAFT-011", format!("{name} answers, but its Raft does not"))
+        let check = Check::fail("DS-RAFT-011", format!("{name} answers, but its Raft does not"));
+        Check { is_vague: true, ..check }
             .at(name)
             .because(format!(
                 "{name} answered the greeting, but did not report the state of its log within a \

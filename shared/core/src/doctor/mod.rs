@@ -5,8 +5,11 @@
 //!
 //! Observations of nodes have priority over those of `dsctl`, because container names do not
 //! resolve on the host. A successful connection proves nothing, because the proxy of Docker accepts
-//! any; only the greeting does. The finding that explains most of the others is the root cause
-//! ([`Entry::rank`]).
+//! any; only the greeting does.
+//!
+//! Four mechanisms find what no rule knows: nodes report their problems and why they end (`problem`), probes do
+//! what clients do (`reported`), one comparison finds the odd one out (`settings`), and the root cause is the subject
+//! that explains most (`root`). The other files are rules that add to these.
 //!
 //! # Source
 //! The staged checks of `linkerd check` and of `rabbitmq-diagnostics`.
@@ -14,18 +17,25 @@
 mod catalog;
 mod clusters;
 mod config;
+mod diagnosis;
+mod dial;
 mod disks;
 mod docker;
+mod fixes;
 mod host;
 mod members;
 #[expect(clippy::wildcard_enum_match_arm, reason = "most ways to fail are told alike")]
 mod network;
 mod observations;
+mod problem;
 mod queues;
 mod raft;
 mod redis;
 mod replicas;
+mod reported;
+mod root;
 mod security;
+mod settings;
 mod stores;
 mod upgrade;
 mod write;
@@ -37,19 +47,29 @@ use serde::Serialize;
 
 pub use catalog::{Category, Entry, catalog, entry};
 pub use config::{NodeFile, check_files};
-pub use disks::ENDED;
+pub use diagnosis::{Scope, diagnose};
+pub use dial::{AddressSource, Dial, DialClass, DialResult, Unanswered};
 pub use docker::{
     Build, Compose, ContainerObservation, Copy, DockerObservation, DockerfileObservation, Port,
-    Service, Tool, check_docker, copies, expanded, is_ignored, locked,
+    Service, Tool, check_containers, check_docker, copies, expanded, is_ignored, locked,
 };
 pub use host::{HostObservation, Occupied, check_host};
 pub use network::LookUp;
 pub use observations::{
-    AddressSource, Dial, DialClass, DialResult, ForwardedWrite, NodeObservation, Observations,
-    ProbeObservation, QueuesObservation, RaftObservation, RedisClass, RedisObservation, Unanswered,
-    WriteObservation, is_missed,
+    ClientProbe, ForwardedWrite, NodeObservation, Observations, ProbeObservation,
+    QueuesObservation, RaftObservation, RedisClass, RedisObservation, WriteObservation, is_missed,
 };
+pub use problem::{About, Departure, NOT_SERVING, NodeProblem, SelfReport, cause_and_advice};
 pub use redis::{UNSYNCED, VALKEY};
+pub use root::Subject;
+
+/// The name of the lock, its owner and the queue that probes use. Their keys add `/NODE_ID`.
+pub const PROBE_NAME: &str = "dsync:doctor";
+
+/// True for these names: listings and events leave them out.
+pub fn is_probe(name: &str) -> bool {
+    name.strip_prefix(PROBE_NAME).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
 
 /// What became of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -95,11 +115,18 @@ pub struct Check {
     pub evidence: Vec<String>,
     /// How to fix it.
     pub fix: Option<String>,
+    /// What it is about.
+    #[serde(skip)]
+    pub subject: Subject,
+    /// It has seen only a consequence, although its check usually finds a cause.
+    #[serde(skip)]
+    pub is_vague: bool,
 }
 
 impl Check {
     fn new(id: &'static str, status: Status, summary: impl Into<String>) -> Self {
-        Self { id, status, node: None, summary: summary.into(), evidence: Vec::new(), fix: None }
+        let (summary, evidence, subject) = (summary.into(), Vec::new(), Subject::Whole);
+        Self { id, status, node: None, summary, evidence, fix: None, subject, is_vague: false }
     }
 
     /// Creates a passed check.
@@ -134,11 +161,17 @@ impl Check {
         self
     }
 
-    /// Sets the affected node.
+    /// Sets the affected node, which is also the subject.
     #[must_use]
-    pub fn at(mut self, node: impl Into<String>) -> Self {
-        self.node = Some(node.into());
-        self
+    pub fn at(self, node: impl Into<String>) -> Self {
+        let node = node.into();
+        Self { subject: Subject::Node(node.clone()), node: Some(node), ..self }
+    }
+
+    /// Sets the subject, if the node is only a witness.
+    #[must_use]
+    pub fn about(self, subject: Subject) -> Self {
+        Self { subject, ..self }
     }
 
     /// Sets the fix.
@@ -191,6 +224,10 @@ pub struct RootCause {
     pub summary: String,
     /// How to fix it.
     pub fix: String,
+    /// The first lines of its evidence.
+    pub evidence: Vec<String>,
+    /// The summaries of the findings that follow from it.
+    pub effects: Vec<String>,
 }
 
 /// Everything that was found.
@@ -206,7 +243,12 @@ pub struct Report {
 
 impl Report {
     /// Creates a report: sorts the checks, and determines the verdict and the root cause.
-    pub fn of(mut checks: Vec<Check>) -> Self {
+    pub fn of(checks: Vec<Check>) -> Self {
+        Self::of_cluster(&Observations::default(), checks)
+    }
+
+    /// The same for a cluster, whose parts depend on each other.
+    fn of_cluster(observed: &Observations, mut checks: Vec<Check>) -> Self {
         checks.sort_by_key(|check| (place(check.id), std::cmp::Reverse(check.status)));
         let worst = checks.iter().map(|check| check.status).max().unwrap_or(Status::Pass);
         let verdict = match worst {
@@ -214,7 +256,8 @@ impl Report {
             Status::Warn => Verdict::Degraded,
             Status::Pass | Status::Skip | Status::Unknown => Verdict::Healthy,
         };
-        let root_cause = (verdict != Verdict::Healthy).then(|| root(&checks, worst)).flatten();
+        let root_cause =
+            (verdict != Verdict::Healthy).then(|| root::find(observed, &checks, worst)).flatten();
         Self { verdict, root_cause, checks }
     }
 
@@ -233,112 +276,19 @@ fn category(check: &Check) -> Category {
     entry(check.id).map_or(Category::Network, |entry| entry.category)
 }
 
-fn rank(check: &Check) -> u8 {
-    entry(check.id).map_or(u8::MAX, |entry| entry.rank)
-}
-
-/// True if a warning explains a failure. Slow logs and disks explain writes that do not finish.
-/// Slow disks also explain endless elections, and voters that do not answer in time.
-fn explains(warning: &Check, failure: &Check) -> bool {
-    let category = entry(warning.id).map(|entry| entry.category);
-    let is_cause = match failure.id {
-        "DS-WRITE-001" => matches!(category, Some(Category::Raft | Category::Write)),
-        "DS-RAFT-001" | "DS-RAFT-002" | "DS-RAFT-005" | "DS-RAFT-011" => {
-            warning.id == "DS-RAFT-008"
-        }
-        _ => false,
+/// Adds a check. If there is the same finding about its subject already, only its evidence is new.
+fn merge(found: &mut Vec<Check>, mut check: Check) {
+    let is_the_same =
+        |old: &&mut Check| old.is_finding() && old.id == check.id && old.subject.is(&check.subject);
+    let Some(old) = found.iter_mut().find(is_the_same).filter(|_| check.is_finding()) else {
+        found.push(check);
+        return;
     };
-    is_cause
-        && warning.status == Status::Warn
-        && (rank(warning) < rank(failure) || failure.id == "DS-RAFT-011")
-}
-
-/// The finding that explains most of the others: causes come before their consequences.
-fn root(checks: &[Check], worst: Status) -> Option<RootCause> {
-    let found = checks.iter().filter(|check| check.status == worst);
-    let first = found.min_by_key(|check| rank(check))?;
-    let causes = checks.iter().filter(|check| explains(check, first));
-    let first = causes.min_by_key(|check| rank(check)).unwrap_or(first);
-    let too: Vec<&str> = checks
-        .iter()
-        .filter(|check| {
-            check.id == first.id && check.status == first.status && check.node != first.node
-        })
-        .filter_map(|check| check.node.as_deref())
-        .collect();
-    let summary = if too.is_empty() {
-        first.summary.clone()
-    } else {
-        format!("{}; likewise {}", first.summary, too.join(", "))
-    };
-    let fix = first.fix.clone().unwrap_or_else(|| format!("dsctl doctor explain {}", first.id));
-    Some(RootCause { id: first.id, node: first.node.clone(), summary, fix })
-}
-
-/// The group of checks to run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
-    /// All checks of a cluster.
-    Cluster,
-    /// Connections between nodes.
-    Network,
-    /// Leaders and logs.
-    Raft,
-    /// Redis and the queues.
-    Redis,
-    /// Writes.
-    Write,
-}
-
-impl Scope {
-    /// True for the results of this group, and for failures elsewhere that it depends on: without
-    /// connections and access, nothing works.
-    fn shows(self, check: &Check) -> bool {
-        let category = category(check);
-        let is_base = matches!(category, Category::Network | Category::Security);
-        self.has(category) || is_base && check.status == Status::Fail
+    if (check.status, !check.is_vague) > (old.status, !old.is_vague) {
+        std::mem::swap(old, &mut check);
     }
-
-    fn has(self, category: Category) -> bool {
-        match self {
-            Self::Cluster => true,
-            Self::Network => category == Category::Network,
-            Self::Raft => category == Category::Raft,
-            Self::Redis => matches!(category, Category::Redis | Category::Queue),
-            Self::Write => category == Category::Write,
-        }
-    }
-}
-
-/// Derives the findings from the observations. If no node answers, only the network is checked.
-pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
-    let mut checks = network::checks(observed);
-    checks.extend(raft::checks(observed));
-    checks.extend(redis::checks(observed));
-    checks.extend(stores::checks(observed));
-    checks.extend(write::checks(observed));
-    checks.extend(queues::checks(observed));
-    checks.extend(host::clocks(observed));
-    checks.extend(security::checks(observed));
-    checks.extend(upgrade::checks(observed));
-    // A node that is copying its data does not serve meanwhile.
-    let explained = |check: &Check| check.status == Status::Fail || check.id == "DS-RAFT-013";
-    if !checks.iter().any(explained) {
-        checks.extend(network::idle(observed));
-    }
-    let (mut shown, others): (Vec<Check>, Vec<Check>) =
-        checks.into_iter().partition(|check| scope.shows(check));
-    let failed: Vec<Check> =
-        shown.iter().filter(|check| check.status == Status::Fail).cloned().collect();
-    // Causes in another group are reported too: without a leader, no write succeeds.
-    let is_cause = |check: &Check| {
-        let stops_writes = scope == Scope::Write
-            && category(check) == Category::Raft
-            && check.status == Status::Fail;
-        !failed.is_empty() && stops_writes || failed.iter().any(|failure| explains(check, failure))
-    };
-    shown.extend(others.into_iter().filter(is_cause));
-    Report::of(shown)
+    check.evidence.retain(|line| !old.evidence.contains(line));
+    old.evidence.extend(check.evidence);
 }
 
 /// The difference of a clock: "2500 ms ahead of", "3600 s behind".

@@ -1,193 +1,15 @@
 //! Observations about a cluster.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::docker::ContainerObservation;
+use super::{Check, Departure, Dial, DialClass, DialResult, NodeProblem};
 use crate::format::Upgrade;
 use crate::name::Name;
 use crate::node::{ClusterId, Role};
-
-/// The result of a connection attempt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum DialClass {
-    /// The address is not `host:port`.
-    Parse,
-    /// The name does not resolve.
-    Dns,
-    /// The connection was refused: nothing listens there.
-    Refused,
-    /// No answer to the connection attempt.
-    Timeout,
-    /// There is no route.
-    Unreachable,
-    /// The connection was closed without an answer.
-    Reset,
-    /// The connection was accepted, but no answer came.
-    Silent,
-    /// Redis answers there.
-    Redis,
-    /// An HTTP server answers.
-    Http,
-    /// A TLS server answers.
-    Tls,
-    /// Another program answers.
-    Foreign,
-    /// A dsd with another protocol version.
-    Version,
-    /// A dsd of another cluster.
-    WrongCluster,
-    /// A dsd that accepts no more connections for now, or is stopping.
-    Busy,
-    /// A dsd that rejects the caller.
-    Denied,
-    /// The server does not use TLS, but the caller requires it.
-    Plain,
-    /// A dsd with a different cluster secret.
-    Secret,
-    /// A certificate is not valid at this time: a clock is wrong.
-    Clock,
-    /// A compatible dsd.
-    Ok,
-}
-
-impl DialClass {
-    const ALL: [Self; 19] = [
-        Self::Parse,
-        Self::Dns,
-        Self::Refused,
-        Self::Timeout,
-        Self::Unreachable,
-        Self::Reset,
-        Self::Silent,
-        Self::Redis,
-        Self::Http,
-        Self::Tls,
-        Self::Foreign,
-        Self::Version,
-        Self::WrongCluster,
-        Self::Busy,
-        Self::Denied,
-        Self::Plain,
-        Self::Secret,
-        Self::Clock,
-        Self::Ok,
-    ];
-
-    /// The name in reports.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Parse => "parse",
-            Self::Dns => "dns",
-            Self::Refused => "refused",
-            Self::Timeout => "timeout",
-            Self::Unreachable => "unreachable",
-            Self::Reset => "reset",
-            Self::Silent => "silent",
-            Self::Redis => "redis",
-            Self::Http => "http",
-            Self::Tls => "tls",
-            Self::Foreign => "foreign",
-            Self::Version => "version",
-            Self::WrongCluster => "wrong-cluster",
-            Self::Busy => "busy",
-            Self::Denied => "denied",
-            Self::Plain => "plain",
-            Self::Secret => "secret",
-            Self::Clock => "clock",
-            Self::Ok => "ok",
-        }
-    }
-
-    /// Finds a value by its name in reports; `None` for one from a later version.
-    pub fn parse(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|class| class.as_str() == word)
-    }
-
-    /// True if this address will never lead to a node of this cluster that accepts the caller.
-    pub const fn is_wrong(self) -> bool {
-        self.is_other() || self.is_shut() || matches!(self, Self::Parse | Self::WrongCluster)
-    }
-
-    /// True if probably no process is running there.
-    pub const fn is_nobody(self) -> bool {
-        matches!(self, Self::Dns | Self::Refused | Self::Unreachable)
-    }
-
-    /// True if the connection was accepted without an answer, or packets were lost: a process may
-    /// hang.
-    pub const fn is_mute(self) -> bool {
-        matches!(self, Self::Timeout | Self::Silent | Self::Reset)
-    }
-
-    /// True if a node rejects the caller, or the caller rejects the node.
-    pub const fn is_shut(self) -> bool {
-        matches!(self, Self::Denied | Self::Plain | Self::Secret | Self::Clock)
-    }
-
-    /// True if this will never be a node of this cluster.
-    pub const fn is_other(self) -> bool {
-        matches!(self, Self::Redis | Self::Http | Self::Tls | Self::Foreign | Self::Version)
-    }
-}
-
-impl fmt::Display for DialClass {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-/// A connection attempt.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Dial {
-    /// The result.
-    pub class: DialClass,
-    /// The result as text.
-    pub detail: String,
-    /// NODE_ID of what answered.
-    pub node: Option<String>,
-}
-
-/// Why an address is checked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum AddressSource {
-    /// A default endpoint of `dsctl`.
-    Default,
-    /// A given endpoint.
-    Endpoint,
-    /// It is in a node file.
-    File,
-    /// A node reported it.
-    Told,
-}
-
-/// An address that `dsctl` tried to reach.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DialResult {
-    /// `host:port`.
-    pub address: String,
-    /// Why it is checked.
-    pub listed: AddressSource,
-    /// Expected NODE_ID, if known.
-    pub node: Option<String>,
-    /// Expected role, if known.
-    pub role: Option<Role>,
-    /// The result.
-    pub dial: Dial,
-    /// The node there did not answer a request.
-    pub silence: Option<Unanswered>,
-}
-
-/// A request that was not answered.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unanswered {
-    /// The node that forwarded the request; `None`: `dsctl` sent it directly.
-    pub through: Option<String>,
-    /// What the sender said.
-    pub why: String,
-}
+use crate::{Code, Fault};
 
 /// The state of Raft at one node at one time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -355,13 +177,19 @@ pub struct NodeObservation {
     /// `forming`, `serving`, `no-leader`, `stopping`.
     pub state: String,
     /// Problems that it reports.
-    pub problems: Vec<String>,
+    pub problems: Vec<NodeProblem>,
+    /// Time since its process started.
+    pub uptime_ms: u64,
     /// It runs in a container; `None`: unknown.
     pub container: Option<bool>,
     /// Effective settings, by key.
     pub settings: BTreeMap<String, String>,
+    /// Where each was set: `file:line`, `environment`, `default`.
+    pub sources: BTreeMap<String, String>,
     /// Its connection attempts to all configured addresses.
     pub dials: BTreeMap<String, Dial>,
+    /// For how long these addresses have not answered its greetings.
+    pub heard_ms_ago: BTreeMap<String, u64>,
     /// The state of Raft, observed once or twice, in order.
     pub raft: Vec<RaftObservation>,
     /// Its Redis, if it uses one.
@@ -373,9 +201,30 @@ pub struct NodeObservation {
 }
 
 impl NodeObservation {
+    /// The value of a setting; empty if the node has not sent it.
+    pub(super) fn setting(&self, key: &str) -> &str {
+        self.settings.get(key).map_or("", String::as_str)
+    }
+
+    /// The address of its Redis, if it uses one.
+    pub(super) fn store(&self) -> Option<String> {
+        if self.setting("STORE") != "redis" && self.redis.is_none() {
+            return None;
+        }
+        // Nodes may list these in any order.
+        let mut several =
+            [self.addresses("REDIS_CLUSTER"), self.addresses("REDIS_SENTINELS")].concat();
+        several.sort();
+        Some(match &self.redis {
+            _ if !several.is_empty() => several.join(","),
+            Some(redis) => redis.address.clone(),
+            None => format!("{}:{}", self.setting("REDIS_HOST"), self.setting("REDIS_PORT")),
+        })
+    }
+
     /// The addresses in a setting.
     pub(super) fn addresses(&self, key: &str) -> Vec<String> {
-        let text = self.settings.get(key).map_or("", String::as_str);
+        let text = self.setting(key);
         text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect()
     }
 
@@ -444,6 +293,28 @@ pub struct WriteObservation {
     pub timeout_ms: u64,
 }
 
+/// What a client would do with a role, done through one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientProbe {
+    /// The node.
+    pub by: String,
+    /// The role.
+    pub role: Role,
+    /// Why it did not work.
+    pub fault: Option<Fault>,
+    /// It had less time than it should have, because other checks took long.
+    pub is_hurried: bool,
+}
+
+impl ClientProbe {
+    /// True if a client would have failed, although the node has addresses of that role.
+    pub(super) fn has_failed(&self) -> bool {
+        self.fault.as_ref().is_some_and(|fault| {
+            fault.code != Code::WrongRole && !(fault.code == Code::Timeout && self.is_hurried)
+        })
+    }
+}
+
 /// Results of counting the jobs of queues.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QueuesObservation {
@@ -472,4 +343,10 @@ pub struct Observations {
     pub upgrades: Vec<Upgrade>,
     /// Containers created by Compose on the machine of `dsctl`, if they can be listed.
     pub containers: Vec<ContainerObservation>,
+    /// The checks of these containers, if they were asked for.
+    pub of_containers: Vec<Check>,
+    /// The probes through each node.
+    pub probes: Vec<ClientProbe>,
+    /// The last words of nodes, as other nodes have heard them, or as they were left on this machine.
+    pub departures: Vec<Departure>,
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::clusters::{self, Members};
-use super::disks::{self, ENDED};
-use super::observations::{Dial, DialClass, NodeObservation, Observations, RaftObservation};
-use super::{Check, list, members, replicas};
+use super::dial::DialClass;
+use super::observations::{NodeObservation, Observations, RaftObservation};
+use super::{Check, Subject, disks, list, members, replicas};
 use crate::node::Role;
 use crate::vec_map::VecMap;
 
@@ -82,31 +82,6 @@ impl<'a> Group<'a> {
     pub(super) fn missing(&self) -> Vec<String> {
         self.voters.difference(&self.here).cloned().collect()
     }
-
-    /// How to bring back the missing voters.
-    fn return_of_missing(&self) -> String {
-        let missing = self.missing();
-        let voters = || self.nodes.iter().flat_map(|(_, raft)| &raft.voters);
-        let is_of_one = |address: &String| {
-            missing.contains(address)
-                || voters().any(|(node, at)| at == address && missing.contains(node))
-        };
-        let mut dials = self.nodes.iter().flat_map(|(node, _)| &node.dials);
-        // If a node reported why it stopped, this must be fixed before it is started.
-        let is_gone = |dial: &Dial| is_gone(dial.class) && !dial.detail.contains(ENDED);
-        let gone = dials.all(|(address, dial)| is_gone(dial) || !is_of_one(address));
-        bring_back(&missing, gone)
-    }
-}
-
-/// True if nothing listens there. If there is no connection at all, this is unknown.
-fn is_gone(class: DialClass) -> bool {
-    class.is_nobody() && class != DialClass::Unreachable
-}
-
-/// Start nodes that are not running; for others, another check reports the problem.
-fn bring_back(nodes: &[String], gone: bool) -> String {
-    format!("{} {}", if gone { "start" } else { "see the findings about" }, list(nodes))
 }
 
 /// True if the node considers itself a voter, with an id that the others have removed.
@@ -151,20 +126,21 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
         // Another check reports nodes in other clusters. Only their disks matter here.
         found.extend(groups.flat_map(|other| disks::checks(&other)).filter(Check::is_finding));
         let led = group.leader();
-        found.push(has_leader(&group, led));
-        found.extend(majority(&group, led.is_some()));
+        let mut of_all = vec![has_leader(&group, led)];
+        of_all.extend(majority(&group, led.is_some()));
         found.extend(enough(&group));
         found.extend(former(&group));
         found.extend(disks::wiped(&group, led.is_some()));
         found.extend(members::checks(observed, &group, led.is_some()));
         if led.is_none() && group.forming() {
-            found.extend(formation(&group));
+            of_all.extend(formation(&group));
         } else if led.is_none() && group.has_majority() {
-            found.extend(elections(&group));
+            of_all.extend(elections(&group));
         }
         if led.is_none() {
-            found.extend(apart(&group));
+            of_all.extend(apart(&group));
         }
+        found.extend(of_all.into_iter().map(|check| check.about(Subject::Group(role))));
         found.extend(two_leaders(&group));
         found.extend(replicas::checks(&group));
         found.extend(disks::checks(&group));
@@ -191,9 +167,9 @@ fn has_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
     let fix = if group.forming() {
         "start every node in PEER_ADDRESSES".to_owned()
     } else if group.has_majority() {
-        "see the other findings".to_owned()
+        format!("wait for the election; if it lasts, restart the {role} nodes one by one")
     } else {
-        group.return_of_missing()
+        format!("start {}", list(&group.missing()))
     };
     Check::fail("DS-RAFT-001", format!("the {role} nodes have no leader")).evidence(views).fix(fix)
 }
@@ -210,11 +186,14 @@ fn majority(group: &Group<'_>, led: bool) -> Option<Check> {
     let missing = group.missing();
     let first = missing.first().cloned().unwrap_or_default();
     let said = format!("not reached: {}; a majority is {}", list(&missing), group.majority());
-    let fix = group.return_of_missing();
+    let fix = format!("start {}", list(&missing));
     if group.has_majority() || led {
         let spare = here.saturating_sub(group.majority());
-        let text =
-            if spare == 0 { format!("{text}: losing another one stops the cluster") } else { text };
+        let text = if spare == 0 && group.has_majority() {
+            format!("{text}: losing another one stops the cluster")
+        } else {
+            text
+        };
         return Some(Check::warn("DS-RAFT-002", text).at(first).because(said).fix(fix));
     }
     Some(Check::fail("DS-RAFT-002", text).at(first).because(said).fix(fix))
@@ -227,12 +206,8 @@ fn enough(group: &Group<'_>) -> Option<Check> {
     }
     let (first, _) = group.nodes.first()?;
     let masked = first.peers().is_empty();
-    let text = format!(
-        "only {all} {} {} voted: losing one stops the service",
-        group.role,
-        if all == 1 { "node is" } else { "nodes are" }
-    );
-    let text = text.replace("voted", "to vote");
+    let nodes = if all == 1 { "node is" } else { "nodes are" };
+    let text = format!("only {all} {} {nodes} to vote: losing one stops the service", group.role);
     let mut check = Check::warn("DS-RAFT-003", text).at(&first.node);
     if masked {
         check = check.because(format!(
@@ -246,13 +221,11 @@ fn enough(group: &Group<'_>) -> Option<Check> {
 fn formation(group: &Group<'_>) -> Option<Check> {
     let mut evidence = Vec::new();
     let mut silent = BTreeSet::new();
-    let mut gone = true;
     for (node, raft) in &group.nodes {
         for peer in node.peers() {
             if let Some(dial) = node.dials.get(&peer).filter(|dial| dial.class != DialClass::Ok) {
                 evidence.push(format!("{} has not heard {peer}: {}", node.node, dial.detail));
                 silent.insert(peer);
-                gone &= is_gone(dial.class);
             }
         }
         evidence.extend(raft.problems.iter().map(|why| format!("{}: {why}", node.node)));
@@ -274,9 +247,9 @@ fn formation(group: &Group<'_>) -> Option<Check> {
     let fix = if differ {
         "PEER_ADDRESSES of each node must name all other nodes of its type".to_owned()
     } else if silent.is_empty() {
-        "see the other findings: a new cluster forms once its nodes can reach each other".to_owned()
+        "wait a few seconds: a new cluster forms once its nodes have greeted each other".to_owned()
     } else {
-        format!("{}: a new cluster forms once all nodes have connected", bring_back(&silent, gone))
+        format!("start {}: a new cluster forms once all nodes have connected", list(&silent))
     };
     let text = format!("the {} nodes have not formed a cluster yet", group.role);
     let (first, _) = group.nodes.first()?;

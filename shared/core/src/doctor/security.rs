@@ -1,17 +1,17 @@
 //! Access control: missing protection, and callers that are rejected by mistake.
 
 use super::Check;
+use super::dial::{Dial, DialClass};
 use super::network::label;
-use super::observations::{Dial, DialClass, NodeObservation, Observations};
-use crate::access::{TOKENS_FAILURE, TOKENS_LISTED};
+use super::observations::{NodeObservation, Observations};
+use crate::access::TOKENS_FAILURE;
 use crate::config::{OLD_REDIS_PASSWORD, is_exposed, is_writable};
-use crate::vec_map::VecMap;
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let of = |node| {
         [open(node), redis(node), readable(node), writable(node), broken(node), outlived(node)]
     };
-    observed.nodes.iter().flat_map(of).flatten().chain(lists(&observed.nodes)).collect()
+    observed.nodes.iter().flat_map(of).flatten().collect()
 }
 
 /// A node that rejects the connection; `None`: the attempt had another result.
@@ -76,18 +76,14 @@ pub(super) fn odd<'a>(
     if weight(one) > weight(other) { one } else { other }
 }
 
-fn setting<'a>(node: &'a NodeObservation, key: &str) -> &'a str {
-    node.settings.get(key).map_or("", String::as_str)
-}
-
 fn is_here(host: &str) -> bool {
     matches!(host, "" | "localhost" | "::1") || host.starts_with("127.")
 }
 
 /// A node without a secret that other machines can reach.
 fn open(node: &NodeObservation) -> Option<Check> {
-    let host = setting(node, "NODE_HOST");
-    let bare = setting(node, "CLUSTER_SECRET").is_empty() && !is_here(host);
+    let host = node.setting("NODE_HOST");
+    let bare = node.setting("CLUSTER_SECRET").is_empty() && !is_here(host);
     // Settings of a version without secrets have no information about this.
     (bare && node.settings.contains_key("DSYNC_INSECURE")).then(|| {
         Check::warn("DS-SEC-005", format!("{} serves anyone who can reach it", node.node))
@@ -99,9 +95,9 @@ fn open(node: &NodeObservation) -> Option<Check> {
 
 /// A node with a secret whose Redis has no password.
 fn redis(node: &NodeObservation) -> Option<Check> {
-    let host = setting(node, "REDIS_HOST");
-    let closed = !setting(node, "CLUSTER_SECRET").is_empty();
-    let bare = setting(node, "REDIS_PASSWORD").is_empty() && !is_here(host);
+    let host = node.setting("REDIS_HOST");
+    let closed = !node.setting("CLUSTER_SECRET").is_empty();
+    let bare = node.setting("REDIS_PASSWORD").is_empty() && !is_here(host);
     let used = node.redis.as_ref().is_some_and(|redis| redis.run_id.is_some());
     (closed && bare && used).then(|| {
         Check::warn("DS-SEC-006", format!("the Redis of {} requires no password", node.node))
@@ -119,7 +115,7 @@ fn readable(node: &NodeObservation) -> Option<Check> {
     let mode = node.settings.get("CLUSTER_SECRET_FILE mode")?;
     let others = u32::from_str_radix(mode, 8).is_ok_and(is_exposed);
     others.then(|| {
-        let file = setting(node, "CLUSTER_SECRET_FILE");
+        let file = node.setting("CLUSTER_SECRET_FILE");
         Check::warn(
             "DS-SEC-007",
             format!("all users of its machine can read the secret of {}", node.node),
@@ -135,7 +131,7 @@ fn writable(node: &NodeObservation) -> Option<Check> {
     let mode = node.settings.get("TOKENS_FILE mode")?;
     let others = u32::from_str_radix(mode, 8).is_ok_and(is_writable);
     others.then(|| {
-        let file = setting(node, "TOKENS_FILE");
+        let file = node.setting("TOKENS_FILE");
         let text = format!("other users of its machine can add tokens for {}", node.node);
         Check::warn("DS-SEC-007", text)
             .at(&node.node)
@@ -147,7 +143,7 @@ fn writable(node: &NodeObservation) -> Option<Check> {
 /// A list of tokens that cannot be read any more: the previous one is still used.
 fn broken(node: &NodeObservation) -> Option<Check> {
     let why = node.settings.get(TOKENS_FAILURE)?;
-    let file = setting(node, "TOKENS_FILE");
+    let file = node.setting("TOKENS_FILE");
     let text = format!("{} cannot read its list of tokens", node.node);
     Some(
         Check::warn("DS-SEC-008", text)
@@ -156,38 +152,6 @@ fn broken(node: &NodeObservation) -> Option<Check> {
             .because("tokens revoked since then are still accepted, and new tokens are rejected")
             .fix(format!("dsctl token list --file {file}")),
     )
-}
-
-/// Nodes that accept other tokens than most nodes. Another check reports lists that cannot be read.
-fn lists(nodes: &[NodeObservation]) -> Option<Check> {
-    let readable = nodes.iter().filter(|node| !node.settings.contains_key(TOKENS_FAILURE));
-    let mut lists: VecMap<&str, Vec<&NodeObservation>> = VecMap::new();
-    for node in readable {
-        if let Some(marks) = node.settings.get(TOKENS_LISTED) {
-            lists.get_or_default(marks).push(node);
-        }
-    }
-    let (usual, _) = lists.iter().max_by_key(|(_, nodes)| nodes.len())?;
-    let usual = *usual;
-    let others = lists.iter().filter(|(marks, _)| **marks != usual);
-    let others: Vec<&NodeObservation> = others.flat_map(|(_, nodes)| nodes).copied().collect();
-    let first = others.first()?;
-    let names: Vec<&str> = others.iter().map(|node| node.node.as_str()).collect();
-    let count = |marks: &str| marks.split_whitespace().count();
-    let mut check = Check::warn(
-        "DS-SEC-009",
-        format!("{} and the other nodes have different lists of tokens", names.join(", ")),
-    )
-    .at(&first.node)
-    .because(format!("most nodes accept the same {} tokens", count(usual)));
-    for node in &others {
-        let (file, marks) = (setting(node, "TOKENS_FILE"), setting(node, TOKENS_LISTED));
-        check = check.because(format!("{}: {} tokens in {file}", node.node, count(marks)));
-    }
-    Some(check.fix(
-        "copy the list to every node; if the list is hard-linked or mounted as a single file, \
-         mount its folder instead",
-    ))
 }
 
 /// A Redis password that is derived from an old secret.
@@ -207,6 +171,7 @@ fn outlived(node: &NodeObservation) -> Option<Check> {
 mod tests {
     use super::super::tests::healthy;
     use super::*;
+    use crate::access::TOKENS_LISTED;
 
     fn found(change: impl Fn(&mut NodeObservation)) -> Vec<&'static str> {
         let mut observed = healthy();
@@ -240,6 +205,10 @@ mod tests {
 
     #[test]
     fn lists_of_tokens_that_differ_or_are_broken_are_told() {
+        let checks = |observed: &Observations| {
+            let all = super::super::diagnose(observed, super::super::Scope::Cluster).checks;
+            all.into_iter().filter(Check::is_finding).collect::<Vec<_>>()
+        };
         let lists = |all: [&str; 3]| {
             let mut observed = healthy();
             for (node, marks) in observed.nodes.iter_mut().zip(all) {

@@ -1,4 +1,4 @@
-//! Checks that all nodes of a type use the same store, and no other cluster uses it.
+//! Checks that no other cluster uses the Redis of this one.
 
 use super::observations::{NodeObservation, Observations};
 use super::{Check, list};
@@ -8,52 +8,27 @@ use crate::vec_map::{VecMap, VecSet};
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let of = |role: Role| observed.nodes.iter().filter(move |node| node.role == role).collect();
     let roles: [Vec<&NodeObservation>; 2] = [of(Role::Queue), of(Role::Cache)];
-    roles.iter().flat_map(|nodes| mixed(nodes).into_iter().chain(shared(nodes))).collect()
+    roles.iter().flat_map(|nodes| shared(nodes)).collect()
 }
 
 fn names(nodes: &[&NodeObservation]) -> String {
     list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
 }
 
-/// Some nodes have STORE=raft and others STORE=redis, usually because REDIS_HOST is missing or
-/// misspelled.
-fn mixed(nodes: &[&NodeObservation]) -> Option<Check> {
-    let mut by: VecMap<&str, Vec<&NodeObservation>> = VecMap::new();
-    for node in nodes {
-        if let Some(store) = node.settings.get("STORE") {
-            by.get_or_default(store).push(node);
-        }
-    }
-    let (store, odd) = by.iter().min_by_key(|(_, nodes)| nodes.len()).filter(|_| by.len() > 1)?;
-    let (_, others) = by.iter().find(|(other, _)| *other != store)?;
-    let (first, other) = (odd.first()?, others.first()?);
-    let text = format!("{} has STORE={store}, unlike {}", names(odd), names(others));
-    let fix = if *store == "raft" {
-        format!("set REDIS_HOST of {} as on {}", names(odd), other.node)
-    } else {
-        format!("remove REDIS_HOST of {}, or set STORE=raft", names(odd))
-    };
-    let said = |node: &NodeObservation| {
-        let host = node.settings.get("REDIS_HOST").map_or("", String::as_str);
-        format!("{}: REDIS_HOST={host}", node.node)
-    };
-    Some(
-        Check::fail("DS-REDIS-013", text)
-            .at(&first.node)
-            .because(said(first))
-            .because(said(other))
-            .fix(fix),
-    )
-}
-
 /// Nodes that share a Redis database although their lists do not connect them.
 fn shared(nodes: &[&NodeObservation]) -> Vec<Check> {
+    // One whose peers answer, but are not among these, has another role than it should.
+    let has_peers = |node: &NodeObservation| {
+        let is_of_role = |name: &String| nodes.iter().any(|other| other.node == *name);
+        let answers = |peer: &String| node.dials.get(peer)?.node.as_ref();
+        node.peers().iter().any(|peer| answers(peer).is_none_or(is_of_role))
+    };
     let mut by: VecMap<(&str, &str), Vec<&NodeObservation>> = VecMap::new();
     for node in nodes {
         let run = node.redis.as_ref().and_then(|redis| redis.run_id.as_deref());
         let db = node.settings.get("REDIS_DB").map_or("0", String::as_str);
         // A node with a generated name that lists nobody finds the others through Redis.
-        if let Some(run) = run.filter(|run| !run.is_empty() && !node.peers().is_empty()) {
+        if let Some(run) = run.filter(|run| !run.is_empty() && has_peers(node)) {
             by.get_or_default((run, db)).push(node);
         }
     }

@@ -41,10 +41,16 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
             "no write was tried: there is no leader"
         };
         found.push(Check::fail("DS-WRITE-001", text).evidence(write.failures.iter().cloned()).fix(
-            "see the other findings; repeat a write whose outcome is unknown with its --request-id",
+            "restart the leader (dsctl raft leader); repeat a write whose outcome is unknown with its \
+             --request-id",
         ));
     }
-    let Some(slowest) = write.probes.iter().max_by_key(|probe| probe.trip_us) else { return found };
+    // The slowest leader, each by its fastest write: a single slow one shows only a busy machine.
+    let is_fastest = |one: &&ProbeObservation| {
+        write.probes.iter().all(|other| other.leader != one.leader || other.trip_us >= one.trip_us)
+    };
+    let fastest = write.probes.iter().filter(is_fastest);
+    let Some(slowest) = fastest.max_by_key(|probe| probe.trip_us) else { return found };
     if write.failures.is_empty() {
         found.push(Check::pass(
             "DS-WRITE-001",

@@ -1,6 +1,7 @@
 //! Calls of Redis scripts and their replies, independent of the client library.
 
 pub(crate) mod bytes;
+pub mod errors;
 pub mod fence;
 pub mod formats;
 pub(crate) mod reply;

@@ -4,6 +4,7 @@
 //! machine. The rules are in the core.
 
 mod catalog;
+pub mod notes;
 pub mod observations;
 mod report;
 

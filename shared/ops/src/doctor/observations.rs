@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use dsync::api::{DialReport, NodeEnvironment, NodeInfo, RaftStatus};
+use dsync::api::{DialReport, NodeEnvironment, NodeInfo, PeerView, RaftStatus};
 use dsync::dial::class_of;
-use dsync_core::doctor::{Dial, DialClass, NodeObservation, RaftObservation};
+use dsync_core::doctor::{
+    About, Departure, Dial, DialClass, NOT_SERVING, NodeObservation, NodeProblem, RaftObservation,
+    SelfReport,
+};
+use dsync_core::format::Format;
 
 /// A dial, if its class is one that is known.
 pub fn dial(report: DialReport) -> Option<Dial> {
@@ -80,15 +84,50 @@ pub fn node(reached: &str, info: &NodeInfo) -> NodeObservation {
         cluster: info.cluster,
         run: (info.incarnation, info.pid),
         state: info.state.clone(),
-        problems: info.problems.clone(),
+        problems: Vec::new(),
+        uptime_ms: info.uptime_ms,
+        sources: info.settings.iter().map(|one| (one.key.clone(), one.source.clone())).collect(),
         container: None,
         settings: info.settings.iter().map(|one| (one.key.clone(), one.value.clone())).collect(),
         dials: BTreeMap::new(),
+        heard_ms_ago: info
+            .peers
+            .iter()
+            .filter_map(|it| Some((it.address.clone(), it.last_hello_ms_ago?)))
+            .collect(),
         raft: Vec::new(),
         redis: None,
         disk_free: None,
         clock_ahead_ms: None,
     }
+}
+
+/// What a node would report, from the texts in its information: for nodes of earlier versions, and for
+/// callers who may not ask.
+pub fn report_of(info: &NodeInfo) -> SelfReport {
+    let problem = |text: &String| {
+        let problem = NodeProblem::of_message(text);
+        let is_passing =
+            ["heard nothing", "leads, but", "knows no"].iter().any(|it| text.starts_with(it));
+        if problem.check == NOT_SERVING && info.state == "serving" && !is_passing {
+            return NodeProblem { is_failure: false, ..problem.about(About::Node) };
+        }
+        problem
+    };
+    let departure = |peer: &PeerView| {
+        let (ago, why) =
+            peer.last_error.as_ref()?.split_once(Departure::ENDED)?.1.split_once(" s ago: ")?;
+        Some(Departure {
+            node: peer.node.clone().unwrap_or_else(|| Departure::UNNAMED.to_owned()),
+            role: info.role,
+            address: peer.address.clone(),
+            why: why.to_owned(),
+            ms_ago: ago.trim().parse::<u64>().ok()?.saturating_mul(1_000),
+        })
+    };
+    let texts = info.problems.iter().filter(|text| Format::pending_in(text).is_none());
+    let departures = info.peers.iter().filter_map(departure).collect();
+    SelfReport { problems: texts.map(problem).collect(), departures }
 }
 
 /// Adds what a node sees around itself; it was asked and has answered at these times of the clock here.
@@ -110,7 +149,6 @@ mod tests {
     use dsync_core::node::Role;
 
     use super::*;
-    use dsync::api::PeerView;
 
     fn info(number: u16, uptime_ms: u64, peers: Vec<PeerView>) -> NodeInfo {
         NodeInfo {

@@ -29,6 +29,10 @@ struct DoctorRootCause {
     summary: String,
     /// How to fix it.
     fix: String,
+    /// What was observed.
+    evidence: Vec<String>,
+    /// The summaries of the findings that follow from it.
+    effects: Vec<String>,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -53,11 +57,17 @@ struct DoctorResult {
 impl DoctorReport {
     /// The document of a report.
     pub fn of(report: &Report) -> Self {
-        let cause =
-            |RootCause { id, node, summary, fix }| DoctorRootCause { id, node, summary, fix };
+        let cause = |RootCause { id, node, summary, fix, evidence, effects }| DoctorRootCause {
+            id,
+            node,
+            summary,
+            fix,
+            evidence,
+            effects,
+        };
         let result = |check: Check| {
             let is_finding = check.is_finding();
-            let Check { id, status, node, summary, evidence, fix } = check;
+            let Check { id, status, node, summary, evidence, fix, .. } = check;
             DoctorResult { id, status, node, summary, evidence, fix, is_finding }
         };
         let Report { verdict, root_cause, checks } = report.clone();
@@ -71,45 +81,103 @@ impl DoctorReport {
             let count = self.checks.iter().filter(|check| check.status == status).count();
             format!("{count} {what}{}", if count == 1 { "" } else { "s" })
         };
-        let warned = count(Status::Warn, "warning");
+        let (warned, passed) = (count(Status::Warn, "warning"), count(Status::Pass, "check"));
         match self.verdict {
-            Verdict::Healthy => format!("healthy: {} passed.", count(Status::Pass, "check")),
-            Verdict::Degraded => format!("degraded: {warned}."),
-            Verdict::Failed => format!("failed: {}, {warned}.", count(Status::Fail, "failure")),
+            Verdict::Healthy => format!("healthy: {passed} passed."),
+            Verdict::Degraded => format!("degraded: {warned}; {passed} passed."),
+            Verdict::Failed => {
+                format!("failed: {}, {warned}; {passed} passed.", count(Status::Fail, "failure"))
+            }
         }
+    }
+
+    /// For people: the cause and its fix, the other findings, and one line for the rest, in so many columns.
+    pub fn brief(&self, width: usize) -> View {
+        let mut lines = self.cause(width);
+        let root = self.root_cause.as_ref();
+        let is_told = |check: &&DoctorResult| {
+            root.is_some_and(|root| {
+                (root.id, &root.node) == (check.id, &check.node)
+                    && root.summary.starts_with(&check.summary)
+                    || root.effects.contains(&check.summary)
+            })
+        };
+        let others =
+            self.checks.iter().filter(|check| check.is_finding || check.status == Status::Unknown);
+        for check in others.filter(|check| !is_told(check)) {
+            let text = format!("{}: {}", check.id, check.summary);
+            lines.extend(wrapped(check.status.as_str(), &text, width));
+            let fix =
+                check.fix.as_ref().filter(|fix| root.is_none_or(|root| !root.fix.contains(*fix)));
+            lines
+                .extend(fix.into_iter().flat_map(|fix| wrapped("", &format!("fix: {fix}"), width)));
+        }
+        self.ending(View::from(self.document()), lines)
+    }
+
+    /// The root cause with its fix, its evidence and its effects.
+    fn cause(&self, width: usize) -> Vec<String> {
+        let Some(root) = &self.root_cause else { return Vec::new() };
+        let mut lines = wrapped("ROOT CAUSE", &format!("{}: {}", root.id, root.summary), width);
+        lines.extend(wrapped("FIX", &root.fix, width));
+        for (label, texts) in [("evidence", &root.evidence), ("effects", &root.effects)] {
+            for (at, text) in texts.iter().enumerate() {
+                lines.extend(wrapped(
+                    if at == 0 { label } else { "" },
+                    &format!("- {text}"),
+                    width,
+                ));
+            }
+        }
+        lines.push(String::new());
+        lines
+    }
+
+    fn ending(&self, view: View, lines: Vec<String>) -> View {
+        let named = self.checks.iter().filter(|check| check.is_finding);
+        let view = lines.into_iter().fold(view, View::note);
+        view.note(self.summary()).names(named.map(|check| check.id.to_owned()))
+    }
+
+    /// The same with every check in one line, and all findings with their evidence.
+    pub fn full(&self, width: usize) -> View {
+        let document = self.document();
+        let table = Table::of(document.each("checks"), "STATUS,ID:id,NODE:node,SUMMARY:summary")
+            .fill("STATUS", self.checks.iter().map(|check| status(check.status)));
+        let view =
+            self.cause(width).into_iter().fold(View::from(document), View::note).table(table);
+        let mut lines = Vec::new();
+        for check in self.checks.iter().filter(|check| check.is_finding) {
+            lines.extend([String::new(), format!("{}: {}", check.id, check.summary)]);
+            lines.extend(check.evidence.iter().map(|line| format!("  {line}")));
+            lines.extend(check.fix.iter().map(|fix| format!("  fix: {fix}")));
+        }
+        self.ending(view, lines)
     }
 }
 
 impl Answer for DoctorReport {
     const KIND: &'static str = "DoctorReport";
 
-    /// Every check in one line, the findings with their evidence, and the verdict at the end.
     fn view(&self) -> View {
-        let document = self.document();
-        let table = Table::of(document.each("checks"), "STATUS,ID:id,NODE:node,SUMMARY:summary")
-            .fill("STATUS", self.checks.iter().map(|check| status(check.status)));
-        let mut view = View::from(document).table(table);
-        for check in self.checks.iter().filter(|check| check.is_finding) {
-            view = view.note("").note(format!("{}: {}", check.id, check.summary));
-            for line in &check.evidence {
-                view = view.note(format!("  {line}"));
-            }
-            if let Some(fix) = &check.fix {
-                view = view.note(format!("  fix: {fix}"));
-            }
-        }
-        if let Some(root) = &self.root_cause {
-            // A problem of Redis is shown with the address of Redis, not with the node that reported
-            // it.
-            let node = root.node.as_ref().filter(|_| !root.id.starts_with("DS-REDIS"));
-            let node = node.map_or(String::new(), |node| format!(" at {node}"));
-            let cause = format!("ROOT CAUSE  {}{node}: {}", root.id, root.summary);
-            view = view.note("").note(cause).note(format!("FIX         {}", root.fix)).note("");
-        }
-        let named = self.checks.iter().filter(|check| check.is_finding);
-        let named: Vec<String> = named.map(|check| check.id.to_owned()).collect();
-        view.note(self.summary()).names(named)
+        self.full(usize::MAX)
     }
+}
+
+/// A text beside its label, broken between words. A longer word, such as a path, stays whole.
+fn wrapped(label: &str, text: &str, width: usize) -> Vec<String> {
+    const MARGIN: usize = 11;
+    let (mut lines, mut line) = (Vec::new(), format!("{label:MARGIN$}"));
+    for word in text.split_whitespace() {
+        let length = line.chars().count();
+        if length > MARGIN && length + 1 + word.chars().count() > width {
+            lines.push(std::mem::replace(&mut line, " ".repeat(MARGIN)));
+        }
+        line.push(' ');
+        line.push_str(word);
+    }
+    lines.push(line);
+    lines
 }
 
 fn status(status: Status) -> Cell {

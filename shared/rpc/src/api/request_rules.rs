@@ -115,6 +115,8 @@ impl ServiceRequest for AdminRequest {
             Self::Surroundings { writes: true } => {
                 spec("node environment", Writer, ReadOnly, FIRST).slow()
             }
+            Self::SelfReport => read("node report", Kind::Admin, Format(3)),
+            Self::ClientProbe { .. } => spec("client probe", Writer, ReadOnly, Format(3)).slow(),
             Self::RaftProbe => spec("raft probe", Writer, ReadOnly, FIRST).slow(),
             // It makes the node connect to any address that the caller names.
             Self::DialCheck { .. } => spec("dial check", Admin, ReadOnly, FIRST).slow().unaudited(),

@@ -1,11 +1,12 @@
 //! About nodes.
 
 use dsync::message::admin::{
-    AdminReply, AdminRequest, DialReport, DirectoryEntry, Format, LOGS_MAX, LOGS_WAIT_MAX_MS,
-    LogLevel, LogLine, LogPage, NodeEnvironment, NodeInfo, PeerView, Probe, RaftId, RaftStatus,
-    RedisClass, RedisObservation, Replication, Setting, Upgrade, Upgrading,
+    About, AdminReply, AdminRequest, Departure, DialReport, DirectoryEntry, Format, LOGS_MAX,
+    LOGS_WAIT_MAX_MS, LogLevel, LogLine, LogPage, NodeEnvironment, NodeInfo, NodeProblem, PeerView,
+    Probe, RaftId, RaftStatus, RedisClass, RedisObservation, Replication, SelfReport, Setting,
+    Upgrade, Upgrading,
 };
-use dsync::{ClusterId, Name, Role};
+use dsync::{ClusterId, Fault, Name, Role};
 
 use crate::public_api::any;
 
@@ -28,7 +29,27 @@ fn upgrade(upgrade: &Upgrade) -> bool {
     done && *by_itself && in_force <= latest && members.iter().all(known) && checked.is_ok()
 }
 
-fn admin_reply() -> [AdminReply; 11] {
+fn self_report() -> SelfReport {
+    let problem = |about| NodeProblem {
+        check: any::<String>(),
+        about,
+        is_failure: any::<bool>(),
+        cause: any::<String>(),
+        fix: any::<String>(),
+        since_ms: any::<u64>(),
+    };
+    let departure = Departure {
+        node: any::<String>(),
+        role: any::<Role>(),
+        address: any::<String>(),
+        why: any::<String>(),
+        ms_ago: any::<u64>(),
+    };
+    let problems = [About::Node, About::Store, About::Group].map(problem).into();
+    SelfReport { problems, departures: vec![departure] }
+}
+
+fn admin_reply() -> [AdminReply; 13] {
     [
         AdminReply::Pong,
         AdminReply::Node(any::<Box<NodeInfo>>()),
@@ -41,10 +62,12 @@ fn admin_reply() -> [AdminReply; 11] {
         AdminReply::Surroundings(any::<Box<NodeEnvironment>>()),
         AdminReply::Logs(any::<LogPage>()),
         AdminReply::Formats(any::<Box<Upgrade>>()),
+        AdminReply::SelfReport(self_report()),
+        AdminReply::Probed(any::<Option<Fault>>()),
     ]
 }
 
-fn admin_request() -> [AdminRequest; 14] {
+fn admin_request() -> [AdminRequest; 16] {
     [
         AdminRequest::Ping,
         AdminRequest::NodeInfo,
@@ -71,6 +94,8 @@ fn admin_request() -> [AdminRequest; 14] {
         },
         AdminRequest::Formats,
         AdminRequest::FinishUpgrade,
+        AdminRequest::SelfReport,
+        AdminRequest::ClientProbe { role: any::<Role>(), within_ms: any::<u64>() },
     ]
 }
 

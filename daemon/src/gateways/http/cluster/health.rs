@@ -5,8 +5,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest};
 use dsync_core::doctor::{
-    AddressSource, Dial, DialClass, DialResult, NodeObservation, Observations, QueuesObservation,
-    Scope, Unanswered, diagnose,
+    AddressSource, Departure, Dial, DialClass, DialResult, NodeObservation, Observations,
+    QueuesObservation, Scope, Unanswered, diagnose,
 };
 use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
@@ -40,12 +40,13 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
     let begun = Instant::now();
     let met = met(&served, &by);
     let views = join_few(met.iter().map(|(known, info)| view(backend, known, info)));
-    let (reach, mut nodes, queues, upgrades) = tokio::join!(
+    let (reach, views, queues, upgrades) = tokio::join!(
         join_few(served.iter().map(|one| reach(backend, one, &by))),
         views,
         queues(backend),
         upgrades(backend, &met),
     );
+    let (mut nodes, departures): (Vec<_>, Vec<_>) = views.into_iter().unzip();
     let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
     for (node, info) in nodes.iter_mut().zip(&infos) {
         observations::greetings(node, info, &infos);
@@ -57,7 +58,9 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
             node.raft.extend(status);
         }
     }
-    let seen = Observations { reach, nodes, queues, upgrades, ..Observations::default() };
+    let departures = departures.concat();
+    let seen =
+        Observations { reach, nodes, queues, upgrades, departures, ..Observations::default() };
     Ok(Reply::of(DoctorReport::of(&diagnose(&seen, Scope::Cluster)).document(), by))
 }
 
@@ -147,8 +150,12 @@ async fn raft(
     if let AdminReply::Raft(status) = reply { Some(observations::raft(*status)) } else { None }
 }
 
-/// The observations of one node.
-async fn view(backend: &NodeBackend, known: &NodeRef, info: &NodeInfo) -> NodeObservation {
+/// The observations of one node, and the last words that it has heard.
+async fn view(
+    backend: &NodeBackend,
+    known: &NodeRef,
+    info: &NodeInfo,
+) -> (NodeObservation, Vec<Departure>) {
     let mut node = observations::node(&known.address, info);
     let dial = |address: &String| {
         let address = address.clone();
@@ -165,14 +172,23 @@ async fn view(backend: &NodeBackend, known: &NodeRef, info: &NodeInfo) -> NodeOb
         let request = AdminRequest::Surroundings { writes: false };
         (ask(backend, known, request).await, wall_ms())
     };
-    let (dials, raft, (around, answered)) =
-        tokio::join!(join_few(addresses.iter().map(dial)), raft(backend, known), around);
+    let (dials, raft, (around, answered), report) = tokio::join!(
+        join_few(addresses.iter().map(dial)),
+        raft(backend, known),
+        around,
+        ask(backend, known, AdminRequest::SelfReport),
+    );
+    let report = match report {
+        Some(AdminReply::SelfReport(report)) => report,
+        _ => observations::report_of(info),
+    };
+    node.problems = report.problems;
     node.dials = dials.into_iter().flatten().collect();
     node.raft.extend(raft);
     if let Some(AdminReply::Surroundings(around)) = around {
         observations::around(&mut node, *around, (sent, answered));
     }
-    node
+    (node, report.departures)
 }
 
 fn wall_ms() -> u64 {

@@ -97,6 +97,8 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
         | AdminReply::Snapshot { .. }
         | AdminReply::Dial(_)
         | AdminReply::Surroundings(_)
+        | AdminReply::SelfReport(_)
+        | AdminReply::Probed(_)
         | AdminReply::Logs(_) => *reply = AdminReply::Pong,
     }
 }

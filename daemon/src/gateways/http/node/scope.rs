@@ -111,6 +111,8 @@ pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
         AdminRequest::Logs { .. }
         | AdminRequest::DialCheck { .. }
         | AdminRequest::Surroundings { .. }
+        | AdminRequest::SelfReport
+        | AdminRequest::ClientProbe { .. }
         | AdminRequest::SnapshotRead { .. }
         | AdminRequest::SnapshotWrite { .. }
         | AdminRequest::RaftProbe

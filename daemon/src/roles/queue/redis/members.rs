@@ -119,9 +119,9 @@ impl Members {
         }
     }
 
-    /// Whether Redis is reachable but accepts no writes.
-    pub(super) fn is_refused(&self) -> bool {
-        self.refused.lock().is_some()
+    /// Why Redis, which is reachable, accepts no writes.
+    pub(super) fn write_refusal(&self) -> Option<String> {
+        self.refused.lock().clone()
     }
 
     async fn beat(&self) -> Result<(), Fault> {

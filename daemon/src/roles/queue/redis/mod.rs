@@ -150,9 +150,9 @@ impl RedisQueues {
         }
     }
 
-    /// Whether Redis is reachable but accepts no writes.
-    pub(super) fn is_refused(&self) -> bool {
-        self.members.is_refused()
+    /// Why Redis, which is reachable, accepts no writes.
+    pub(super) fn write_refusal(&self) -> Option<String> {
+        self.members.write_refusal().filter(|_| self.link.problem().is_none())
     }
 
     pub(super) fn waiters(&self) -> usize {

@@ -97,6 +97,17 @@ impl RedisLink {
         up.broken.cancel();
     }
 
+    /// Makes the periodic check at once, so that a loss of data is known afterwards.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn check_now(&self) {
+        if let Ok(up) = self.up() {
+            // The periodic check acts on the result.
+            self.is_usable(&up, 0).await;
+        }
+    }
+
     /// Whether it is still the master, with the same data.
     async fn is_usable(&self, up: &Up, count: u16) -> bool {
         if self.is_deposed(up).await {

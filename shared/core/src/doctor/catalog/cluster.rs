@@ -147,8 +147,9 @@ pub(super) const CHECKS: &[Entry] = &[
         Network,
         28,
         "no node has stopped because of an error",
-        "A node has stopped or cannot start, and has reported the reason: its disk is full or \
-         failing, or its data is damaged. Fix that before you start it again.",
+        "A node has stopped or cannot start, and has reported the reason: its configuration is not \
+         valid, its port or DATA_DIR is in use, its disk is full, or its data is damaged. Fix that \
+         before you start it again.",
     ),
     check(
         "DS-NET-018",
@@ -158,6 +159,14 @@ pub(super) const CHECKS: &[Entry] = &[
         "A node advertises an address that the others do not have in PEER_ADDRESSES. The lists of \
          members then differ, and no cluster forms. Without NODE_ADVERTISE, a node takes over the \
          address that the others use, if it can reach itself there.",
+    ),
+    check(
+        "DS-NET-019",
+        Network,
+        48,
+        "nodes have room for more clients",
+        "A node has nearly as many connections of clients as it accepts, and will refuse further \
+         ones. The limit is MAX_CLIENTS, or less if the process may not open enough files.",
     ),
     check(
         "DS-RAFT-001",

@@ -57,6 +57,15 @@ pub(super) const CHECKS: &[Entry] = &[
         "dsd accepts spaces in lists, but other programs that read the file stop at the first one.",
     ),
     check(
+        "DS-CONF-008",
+        Config,
+        46,
+        "nodes of one type have the same settings",
+        "A node has another timer, limit or policy than the other nodes of its type, so the \
+         cluster behaves differently depending on which node leads or is asked. This is normal \
+         only while you change a setting node by node.",
+    ),
+    check(
         "DS-DOCK-001",
         Docker,
         80,
@@ -238,6 +247,15 @@ pub(super) const CHECKS: &[Entry] = &[
          137 usually means that it ran out of memory.",
     ),
     check(
+        "DS-DOCK-051",
+        Docker,
+        49,
+        "the containers of nodes are alike",
+        "The container of a node differs from the others: it has another volume with the secret, \
+         none or another node's for its data, another user, very little memory, or a NODE_PORT \
+         that is not the advertised one.",
+    ),
+    check(
         "DS-HOST-001",
         Host,
         20,
@@ -273,5 +291,13 @@ pub(super) const CHECKS: &[Entry] = &[
         "the clocks of the nodes agree with this machine",
         "This clock is used only for the times shown in listings; the safety of locks and jobs \
          does not depend on it.",
+    ),
+    check(
+        "DS-HOST-006",
+        Host,
+        95,
+        "no warning keeps coming",
+        "A node has logged the same warning at least five times over 15 s or more, and still does. \
+         The finding has its text; `dsctl logs --level warn` has all of them.",
     ),
 ];

@@ -181,7 +181,17 @@ pub(super) const CHECKS: &[Entry] = &[
         54,
         "nodes forward writes in time",
         "Any node accepts a write and forwards it to the leader. Here forwarding is slow or \
-         fails, although the leader itself accepts writes.",
+         fails, although the leader itself accepts writes; or a node cannot reach the nodes of \
+         another type, which it finds by its CLUSTER_ADDRESSES.",
+    ),
+    check(
+        "DS-WRITE-007",
+        Write,
+        58,
+        "the requests of clients succeed",
+        "At every node, the doctor acquires and releases a lock, pushes, pops and \
+         acknowledges a job, or sets and gets a key. One of these failed; the finding has the \
+         error that a client would get.",
     ),
     check(
         "DS-QUEUE-001",

@@ -1,5 +1,7 @@
 //! PEER_ADDRESSES of node files, compared with each other.
 
+use std::collections::BTreeMap;
+
 use super::agreement::{Difference, Members, differences};
 use crate::config::{NodeConfig, Store, spelt};
 use crate::doctor::{Check, list};
@@ -19,6 +21,10 @@ pub(super) struct Node {
     pub(super) tells: bool,
     /// The possible addresses of the node; empty if the files do not determine it.
     pub(super) own: Vec<String>,
+    /// Its settings, by key.
+    pub(super) values: BTreeMap<String, String>,
+    /// Where each was set.
+    pub(super) sources: BTreeMap<String, String>,
 }
 
 impl Node {

@@ -1,9 +1,11 @@
 //! The state of containers, and the container behind the address of a node.
 
+use std::collections::BTreeMap;
+
 use super::super::network::is_loopback;
-use super::super::{Check, list};
-use super::DockerObservation;
-use super::compose::NETWORK;
+use super::super::{Check, cause_and_advice, list};
+use super::compose::{Compose, NETWORK};
+use super::oddities;
 
 /// Number of restarts above which a container is reported.
 const RESTARTS: u64 = 3;
@@ -33,20 +35,57 @@ pub struct ContainerObservation {
     pub networks: Vec<String>,
     /// Its published ports on the host.
     pub published: Vec<String>,
+    /// Its names on its networks; `None`: they are not known.
+    pub aliases: Option<Vec<String>>,
+    /// The end of its log, if it has stopped or was restarted.
+    pub log: String,
+    /// Its variables with the name and the address of a node.
+    pub variables: BTreeMap<String, String>,
+    /// Its volumes and folders of the host, by where they are mounted.
+    pub mounts: BTreeMap<String, String>,
+    /// The user that it runs as.
+    pub user: String,
+    /// Its memory limit in bytes; 0: none.
+    pub memory_limit: u64,
 }
 
 impl ContainerObservation {
     /// True if `host:port` leads to it: by the name of its service in other containers, or by a
     /// published port on this machine.
-    pub(in super::super) fn is_at(&self, address: &str) -> bool {
+    pub fn is_at(&self, address: &str) -> bool {
         let Some((host, port)) = address.rsplit_once(':') else { return false };
         host == self.service
             || host == self.name
             || is_loopback(address) && self.published.iter().any(|one| one == port)
     }
 
+    /// Why its node has ended, if that is the last thing in its log.
+    pub(in super::super) fn last_words(&self) -> Option<String> {
+        let is_part =
+            |line: &&str| ["dsd: ", " ", "warning: "].iter().any(|it| line.starts_with(it));
+        let lines = self.log.lines().rev().take_while(is_part);
+        let mut lines: Vec<&str> = lines.filter(|line| !line.contains("no --env-file")).collect();
+        // Earlier starts have left the same lines.
+        lines.truncate(lines.iter().position(|line| line.starts_with("dsd: "))? + 1);
+        let reason = lines.pop()?.strip_prefix("dsd: ")?;
+        let after = |mark: &str| lines.iter().rev().find_map(|line| line.trim().strip_prefix(mark));
+        Some(match after("1. ").zip(after("fix: ")) {
+            Some((problem, fix)) => {
+                format!("its configuration is not valid: {problem}; fix: {fix}")
+            }
+            None => reason.to_owned(),
+        })
+    }
+
+    /// The same for any program: its last line, if it has failed.
+    fn last_line(&self) -> Option<String> {
+        let has_failed = ![0, KILLED].contains(&self.exit_code);
+        let last = self.log.lines().rfind(|line| has_failed && !line.trim().is_empty());
+        self.last_words().or_else(|| last.map(str::to_owned))
+    }
+
     /// True if it is an `init` that has failed, so that Compose has not started the others.
-    pub(in super::super) fn is_failed_init(&self) -> bool {
+    pub fn is_failed_init(&self) -> bool {
         self.service == INIT && self.state == "exited" && self.exit_code != 0
     }
 
@@ -73,26 +112,51 @@ impl ContainerObservation {
             return Some(init.init_trouble());
         }
         let Self { name, exit_code, restarts, .. } = self;
-        let again =
-            format!("docker start {name}; docker logs --tail 20 {name} shows why it stopped");
+        let anew = format!("docker compose up -d {}", self.service);
+        let stopped = |what: String| match self.last_line() {
+            Some(line) => {
+                let (cause, advice) = cause_and_advice(&line);
+                let advice = advice.unwrap_or("correct what it says");
+                (format!("{what}: {cause}"), format!("{advice}; then {anew}"))
+            }
+            None if self.state == "exited" || self.state == "created" => {
+                (what, format!("start the service {}: docker start {name}", self.service))
+            }
+            None => (
+                what,
+                format!("remove the cause that `docker logs --tail 50 {name}` shows; then {anew}"),
+            ),
+        };
         let (what, fix) = match self.state.as_str() {
             _ if self.out_of_memory => (
                 format!("ran out of memory (exit code {exit_code}, restarted {restarts} times)"),
-                format!("give {name} more memory, then docker start {name}"),
+                format!("give {name} more memory (mem_limit); then {anew}"),
             ),
             "running" if self.is_apart() => {
                 (format!("is not on {NETWORK}, but on {}", self.places()), self.join())
             }
-            "running" if *restarts <= RESTARTS => return None,
-            "running" | "restarting" => (
-                format!("was restarted {restarts} times, last after exit code {exit_code}"),
-                format!("docker logs --tail 50 {name} shows why it stops"),
+            "running" if self.lacks_alias() => (
+                format!("is on {NETWORK} without the name {}", self.service),
+                format!(
+                    "docker network disconnect {}_{NETWORK} {name} && {}",
+                    self.project,
+                    self.join()
+                ),
             ),
+            "running" if *restarts <= RESTARTS => return None,
+            "running" | "restarting" => {
+                stopped(format!("was restarted {restarts} times, last after exit code {exit_code}"))
+            }
             "paused" => ("is paused".to_owned(), format!("docker unpause {name}")),
-            "exited" => (format!("exited with code {exit_code}"), again),
-            other => (format!("is not running: its state is {other}"), again),
+            "exited" => stopped(format!("exited with code {exit_code}")),
+            other => stopped(format!("is not running: its state is {other}")),
         };
         Some((format!("container {name} {what}"), fix))
+    }
+
+    /// True if it was connected to the network by hand, so that others do not find it by its service.
+    fn lacks_alias(&self) -> bool {
+        self.aliases.as_ref().is_some_and(|all| !all.contains(&self.service))
     }
 
     /// True if it is running, but not on the network of the others.
@@ -117,48 +181,57 @@ fn is_project(before: &str) -> bool {
     before.is_empty() || before.ends_with('_')
 }
 
-/// Checks the containers of a Compose file.
-pub(super) fn checks(observed: &DockerObservation) -> Vec<Check> {
-    let staying = observed.containers.iter().filter(|one| !is_done(observed, one));
-    let waits =
-        |one: &&ContainerObservation| observed.containers.iter().any(|init| one.waits_for(init));
+/// Checks the containers that were created from a Compose file, if that can be read.
+pub fn check_containers(compose: Option<&Compose>, all: &[ContainerObservation]) -> Vec<Check> {
+    let staying = all.iter().filter(|one| !is_done(compose, one));
+    let waits = |one: &&ContainerObservation| all.iter().any(|init| one.waits_for(init));
     let (inits, others): (Vec<_>, Vec<_>) =
         staying.clone().filter(|one| !waits(one)).partition(|one| one.is_failed_init());
+    let has_begun = inits.is_empty() && !all.is_empty();
     // The first is the root cause.
-    let mut found: Vec<Check> =
-        inits.into_iter().map(failed_init).chain(others.into_iter().filter_map(ended)).collect();
-    if found.is_empty() && !observed.containers.is_empty() {
-        found.push(Check::pass(
-            "DS-DOCK-050",
-            format!("{} containers are running", staying.count()),
-        ));
+    let mut found: Vec<Check> = inits.into_iter().map(failed_init).collect();
+    found.extend(others.into_iter().filter_map(|one| troubled(compose, one)));
+    found.extend(
+        compose.filter(|_| has_begun).into_iter().flat_map(|compose| removed(compose, all)),
+    );
+    let odd =
+        all.iter().flat_map(|one| oddities::of(one, all).into_iter().map(|it| it.finding(one)));
+    found.extend(odd);
+    if !all.is_empty() && found.iter().all(|check| check.id != "DS-DOCK-050") {
+        let text = format!("{} containers are running", staying.count());
+        found.push(Check::pass("DS-DOCK-050", text));
     }
-    found.extend(observed.containers.iter().filter(|one| is_missing(observed, one)).map(|one| {
-        Check::fail("DS-DOCK-012", format!("the container of {} is not on {NETWORK}", one.service))
-            .at(&one.service)
-            .because(format!("{} is on {}", one.name, one.places()))
-            .fix(one.join())
-    }));
     found
 }
 
-/// True if it should be on the network according to the file, but is not.
-fn is_missing(observed: &DockerObservation, one: &ContainerObservation) -> bool {
-    let Ok(compose) = &observed.compose else { return false };
-    let of_it = compose.services.iter().find(|service| service.name == one.service);
-    of_it.is_some_and(|service| service.networks.iter().any(|name| name == NETWORK))
-        && one.is_apart()
+/// Services without a container that running ones need: they have its name in an address.
+fn removed(compose: &Compose, all: &[ContainerObservation]) -> Vec<Check> {
+    let has_one = |name: &str| all.iter().any(|one| one.service == name);
+    let needs = |name: &str| {
+        let running = compose.services.iter().filter(|service| has_one(&service.name));
+        running.into_iter().find(|service| {
+            let keys = ["PEER_ADDRESSES", "REDIS_HOST"].into_iter();
+            let lists = keys.filter_map(|key| service.environment.get(key));
+            lists.flat_map(|list| list.split([',', ':'])).any(|host| host.trim() == name)
+        })
+    };
+    let missing =
+        compose.services.iter().map(|service| &service.name).filter(|name| !has_one(name));
+    let finding = |name: &String| {
+        let check = Check::fail("DS-DOCK-050", format!("the service {name} has no container"));
+        let check = check.at(name).because(format!("{} needs it", needs(name)?.name));
+        Some(check.fix(format!("docker compose up -d {name}")))
+    };
+    missing.filter_map(finding).collect()
 }
 
 /// True if it has finished a task that other services depend on.
-fn is_done(observed: &DockerObservation, one: &ContainerObservation) -> bool {
-    let Ok(compose) = &observed.compose else { return false };
-    let mut waits = compose.services.iter().flat_map(|service| &service.depends_on);
-    one.state == "exited"
-        && one.exit_code == 0
-        && waits.any(|(service, condition)| {
-            *service == one.service && condition == "service_completed_successfully"
-        })
+fn is_done(compose: Option<&Compose>, one: &ContainerObservation) -> bool {
+    let mut waits = compose.iter().flat_map(|it| &it.services).flat_map(|one| &one.depends_on);
+    let is_awaited = |(service, condition): &(String, String)| {
+        *service == one.service && condition == "service_completed_successfully"
+    };
+    one.state == "exited" && one.exit_code == 0 && (one.service == INIT || waits.any(is_awaited))
 }
 
 fn failed_init(init: &ContainerObservation) -> Check {
@@ -169,29 +242,20 @@ fn failed_init(init: &ContainerObservation) -> Check {
         .fix(fix)
 }
 
-fn ended(one: &ContainerObservation) -> Option<Check> {
-    let ContainerObservation { service, name, state, exit_code, restarts, .. } = one;
-    let down = state != "running";
-    let said = format!("state {state}, exit code {exit_code}, restarts {restarts}");
-    let (check, fix) = if one.out_of_memory || *exit_code == KILLED && down {
-        let why = if one.out_of_memory { "it ran out of memory" } else { "it was killed (137)" };
-        (
-            Check::fail("DS-DOCK-050", format!("the container of {service} stopped: {why}")),
-            format!("docker start {name}; if it ran out of memory, give it more"),
-        )
-    } else if down {
-        (
-            Check::fail("DS-DOCK-050", format!("the container of {service} is not running")),
-            format!("docker logs --tail 20 {name} shows why; then docker start {name}"),
-        )
-    } else if *restarts > RESTARTS {
-        let text = format!("the container of {service} was restarted {restarts} times");
-        (
-            Check::warn("DS-DOCK-050", text),
-            format!("docker logs --tail 50 {name} shows why it stops"),
-        )
-    } else {
-        return None;
+fn troubled(compose: Option<&Compose>, one: &ContainerObservation) -> Option<Check> {
+    let ContainerObservation { service, state, exit_code, restarts, .. } = one;
+    let is_running = state == "running" && !one.out_of_memory;
+    let is_unreachable = is_running && (one.is_apart() || one.lacks_alias());
+    let mut services = compose.iter().flat_map(|compose| &compose.services);
+    let belongs =
+        services.any(|it| it.name == *service && it.networks.iter().any(|at| at == NETWORK));
+    // Other files than ours may have other networks.
+    let (text, fix) = one.trouble(&[]).filter(|_| !is_unreachable || belongs)?;
+    let check = match (is_unreachable, is_running) {
+        (true, _) => Check::fail("DS-DOCK-012", text),
+        (false, true) => Check::warn("DS-DOCK-050", text),
+        (false, false) => Check::fail("DS-DOCK-050", text),
     };
+    let said = format!("state {state}, exit code {exit_code}, restarts {restarts}");
     Some(check.at(service).because(said).fix(fix))
 }

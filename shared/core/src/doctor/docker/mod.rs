@@ -6,12 +6,13 @@ mod containers;
 mod dockerfile;
 mod ignore;
 mod nodes;
+pub(super) mod oddities;
 mod ports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use compose::{Build, Compose, Port, Service, expanded};
-pub use containers::ContainerObservation;
+pub use containers::{ContainerObservation, check_containers};
 pub use dockerfile::{Copy, copies, locked};
 pub use ignore::is_ignored;
 
@@ -105,7 +106,7 @@ pub fn check_docker(observed: &DockerObservation) -> Report {
         checks.extend(dockerfile::checks(service, file));
     }
     checks.extend(resources(observed));
-    checks.extend(containers::checks(observed));
+    checks.extend(check_containers(observed.compose.as_ref().ok(), &observed.containers));
     for (id, text) in [
         ("DS-DOCK-010", format!("{} can be read", observed.path)),
         ("DS-DOCK-011", "networks and volumes are defined".to_owned()),

@@ -3,7 +3,8 @@
 use std::fmt;
 
 use super::super::Check;
-use super::super::observations::{Dial, DialClass, NodeObservation, Observations};
+use super::super::dial::{Dial, DialClass};
+use super::super::observations::{NodeObservation, Observations};
 
 /// A lookup that takes this long is slow: a healthy name server needs a few milliseconds.
 const SLOW_MS: u64 = 300;

@@ -1,8 +1,9 @@
 //! Broken connections between nodes: firewalls, routes, cables.
 
 use super::super::Check;
-use super::super::observations::{DialClass, NodeObservation, Observations};
-use crate::raft::stall::LARGE_PACKETS_LOST;
+use super::super::dial::{Dial, DialClass};
+use super::super::observations::{NodeObservation, Observations};
+use super::is_loopback;
 
 /// A running node that `node` cannot reach at that address.
 pub(super) fn closed(
@@ -41,18 +42,6 @@ pub(super) fn closed(
     Some(Check::fail("DS-NET-009", text).at(&node.node).because(by).fix(fix))
 }
 
-/// A node that could not commit as the leader, because its large packets are lost.
-pub(super) fn narrow(node: &NodeObservation) -> Option<Check> {
-    let said = node.raft_now()?.problems.iter().find(|why| why.contains(LARGE_PACKETS_LOST))?;
-    let name = &node.node;
-    let text = format!("large packets from {name} are lost: as the leader, it cannot commit");
-    let fix = format!(
-        "check the MTU of {name} and of its routes to the other nodes (ip link, tracepath), and \
-         that no firewall drops ICMP"
-    );
-    Some(Check::fail("DS-NET-009", text).at(name).because(format!("{name}: {said}")).fix(fix))
-}
-
 /// Packets are lost: for a hanging process, the operating system would still accept connections.
 pub(super) fn lost(name: &str, where_: &str, address: &str) -> Check {
     let text = format!("no reply from {name}{where_}: packets are dropped, or its machine is off");
@@ -68,4 +57,30 @@ pub(super) fn none(name: &str, where_: &str, address: &str) -> Check {
         "check the network of the machines: cables, interfaces, and the route to {address} (ip \
          route get)"
     ))
+}
+
+/// A node that its peers reach by their lists, but that tells the others an address at which they do not find it.
+pub(super) fn misadvertised(observed: &Observations, node: &NodeObservation) -> Option<Check> {
+    let (name, told) = (&node.node, &node.address);
+    let leads = |dial: &Dial| dial.class == DialClass::Ok && dial.node.as_ref() == Some(name);
+    let others = || observed.nodes.iter().filter(|other| other.node != *name);
+    let is_listed = |other: &NodeObservation, address: &String| other.peers().contains(address);
+    let (by, listed) = others().find_map(|other| {
+        let mut dials = other.dials.iter();
+        Some((
+            other,
+            dials.find(|(at, dial)| leads(dial) && *at != told && is_listed(other, at))?.0,
+        ))
+    })?;
+    let is_inside = node.container == Some(true) && is_loopback(told) && !is_loopback(listed);
+    let is_lost =
+        others().any(|other| other.dials.get(told).is_some_and(|dial| dial.class.is_nobody()));
+    // While no cluster has formed, the lists of members tell the same.
+    let has_formed = node.raft_now().is_none_or(|raft| !raft.voters.is_empty());
+    ((is_inside || is_lost) && has_formed).then(|| {
+        let text = format!("{name} advertises {told}, where the other nodes do not find it");
+        let check = Check::fail("DS-NET-018", text).at(name);
+        let check = check.because(format!("{} reaches it at {listed}", by.node));
+        check.fix(format!("NODE_ADVERTISE={listed} for {name}"))
+    })
 }

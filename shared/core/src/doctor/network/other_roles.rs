@@ -1,8 +1,9 @@
 //! Nodes of other types, which are in CLUSTER_ADDRESSES.
 
-use super::super::observations::{AddressSource, DialClass, NodeObservation, Observations};
+use super::super::dial::{AddressSource, DialClass};
+use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, list};
-use super::{absent, explained, who};
+use super::{absent, last_words, who, with_container};
 use crate::vec_map::VecMap;
 
 /// Nodes that were reachable before have failed. If nobody has heard of a node, it may not exist
@@ -24,19 +25,22 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
             }
             let said = format!("{} connected to {address}: {}", node.node, dial.detail);
             let Some(name) = name else {
+                if let Some(ended) = last_words::finding(observed, &address, &address) {
+                    found.push(ended.because(said));
+                    continue;
+                }
                 if dial.class.is_nobody() || dial.class == DialClass::Timeout {
                     unheard.get_or_default(address).push(said);
                     continue;
                 }
-                let check = absent(&address, &address, dial).at(&address).because(said);
+                let check = absent(observed, &address, &address, dial).because(said);
                 found.push(if dial.class.is_shut() { check } else { check.only_warns() });
                 continue;
             };
-            let check = absent(&name, &address, dial)
-                .at(name)
+            let check = absent(observed, &name, &address, dial)
                 .because(said)
                 .because("if it was removed for good, delete it from CLUSTER_ADDRESSES");
-            found.push(explained(observed, &address, check));
+            found.push(check);
         }
     }
     // Those that the user asked for are reported one by one.
@@ -53,11 +57,20 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 fn never_heard(observed: &Observations, unheard: VecMap<String, Vec<String>>) -> Option<Check> {
     let addresses: Vec<String> = unheard.keys().cloned().collect();
     let first = addresses.first()?;
+    let lists = |node: &&NodeObservation| {
+        node.addresses("CLUSTER_ADDRESSES").iter().any(|address| addresses.contains(address))
+    };
+    let listing: Vec<String> =
+        observed.nodes.iter().filter(lists).map(|node| node.node.clone()).collect();
     let text =
         format!("nothing has answered at {} since the other nodes started", list(&addresses));
-    let check =
-        Check::warn("DS-NET-002", text).at(first).evidence(unheard.into_values().flatten()).fix(
-            "start the nodes there; if there are none, delete the addresses from CLUSTER_ADDRESSES",
-        );
-    Some(addresses.iter().fold(check, |check, address| explained(observed, address, check)))
+    let check = Check::warn("DS-NET-002", text)
+        .at(first)
+        .evidence(unheard.into_values().flatten())
+        .fix(format!(
+            "start the nodes there; if there are none, correct or delete the addresses in \
+                 CLUSTER_ADDRESSES of {}",
+            list(&listing)
+        ));
+    Some(with_container(observed, first, check))
 }

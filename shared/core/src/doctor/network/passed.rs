@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::super::observations::{DialClass, NodeObservation, Observations};
+use super::super::dial::DialClass;
+use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, Status, list};
 
 /// Passes what was checked. What could not be checked is unknown.

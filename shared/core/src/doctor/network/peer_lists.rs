@@ -1,9 +1,10 @@
 //! Compares PEER_ADDRESSES with the running nodes.
 
 use super::super::config::agreement::{Difference, Members, differences};
-use super::super::observations::{Dial, DialClass, NodeObservation, Observations};
+use super::super::dial::{Dial, DialClass};
+use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, list};
-use super::{absent, explained, label, who};
+use super::{absent, label, last_words, who};
 use crate::config::spelt;
 use crate::node::Role;
 
@@ -17,7 +18,7 @@ fn is_found_by_redis(node: &NodeObservation) -> bool {
 }
 
 /// True if an address in the list of one node leads to the other.
-fn lists(from: &NodeObservation, to: &NodeObservation) -> bool {
+pub(super) fn lists(from: &NodeObservation, to: &NodeObservation) -> bool {
     let leads = |peer: &String| {
         *peer == to.address
             || from.dials.get(peer).and_then(|dial| dial.node.as_ref()) == Some(&to.node)
@@ -33,17 +34,24 @@ pub(super) fn elsewhere(
     peer: &str,
     dial: &Dial,
 ) -> Option<Check> {
-    if !dial.class.is_nobody() {
+    if !dial.class.is_nobody() || last_words::of(observed, peer, peer).is_some() {
         return None;
     }
     if let Some(moved) = moved(observed, node, peer) {
         let text = format!("{} answers on {}, not on {peer}", moved.node, port(&moved.listen));
+        let source = moved.sources.get("NODE_PORT");
+        let source = source.map_or(String::new(), |source| format!(" (it is set in: {source})"));
         let fix = format!(
-            "NODE_PORT={} for {}, or {} in PEER_ADDRESSES of the others",
+            "NODE_PORT={} for {}{source}, or {} in PEER_ADDRESSES of the others",
             port(peer),
             moved.node,
             moved.address
         );
+        if port(&moved.listen) == port(peer) {
+            let text = format!("{} listens at {}, not at {peer}", moved.node, moved.listen);
+            let fix = format!("set NODE_HOST of {} so that it listens at {peer}", moved.node);
+            return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(fix));
+        }
         return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(fix));
     }
     let (_, meant) = mistaken(observed, node).into_iter().find(|(address, _)| address == peer)?;
@@ -151,7 +159,10 @@ fn differs(
         |one: &NodeObservation| one.raft_now().is_some_and(|raft| raft.voters.is_empty());
     // A cluster keeps its own list of members. Only a new one needs those that do not answer.
     if !is_forming(node) {
-        difference.lacks.retain(|member| known(member).is_some());
+        let voters = node.raft_now().map_or(&[][..], |raft| &raft.voters);
+        let is_latecomer =
+            |member: &String| voters.len() >= 3 && voters.iter().all(|(it, _)| it != member);
+        difference.lacks.retain(|member| known(member).is_some() && !is_latecomer(member));
         if difference.lacks.is_empty() {
             return None;
         }
@@ -201,11 +212,7 @@ pub(super) fn beside(observed: &Observations) -> Vec<Check> {
             if !observed.nodes.iter().any(reaches) {
                 let name = label(observed, address);
                 let said = format!("{} connected to {address}: {}", node.node, dial.detail);
-                found.push(explained(
-                    observed,
-                    address,
-                    absent(&name, address, dial).at(name).because(said),
-                ));
+                found.push(absent(observed, &name, address, dial).because(said));
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Nodes that greet, but answer no request: a process that hangs, or a connection that is too slow.
 
 use super::super::Check;
-use super::super::observations::{Dial, DialClass, DialResult, NodeObservation, Observations};
+use super::super::dial::{Dial, DialClass, DialResult};
+use super::super::observations::{NodeObservation, Observations};
 use super::label;
 
 /// True if `dsctl` was greeted there, but got no answer.

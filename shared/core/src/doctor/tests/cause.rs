@@ -102,6 +102,10 @@ fn a_member_with_the_data_of_another_cluster() {
     let report = report(&observed);
     let found = findings(&report);
     assert_eq!(found, [("DS-NET-008", Some("lock-3")), ("DS-RAFT-002", Some("lock-3"))]);
+    // With an empty folder it would only form another one.
+    set(&mut observed.nodes[2], "PEER_ADDRESSES", "");
+    let fix = "set PEER_ADDRESSES=h:8001,h:8002 for lock-3";
+    fixed(&observed, Verdict::Failed, "DS-NET-008", Some("lock-3"), fix);
 }
 
 /// The name of a machine was changed, or NODE_ID: the cluster waits for the old one.
@@ -151,7 +155,7 @@ fn packets_that_vanish_and_networks_without_a_way() {
         let mut observed = healthy();
         without(&mut observed, 3, class);
         fixed(&observed, Verdict::Failed, id, Some("lock-3"), fix);
-        assert_eq!(fix_of(&observed, "DS-RAFT-002"), "see the findings about lock-3");
+        assert_eq!(fix_of(&observed, "DS-RAFT-002"), fix_of(&observed, id));
         let root = report(&observed).root_cause.unwrap();
         assert!(!root.fix.contains("kill -CONT") && !root.fix.starts_with("start"), "{root:?}");
     }
@@ -187,7 +191,7 @@ fn a_node_that_only_greets() {
         let silence = Some(Unanswered { through, why: why.clone() });
         observed.reach[2] = DialResult { silence, ..reach(3, listed) };
         fixed(&observed, Verdict::Failed, "DS-NET-012", Some("lock-3"), "kill -CONT");
-        assert_eq!(fix_of(&observed, "DS-RAFT-002"), "see the findings about lock-3");
+        assert!(fix_of(&observed, "DS-RAFT-002").contains("kill -CONT"));
     }
     // Who could not be reached through another node does not hang.
     observed.nodes[0].dials.insert(address(3), not(DialClass::Timeout));
@@ -281,4 +285,18 @@ fn a_node_that_no_list_names_stands_still() {
     // Scaled down.
     observed.nodes[0].dials.insert(at, not(DialClass::Refused));
     assert_eq!(findings(&report(&observed)), []);
+}
+
+/// To form the cluster anew would end every lock that it has granted.
+#[test]
+fn a_fourth_node_is_no_reason_to_wipe_three() {
+    let mut observed = healthy();
+    let mut fourth = NodeObservation { cluster: None, ..node(4) };
+    for raft in &mut fourth.raft {
+        (raft.state, raft.committed) = ("forming".to_owned(), 0);
+        raft.voters.clear();
+    }
+    observed.nodes.push(fourth);
+    fixed(&observed, Verdict::Failed, "DS-RAFT-014", Some("lock-4"), "stop lock-4");
+    assert_eq!(findings(&report(&observed)).len(), 1, "{:#?}", report(&observed));
 }

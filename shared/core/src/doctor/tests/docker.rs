@@ -396,18 +396,22 @@ fn what_the_machine_lacks_and_how_containers_end() {
         ..ContainerObservation::default()
     };
     let memory = ContainerObservation { out_of_memory: true, ..container("exited", 137) };
-    found(|docker| docker.containers = vec![memory], Failed, "DS-DOCK-050", "it ran out of memory");
+    found(|docker| docker.containers = vec![memory], Failed, "DS-DOCK-050", "ran out of memory");
     let ended = container("exited", 78);
     found(|docker| docker.containers = vec![ended], Failed, "DS-DOCK-050", "exit code 78");
     // One that others waited for has done its work.
     let mut docker = good();
     docker.containers = vec![container("exited", 0), container("running", 0)];
+    let running =
+        |name: &str| ContainerObservation { service: name.to_owned(), ..container("running", 0) };
+    docker.containers.extend(["node_2", "redis"].map(running));
     assert!(!check_docker(&docker).is_healthy());
     let done = ("node_1".to_owned(), "service_completed_successfully".to_owned());
     service(&mut docker, "node_2").depends_on.push(done);
     assert!(check_docker(&docker).is_healthy());
     let again = ContainerObservation { restarts: 9, ..container("running", 1) };
-    found(|docker| docker.containers = vec![again], Degraded, "DS-DOCK-050", "restarted 9 times");
+    let all = vec![again, running("node_2"), running("redis")];
+    found(|docker| docker.containers = all, Degraded, "DS-DOCK-050", "restarted 9 times");
     let apart = ContainerObservation { networks: Vec::new(), ..container("running", 0) };
     let join = "docker network connect --alias node_1 docker_dist_sys_net docker_node_1_1";
     found(|docker| docker.containers = vec![apart], Failed, "DS-DOCK-012", join);

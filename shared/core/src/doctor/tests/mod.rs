@@ -7,6 +7,7 @@ use crate::node::{ClusterId, Role};
 mod cause;
 mod config;
 mod docker;
+mod mechanisms;
 mod net;
 mod raft;
 mod redis;
@@ -68,6 +69,9 @@ fn node(number: usize) -> NodeObservation {
         run: (1, u32::try_from(number).unwrap()),
         state: "serving".to_owned(),
         problems: Vec::new(),
+        uptime_ms: 60_000,
+        heard_ms_ago: std::collections::BTreeMap::new(),
+        sources: std::collections::BTreeMap::new(),
         container: Some(false),
         settings: settings.map(|(key, value)| (key.to_owned(), value)).into(),
         dials: others.iter().map(|n| (address(*n), ok(&name(*n)))).collect(),
@@ -105,8 +109,7 @@ pub(super) fn healthy() -> Observations {
             ..WriteObservation::default()
         }),
         queues: Some(QueuesObservation { audited: 2, ..QueuesObservation::default() }),
-        upgrades: Vec::new(),
-        containers: Vec::new(),
+        ..Observations::default()
     }
 }
 
@@ -119,6 +122,17 @@ fn without(observed: &mut Observations, number: usize, class: DialClass) {
     for one in observed.reach.iter_mut().filter(|one| one.address == address(number)) {
         one.dial = not(class);
     }
+}
+
+fn departure(node: &str, address: &str, why: &str) -> Departure {
+    let (node, address, why) = (node.to_owned(), address.to_owned(), why.to_owned());
+    Departure { node, role: Role::Lock, address, why, ms_ago: 4_000 }
+}
+
+/// Sets a key of a node, as a line of its file does.
+fn set(node: &mut NodeObservation, key: &str, value: &str) {
+    node.settings.insert(key.to_owned(), value.to_owned());
+    node.sources.insert(key.to_owned(), format!("{}.env:7", node.node));
 }
 
 /// No node leads.
@@ -139,7 +153,7 @@ fn leaderless(observed: &mut Observations) {
 }
 
 /// Findings whose summary is all that there is to say.
-const SAID: [&str; 2] = ["DS-NET-015", "DS-RAFT-003"];
+const SAID: [&str; 1] = ["DS-RAFT-003"];
 
 fn report(observed: &Observations) -> Report {
     let report = diagnose(observed, Scope::Cluster);
@@ -283,16 +297,16 @@ fn a_clock_that_is_off() {
     assert_eq!(found.evidence, ["lock-2 is 3600 s behind this machine"]);
 }
 
-/// Whatever no rule knows is told by the node itself, and only where nothing else explains it.
+/// Whatever no rule knows is told by the node itself, and is the root cause where nothing else explains it.
 #[test]
 fn a_node_that_says_that_it_does_not_serve() {
     let mut observed = healthy();
     observed.nodes[1].state = "no-leader".to_owned();
-    observed.nodes[1].problems = vec!["another node has this one's name".to_owned()];
+    observed.nodes[1].problems = vec![NodeProblem::waiting("something new")];
     root_is(&observed, Verdict::Failed, "DS-NET-014", Some("lock-2"));
     without(&mut observed, 3, DialClass::Refused);
     let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
-    assert!(report.checks.iter().all(|check| check.id != "DS-NET-014"), "{report:#?}");
+    assert_eq!(fix(&report, "DS-NET-014"), fix(&report, "DS-NET-002"));
 }
 
 /// The fix of the first finding of that check.

@@ -82,7 +82,7 @@ fn a_wrong_port_in_a_list() {
     observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001,h:8012".to_owned());
     observed.nodes[2].dials.remove("h:8002");
     observed.nodes[2].dials.insert("h:8012".to_owned(), not(DialClass::Refused));
-    let right = "replace h:8012 with h:8002 in PEER_ADDRESSES of lock-3";
+    let right = "replace h:8012 with h:8002 in PEER_ADDRESSES of lock-3; then restart it";
     // Asked for by hand, the address is no node either.
     let address = "h:8012".to_owned();
     let dial = not(DialClass::Refused);
@@ -253,9 +253,9 @@ fn all_nodes_stand_still() {
 fn who_stands_still_is_not_to_be_started() {
     let mut observed = healthy();
     without(&mut observed, 3, DialClass::Silent);
-    assert_eq!(fix(&report(&observed), "DS-RAFT-002"), "see the findings about lock-3");
+    assert!(fix(&report(&observed), "DS-RAFT-002").contains("kill -CONT"));
     without(&mut observed, 3, DialClass::Refused);
-    assert_eq!(fix(&report(&observed), "DS-RAFT-002"), "start lock-3");
+    assert!(fix(&report(&observed), "DS-RAFT-002").starts_with("start lock-3"));
 }
 
 #[test]
@@ -429,7 +429,7 @@ fn containers_that_all_ended_explain_why_nobody_answers() {
     let report = root_is(&observed, Verdict::Failed, "DS-NET-001", None);
     let found = &report.checks[0];
     assert_eq!(found.evidence.last().unwrap(), "container at_8001 exited with code 0");
-    assert!(found.fix.as_ref().unwrap().starts_with("docker start at_8001;"), "{found:?}");
+    assert!(found.fix.as_ref().unwrap().ends_with("docker start at_8001"), "{found:?}");
     observed
         .containers
         .push(ContainerObservation { name: "other".to_owned(), ..container("8001") });

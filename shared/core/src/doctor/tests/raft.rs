@@ -41,7 +41,7 @@ fn two_nodes_of_one_name_form_no_cluster() {
     }
     let report = root_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
     let found = report.checks.iter().find(|check| check.id == "DS-RAFT-004").unwrap();
-    assert!(found.fix.as_ref().unwrap().starts_with("see the other findings"), "{found:?}");
+    assert_eq!(found.fix, Some(fix(&report, "DS-NET-006")));
 }
 
 #[test]
@@ -212,17 +212,9 @@ fn a_node_that_hands_writes_on_late_or_never() {
 #[test]
 fn a_disk_that_hangs_and_one_that_gives_back_other_bytes() {
     let mut observed = healthy();
-    let say = |observed: &mut Observations, why: &str| {
-        for raft in &mut observed.nodes[0].raft {
-            raft.problems = vec![why.to_owned()];
-        }
-    };
-    say(
-        &mut observed,
-        "its disk returned corrupted data: /data/log/log-1.seg is damaged at byte 9",
-    );
+    observed.nodes[0].problems = vec![NodeProblem::warning("DS-RAFT-012", "corrupted", "replace")];
     root_is(&observed, Verdict::Degraded, "DS-RAFT-012", Some("lock-1"));
-    say(&mut observed, "its disk hangs: a write has not finished after 8000 ms");
+    observed.nodes[0].problems = vec![NodeProblem::failure("DS-RAFT-011", "it hangs", "stop it")];
     without(&mut observed, 2, DialClass::Refused);
     root_is(&observed, Verdict::Failed, "DS-RAFT-011", Some("lock-1"));
 }
@@ -259,14 +251,12 @@ fn voters_that_lost_their_data() {
 fn the_last_words_of_a_node_are_told() {
     let mut observed = healthy();
     without(&mut observed, 2, DialClass::Refused);
-    let words = "connection refused; it ended 4 s ago: the Raft log has stopped: cannot write \
+    let words = "the Raft log has stopped: cannot write \
                  /data/log/log-1.seg: No space left on device (os error 28) (free space on that disk, then \
                  start the node again)";
-    // The other one was restarted since.
-    let heard = observed.nodes.last_mut().unwrap().dials.get_mut(&address(2)).unwrap();
-    heard.detail = words.to_owned();
+    observed.departures = vec![departure(&name(2), &address(2), words)];
     let report = root_is(&observed, Verdict::Failed, "DS-NET-017", Some("lock-2"));
-    assert_eq!(fix(&report, "DS-RAFT-002"), "see the findings about lock-2");
+    assert_eq!(fix(&report, "DS-RAFT-002"), fix(&report, "DS-NET-017"));
     let root = report.root_cause.unwrap();
     assert!(root.summary.contains("No space left on device"), "{root:?}");
     assert_eq!(root.fix, "lock-2: free space on that disk, then start the node again");

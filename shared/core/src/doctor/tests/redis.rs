@@ -30,12 +30,14 @@ fn queue(number: usize, redis: RedisObservation) -> NodeObservation {
         dials: std::collections::BTreeMap::new(),
         raft: Vec::new(),
         run: (1, 100 + u32::try_from(number).unwrap()),
+        // With a new connection, its own one fails too.
+        state: if redis.class == RedisClass::Ok { "serving" } else { "no-store" }.to_owned(),
         redis: Some(redis),
         ..node(1)
     }
 }
 
-fn with(change: impl Fn(&mut RedisObservation)) -> Observations {
+pub(super) fn with(change: impl Fn(&mut RedisObservation)) -> Observations {
     let mut observed = healthy();
     for number in 1..=3 {
         let mut one = redis("aaa");
@@ -74,20 +76,24 @@ fn a_redis_that_cannot_be_used() {
 /// One node has a wrong setting: that one is named, with what the others have.
 #[test]
 fn one_node_with_a_wrong_setting() {
-    for (class, address, id, says) in [
-        (RedisClass::Refused, "redis:6399", "DS-REDIS-001", "queue-2 uses the Redis at redis:6399"),
-        (RedisClass::Foreign, "redis:80", "DS-REDIS-004", "queue-1 uses the one at redis:6379"),
-        (RedisClass::Auth, "redis:6379", "DS-REDIS-003", "not that of queue-2"),
-        (RedisClass::Timeout, "redis:6379", "DS-REDIS-001", "queue-2 cannot reach"),
+    for (class, port, id, fix) in [
+        (RedisClass::Refused, "6399", "DS-REDIS-001", "set REDIS_PORT=6379 for queue-2"),
+        (RedisClass::Foreign, "80", "DS-REDIS-004", "set REDIS_PORT=6379 for queue-2"),
+        (RedisClass::Auth, "6379", "DS-REDIS-003", "REDIS_PASSWORD of queue-2 as on queue-1"),
+        (RedisClass::Timeout, "6379", "DS-REDIS-001", "let queue-2 reach Redis"),
     ] {
         let mut observed = with(|_| {});
-        observed.nodes[4].redis = Some(RedisObservation {
-            class,
-            address: address.to_owned(),
-            ..RedisObservation::default()
-        });
+        let address = format!("redis:{port}");
+        observed.nodes[4] =
+            queue(2, RedisObservation { address, class, ..RedisObservation::default() });
+        for (at, port) in [(3, "6379"), (4, port), (5, "6379")] {
+            set(&mut observed.nodes[at], "REDIS_PORT", port);
+        }
         let root = root_is(&observed, Verdict::Failed, id, Some("queue-2")).root_cause.unwrap();
-        assert!(root.summary.contains(says) && root.fix.contains("queue-2"), "{root:?}");
+        assert!(
+            root.summary.starts_with("queue-2 cannot use") && root.fix.contains(fix),
+            "{root:?}"
+        );
     }
 }
 
@@ -96,11 +102,19 @@ fn nodes_that_keep_their_jobs_elsewhere() {
     let mut observed = with(|_| {});
     observed.nodes[4].redis = None;
     observed.nodes[4].settings.insert("STORE".to_owned(), "raft".to_owned());
+    for at in [3, 5] {
+        set(&mut observed.nodes[at], "REDIS_HOST", "redis");
+    }
     let root =
         root_is(&observed, Verdict::Failed, "DS-REDIS-013", Some("queue-2")).root_cause.unwrap();
-    assert_eq!(root.fix, "set REDIS_HOST of queue-2 as on queue-1");
+    assert!(
+        root.fix.starts_with("set REDIS_HOST=redis for queue-2") && root.fix.contains("the others"),
+        "{root:?}"
+    );
     let mut observed = with(|_| {});
-    observed.nodes[5].settings.insert("REDIS_DB".to_owned(), "1".to_owned());
+    for (at, db) in [(3, "0"), (4, "0"), (5, "1")] {
+        set(&mut observed.nodes[at], "REDIS_DB", db);
+    }
     root_is(&observed, Verdict::Failed, "DS-REDIS-013", Some("queue-3"));
 }
 
@@ -186,7 +200,7 @@ fn a_redis_that_is_accepted_as_it_is() {
     root_is(&observed, Verdict::Degraded, "DS-REDIS-011", Some("queue-1"));
     // One of them refuses it.
     observed.nodes[5].settings.remove("REDIS_ALLOW_UNSAFE");
-    root_is(&observed, Verdict::Failed, "DS-REDIS-011", Some("queue-1"));
+    root_is(&observed, Verdict::Failed, "DS-REDIS-011", Some("queue-3"));
 }
 
 #[test]
@@ -236,9 +250,10 @@ fn a_redis_that_does_not_tell() {
 #[test]
 fn what_nodes_report_of_their_sentinels() {
     let mut observed = with(|_| {});
-    observed.nodes[4].problems = vec!["cannot follow the Sentinel at s:26379: NOPERM".to_owned()];
+    observed.nodes[4].problems =
+        vec![NodeProblem::of_message("cannot follow the Sentinel at s:26379: NOPERM")];
     let root = root_is(&observed, Verdict::Degraded, "DS-REDIS-017", Some("queue-2")).root_cause;
-    assert!(root.unwrap().fix.contains("Sentinel at s:26379 runs"));
+    assert!(root.unwrap().summary.contains("Sentinel at s:26379"));
 
     let observed = with(|redis| {
         redis.class = RedisClass::Other;
@@ -247,5 +262,5 @@ fn what_nodes_report_of_their_sentinels() {
     let report = root_is(&observed, Verdict::Failed, "DS-REDIS-001", Some("queue-1"));
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
     let root = report.root_cause.unwrap();
-    assert!(root.summary.ends_with("at m:1") && root.fix.contains("log of Sentinel"), "{root:?}");
+    assert!(root.summary.contains("at m:1") && root.fix.contains("log of Sentinel"), "{root:?}");
 }

@@ -1,0 +1,149 @@
+//! Test writes to the Raft logs, and the probes that do what clients do.
+
+use std::time::Duration;
+
+use dsync::CallOptions;
+use dsync::api::{AdminReply, AdminRequest};
+use dsync_core::doctor::{
+    ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, WriteObservation,
+};
+use dsync_core::node::Role;
+use dsync_core::{Code, Fault};
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use crate::ctx::Ctx;
+use crate::output::human;
+
+use super::node_client::{ReachedNode, options};
+use super::observe::EACH;
+
+/// Number of test writes.
+const WRITES: usize = 3;
+/// Timeout of a test write: on a slow disk, a successful write may take this long.
+const WRITE: Duration = Duration::from_secs(3);
+/// Timeout of a probe: longer than a node waits for Redis, whose error tells more.
+const PROBE: Duration = Duration::from_millis(2_600);
+/// Time for the answer of a probe that has used all its time.
+const WAY_BACK: Duration = Duration::from_millis(300);
+
+/// Uses every role that runs, through every node. A reader's token is refused, and so leaves no result.
+pub(super) async fn probe(ctx: &Ctx, met: &[ReachedNode], until: Instant) -> Vec<ClientProbe> {
+    let within = PROBE.min(until.saturating_duration_since(Instant::now() + WAY_BACK));
+    if within < EACH / 2 {
+        return Vec::new();
+    }
+    let runs = |role: &Role| met.iter().any(|one| one.info.role == *role);
+    let roles = [Role::Lock, Role::Queue, Role::Cache].into_iter().filter(runs);
+    let all = roles.flat_map(|role| met.iter().map(move |one| (one, role)));
+    let probes = all.map(async |(one, role)| {
+        let request = AdminRequest::ClientProbe { role, within_ms: human::millis(within) };
+        let Ok(AdminReply::Probed(fault)) = one.route.ask(ctx, request, within + WAY_BACK).await
+        else {
+            return None;
+        };
+        Some(ClientProbe { by: one.info.node.clone(), role, fault, is_hurried: within < PROBE })
+    });
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
+/// Measures some test writes, at each leader and through its followers.
+pub(super) async fn try_writes(
+    ctx: &Ctx,
+    met: &[ReachedNode],
+    nodes: &[NodeObservation],
+    until: Instant,
+) -> Option<WriteObservation> {
+    let leads =
+        |node: &NodeObservation| node.raft.last().is_some_and(|raft| raft.state == "leader");
+    let (leaders, others): (Vec<_>, Vec<_>) =
+        met.iter().zip(nodes).partition(|(_, node)| leads(node));
+    let leaders: Vec<&ReachedNode> = leaders.into_iter().map(|(one, _)| one).collect();
+    let timeout_ms = human::millis(ctx.settings.timeout);
+    let mut write = WriteObservation { timeout_ms, ..WriteObservation::default() };
+    if leaders.is_empty() {
+        write.failures.push("no leader accepts writes".to_owned());
+        return nodes.iter().any(|node| !node.raft.is_empty()).then_some(write);
+    }
+    let timed = leaders.iter().map(|leader| time_writes(ctx, leader, until));
+    for (probes, failure) in join_all(timed).await {
+        write.probes.extend(probes);
+        match failure {
+            Some(fault) if fault.code == Code::Denied => write.denied = true,
+            Some(fault) => write.failures.push(fault.message),
+            None => {}
+        }
+    }
+    // If the leader itself is slow, writes through another node show nothing new.
+    if write.denied || !write.failures.is_empty() || write.probes.iter().any(is_slow) {
+        return Some(write);
+    }
+    // A node that is itself reached through another one says nothing about its own connection.
+    let near = others.into_iter().filter(|(by, _)| by.route.target.is_none());
+    let ways = near.filter_map(|(by, node)| {
+        let follows = node.raft.last()?.leader.as_ref()?;
+        Some((by, *leaders.iter().find(|leader| leader.info.node == *follows)?))
+    });
+    write.handed = join_all(ways.map(|(by, leader)| forward_request(ctx, by, leader))).await;
+    Some(write)
+}
+
+/// Whether a write took long.
+fn is_slow(probe: &ProbeObservation) -> bool {
+    probe.trip_us > human::micros(EACH / 2)
+}
+
+/// Measures writes at a leader, until two were slow or there is no time. Also returns the error
+/// of a failed one.
+async fn time_writes(
+    ctx: &Ctx,
+    leader: &ReachedNode,
+    until: Instant,
+) -> (Vec<ProbeObservation>, Option<Fault>) {
+    let name = &leader.info.node;
+    let mut probes: Vec<ProbeObservation> = Vec::new();
+    while probes.len() < WRITES
+        && probes.iter().filter(|one| is_slow(one)).count() < 2
+        && Instant::now() + EACH < until
+    {
+        let begun = Instant::now();
+        // The configured timeout is ignored, because slow writes are to be found.
+        let options = CallOptions {
+            timeout: WRITE.min(until - begun),
+            request_id: ctx.request_id,
+            target: leader.route.target.clone(),
+        };
+        let asked = leader.route.client.admin(AdminRequest::RaftProbe, options).await;
+        match asked.map(|answer| answer.result) {
+            Ok(Ok(AdminReply::Probe(probe))) => probes.push(ProbeObservation {
+                leader: name.clone(),
+                trip_us: human::micros(begun.elapsed()),
+                flushed_us: probe.flushed_us,
+                acked_us: probe.acked_us,
+                committed_us: probe.committed_us,
+                applied_us: probe.applied_us,
+            }),
+            Ok(Ok(_)) => {
+                let text = format!("{name} sent an unexpected reply");
+                return (probes, Some(Fault::new(Code::Internal, text)));
+            }
+            Ok(Err(fault)) | Err(fault) => {
+                let message = format!("{name}: {fault}");
+                return (probes, Some(Fault { message, ..fault }));
+            }
+        }
+    }
+    (probes, None)
+}
+
+/// Measures one write that a node forwards to its leader.
+async fn forward_request(ctx: &Ctx, by: &ReachedNode, leader: &ReachedNode) -> ForwardedWrite {
+    let begun = Instant::now();
+    let options = options(ctx, EACH, Some(leader.info.address.clone()));
+    let asked = by.route.client.admin(AdminRequest::RaftProbe, options).await;
+    let trip_us = match asked.map(|answer| answer.result) {
+        Ok(Ok(_)) => Ok(human::micros(begun.elapsed())),
+        Ok(Err(fault)) | Err(fault) => Err(fault.to_string()),
+    };
+    ForwardedWrite { by: by.info.node.clone(), leader: leader.info.node.clone(), trip_us }
+}

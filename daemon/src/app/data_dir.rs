@@ -1,0 +1,65 @@
+//! Mistakes with DATA_DIR that only the machine of a node can show.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use dsync_core::config::{NodeConfig, Store};
+use dsync_core::doctor::cause_and_advice;
+use dsync_ops::doctor::notes;
+
+use crate::app::last_words;
+use crate::raft::fs::RealFs;
+use crate::raft::identity::Owner;
+
+/// The note with the DATA_DIR that this node had at its last start.
+fn note(config: &NodeConfig) -> Option<PathBuf> {
+    let NodeConfig { node_id, port, store, .. } = config;
+    notes::path(&format!("data-{node_id}-{port}")).filter(|_| *store == Store::Raft)
+}
+
+/// Notes the DATA_DIR of a node that has started.
+pub(super) fn remember(config: &NodeConfig) {
+    last_words::make_folder();
+    if let Some(note) = note(config) {
+        drop(fs::write(note, &config.data_dir));
+    }
+}
+
+/// A warning if the node begins without data, although what it had at its last start is still there. A whole cluster
+/// that is started in another working directory is healthy, and empty.
+pub(super) fn left_behind(config: &NodeConfig) -> Option<String> {
+    let (before, now) = (fs::read_to_string(note(config)?).ok()?, &config.data_dir);
+    let has_data = |dir: &str| Path::new(dir).join("identity").exists();
+    let cluster = Owner::of(&RealFs, Path::new(&before)).ok()?.cluster?;
+    (!has_data(now)).then(|| {
+        format!(
+            "it began with an empty DATA_DIR {now}, but its data of cluster {cluster} is in {before}: \
+             stop all nodes that say so, then start this one with DATA_DIR={before} (a restart as \
+             it is goes on without)"
+        )
+    })
+}
+
+/// Adds the key and the owner of the folder to an error of the system, which has neither.
+pub(super) fn with_advice(config: &NodeConfig, why: String) -> String {
+    let dir = Path::new(&config.data_dir);
+    if !why.contains(&config.data_dir) || !why.contains("(os error") {
+        return why;
+    }
+    let me = rustix::process::geteuid().as_raw();
+    let there = dir.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?.uid())));
+    let owner = there.filter(|(_, owner)| *owner != me && why.contains("ermission denied"));
+    match (owner, cause_and_advice(&why)) {
+        (Some((path, owner)), (cause, _)) => format!(
+            "{cause}: {} belongs to user {owner}; give user {me}, which runs dsd, write access \
+             (chown -R {me} {}), or set another DATA_DIR",
+            path.display(),
+            dir.display()
+        ),
+        (None, (_, None)) => {
+            format!("{why}; check that path and its disk, or set another DATA_DIR")
+        }
+        (None, (_, Some(_))) => why,
+    }
+}

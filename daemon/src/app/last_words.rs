@@ -1,0 +1,83 @@
+//! Leaves the reason why a node ends where the doctor finds it: at the other nodes, and on this machine, for
+//! when no other node runs or would believe it.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync::net::{Net, TcpNetwork};
+use dsync::preamble::Plane;
+use dsync_core::config::NodeConfig;
+use dsync_core::doctor::{Departure, DialClass};
+use dsync_core::logs::MASKED;
+use dsync_ops::doctor::notes;
+
+use crate::app::shutdown_notice::ShutdownNotice;
+use crate::cluster::directory::OwnGreeting;
+use crate::security::Security;
+
+/// Timeout of the check whether another process has the port.
+const LOOK: Duration = Duration::from_millis(200);
+
+/// Leaves the reason. Whatever fails here is ignored: the reason is in the log already.
+pub(super) fn leave(mut config: NodeConfig, why: &str) {
+    let why = without_missing_files(&config, why);
+    if config.node_id.is_empty() {
+        Departure::UNNAMED.clone_into(&mut config.node_id);
+    }
+    // The list of tokens may be what is wrong, and a connection to a node does not need it.
+    config.security.tokens_file = None;
+    // The node whose port it has taken is no peer any more, because the address seemed to be its own.
+    if why.contains("ddress already in use") && why.starts_with("cannot listen on") {
+        config.peers.push(config.dial_self());
+    }
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
+        return;
+    };
+    runtime.block_on(async { tokio::join!(note(&config, &why), tell(&config, &why)) });
+    // Does not wait for a name lookup that still runs.
+    runtime.shutdown_background();
+}
+
+/// Removes the reason of an earlier process with that port.
+pub(super) fn forget(port: u16) {
+    if let Some(file) = notes::file(port) {
+        drop(fs::remove_file(file));
+    }
+}
+
+/// Makes the folder for notes, unless it is there.
+pub(super) fn make_folder() {
+    drop(notes::folder().map(|folder| DirBuilder::new().mode(0o700).create(folder)));
+}
+
+/// The name of a file that does not exist may be a secret that was meant to be in it.
+fn without_missing_files(config: &NodeConfig, why: &str) -> String {
+    let tls = config.security.tls.iter().flat_map(|tls| [&tls.ca, &tls.cert, &tls.key]);
+    let tls = tls.chain(config.redis.iter().flat_map(|redis| &redis.tls_ca));
+    let missing = tls.chain(&config.security.tokens_file).filter(|file| !Path::new(file).exists());
+    missing.fold(why.to_owned(), |why, file| why.replace(file, MASKED))
+}
+
+async fn tell(config: &NodeConfig, why: &str) -> Option<()> {
+    let net: Net = Arc::new(TcpNetwork);
+    let secured = Security::open(config).ok()?.map(|security| security.dialing(Arc::clone(&net)));
+    let net = dsync::dial::with_absolute_names(secured.unwrap_or(net), &config.absolute_names);
+    ShutdownNotice::of(config, &net)?.tell(why).await;
+    Some(())
+}
+
+async fn note(config: &NodeConfig, why: &str) -> Option<()> {
+    let NodeConfig { node_id, role, advertise, port, .. } = config;
+    let (net, hail): (Net, _) =
+        (Arc::new(TcpNetwork), OwnGreeting::new(node_id).hail(Plane::Client));
+    // If a process has the port, these words would be taken for its own when it ends.
+    let there = dsync::dial::check(&net, &format!("127.0.0.1:{port}"), &hail, LOOK).await;
+    (there.class == DialClass::Refused.as_str()).then_some(())?;
+    make_folder();
+    let (node, address, why) = (node_id.clone(), advertise.clone(), why.to_owned());
+    let words = serde_json::to_vec(&Departure { node, role: *role, address, why, ms_ago: 0 });
+    fs::write(notes::file(*port)?, words.ok()?).ok()
+}

@@ -1,0 +1,198 @@
+//! Requests about nodes: answered here, by the node that they name, or by the leader.
+
+use std::time::Duration;
+
+use dsync::api::{AdminReply, AdminRequest, Answer, RequestHeader, ServiceRequest as _};
+use dsync_core::format::Format;
+use dsync_core::node::same_node;
+use dsync_core::{Code, Effect, Fault};
+use tokio::time::Instant;
+
+use super::{NodeService, RunningRole, environment};
+use crate::raft::{RaftNode, backup};
+use crate::roles::leader::no_leader;
+use crate::store::redis::RedisLink;
+use crate::telemetry::LogFilter;
+
+impl NodeService {
+    pub(super) async fn serve_admin(
+        &self,
+        head: &RequestHeader,
+        request: AdminRequest,
+        until: Instant,
+    ) -> Answer<AdminReply> {
+        let forwarder = &self.parts.forwarder;
+        if let Some(target) = head.target.as_deref().filter(|t| !self.is_me(t)) {
+            return match self.address_of_target(target) {
+                // A request about one node must fail fast if that node does not answer.
+                Ok(address) => {
+                    let mut answer = self.forward_request(&address, head, request, until).await;
+                    if let Err(fault) = answer.result.as_mut() {
+                        fault.retryable = false;
+                    }
+                    answer
+                }
+                Err(fault) => forwarder.answer(Err(fault)),
+            };
+        }
+        if needs_leader(&request) {
+            if let Some(leader) = self.leader_elsewhere(&request) {
+                // With the target set, the leader would send the request back.
+                let head = RequestHeader { target: None, ..head.clone() };
+                let known = forwarder.address_of(&leader);
+                let answer = self.forward_request(&known, &head, request.clone(), until).await;
+                let unsent = |fault: &Fault| fault.retryable && fault.effect == Effect::None;
+                let reached = answer.served_by != forwarder.node();
+                if reached || leader.address == known || !answer.result.as_ref().is_err_and(unsent)
+                {
+                    return answer;
+                }
+                // The directory may still have the address of an earlier process.
+                return self.forward_request(&leader.address, &head, request, until).await;
+            }
+            // This request also works without a leader.
+            if !self.parts.raft.has_leader() && request != AdminRequest::Formats {
+                return forwarder.answer(Err(no_leader(self.parts.me.config.role)));
+            }
+        }
+        forwarder.answer(self.admin_here(request, until).await)
+    }
+
+    pub(super) async fn forward_request(
+        &self,
+        address: &str,
+        head: &RequestHeader,
+        request: AdminRequest,
+        until: Instant,
+    ) -> Answer<AdminReply> {
+        let forwarder = &self.parts.forwarder;
+        let sent = forwarder.forward_request(address, head, request, until).await;
+        sent.unwrap_or_else(|fault| forwarder.answer(Err(fault)))
+    }
+
+    pub(super) fn is_me(&self, target: &str) -> bool {
+        let config = &self.parts.me.config;
+        let is_another =
+            || self.parts.nodes.find(target).is_some_and(|it| it.node != self.parts.me.name);
+        target == config.node_id
+            || target == config.advertise
+            || same_node(target, &config.node_id) && !is_another()
+    }
+
+    /// The NODE_ID of a node, in whichever way it was spelt.
+    fn named(&self, node: String) -> String {
+        self.parts.nodes.find(&node).map_or(node, |entry| entry.node.to_string())
+    }
+
+    /// Only nodes that this one knows: a request must not make it connect to other addresses.
+    pub(super) fn address_of_target(&self, target: &str) -> Result<String, Fault> {
+        if let Some(entry) = self.parts.nodes.find(target) {
+            return Ok(entry.address);
+        }
+        let config = &self.parts.me.config;
+        let configured = config.peers.iter().chain(&config.cluster).find(|a| *a == target);
+        configured.cloned().ok_or_else(|| {
+            let known = self.parts.nodes.list();
+            let names: Vec<&str> = known.iter().map(|entry| entry.node.as_str()).collect();
+            Fault::new(
+                Code::NotFound,
+                format!(
+                    "{} does not know a node {target:?}; it knows {}",
+                    config.node_id,
+                    names.join(", ")
+                ),
+            )
+        })
+    }
+
+    /// The leader, if it is another node that can read the request.
+    fn leader_elsewhere(&self, request: &AdminRequest) -> Option<RaftNode> {
+        let parts = &*self.parts;
+        if parts.raft.leads() {
+            return None;
+        }
+        let (id, node) = parts.raft.leader()?;
+        // A leader of an earlier version would take its own format for the end of the upgrade.
+        let is_upgrade = matches!(request, AdminRequest::Formats | AdminRequest::FinishUpgrade);
+        let needed = if is_upgrade { Format::LATEST } else { request.spec().since };
+        if needed > Format::FIRST && !self.has_announced(&node, needed) || id == parts.me.raft_id {
+            return None;
+        }
+        Some(node)
+    }
+
+    async fn admin_here(&self, request: AdminRequest, until: Instant) -> Result<AdminReply, Fault> {
+        let parts = &*self.parts;
+        let within = until.saturating_duration_since(Instant::now());
+        match request {
+            AdminRequest::Ping => Ok(AdminReply::Pong),
+            AdminRequest::NodeInfo => Ok(AdminReply::Node(Box::new(self.info().await))),
+            AdminRequest::Directory => Ok(AdminReply::Directory(parts.nodes.list())),
+            AdminRequest::RaftStatus => {
+                let me = self.hello_of_mine().await;
+                parts.raft.status(&me).map(|status| AdminReply::Raft(Box::new(status)))
+            }
+            AdminRequest::RaftProbe => parts.raft.probe(within).await.map(AdminReply::Probe),
+            AdminRequest::RaftTransfer { to } => {
+                parts.raft.transfer(&self.named(to), within).await.map(AdminReply::Done)
+            }
+            AdminRequest::RaftReplace { node } => {
+                // Its last greeting may be from before its data was lost.
+                let (me, answers) = self.greet().await;
+                parts.raft.replace(&self.named(node), &me, &answers).await.map(AdminReply::Done)
+            }
+            AdminRequest::SnapshotRead { id, offset } => {
+                parts.raft.read_backup(id, offset, within).await
+            }
+            AdminRequest::SnapshotWrite { id, offset, data, done } => {
+                let piece = backup::Upload { id, offset, data, done };
+                let written = parts.raft.write_backup(piece, within).await?;
+                if done && matches!(parts.role, RunningRole::Cache(_)) {
+                    // Until the nodes learn of the restore, they answer from their cache lines, for
+                    // at most one lease.
+                    let lease = Duration::from_millis(parts.me.config.cache.lease_ms);
+                    tokio::time::sleep(lease).await;
+                }
+                Ok(AdminReply::Done(written))
+            }
+            AdminRequest::DialCheck { address } => {
+                let address = self.address_of_target(&address)?;
+                Ok(AdminReply::Dial(self.dial_check(&address).await))
+            }
+            AdminRequest::Surroundings { writes } => {
+                let servers = parts.raft.redis().map(RedisLink::servers).unwrap_or_default();
+                let seen =
+                    environment::look(&parts.me.config, &servers, writes, &parts.redis_probes)
+                        .await;
+                Ok(AdminReply::Surroundings(Box::new(seen)))
+            }
+            AdminRequest::Logs { after, level, events_only, limit, wait_ms } => {
+                let filter = LogFilter { after, level, events_only, limit };
+                Ok(AdminReply::Logs(self.logs(filter, wait_ms, until).await))
+            }
+            AdminRequest::SelfReport => {
+                Ok(AdminReply::SelfReport(Box::pin(self.self_report()).await))
+            }
+            AdminRequest::ClientProbe { role, within_ms } => {
+                let within = within.min(Duration::from_millis(within_ms));
+                Ok(AdminReply::Probed(Box::pin(self.probe(role, within)).await.err()))
+            }
+            AdminRequest::Formats => self.upgrade().await,
+            AdminRequest::FinishUpgrade => self.finish_upgrade(within).await,
+        }
+    }
+}
+
+fn needs_leader(request: &AdminRequest) -> bool {
+    matches!(
+        request,
+        AdminRequest::RaftProbe
+            | AdminRequest::RaftTransfer { .. }
+            | AdminRequest::RaftReplace { .. }
+            // The rest of a backup is where its beginning was.
+            | AdminRequest::SnapshotRead { id: 0, .. }
+            | AdminRequest::SnapshotWrite { .. }
+            | AdminRequest::Formats
+            | AdminRequest::FinishUpgrade
+    )
+}

@@ -1,0 +1,109 @@
+//! Keeps the doctor's probes and the users apart: leaves them out of listings and events, and reserves their names.
+
+use dsync::api::{
+    Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest,
+    ServiceRequest,
+};
+use dsync_core::doctor::is_probe;
+use dsync_core::lock::EventKind;
+use dsync_core::name::Name;
+use dsync_core::queue::{Query, QueryResult};
+use dsync_core::{Code, Fault};
+
+/// The error for a client that changes a queue or a key of the probes: they would take its jobs and overwrite its values.
+pub(super) fn reserved<'a>(mut names: impl Iterator<Item = &'a Name>) -> Option<Fault> {
+    let name = names.find(|name| is_probe(name.as_str()))?;
+    let text = format!("the name {name} is reserved for `dsctl doctor`");
+    Some(Fault::new(Code::InvalidArgument, text).hint("use another name"))
+}
+
+/// A request whose reply may show probes.
+pub(super) trait Listing: ServiceRequest {
+    /// True if its reply may show probes.
+    fn is_listing(&self) -> bool;
+
+    /// Removes them. Returns true if that has emptied a page that is not the last one, and moves the request
+    /// on to the next page: a caller could not tell where to go on.
+    fn hide(&mut self, reply: &mut Self::Reply) -> bool;
+}
+
+/// The answer to a listing, without probes.
+pub(super) async fn without_probes<R: Listing, F: Future<Output = Answer<R::Reply>>>(
+    mut request: R,
+    ask: impl Fn(R) -> F,
+) -> Answer<R::Reply> {
+    loop {
+        let mut answer = ask(request.clone()).await;
+        if !answer.result.as_mut().is_ok_and(|reply| request.hide(reply)) {
+            return answer;
+        }
+    }
+}
+
+/// Removes the probes from a page; returns its last item if nothing is left.
+fn emptied<T: Clone>(items: &mut Vec<T>, more: bool, name: impl Fn(&T) -> &str) -> Option<T> {
+    let last = items.last().filter(|last| more && is_probe(name(last))).cloned();
+    items.retain(|item| !is_probe(name(item)));
+    last.filter(|_| items.is_empty())
+}
+
+impl Listing for LockRequest {
+    fn is_listing(&self) -> bool {
+        matches!(self, Self::List { .. } | Self::Sessions { .. } | Self::Events { .. })
+    }
+
+    fn hide(&mut self, reply: &mut LockReply) -> bool {
+        match (self, reply) {
+            (Self::List { after, .. }, LockReply::Locks { items, more }) => {
+                let last = emptied(items, *more, |lock| lock.name.as_str());
+                last.map(|last| *after = Some(last.name)).is_some()
+            }
+            (Self::Sessions { after, .. }, LockReply::Sessions { items, more }) => {
+                let last = emptied(items, *more, |session| session.owner.as_str());
+                last.map(|last| *after = last.session).is_some()
+            }
+            (_, LockReply::Events { items, .. }) => {
+                items.retain(|event| match &event.kind {
+                    EventKind::Granted { owner, .. }
+                    | EventKind::Released { owner, .. }
+                    | EventKind::SessionExpired { owner, .. } => !is_probe(owner.as_str()),
+                    EventKind::Revoke { .. } | EventKind::Deadlock(_) => true,
+                });
+                false
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Listing for QueueRequest {
+    fn is_listing(&self) -> bool {
+        matches!(self, Self::Read(Query::Queues { .. }))
+    }
+
+    fn hide(&mut self, reply: &mut QueueReply) -> bool {
+        let (
+            Self::Read(Query::Queues { after, .. }),
+            QueueReply::Seen { seen: QueryResult::Queues { items, more }, .. },
+        ) = (self, reply)
+        else {
+            return false;
+        };
+        let last = emptied(items, *more, |stats| stats.queue.as_str());
+        last.map(|last| *after = Some(last.queue)).is_some()
+    }
+}
+
+impl Listing for CacheRequest {
+    fn is_listing(&self) -> bool {
+        matches!(self, Self::Keys { .. })
+    }
+
+    fn hide(&mut self, reply: &mut CacheReply) -> bool {
+        let (Self::Keys { after, .. }, CacheReply::Keys { items, more }) = (self, reply) else {
+            return false;
+        };
+        let last = emptied(items, *more, |view| view.key.as_str());
+        last.map(|last| *after = Some(last.key)).is_some()
+    }
+}

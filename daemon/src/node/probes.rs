@@ -1,0 +1,232 @@
+//! Does what clients do, for the doctor: the same requests on the same path, under a reserved name.
+#![expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "a step hopes for one answer; every other one fails it"
+)]
+
+use std::time::Duration;
+
+use dsync::api::{
+    Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest,
+    RequestHeader,
+};
+use dsync_core::cache::op::{self, Action, Condition, Value, no_room};
+use dsync_core::doctor::PROBE_NAME;
+use dsync_core::lock::{self, LockSpec, Mode, Policy, Request, RequestKey};
+use dsync_core::name::Name;
+use dsync_core::node::Role;
+use dsync_core::queue::{self, Backoff, JobId, NewJob, Pushed};
+use dsync_core::{Code, Fault};
+use tokio::time::Instant;
+
+use super::NodeService;
+
+/// Maximum time of a probe.
+const LONGEST: Duration = Duration::from_secs(5);
+/// For how long a request is repeated, as by a client: a refusal during an election is no failure.
+const PATIENCE: Duration = Duration::from_millis(1_200);
+/// Pause before a repetition.
+const PAUSE: Duration = Duration::from_millis(100);
+/// After this time, nothing is left of a probe that did not finish.
+const LIFE_MS: u64 = 5_000;
+/// A pop also takes the jobs of earlier probes that did not finish.
+const LEFTOVERS: u32 = 64;
+
+/// One probe.
+struct Probe<'a> {
+    node: &'a NodeService,
+    name: Name,
+    begun: Instant,
+    until: Instant,
+}
+
+impl NodeService {
+    /// Uses a role through this node.
+    pub(super) async fn probe(&self, role: Role, within: Duration) -> Result<(), Fault> {
+        let (begun, within) = (Instant::now(), within.min(LONGEST));
+        let name = Name::parse("name", PROBE_NAME)?;
+        let probe = Probe { node: self, name, begun, until: begun + within };
+        let done = async {
+            match role {
+                _ if role != self.parts().me.config.role => probe.forward(role).await,
+                Role::Lock => probe.lock().await,
+                Role::Queue => probe.queue().await,
+                Role::Cache => probe.cache().await,
+            }
+        };
+        // A little later than the requests themselves, whose own errors tell more.
+        let late = |_| Fault::unknown(format!("no answer within {} ms", within.as_millis()));
+        tokio::time::timeout(within + PAUSE, done).await.map_err(late)?
+    }
+}
+
+fn refused(what: impl std::fmt::Debug) -> Fault {
+    Fault::new(Code::Internal, format!("unexpected answer: {what:?}"))
+}
+
+impl Probe<'_> {
+    /// Sends a request, and repeats it under its id while that may help.
+    async fn ask<T, F: Future<Output = Answer<T>>>(
+        &self,
+        send: impl Fn(RequestHeader) -> F,
+    ) -> Result<T, Fault> {
+        let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
+        let last = self.until.min(self.begun + PATIENCE);
+        loop {
+            match Box::pin(send(head.clone())).await.result {
+                Err(fault) if fault.retryable && Instant::now() + 2 * PAUSE < last => {
+                    tokio::time::sleep(PAUSE).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Sends a read to the nodes of another role. Whatever they answer, they were reached: their own probes tell more.
+    async fn forward(&self, role: Role) -> Result<(), Fault> {
+        fn reached<T>(answer: Answer<T>, me: &Name) -> Answer<()> {
+            let Answer { served_by, address, result } = answer;
+            let result = if served_by == me.as_str() { result.map(drop) } else { Ok(()) };
+            Answer { served_by, address, result }
+        }
+        let (node, me, until) = (self.node, &self.node.parts().me.name, self.until);
+        let send = |head| async move {
+            match role {
+                Role::Lock => {
+                    let request = LockRequest::Get { lock: self.name.clone() };
+                    reached(node.serve_lock(&head, request, until).await, me)
+                }
+                Role::Queue => reached(
+                    node.serve_queue(&head, QueueRequest::Ring { queue: None }, until).await,
+                    me,
+                ),
+                Role::Cache => {
+                    reached(node.serve_cache(&head, CacheRequest::View, until).await, me)
+                }
+            }
+        };
+        self.ask(send).await
+    }
+
+    async fn lock_command(&self, command: lock::Command) -> Result<lock::Outcome, Fault> {
+        let send = |head: RequestHeader| {
+            let key = RequestKey::Detached(head.request_id);
+            let request = Request { key, first_outstanding: 0, command: command.clone() };
+            async move { self.node.serve_lock(&head, LockRequest::Do(request), self.until).await }
+        };
+        match self.ask(send).await? {
+            LockReply::Outcome(lock::Outcome::LimitReached(why)) => {
+                Err(Fault::new(Code::LimitReached, why))
+            }
+            LockReply::Outcome(outcome) => Ok(outcome),
+            other => Err(refused(other)),
+        }
+    }
+
+    async fn lock(&self) -> Result<(), Fault> {
+        // Shared, because the probes of all nodes run at once.
+        let take = lock::Command::Take {
+            wants: vec![LockSpec { lock: self.name.clone(), mode: Mode::Shared }],
+            owner: self.name.clone(),
+            meta: String::new(),
+            ttl_ms: LIFE_MS,
+            waiting_ttl_ms: LIFE_MS,
+            wait_ms: 0,
+            policy: Policy::default(),
+            line: Vec::new(),
+        };
+        let token = match self.lock_command(take).await? {
+            lock::Outcome::Taken { grants, .. } => grants.first().map(|grant| grant.token),
+            // The lease of an earlier probe has just run out.
+            lock::Outcome::WouldBlock { .. } => return Ok(()),
+            other => return Err(refused(other)),
+        };
+        let lock = self.name.clone();
+        self.lock_command(lock::Command::Release { lock, token, owner: None, all: false }).await?;
+        Ok(())
+    }
+
+    async fn queue_command(&self, command: queue::Command) -> Result<queue::Outcome, Fault> {
+        let queue = self.name.clone();
+        let request = &QueueRequest::Do { queue, command, wait_ms: 0, durability: None };
+        let send =
+            |head| async move { self.node.serve_queue(&head, request.clone(), self.until).await };
+        match self.ask(send).await? {
+            QueueReply::Outcome { outcome: queue::Outcome::LimitReached(why), .. } => {
+                Err(Fault::new(Code::LimitReached, why))
+            }
+            QueueReply::Outcome { outcome, .. } => Ok(outcome),
+            other => Err(refused(other)),
+        }
+    }
+
+    async fn queue(&self) -> Result<(), Fault> {
+        let job = NewJob {
+            id: JobId::random(rand::random()),
+            payload: Vec::new(),
+            priority: 0,
+            delay_ms: 0,
+            max_attempts: 100,
+            backoff: Backoff::default(),
+            ttl_ms: 0,
+            headers: Vec::new(),
+        };
+        match self.queue_command(queue::Command::Push { jobs: vec![job] }).await? {
+            queue::Outcome::Pushed(all) => {
+                if let Some(Pushed::Refused(why)) = all.first() {
+                    return Err(Fault::new(Code::LimitReached, why));
+                }
+            }
+            other => return Err(refused(other)),
+        }
+        let (request, consumer) = (rand::random(), self.name.clone());
+        let pop = queue::Command::Pop {
+            request,
+            max: LEFTOVERS,
+            lease_ms: LIFE_MS,
+            ack: false,
+            consumer,
+        };
+        let receipts: Vec<_> = match self.queue_command(pop).await? {
+            queue::Outcome::Popped(popped) => {
+                popped.jobs.into_iter().map(|job| job.receipt).collect()
+            }
+            other => return Err(refused(other)),
+        };
+        // Else the probe of another node has taken the job.
+        if !receipts.is_empty() {
+            self.queue_command(queue::Command::Ack { receipts }).await?;
+        }
+        Ok(())
+    }
+
+    async fn cache_request(&self, request: &CacheRequest) -> Result<(), Fault> {
+        let send = |head| async move {
+            let mut answer = self.node.serve_cache(&head, request.clone(), self.until).await;
+            if let Ok(CacheReply::Done(all)) = &answer.result
+                && let Some(Err(fault)) = all.first()
+            {
+                answer.result = Err(fault.clone());
+            }
+            answer
+        };
+        if let CacheReply::Done(all) = self.ask(send).await?
+            && let Some(Ok(changed)) = all.first()
+            && let op::Outcome::Full { used, limit } = changed.outcome
+        {
+            let fault = Fault::new(Code::LimitReached, no_room(used, limit));
+            return Err(fault.hint("delete keys, or raise CACHE_MEMORY_BYTES on all cache nodes"));
+        }
+        Ok(())
+    }
+
+    /// One key for each node: on a common one they would wait for each other, and new ones would push out those of users.
+    async fn cache(&self) -> Result<(), Fault> {
+        let key = Name::parse("key", &format!("{PROBE_NAME}/{}", self.node.parts().me.name))?;
+        let (value, condition) = (Value::default(), Condition::Always);
+        let set = Action::Set { value, condition, ttl_ms: Some(LIFE_MS) };
+        self.cache_request(&CacheRequest::Do { changes: vec![(key.clone(), set)] }).await?;
+        let keys = vec![key];
+        self.cache_request(&CacheRequest::Get { keys, max_stale_ms: None }).await
+    }
+}

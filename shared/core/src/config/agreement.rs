@@ -1,0 +1,92 @@
+//! Which keys the nodes of a role must agree on, and which of them a node uses.
+
+use super::Key;
+use crate::node::Role;
+
+/// How the values of a key relate between the nodes of one role.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Agreement {
+    /// All should have the same value.
+    Equal,
+    /// They usually have the same value, but need not.
+    Free,
+    /// Each has its own.
+    Own,
+}
+
+impl Key {
+    /// How its values relate between nodes.
+    pub const fn agreement(self) -> Agreement {
+        match self {
+            Self::NodeId
+            | Self::NodeHost
+            | Self::NodePort
+            | Self::NodeAdvertise
+            | Self::PeerAddresses
+            | Self::ClusterAddresses
+            | Self::DataDir
+            | Self::TlsCert
+            | Self::TlsKey
+            | Self::TlsNames
+            | Self::MetricsAddr => Agreement::Own,
+            // Different names may lead to the same server or file, and secrets are not sent.
+            Self::NodeType
+            | Self::CountFrom
+            | Self::RedisHost
+            | Self::RedisPort
+            | Self::RedisUsername
+            | Self::RedisPassword
+            | Self::RedisPasswordFile
+            | Self::RedisTls
+            | Self::RedisTlsCa
+            | Self::RedisSentinels
+            | Self::RedisSentinelMaster
+            | Self::RedisCluster
+            | Self::ClusterSecret
+            | Self::ClusterSecretFile
+            | Self::ClusterSecretPrevious
+            | Self::ClusterSecretPreviousFile
+            | Self::TlsCa
+            | Self::TokensFile
+            | Self::DsyncInsecure
+            | Self::LogFormat
+            | Self::LogLevel => Agreement::Free,
+            Self::Store
+            | Self::RedisDb
+            | Self::RedisAllowUnsafe
+            | Self::RaftHeartbeatMs
+            | Self::RaftElectionMinMs
+            | Self::RaftElectionMaxMs
+            | Self::LockDelayMs
+            | Self::LockWoundGraceMs
+            | Self::CacheBytes
+            | Self::CacheEntries
+            | Self::CachePolicy
+            | Self::CacheMemoryBytes
+            | Self::CacheLeaseMs
+            | Self::WritePolicy
+            | Self::CacheMaxDirtyMs
+            | Self::MaxClients
+            | Self::MaxNodes
+            | Self::MaxUngreeted
+            | Self::MaxUngreetedPerAddress
+            | Self::MaxInFlight
+            | Self::MaxArrivingBytes
+            | Self::GreetTimeoutMs
+            | Self::IdleTimeoutMs
+            | Self::WriteStallMs
+            | Self::Http => Agreement::Equal,
+        }
+    }
+
+    /// True if it has an effect on a node of that role and store.
+    pub fn is_used(self, role: Role, on_redis: bool) -> bool {
+        match self.name().split_once('_') {
+            Some(("REDIS", _)) => on_redis,
+            Some(("RAFT", _)) => !on_redis,
+            Some(("LOCK", _)) => role == Role::Lock,
+            Some(("CACHE", _) | ("WRITE", "POLICY")) => role == Role::Cache,
+            _ => true,
+        }
+    }
+}

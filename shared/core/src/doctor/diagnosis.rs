@@ -1,0 +1,99 @@
+//! Runs the checks of a cluster, and chooses those that were asked for.
+
+use super::observations::Observations;
+use super::{
+    Category, Check, Report, Status, category, fixes, host, merge, network, queues, raft, redis,
+    reported, root, security, settings, stores, upgrade, write,
+};
+
+/// The group of checks to run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// All checks of a cluster.
+    Cluster,
+    /// Connections between nodes.
+    Network,
+    /// Leaders and logs.
+    Raft,
+    /// Redis and the queues.
+    Redis,
+    /// Writes.
+    Write,
+}
+
+impl Scope {
+    /// True for the results of this group, and for failures elsewhere that it depends on: without
+    /// connections and access, nothing works.
+    fn shows(self, check: &Check) -> bool {
+        let category = category(check);
+        let is_base = matches!(category, Category::Network | Category::Security);
+        // Nodes that nobody has heard of may be those with the log.
+        let is_missed = check.id == "DS-NET-002" && matches!(self, Self::Raft | Self::Write);
+        self.has(category)
+            || is_base && check.status == Status::Fail
+            || is_missed && check.is_finding()
+    }
+
+    fn has(self, category: Category) -> bool {
+        match self {
+            Self::Cluster => true,
+            Self::Network => category == Category::Network,
+            Self::Raft => category == Category::Raft,
+            Self::Redis => matches!(category, Category::Redis | Category::Queue),
+            Self::Write => category == Category::Write,
+        }
+    }
+}
+
+/// Derives the findings from the observations. If no node answers, only the network is checked.
+pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
+    let mut checks = network::checks(observed);
+    checks.extend(raft::checks(observed));
+    checks.extend(redis::checks(observed));
+    checks.extend(settings::checks(observed));
+    checks.extend(stores::checks(observed));
+    checks.extend(write::checks(observed));
+    checks.extend(queues::checks(observed));
+    checks.extend(host::clocks(observed));
+    checks.extend(security::checks(observed));
+    checks.extend(upgrade::checks(observed));
+    reported::add_problems(observed, &mut checks);
+    reported::add_probes(observed, &mut checks);
+    for check in &observed.of_containers {
+        merge(&mut checks, check.clone());
+    }
+    fixes::complete(observed, &mut checks);
+    root::inherit_fixes(observed, &mut checks);
+    let (mut shown, mut others): (Vec<Check>, Vec<Check>) =
+        checks.into_iter().partition(|check| scope.shows(check));
+    // Causes in another group are reported too: without a leader, no write succeeds.
+    others.retain(|cause| shown.iter().any(|symptom| root::explains(observed, cause, symptom)));
+    shown.extend(others);
+    if matches!(scope, Scope::Raft | Scope::Write) {
+        shown.extend(without_any_log(observed, &shown));
+    }
+    doubt_if_unchecked(&mut shown);
+    Report::of_cluster(observed, shown)
+}
+
+/// No node with a log runs, and the nodes that run miss others: these are the ones that were asked about.
+fn without_any_log(observed: &Observations, shown: &[Check]) -> Option<Check> {
+    let missed =
+        shown.iter().find(|check| check.id == "DS-NET-002" && check.status == Status::Warn)?;
+    observed.nodes.iter().all(|node| node.setting("STORE") == "redis").then(|| {
+        let check = Check::fail("DS-NET-002", "no lock node runs, nor any other with a Raft log");
+        check.because(&missed.summary).fix("start the lock nodes")
+    })
+}
+
+/// A report without a single check that was made must not say "healthy".
+fn doubt_if_unchecked(checks: &mut [Check]) {
+    let is_made = |check: &Check| !matches!(check.status, Status::Skip | Status::Unknown);
+    if checks.iter().any(is_made) {
+        return;
+    }
+    let Some(first) = checks.first_mut() else { return };
+    *first = Check::warn(first.id, format!("nothing was checked: {}", first.summary))
+        .because(&first.summary)
+        .fix("run `dsctl doctor` for all checks; those that write need a writer's token, and no --no-write");
+}

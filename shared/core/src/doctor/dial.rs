@@ -1,0 +1,184 @@
+//! Attempts to connect to an address, and what came of them.
+
+use std::fmt;
+
+use crate::node::Role;
+
+/// The result of a connection attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum DialClass {
+    /// The address is not `host:port`.
+    Parse,
+    /// The name does not resolve.
+    Dns,
+    /// The connection was refused: nothing listens there.
+    Refused,
+    /// No answer to the connection attempt.
+    Timeout,
+    /// There is no route.
+    Unreachable,
+    /// The connection was closed without an answer.
+    Reset,
+    /// The connection was accepted, but no answer came.
+    Silent,
+    /// Redis answers there.
+    Redis,
+    /// An HTTP server answers.
+    Http,
+    /// A TLS server answers.
+    Tls,
+    /// Another program answers.
+    Foreign,
+    /// A dsd with another protocol version.
+    Version,
+    /// A dsd of another cluster.
+    WrongCluster,
+    /// A dsd that accepts no more connections for now, or is stopping.
+    Busy,
+    /// A dsd that rejects the caller.
+    Denied,
+    /// The server does not use TLS, but the caller requires it.
+    Plain,
+    /// A dsd with a different cluster secret.
+    Secret,
+    /// A certificate is not valid at this time: a clock is wrong.
+    Clock,
+    /// A compatible dsd.
+    Ok,
+}
+
+impl DialClass {
+    const ALL: [Self; 19] = [
+        Self::Parse,
+        Self::Dns,
+        Self::Refused,
+        Self::Timeout,
+        Self::Unreachable,
+        Self::Reset,
+        Self::Silent,
+        Self::Redis,
+        Self::Http,
+        Self::Tls,
+        Self::Foreign,
+        Self::Version,
+        Self::WrongCluster,
+        Self::Busy,
+        Self::Denied,
+        Self::Plain,
+        Self::Secret,
+        Self::Clock,
+        Self::Ok,
+    ];
+
+    /// The name in reports.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Parse => "parse",
+            Self::Dns => "dns",
+            Self::Refused => "refused",
+            Self::Timeout => "timeout",
+            Self::Unreachable => "unreachable",
+            Self::Reset => "reset",
+            Self::Silent => "silent",
+            Self::Redis => "redis",
+            Self::Http => "http",
+            Self::Tls => "tls",
+            Self::Foreign => "foreign",
+            Self::Version => "version",
+            Self::WrongCluster => "wrong-cluster",
+            Self::Busy => "busy",
+            Self::Denied => "denied",
+            Self::Plain => "plain",
+            Self::Secret => "secret",
+            Self::Clock => "clock",
+            Self::Ok => "ok",
+        }
+    }
+
+    /// Finds a value by its name in reports; `None` for one from a later version.
+    pub fn parse(word: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|class| class.as_str() == word)
+    }
+
+    /// True if this address will never lead to a node of this cluster that accepts the caller.
+    pub const fn is_wrong(self) -> bool {
+        self.is_other() || self.is_shut() || matches!(self, Self::Parse | Self::WrongCluster)
+    }
+
+    /// True if probably no process is running there.
+    pub const fn is_nobody(self) -> bool {
+        matches!(self, Self::Dns | Self::Refused | Self::Unreachable)
+    }
+
+    /// True if the connection was accepted without an answer, or packets were lost: a process may
+    /// hang.
+    pub const fn is_mute(self) -> bool {
+        matches!(self, Self::Timeout | Self::Silent | Self::Reset)
+    }
+
+    /// True if a node rejects the caller, or the caller rejects the node.
+    pub const fn is_shut(self) -> bool {
+        matches!(self, Self::Denied | Self::Plain | Self::Secret | Self::Clock)
+    }
+
+    /// True if this will never be a node of this cluster.
+    pub const fn is_other(self) -> bool {
+        matches!(self, Self::Redis | Self::Http | Self::Tls | Self::Foreign | Self::Version)
+    }
+}
+
+impl fmt::Display for DialClass {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// A connection attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Dial {
+    /// The result.
+    pub class: DialClass,
+    /// The result as text.
+    pub detail: String,
+    /// NODE_ID of what answered.
+    pub node: Option<String>,
+}
+
+/// Why an address is checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum AddressSource {
+    /// A default endpoint of `dsctl`.
+    Default,
+    /// A given endpoint.
+    Endpoint,
+    /// It is in a node file.
+    File,
+    /// A node reported it.
+    Told,
+}
+
+/// An address that `dsctl` tried to reach.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DialResult {
+    /// `host:port`.
+    pub address: String,
+    /// Why it is checked.
+    pub listed: AddressSource,
+    /// Expected NODE_ID, if known.
+    pub node: Option<String>,
+    /// Expected role, if known.
+    pub role: Option<Role>,
+    /// The result.
+    pub dial: Dial,
+    /// The node there did not answer a request.
+    pub silence: Option<Unanswered>,
+}
+
+/// A request that was not answered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unanswered {
+    /// The node that forwarded the request; `None`: `dsctl` sent it directly.
+    pub through: Option<String>,
+    /// What the sender said.
+    pub why: String,
+}

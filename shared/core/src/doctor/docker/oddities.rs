@@ -1,0 +1,165 @@
+//! How the container of a node differs from those of the other nodes, in what no node can see of itself.
+
+use super::super::{Check, cause_and_advice};
+use super::ContainerObservation;
+use crate::config::AUTO;
+
+/// With less memory than this, a node stalls or is killed under little load.
+const MEMORY_MIN: u64 = 64 << 20;
+/// The length of the name that the engine makes up for a volume.
+const ANONYMOUS: usize = 64;
+
+/// The findings that a difference can be the reason of.
+#[derive(Debug)]
+enum Effect {
+    /// A node that does not answer.
+    Silence,
+    /// Errors about files there, and for a folder that all nodes share, those of access.
+    Files { at: String, is_shared: bool },
+}
+
+/// A difference.
+#[derive(Debug)]
+pub(in super::super) struct Oddity {
+    pub(in super::super) said: String,
+    change: String,
+    effect: Effect,
+}
+
+impl Oddity {
+    /// What to change, and how that takes effect.
+    pub(in super::super) fn fix(&self, of: &ContainerObservation) -> String {
+        format!("{} in the compose file; then docker compose up -d {}", self.change, of.service)
+    }
+
+    /// True if it is a reason for that finding about its node.
+    pub(in super::super) fn explains(&self, check: &Check) -> bool {
+        match &self.effect {
+            Effect::Silence => ["DS-NET-002", "DS-NET-009", "DS-NET-012"].contains(&check.id),
+            Effect::Files { at, is_shared } => {
+                let is_of_access = check.id.starts_with("DS-SEC") || check.id == "DS-REDIS-003";
+                let said = cause_and_advice(&check.summary).0;
+                said.contains(at) || *is_shared && (is_of_access || said.contains("_FILE"))
+            }
+        }
+    }
+
+    /// The finding for the difference by itself.
+    pub(super) fn finding(&self, of: &ContainerObservation) -> Check {
+        let check = Check::warn("DS-DOCK-051", &self.said).at(&of.service);
+        check.because(format!("docker inspect {}", of.name)).fix(self.fix(of))
+    }
+}
+
+impl ContainerObservation {
+    fn variable(&self, name: &str) -> &str {
+        self.variables.get(name).map_or("", String::as_str)
+    }
+
+    /// True if it runs the node with that NODE_ID.
+    pub(in super::super) fn has_node(&self, name: &str) -> bool {
+        self.variable("NODE_ID") == name || self.service == name || self.is_at(name)
+    }
+
+    /// What is mounted there, as the compose file names it; `None`: nothing that outlasts the container.
+    fn volume(&self, at: &str) -> Option<&str> {
+        let source = self.mounts.get(at).filter(|it| it.contains('/') || it.len() != ANONYMOUS)?;
+        Some(source.strip_prefix(&format!("{}_", self.project)).unwrap_or(source))
+    }
+}
+
+/// The differences of one container.
+pub(in super::super) fn of(
+    one: &ContainerObservation,
+    all: &[ContainerObservation],
+) -> Vec<Oddity> {
+    // Scaled nodes keep no data.
+    let is_fixed = |it: &ContainerObservation| !["", AUTO].contains(&it.variable("NODE_ID"));
+    let mut found = Vec::from_iter(memory(one));
+    if !is_fixed(one) {
+        return found;
+    }
+    let others =
+        all.iter().filter(|it| is_fixed(it) && it.project == one.project && it.name != one.name);
+    let others: Vec<&ContainerObservation> = others.collect();
+    found.extend(address(one));
+    if let [first, _, ..] = others[..] {
+        found.extend(first.mounts.keys().filter_map(|at| mount(one, &others, at)));
+        if one.user != first.user && others.iter().all(|other| other.user == first.user) {
+            let said = format!(
+                "{} runs as user {}, the other nodes as {}",
+                one.service, one.user, first.user
+            );
+            let effect = Effect::Files { at: "ermission denied".to_owned(), is_shared: true };
+            found.push(Oddity {
+                said,
+                change: format!("remove `user` of {}", one.service),
+                effect,
+            });
+        }
+    }
+    found
+}
+
+fn memory(one: &ContainerObservation) -> Option<Oddity> {
+    let service = &one.service;
+    (1..MEMORY_MIN).contains(&one.memory_limit).then(|| Oddity {
+        said: format!("{service} may use only {} MiB of memory", one.memory_limit >> 20),
+        change: format!("raise or remove mem_limit of {service}"),
+        effect: Effect::Silence,
+    })
+}
+
+/// The others connect to its service, where no port is translated.
+fn address(one: &ContainerObservation) -> Option<Oddity> {
+    let (service, host, port) =
+        (&one.service, one.variable("NODE_HOST"), one.variable("NODE_PORT"));
+    let wanted = one.variable("NODE_ADVERTISE").strip_prefix(&format!("{service}:"));
+    let (said, change) = match wanted.filter(|wanted| *wanted != port && !port.is_empty()) {
+        Some(wanted) => (
+            format!("{service} listens on NODE_PORT={port}, but advertises port {wanted}"),
+            format!("set NODE_PORT: {wanted} for {service}"),
+        ),
+        None if wanted.is_some() && super::super::network::is_loopback(host) => (
+            format!("{service} listens only inside its container (NODE_HOST={host})"),
+            format!("set NODE_HOST: 0.0.0.0 for {service}"),
+        ),
+        None => return None,
+    };
+    Some(Oddity { said, change, effect: Effect::Silence })
+}
+
+/// At one place, either all nodes have the same volume, or each has its own.
+fn mount(one: &ContainerObservation, others: &[&ContainerObservation], at: &str) -> Option<Oddity> {
+    let theirs: Vec<&str> = others.iter().map(|other| other.volume(at)).collect::<Option<_>>()?;
+    let (service, mine, usual) = (&one.service, one.volume(at), *theirs.first()?);
+    // Of only three nodes, two with one volume may be right or wrong: its name tells whether it is one node's.
+    let has_owner = |volume: &str| others.iter().any(|other| other.service.ends_with(volume));
+    let is_shared = theirs.iter().all(|volume| *volume == usual) && !has_owner(usual);
+    let is_each_own =
+        theirs.iter().all(|it| theirs.iter().filter(|other| *other == it).count() == 1);
+    let twin = others.iter().find(|other| other.volume(at) == mine);
+    let (said, change) = match (mine, twin) {
+        _ if is_shared && mine != Some(usual) => (
+            format!(
+                "{service} mounts {} at {at}, the other nodes {usual}",
+                mine.unwrap_or("no volume")
+            ),
+            format!("mount {usual} at {at} of {service}"),
+        ),
+        (None, _) if is_each_own => (
+            format!("{service} has no volume at {at}, so its data ends with its container"),
+            format!("mount a volume of its own at {at} of {service}"),
+        ),
+        (Some(mine), Some(twin))
+            if is_each_own && (has_owner(mine) || others.len() > 2 && !service.ends_with(mine)) =>
+        {
+            (
+                format!("{service} shares the volume {mine} with {}", twin.service),
+                format!("mount a volume of its own at {at} of {service}"),
+            )
+        }
+        _ => return None,
+    };
+    Some(Oddity { said, change, effect: Effect::Files { at: at.to_owned(), is_shared } })
+}

@@ -1,0 +1,172 @@
+//! Addresses at which no node answers.
+
+use super::super::Check;
+use super::super::dial::{Dial, DialClass};
+use super::super::docker::ContainerObservation;
+use super::super::observations::Observations;
+use super::super::security::shut;
+use super::{is_loopback, last_words, links, unanswered};
+
+/// Checks that a node answers. `None`: none does, but other checks report why.
+pub(super) fn anybody(observed: &Observations) -> Option<Check> {
+    if !observed.nodes.is_empty() {
+        let count = observed.nodes.len();
+        let text =
+            if count == 1 { "1 node answers".to_owned() } else { format!("{count} nodes answer") };
+        return Some(Check::pass("DS-NET-001", text));
+    }
+    if is_any_mute(observed) {
+        return None;
+    }
+    let knocked = observed.reach.iter().find_map(|one| Some((one, shut(&one.address, &one.dial)?)));
+    if let Some((one, mut check)) = knocked {
+        if one.dial.class == DialClass::Secret {
+            // No node accepts this caller, so the nodes are probably not at fault.
+            let text = "no node accepts the secret or context used here";
+            check = Check::fail("DS-SEC-001", text)
+                .fix("import what `dsctl context export` prints on a node: dsctl context import -");
+        }
+        if one.dial.class == DialClass::Plain {
+            // Nodes without TLS are no error by themselves: this caller has the wrong credentials.
+            let text = "the nodes do not use TLS, but dsctl uses the context of a cluster with TLS";
+            check = Check::fail("DS-SEC-003", text)
+                .fix("run dsctl --context -, or set CLUSTER_SECRET_FILE on every node");
+        }
+        return Some(check.because(format!("from here: {}: {}", one.address, one.dial.detail)));
+    }
+    let tried = observed.reach.iter().map(|one| format!("{}: {}", one.address, one.dial.detail));
+    let behind = |one: &&ContainerObservation| {
+        observed.reach.iter().any(|dialed| one.is_at(&dialed.address))
+    };
+    let behind: Vec<_> = observed.containers.iter().filter(behind).collect();
+    // After a failed init, Compose 1 does not even create the containers of nodes.
+    let is_local = observed.reach.iter().any(|one| is_loopback(&one.address));
+    let is_meant = |init: &&ContainerObservation| {
+        behind.iter().all(|one| one.project == init.project && one.state == "created")
+    };
+    let mut inits = observed.containers.iter().filter(|one| is_local && one.is_failed_init());
+    let ended: Vec<_> = match inits.find(is_meant) {
+        Some(init) => vec![init.init_trouble()],
+        None => behind.iter().filter_map(|one| one.trouble(&observed.containers)).collect(),
+    };
+    let down: Vec<&str> =
+        behind.iter().filter(|one| one.state == "exited").map(|one| one.name.as_str()).collect();
+    let all = |class| {
+        !observed.reach.is_empty() && observed.reach.iter().all(|one| one.dial.class == class)
+    };
+    let fix = match (ended.first(), down.as_slice()) {
+        (None, _) if all(DialClass::Dns) => {
+            "check the host names of the endpoints, and DNS on this machine (getent hosts)"
+                .to_owned()
+        }
+        (None, _) if all(DialClass::Unreachable) => {
+            "check the network of this machine: it has no route to the nodes (ip route get)"
+                .to_owned()
+        }
+        (None, _) => "start the nodes, or give the address of a running one: \
+                      dsctl -e HOST:PORT doctor cluster health"
+            .to_owned(),
+        (Some((_, fix)), [] | [_]) => fix.clone(),
+        // Include other containers too: Redis was stopped together with the nodes.
+        (Some(_), [..]) => {
+            let project = behind.first().map_or("", |one| one.project.as_str());
+            let of = format!("label=com.docker.compose.project={project}");
+            format!("docker start $(docker ps -aq --filter {of})")
+        }
+    };
+    let check = Check::fail("DS-NET-001", "no node answers")
+        .evidence(tried.chain(ended.into_iter().map(|(said, _)| said)))
+        .fix(fix);
+    Some(check)
+}
+
+/// True if some address accepts connections but does not answer.
+pub(super) fn is_any_mute(observed: &Observations) -> bool {
+    observed.reach.iter().any(|one| one.dial.class.is_mute() || unanswered::is_greeted(one))
+}
+
+/// A finding for an address at which no node answers, with all that is known of why.
+pub(super) fn absent(observed: &Observations, name: &str, address: &str, dial: &Dial) -> Check {
+    // The proxy of Docker accepts connections also for a container that has ended.
+    let may_have_ended = dial.class.is_nobody() || dial.class.is_mute();
+    let ended = last_words::finding(observed, name, address).filter(|_| may_have_ended);
+    ended
+        .unwrap_or_else(|| with_container(observed, address, of_dial(name, address, dial).at(name)))
+}
+
+/// Adds the state of the container at that address, which is closer to the cause.
+pub(in super::super) fn with_container(
+    observed: &Observations,
+    address: &str,
+    check: Check,
+) -> Check {
+    let mut behind = observed.containers.iter().filter(|one| one.is_at(address));
+    let Some((said, fix)) = behind.find_map(|one| one.trouble(&observed.containers)) else {
+        return check;
+    };
+    Check { summary: format!("{}: {said}", check.summary), is_vague: false, ..check }
+        .because(said)
+        .fix(fix)
+}
+
+fn of_dial(name: &str, address: &str, dial: &Dial) -> Check {
+    if let Some(check) = shut(name, dial) {
+        return check;
+    }
+    if dial.class.is_other() {
+        return other_program(name, address, dial);
+    }
+    let where_ = if name == address { String::new() } else { format!(" ({address})") };
+    match dial.class {
+        DialClass::Parse => Check::fail("DS-NET-013", format!("{address} is not an address"))
+            .fix(format!("write host:port instead of {address}")),
+        DialClass::Timeout => links::lost(name, &where_, address),
+        DialClass::Unreachable => links::none(name, &where_, address),
+        class if class.is_mute() => {
+            Check::fail("DS-NET-012", format!("{name}{where_} is running but does not answer")).fix(
+                format!(
+                    "check the process of {name}: it is suspended (kill -CONT), has no CPU time, \
+                     or its disk hangs; otherwise restart it"
+                ),
+            )
+        }
+        DialClass::Dns => Check::fail(
+            "DS-NET-002",
+            format!("{name}{where_} cannot be found: its host name does not resolve"),
+        )
+        .fix(format!("start {name} (with Compose: up -d); if it is running, check DNS, and the host in {address}")),
+        DialClass::Busy => {
+            let text = format!("{name}{where_} accepts no more connections: {}", dial.detail);
+            Check::warn("DS-NET-012", text).fix(format!(
+                "unless {name} is stopping, raise the limit that it names and restart it, or stop \
+                 the program that has so many connections (ss -tnp)"
+            ))
+        }
+        _ => {
+            // If no node ever heard of it, it is unknown whether it uses another port.
+            let port =
+                if name == address { ", or correct its NODE_PORT if it is running" } else { "" };
+            Check::fail("DS-NET-002", format!("{name}{where_} is down")).fix(format!(
+                "start {name}{port}; if it stops again, the last lines of its log say why"
+            ))
+        }
+    }
+}
+
+fn other_program(name: &str, address: &str, dial: &Dial) -> Check {
+    let meant = if name == address { "the node" } else { name };
+    let what = match dial.class {
+        DialClass::Redis => "a Redis",
+        DialClass::Http => "an HTTP server",
+        DialClass::Tls => "a TLS server",
+        DialClass::Version => "a dsd of another version",
+        _ => "another program",
+    };
+    let fix = match dial.class {
+        DialClass::Version => format!("run the same version at {address} as on the other nodes"),
+        _ => format!(
+            "stop the program at {address} (ss -ltnp), and start {meant}; or correct that port"
+        ),
+    };
+    Check::fail("DS-NET-011", format!("{what} answers at {address} instead of {meant}")).fix(fix)
+}

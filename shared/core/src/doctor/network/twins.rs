@@ -1,0 +1,41 @@
+//! Names that two nodes use as their NODE_ID.
+
+use super::super::Check;
+use super::super::dial::{AddressSource, DialResult};
+use super::super::observations::Observations;
+
+pub(super) fn checks(observed: &Observations) -> Vec<Check> {
+    let mut found = Vec::new();
+    for (at, node) in observed.nodes.iter().enumerate() {
+        let mut earlier = observed.nodes.iter().take(at);
+        if let Some(twin) = earlier.find(|other| other.node == node.node && other.run != node.run) {
+            // The one that came later has taken the name of the other.
+            let later = if twin.uptime_ms < node.uptime_ms { twin } else { node };
+            let said = [twin, node].map(|one| {
+                let source = one.sources.get("NODE_ID").map_or("NODE_ID", String::as_str);
+                format!("{} answers as {} ({source}), process {}", one.reached, one.node, one.run.1)
+            });
+            found.push(finding(&node.node, &later.address).evidence(said));
+        }
+    }
+    let files = observed.reach.iter().filter(|one| one.listed == AddressSource::File);
+    let files: Vec<&DialResult> = files.collect();
+    for one in &files {
+        // The file of a running node, copied for one that cannot start.
+        let has_name = |other: &&&DialResult| other.node == one.node && other.dial.node == one.node;
+        let first = files.iter().find(has_name).filter(|_| one.dial.class.is_nobody());
+        if let Some((name, first)) = one.node.as_ref().zip(first) {
+            let said =
+                format!("the node files for {} and {} both have it", first.address, one.address);
+            found.push(finding(name, &one.address).because(said));
+        }
+    }
+    found
+}
+
+/// The node at that address has the name of another one.
+pub(super) fn finding(name: &str, address: &str) -> Check {
+    Check::fail("DS-NET-006", format!("two nodes have the NODE_ID {name}")).at(name).fix(format!(
+        "give the node at {address} its own NODE_ID, and its own DATA_DIR if that is set; then start it"
+    ))
+}

@@ -1,0 +1,156 @@
+//! Findings from what nodes report and from the probes through them, in the words of the part that fails.
+
+use super::observations::{ClientProbe, NodeObservation, Observations};
+use super::problem::{About, NOT_SERVING, NodeProblem, cause_and_advice};
+use super::{Category, Check, Status, Subject, category, entry, list, merge};
+use crate::node::Role;
+use crate::{Code, Effect};
+
+/// The finding for a problem of a node.
+pub(super) fn finding(node: &NodeObservation, problem: &NodeProblem) -> Check {
+    let name = &node.node;
+    // A later version may have more checks.
+    let id = entry(&problem.check).map_or(NOT_SERVING, |entry| entry.id);
+    let (cause, advice) = cause_and_advice(&problem.cause);
+    let fix = Some(problem.fix.as_str()).filter(|fix| !fix.is_empty()).or(advice);
+    let (summary, fix, subject) = match (problem.about, node.store()) {
+        (About::Store, Some(store)) => {
+            // The layers above Redis only say that they depend on it.
+            let own = cause.find("Redis at ").and_then(|at| cause.get(at..)).unwrap_or(cause);
+            (own.to_owned(), fix.map(str::to_owned), Subject::Store(store))
+        }
+        _ => (
+            format!("{name}: {cause}"),
+            fix.map(|fix| format!("{name}: {fix}")),
+            Subject::Node(name.clone()),
+        ),
+    };
+    let since = match problem.since_ms / 1_000 {
+        0 => String::new(),
+        seconds => format!(" (for {seconds} s)"),
+    };
+    let status = if problem.is_failure { Status::Fail } else { Status::Warn };
+    Check::new(id, status, summary)
+        .at(name)
+        .about(subject)
+        .because(format!("{name}: {}{since}", problem.cause))
+        .fix(fix.unwrap_or_else(|| {
+            format!("wait a few seconds; if it lasts, restart {name}: nothing is lost")
+        }))
+}
+
+/// Adds the problems of nodes that are not about Redis. Those about a whole group become evidence of
+/// a rule that has found the same, because a rule sees all nodes, and so knows which one is wrong.
+pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
+    for node in &observed.nodes {
+        for problem in node.problems.iter().filter(|problem| problem.about != About::Store) {
+            let check = finding(node, problem);
+            let is_waiting = check.id == NOT_SERVING && problem.about == About::Group;
+            let is_the_same = |old: &&mut Check| match old.id {
+                "DS-RAFT-001" if is_waiting => old.subject == Subject::Group(node.role),
+                "DS-RAFT-010" | "DS-RAFT-013" if is_waiting => old.node == check.node,
+                id => id == check.id && !is_waiting && problem.about == About::Group,
+            };
+            match found.iter_mut().filter(|old| old.is_finding()).find(is_the_same) {
+                Some(old) => old.evidence.extend(check.evidence),
+                // It serves, so what it waits for is not needed yet.
+                None if is_waiting && node.state == "serving" => {}
+                None => merge(found, check),
+            }
+        }
+    }
+}
+
+/// What a client does with each role.
+const fn steps(role: Role) -> &'static str {
+    match role {
+        Role::Lock => "acquire and release a lock",
+        Role::Queue => "push, pop and acknowledge a job",
+        Role::Cache => "set and get a key",
+    }
+}
+
+/// Adds the results of the probes.
+pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
+    for role in [Role::Lock, Role::Queue, Role::Cache] {
+        let all = observed.probes.iter().filter(|one| one.role == role);
+        found.extend(without_addresses(role, all.clone()));
+        let (failed, others): (Vec<&ClientProbe>, Vec<_>) = all.partition(|one| one.has_failed());
+        // Nodes of other roles only hand on what fails at those of this role.
+        let at_own = failed.iter().filter_map(|one| {
+            let mut nodes = observed.nodes.iter();
+            Some((nodes.find(|node| node.node == one.by && node.role == role)?, *one))
+        });
+        let at_own: Vec<(&NodeObservation, &ClientProbe)> = at_own.collect();
+        let Some((node, first)) = at_own.first() else {
+            // A request that was handed on, and not answered, says nothing of the way there.
+            let is_unsent =
+                |one: &&ClientProbe| one.fault.as_ref().is_some_and(|it| it.effect == Effect::None);
+            found.extend(failed.into_iter().filter(is_unsent).map(of_a_forwarder));
+            found.extend(passed(role, &others));
+            continue;
+        };
+        // An error of Redis that only requests meet is a cause, unless the nodes know one already.
+        let is_known =
+            |check: &Check| category(check) == Category::Redis && check.status == Status::Fail;
+        let problem = NodeProblem::of_message(message(first));
+        if problem.about == About::Store && !found.iter().any(is_known) {
+            found.push(finding(node, &problem));
+        }
+        let names = list(&at_own.iter().map(|(node, _)| node.node.clone()).collect::<Vec<_>>());
+        let text = format!("clients cannot {} at {names}: {}", steps(role), message(first));
+        let said = failed.iter().map(|one| format!("through {}: {}", one.by, message(one)));
+        let check = Check::fail("DS-WRITE-007", text).at(&first.by).about(Subject::Group(role));
+        found.push(check.evidence(said).fix(advice(first).unwrap_or_else(|| {
+            format!("wait a few seconds; if it lasts, restart {names}: nothing is lost")
+        })));
+    }
+}
+
+fn message(probe: &ClientProbe) -> &str {
+    probe.fault.as_ref().map_or("", |fault| &fault.message)
+}
+
+fn advice(probe: &ClientProbe) -> Option<String> {
+    let fault = probe.fault.as_ref()?;
+    fault.hint.clone().or_else(|| cause_and_advice(&fault.message).1.map(str::to_owned))
+}
+
+/// Clients that have such a node as their endpoint cannot use the role.
+fn without_addresses<'a>(
+    role: Role,
+    probes: impl Iterator<Item = &'a ClientProbe>,
+) -> Option<Check> {
+    let lacks =
+        |one: &&ClientProbe| one.fault.as_ref().is_some_and(|it| it.code == Code::WrongRole);
+    let all: Vec<&ClientProbe> = probes.filter(lacks).collect();
+    let (first, names) =
+        (all.first()?, list(&all.iter().map(|one| one.by.clone()).collect::<Vec<_>>()));
+    let check = Check::warn("DS-WRITE-006", format!("{role} requests fail at {names}"));
+    Some(check.at(&first.by).because(message(first)).fix(format!(
+        "add a {role} node to CLUSTER_ADDRESSES of {names}, and restart them one by one"
+    )))
+}
+
+/// The nodes of the role serve, so the node that forwards to them is at fault.
+fn of_a_forwarder(probe: &ClientProbe) -> Check {
+    let ClientProbe { by, role, .. } = probe;
+    Check::fail("DS-WRITE-006", format!("{by} cannot forward requests to the {role} nodes"))
+        .at(by)
+        .about(Subject::Group(*role))
+        .because(format!("through {by}: {}", message(probe)))
+        .fix(format!("CLUSTER_ADDRESSES of {by} must have a {role} node that {by} can reach"))
+}
+
+fn passed(role: Role, probes: &[&ClientProbe]) -> Option<Check> {
+    let is_late =
+        |one: &&&ClientProbe| one.fault.as_ref().is_some_and(|it| it.code == Code::Timeout);
+    if let Some(late) = probes.iter().find(is_late) {
+        let text = format!("there was no time to {} through {}", steps(role), late.by);
+        return Some(Check::unknown("DS-WRITE-007", text));
+    }
+    let count = probes.iter().filter(|one| one.fault.is_none()).count();
+    let nodes = if count == 1 { "node" } else { "nodes" };
+    let text = format!("clients can {} through {count} {nodes}", steps(role));
+    (count > 0).then(|| Check::pass("DS-WRITE-007", text))
+}

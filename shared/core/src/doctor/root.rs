@@ -1,0 +1,176 @@
+//! Finds the root cause: the subject that explains most of the findings.
+//!
+//! A symptom, such as a missing leader, is explained by any cause in what its subject depends on. Among the findings
+//! about one subject, the order of the catalogue decides ([`Entry::rank`](super::Entry::rank)).
+
+use std::cmp::Reverse;
+
+use super::network::label;
+use super::observations::{NodeObservation, Observations};
+use super::{Check, RootCause, Status, entry};
+use crate::node::{Role, same_node};
+
+/// Checks that find consequences: what no longer works, but not why.
+const SYMPTOMS: [&str; 10] = [
+    "DS-NET-014",
+    "DS-RAFT-001",
+    "DS-RAFT-002",
+    "DS-RAFT-004",
+    "DS-RAFT-005",
+    "DS-RAFT-006",
+    "DS-WRITE-001",
+    "DS-WRITE-006",
+    "DS-WRITE-007",
+    "DS-HOST-006",
+];
+/// Warnings from this rank on are about risks, and cause no failure.
+const RISKS: u8 = 55;
+/// Fixes that a root cause has, of nodes with the same finding.
+const FIXES: usize = 3;
+/// Lines of evidence that a root cause repeats.
+const EVIDENCE: usize = 3;
+
+/// What a finding is about, which is not always the node that has seen it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Subject {
+    /// A node, by NODE_ID or address.
+    Node(String),
+    /// The Redis at that address.
+    Store(String),
+    /// The nodes of a role.
+    Group(Role),
+    /// Nothing in particular.
+    Whole,
+}
+
+impl Subject {
+    /// True if both are the same, also if a node has the name of its service in one of them.
+    pub(super) fn is(&self, other: &Self) -> bool {
+        if let (Self::Node(one), Self::Node(other)) = (self, other) {
+            return same_node(one, other);
+        }
+        self == other
+    }
+}
+
+fn rank(check: &Check) -> u8 {
+    entry(check.id).map_or(u8::MAX, |entry| entry.rank)
+}
+
+fn is_symptom(check: &Check) -> bool {
+    check.is_vague || SYMPTOMS.contains(&check.id)
+}
+
+/// The role of a node, which may be down.
+fn role_of(observed: &Observations, name: &str) -> Option<Role> {
+    let is_it = |address: &str| same_node(&label(observed, address), name);
+    let lists = |node: &&NodeObservation| node.peers().iter().any(|peer| is_it(peer));
+    // The lists come first: a node may run with the wrong role.
+    let known = observed.nodes.iter().find(lists);
+    let known = known.or_else(|| observed.nodes.iter().find(|node| same_node(&node.node, name)));
+    let told = || observed.reach.iter().find(|one| is_it(&one.address))?.role;
+    known.map(|node| node.role).or_else(told)
+}
+
+/// True if the nodes of a role need the subject of `cause`.
+fn needs(observed: &Observations, role: Role, cause: &Check) -> bool {
+    match &cause.subject {
+        // An address that nobody knows more of is worth suspecting only if something fails there.
+        Subject::Node(name) => {
+            role_of(observed, name).map_or(cause.status == Status::Fail, |its| its == role)
+        }
+        Subject::Store(store) => {
+            let mut nodes = observed.nodes.iter();
+            nodes.any(|node| node.role == role && node.store().as_ref() == Some(store))
+        }
+        Subject::Group(its) => *its == role,
+        Subject::Whole => false,
+    }
+}
+
+/// True if `cause` is a reason for `symptom`.
+pub(super) fn explains(observed: &Observations, cause: &Check, symptom: &Check) -> bool {
+    let is_deeper =
+        !is_symptom(cause) || cause.status == Status::Fail && rank(cause) < rank(symptom);
+    let is_grave = cause.status == Status::Fail || rank(cause) < RISKS;
+    if !(cause.is_finding() && symptom.is_finding() && is_symptom(symptom) && is_deeper && is_grave)
+    {
+        return false;
+    }
+    match &symptom.subject {
+        subject if subject.is(&cause.subject) => true,
+        Subject::Group(role) => needs(observed, *role, cause),
+        Subject::Node(name) => {
+            role_of(observed, name).is_some_and(|its| needs(observed, its, cause))
+        }
+        // The test writes go to every Raft group.
+        Subject::Whole => {
+            let mut members = observed.nodes.iter().filter(|node| !node.raft.is_empty());
+            members.any(|node| needs(observed, node.role, cause))
+        }
+        Subject::Store(_) => false,
+    }
+}
+
+/// The best of these candidates: a cause before a symptom, then by what its subject explains.
+fn best<'a>(
+    observed: &Observations,
+    checks: &[Check],
+    candidates: impl Iterator<Item = &'a Check>,
+) -> Option<&'a Check> {
+    candidates.min_by_key(|check| {
+        let explained = checks.iter().filter(|other| explains(observed, check, other));
+        let failures = explained.filter(|other| other.status == Status::Fail).count();
+        (is_symptom(check), Reverse(check.status), Reverse(failures), rank(check))
+    })
+}
+
+/// Gives each symptom the fix of its cause, because mending the symptom itself would not help.
+pub(super) fn inherit_fixes(observed: &Observations, checks: &mut [Check]) {
+    let all = checks.to_vec();
+    for symptom in checks {
+        let causes = || all.iter().filter(|cause| explains(observed, cause, symptom));
+        let own = best(observed, &all, causes().filter(|cause| cause.node == symptom.node));
+        let grave = causes().filter(|cause| cause.status >= symptom.status);
+        if let Some(cause) = own.or_else(|| best(observed, &all, grave)) {
+            symptom.fix.clone_from(&cause.fix);
+        }
+    }
+}
+
+/// The finding to mend first, among those that are as grave as `worst` and their causes.
+pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> Option<RootCause> {
+    let gravest = || checks.iter().filter(|check| check.status == worst);
+    let candidates = checks.iter().filter(|check| {
+        check.status == worst || gravest().any(|grave| explains(observed, check, grave))
+    });
+    let root = best(observed, checks, candidates)?;
+    let is_alike = |check: &&Check| {
+        check.id == root.id && check.status == root.status && check.node != root.node
+    };
+    let too: Vec<&str> =
+        checks.iter().filter(is_alike).filter_map(|one| one.node.as_deref()).collect();
+    let summary = if too.is_empty() {
+        root.summary.clone()
+    } else {
+        format!("{}; likewise {}", root.summary, too.join(", "))
+    };
+    // Mending only one of them can do harm: nodes that lack their data alike would then disagree.
+    let mut fixes =
+        vec![root.fix.clone().unwrap_or_else(|| format!("dsctl doctor explain {}", root.id))];
+    for fix in checks.iter().filter(is_alike).filter_map(|check| check.fix.clone()).take(FIXES - 1)
+    {
+        if !fixes.contains(&fix) {
+            fixes.push(fix);
+        }
+    }
+    let effects = checks.iter().filter(|check| explains(observed, root, check));
+    Some(RootCause {
+        id: root.id,
+        node: root.node.clone(),
+        summary,
+        fix: fixes.join("; and "),
+        evidence: root.evidence.iter().take(EVIDENCE).cloned().collect(),
+        effects: effects.map(|check| check.summary.clone()).collect(),
+    })
+}

@@ -1,0 +1,218 @@
+//! Compares the settings and the facts of nodes, and finds the odd one out.
+
+use std::collections::BTreeMap;
+
+use super::observations::{NodeObservation, Observations};
+use super::{Check, Status, Subject, list};
+use crate::access::{TOKENS_FAILURE, TOKENS_LISTED};
+use crate::config::{Agreement, Key};
+use crate::node::Role;
+
+/// The settings of a node, or of its file.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Settings<'a> {
+    pub(super) node: &'a str,
+    pub(super) role: Role,
+    pub(super) values: &'a BTreeMap<String, String>,
+    pub(super) sources: &'a BTreeMap<String, String>,
+}
+
+impl<'a> Settings<'a> {
+    pub(super) fn of(node: &'a NodeObservation) -> Self {
+        Self { node: &node.node, role: node.role, values: &node.settings, sources: &node.sources }
+    }
+
+    /// The value of a key, if the node knows the key and makes use of it.
+    fn value(&self, key: Key) -> Option<&'a str> {
+        let on_redis = self.values.get(Key::Store.name()).is_some_and(|store| store == "redis");
+        let value = self.values.get(key.name()).filter(|_| key.is_used(self.role, on_redis));
+        value.map(String::as_str)
+    }
+
+    /// Where a key was set; `None`: it has its default.
+    fn source(&self, key: Key) -> Option<&'a str> {
+        self.sources.get(key.name()).map(String::as_str).filter(|source| *source != "default")
+    }
+
+    fn said(&self, key: Key) -> String {
+        let value = self.values.get(key.name()).map_or("", String::as_str);
+        format!("{}: {}={value} ({})", self.node, key.name(), self.source(key).unwrap_or("default"))
+    }
+
+    /// How this node gets the value that `usual` has.
+    fn fix(&self, key: Key, usual: &Self) -> String {
+        let (name, node, other) = (key.name(), self.node, usual.node);
+        let value = usual.values.get(name).map_or("", String::as_str);
+        let place = self.source(key).map_or(String::new(), |source| format!(" ({source})"));
+        if self.source(key).is_some() && usual.source(key).is_none() {
+            format!("remove {name} of {node}{place}, which {other} does not set")
+        } else if key.is_secret() {
+            format!("set {name} of {node}{place} as on {other}")
+        } else {
+            format!("set {name}={value} for {node}{place}, as on {other}")
+        }
+    }
+
+    /// The keys that one of the two nodes sets, and in which they differ.
+    fn differences(&self, other: &Self) -> impl Iterator<Item = Key> {
+        Key::ALL.into_iter().filter(|key| {
+            let value = |of: &Self| of.values.get(key.name()).cloned().unwrap_or_default();
+            let is_set = self.source(*key).or_else(|| other.source(*key)).is_some();
+            // A secret from a file comes with the key of that file.
+            let is_read = other.source(*key).is_some_and(|source| Key::find(source).is_some());
+            key.agreement() != Agreement::Own && !is_read && is_set && value(self) != value(other)
+        })
+    }
+
+    /// Adds to a finding about this node how it differs from one that works, in keys that begin like
+    /// one of `prefixes`: one of these differences is the cause.
+    pub(super) fn suspect(&self, works: &Self, prefixes: &[&str], check: Check) -> Check {
+        let counts = |key: &Key| prefixes.iter().any(|prefix| key.name().starts_with(prefix));
+        let keys: Vec<Key> = self.differences(works).filter(counts).collect();
+        if keys.is_empty() {
+            return check;
+        }
+        let fixes: Vec<String> = keys.iter().map(|key| self.fix(*key, works)).collect();
+        let said = keys.iter().map(|key| format!("{}; {}", self.said(*key), works.said(*key)));
+        let mut check = check.fix(format!("{}; then restart it", fixes.join("; ")));
+        check.evidence.splice(..0, said);
+        check
+    }
+}
+
+/// Those of `all` whose value is not the most common one, and one that has it. In a tie, the
+/// one that `is_suspect` is odd, or else the later one.
+fn odd_ones<T, V: PartialEq>(
+    all: &[T],
+    value: impl Fn(&T) -> Option<V>,
+    is_suspect: impl Fn(&T) -> bool,
+) -> Option<(Vec<&T>, &T)> {
+    let known: Vec<(&T, V)> = all.iter().filter_map(|one| Some((one, value(one)?))).collect();
+    let count = |value: &V| known.iter().filter(|(_, other)| other == value).count();
+    let (usual, common) =
+        known.iter().rev().max_by_key(|(one, it)| (count(it), !is_suspect(one)))?;
+    let odd: Vec<&T> = known.iter().filter(|(_, it)| it != common).map(|(one, _)| *one).collect();
+    (!odd.is_empty()).then_some((odd, *usual))
+}
+
+/// Compares the settings that the nodes of a role must share.
+pub(super) fn compare(all: &[Settings<'_>]) -> Vec<Check> {
+    let mut found = Vec::new();
+    for role in [Role::Lock, Role::Queue, Role::Cache] {
+        let nodes: Vec<Settings<'_>> = all.iter().filter(|one| one.role == role).copied().collect();
+        for key in Key::ALL.into_iter().filter(|key| key.agreement() == Agreement::Equal) {
+            let is_set = |one: &Settings<'_>| one.source(key).is_some();
+            // Defaults may differ between versions.
+            let may_differ = key == Key::Store || nodes.iter().any(is_set);
+            let odd = odd_ones(&nodes, |one| one.value(key), is_set).filter(|_| may_differ);
+            let Some((odd, usual)) = odd else { continue };
+            found.extend(odd.into_iter().map(|one| differs(key, one, usual)));
+        }
+    }
+    found
+}
+
+fn differs(key: Key, odd: &Settings<'_>, usual: &Settings<'_>) -> Check {
+    let value = |of: &Settings<'_>| of.value(key).unwrap_or_default().to_owned();
+    let text = format!(
+        "{} has {}={}, but {} has {}",
+        odd.node,
+        key.name(),
+        value(odd),
+        usual.node,
+        value(usual)
+    );
+    let splits_data = matches!(key, Key::Store | Key::RedisDb);
+    let (id, status) =
+        if splits_data { ("DS-REDIS-013", Status::Fail) } else { ("DS-CONF-008", Status::Warn) };
+    let check = Check::new(id, status, text)
+        .at(odd.node)
+        .because(format!("{}; {}", odd.said(key), usual.said(key)))
+        .fix(format!("{}; then restart it", odd.fix(key, usual)));
+    // STORE follows from REDIS_HOST unless it is set.
+    let is_derived = key == Key::Store && odd.source(key).or_else(|| usual.source(key)).is_none();
+    let check = if is_derived { odd.suspect(usual, &["REDIS_"], check) } else { check };
+    if splits_data { unless_it_has_the_data(check) } else { check }
+}
+
+/// The majority may be wrong, and then the fix would leave the data behind.
+fn unless_it_has_the_data(check: Check) -> Check {
+    let node = check.node.as_deref().unwrap_or_default();
+    let fix = format!(
+        "{} (but if your data is in the store of {node}, change the others: nothing is copied)",
+        check.fix.as_deref().unwrap_or_default()
+    );
+    check.fix(fix)
+}
+
+/// Compares the running nodes.
+pub(super) fn checks(observed: &Observations) -> Vec<Check> {
+    let all: Vec<Settings<'_>> = observed.nodes.iter().map(Settings::of).collect();
+    let mut found = compare(&all);
+    for check in [Role::Queue, Role::Cache].into_iter().flat_map(|role| servers(observed, role)) {
+        super::merge(&mut found, check);
+    }
+    found.extend(versions(&observed.nodes));
+    found.extend(tokens(&observed.nodes));
+    if all.len() > 1 && found.iter().all(|check| check.id != "DS-CONF-008") {
+        found.push(Check::pass("DS-CONF-008", "the nodes of each type have the same settings"));
+    }
+    found
+}
+
+fn names(nodes: &[&NodeObservation]) -> String {
+    list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
+}
+
+/// Different addresses may lead to one server, so the servers themselves are compared.
+fn servers(observed: &Observations, role: Role) -> Vec<Check> {
+    let run = |node: &NodeObservation| {
+        let run = node.redis.as_ref()?.run_id.clone();
+        run.filter(|run| node.role == role && !run.is_empty())
+    };
+    let Some((odd, usual)) = odd_ones(&observed.nodes, run, |_| false) else { return Vec::new() };
+    let said = |node: &NodeObservation| {
+        let at = node.store().unwrap_or_default();
+        format!("{}: {at}, run_id {}", node.node, run(node).unwrap_or_default())
+    };
+    let finding = |node: &NodeObservation| {
+        let (name, other) = (&node.node, &usual.node);
+        let check = Check::fail("DS-REDIS-013", format!("{name} uses another Redis than {other}"))
+            .at(name)
+            .because(format!("{}; {}", said(node), said(usual)))
+            .fix(format!("REDIS_HOST of {name} must lead to the same server as that of {other}"));
+        unless_it_has_the_data(Settings::of(node).suspect(&Settings::of(usual), &["REDIS_"], check))
+    };
+    odd.into_iter().map(finding).collect()
+}
+
+fn versions(nodes: &[NodeObservation]) -> Option<Check> {
+    let (odd, usual) = odd_ones(nodes, |node| Some(node.version.clone()), |_| false)?;
+    let text = format!("most nodes run version {}, but not {}", usual.version, names(&odd));
+    let said = odd.iter().chain([&usual]).map(|node| format!("{}: {}", node.node, node.version));
+    let check = Check::warn("DS-NET-015", text).at(&odd.first()?.node).about(Subject::Whole);
+    Some(
+        check
+            .evidence(said)
+            .fix("start the later version on every node: docs/operations.md, \"Upgrade\""),
+    )
+}
+
+/// Another check reports lists that cannot be read.
+fn tokens(nodes: &[NodeObservation]) -> Option<Check> {
+    let listed = |node: &NodeObservation| {
+        let is_read = !node.settings.contains_key(TOKENS_FAILURE);
+        node.settings.get(TOKENS_LISTED).filter(|_| is_read).cloned()
+    };
+    let (odd, usual) = odd_ones(nodes, listed, |_| false)?;
+    let said = odd.iter().chain([&usual]).map(|node| {
+        let count = listed(node).unwrap_or_default().split_whitespace().count();
+        format!("{}: {count} tokens in {}", node.node, node.setting("TOKENS_FILE"))
+    });
+    let text = format!("{} and the other nodes have different lists of tokens", names(&odd));
+    Some(Check::warn("DS-SEC-009", text).at(&odd.first()?.node).evidence(said).fix(format!(
+        "copy the latest list, probably that of {}, to every node; if it is hard-linked or mounted \
+         as a single file, mount its folder instead",
+        usual.node
+    )))
+}

@@ -1,0 +1,72 @@
+//! The errors that Redis can answer, provoked on a real one.
+
+use dsync_core::node::Role;
+use dsync_tests::process::Redis;
+
+use super::{assert_none, chosen, found, mended, nodes, redis};
+
+/// Arguments of the server, the commands that break it, and a word of its error or of the fix.
+const CASES: [(&str, &str, &str); 15] = [
+    ("", "ACL SETUSER default -@scripting", "NOPERM"),
+    ("", "FLUSHALL", "has lost all its data"),
+    ("", "CONFIG SET maxmemory 1", "OOM"),
+    ("", "REPLICAOF 127.0.0.1 1", "replica"),
+    ("", "CONFIG SET min-replicas-to-write 1", "NOREPLICAS"),
+    ("", "ACL SETUSER default resetkeys ~other", "NOPERM"),
+    ("", "CONFIG SET requirepass new; CLIENT KILL TYPE normal", "REDIS_PASSWORD"),
+    ("", "CONFIG SET maxclients 1; CLIENT KILL TYPE normal", "maxclients"),
+    ("", "CLIENT PAUSE 60000 WRITE", "CLIENT UNPAUSE"),
+    ("", "SHUTDOWN", "start Redis"),
+    ("--lua-time-limit 100", "EVAL while(true)do(function()end)()end 0", "SCRIPT KILL"),
+    // Its snapshot cannot replace a folder.
+    ("--dbfilename in-the-way --save 3600 1", "SET a b; BGSAVE", "disk"),
+    (
+        "--enable-debug-command yes --loading-process-events-interval-bytes 1024",
+        "DEBUG POPULATE 2000 k 100; CONFIG SET key-load-delay 20000; DEBUG RELOAD",
+        "loading its data",
+    ),
+    ("--cluster-enabled yes", "", "REDIS_CLUSTER"),
+    ("--rename-command EVALSHA hidden", "", "rename-command"),
+];
+
+/// Sends commands without waiting for the last answer, which may never come.
+fn provoke(redis: &Redis, commands: &str) -> redis::Connection {
+    let mut to = redis.connection();
+    let snapshot = redis.folder().join("in-the-way");
+    drop(std::fs::remove_file(&snapshot));
+    std::fs::create_dir(snapshot).expect("its folder is writable");
+    for command in commands.split("; ") {
+        let mut packed = redis::Cmd::new();
+        packed.arg(command.split(' ').collect::<Vec<_>>());
+        to.send_packed_command(&packed.get_packed_command()).expect("it is sent");
+    }
+    to
+}
+
+async fn each_error_of(role: Role, every: usize) {
+    let mut failures = Vec::new();
+    for (args, commands, word) in chosen(CASES, every) {
+        let redis = redis(&args.split_whitespace().collect::<Vec<_>>()).await;
+        let mut cluster = nodes(role, Some(&redis));
+        let _open = if commands.is_empty() {
+            cluster.spawn_all().await;
+            None
+        } else {
+            mended(&mut cluster).await;
+            Some(provoke(&redis, commands))
+        };
+        let place = format!("127.0.0.1:{}", redis.port());
+        failures.extend(found(&cluster, &format!("{args} {commands}"), &[&place, word]).await);
+    }
+    assert_none(&failures);
+}
+
+#[tokio::test]
+async fn with_queue_nodes() {
+    each_error_of(Role::Queue, 4).await;
+}
+
+#[tokio::test]
+async fn with_cache_nodes() {
+    each_error_of(Role::Cache, 7).await;
+}
