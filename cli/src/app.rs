@@ -3,10 +3,9 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::error::ErrorKind;
-use clap::{Parser as _, error::ContextKind};
+use clap::error::{ContextKind, ErrorKind};
 
-use crate::args::Cli;
+use crate::args::habits;
 use crate::child;
 use crate::ctx::Ctx;
 use crate::error::Failure;
@@ -19,7 +18,7 @@ use crate::settings::{Settings, format_of_raw, process_vars, style_of_raw};
 /// Runs the program.
 pub(crate) fn main() -> ExitCode {
     let raw: Vec<_> = std::env::args_os().collect();
-    let cli = match Cli::try_parse_from(&raw) {
+    let cli = match habits::parse(&raw) {
         Ok(cli) => cli,
         Err(error) => return usage(&error, &early_output(&raw)).into(),
     };

@@ -2,6 +2,7 @@
 //! module.
 
 pub(crate) mod global;
+pub(crate) mod habits;
 pub(crate) mod settings_scope;
 #[cfg(test)]
 mod tests;

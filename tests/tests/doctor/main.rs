@@ -3,6 +3,7 @@
 mod compose;
 mod files;
 mod generated;
+mod habits;
 mod lock;
 mod machine;
 mod membership_changes;
