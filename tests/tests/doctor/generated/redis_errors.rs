@@ -2,6 +2,7 @@
 
 use dsync_core::node::Role;
 use dsync_tests::process::Redis;
+use dsync_tests::process::ports::Ports;
 
 use super::{assert_none, chosen, found, mended, nodes, redis};
 
@@ -25,7 +26,7 @@ const CASES: [(&str, &str, &str); 15] = [
         "DEBUG POPULATE 2000 k 100; CONFIG SET key-load-delay 20000; DEBUG RELOAD",
         "loading its data",
     ),
-    ("--cluster-enabled yes", "", "REDIS_CLUSTER"),
+    ("--cluster-enabled yes --cluster-port FREE", "", "REDIS_CLUSTER"),
     ("--rename-command EVALSHA hidden", "", "rename-command"),
 ];
 
@@ -44,8 +45,9 @@ fn provoke(redis: &Redis, commands: &str) -> redis::Connection {
 }
 
 async fn each_error_of(role: Role, every: usize) {
-    let mut failures = Vec::new();
+    let (mut failures, mut ports) = (Vec::new(), Ports::claim());
     for (args, commands, word) in chosen(CASES, every) {
+        let args = args.replace("FREE", &ports.take().to_string());
         let redis = redis(&args.split_whitespace().collect::<Vec<_>>()).await;
         let mut cluster = nodes(role, Some(&redis));
         let _open = if commands.is_empty() {
