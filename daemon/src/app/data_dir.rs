@@ -30,9 +30,8 @@ pub(super) fn remember(config: &NodeConfig) {
 /// that is started in another working directory is healthy, and empty.
 pub(super) fn left_behind(config: &NodeConfig) -> Option<String> {
     let (before, now) = (fs::read_to_string(note(config)?).ok()?, &config.data_dir);
-    let has_data = |dir: &str| Path::new(dir).join("identity").exists();
     let cluster = Owner::of(&RealFs, Path::new(&before)).ok()?.cluster?;
-    (!has_data(now)).then(|| {
+    (!Path::new(now).join("identity").exists()).then(|| {
         format!(
             "it began with an empty DATA_DIR {now}, but its data of cluster {cluster} is in {before}: \
              stop all nodes that say so, then start this one with DATA_DIR={before} (a restart as \

@@ -13,6 +13,7 @@ use dsd::raft::EngineOptions;
 use dsd::raft::fs::{Fs, RealFs};
 use dsd::telemetry::{Recent, Telemetry};
 use dsync::api::{AdminReply, AdminRequest, RaftStatus};
+use dsync::net::{Net, TcpNetwork};
 use dsync::{CallOptions, Client};
 use dsync_core::config::LimitsConfig;
 use dsync_core::config::NodeConfig;
@@ -78,15 +79,19 @@ impl Local {
         let fs = Arc::clone(self.disks.get(at).expect("a disk of that place"));
         let host = Host { engine: self.engine, fs, ..real_host(1, &LimitsConfig::default()) };
         let (config, telemetry) = (self.config(at).clone(), Telemetry::new(Recent::default()));
-        let notice = ShutdownNotice::of(&config, &host.net).expect("its name is valid");
         let node = RunningNode::start(config, Vec::new(), telemetry, host).await;
-        // As `dsd` does when it ends.
         if let Err(error) = &node {
-            notice.tell(&error.what).await;
+            self.tell(at, &error.what).await;
         }
         let node = node.map_err(|error| error.to_string())?;
         *self.nodes.get_mut(at).expect("a node of that place") = Some(node);
         Ok(())
+    }
+
+    /// Tells the others why a node has ended, as `dsd` does.
+    async fn tell(&self, at: usize, why: &str) {
+        let net: Net = Arc::new(TcpNetwork);
+        ShutdownNotice::of(self.config(at), &net).expect("its name is valid").tell(why).await;
     }
 
     /// Waits until a node ends by itself; its last words.
@@ -94,7 +99,7 @@ impl Local {
         let node = self.nodes.get_mut(at).and_then(Option::take).expect("it runs");
         let ended = tokio::time::timeout(ELECTION_PATIENCE, node.failed()).await;
         let why = ended.expect("it ends by itself");
-        node.shutdown_reason(&why).await;
+        self.tell(at, &why).await;
         // As the end of its process does: nobody listens any more.
         node.stop().await;
         why

@@ -199,16 +199,6 @@ impl RunningNode {
         stopped.ok().and_then(|now| now.stopped.clone()).unwrap_or_else(|| "raft ended".to_owned())
     }
 
-    /// Tells the other nodes why this one stops.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
-    pub async fn shutdown_reason(&self, why: &str) {
-        if let Some(notice) = &self.notice {
-            notice.tell(why).await;
-        }
-    }
-
     /// Transfers leadership, finishes requests in flight, and stops.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         let span = self.span.clone();

@@ -1,6 +1,6 @@
 //! A leader whose heartbeats arrive, but whose entries do not.
 
-/// The text that a node reports, before the names of the peers; the doctor searches for it.
+/// The text that a node reports, before the names of the peers; released doctors search for it.
 pub const LARGE_PACKETS_LOST: &str = "its small packets arrive, but large ones do not, at";
 
 /// The voters, as seen by a leader that commits nothing.
