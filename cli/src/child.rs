@@ -1,4 +1,4 @@
-//! The command that `lock run` and `queue work` start: it has its own process group, gets the
+//! The command that `lock run`, `queue work` and `cache get --or-load` start: it has its own process group, gets the
 //! terminal when it wants it, and is killed when dsctl dies.
 
 mod orphans;
@@ -21,7 +21,7 @@ use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, kill_process_group,
     test_kill_process, test_kill_process_group, waitid,
 };
-use tokio::process::{Child as Process, ChildStderr, ChildStdin, Command};
+use tokio::process::{Child as Process, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
 use crate::error::{Failure, Result};
@@ -99,6 +99,21 @@ pub(crate) fn start_piped(
         (Some(stdin), Some(stderr)) => Ok((child, stdin, stderr)),
         _ => Err(run_failed("the command has no pipes".to_owned())),
     }
+}
+
+/// Starts a command with a pipe for its stdout.
+///
+/// # Errors
+/// Those of [`start`].
+pub(crate) fn start_read(
+    command: &[OsString],
+    options: &SpawnOptions<'_>,
+) -> Result<(Child, ChildStdout)> {
+    let mut starting = prepare(command, options)?;
+    starting.stdout(Stdio::piped());
+    let mut child = spawn(starting, command, options)?;
+    let stdout = child.process.stdout.take();
+    Ok((child, stdout.ok_or_else(|| run_failed("the command has no pipe".to_owned()))?))
 }
 
 fn prepare(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Command> {

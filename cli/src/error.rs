@@ -84,6 +84,8 @@ impl From<Error> for Failure {
                 | Reason::StaleReceipt
                 | Reason::DurabilityNotReached
                 | Reason::ConditionUnmet
+                | Reason::StaleFence
+                | Reason::Superseded
                 | Reason::MemoryFull,
             )
             | None => Self { name, ..failure },

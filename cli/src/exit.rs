@@ -66,7 +66,7 @@ pub(crate) const TABLE: &[(&str, &str)] = &[
     ("70", "internal: a bug in dsync, or the output cannot be written"),
     (
         "73",
-        "conflict: a stale token or receipt, an unmet condition of a cached key, an expired \
+        "conflict: a stale token, fence or receipt, an unmet condition of a cached key, an expired \
          session",
     ),
     ("75", "timeout: not acquired in time, or no answer within --timeout"),

@@ -155,11 +155,14 @@ fn fault_of(error: CacheError) -> Fault {
         CacheError::Unknown { fault, .. }
         | CacheError::Unavailable(fault)
         | CacheError::TooLarge(fault)
+        | CacheError::NoRoom(fault)
         | CacheError::Fault(fault) => fault,
         CacheError::Full { .. } => Fault::new(Code::LimitReached, error.to_string()),
         CacheError::Unmet { .. }
         | CacheError::NotANumber { .. }
         | CacheError::Overflow { .. }
+        | CacheError::StaleFence { .. }
+        | CacheError::Superseded { .. }
         | CacheError::NotTried { .. } => Fault::new(Code::Conflict, error.to_string()),
     }
 }

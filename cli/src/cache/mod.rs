@@ -3,12 +3,13 @@
 mod get;
 mod invalidate;
 mod keys;
+mod load;
 mod set;
 pub(super) mod stats;
 #[cfg(test)]
 mod view_tests;
 
-use self::get::Get;
+use self::get::{Get, Mget};
 use self::invalidate::Invalidate;
 use self::keys::Keys;
 use self::set::{Mset, Set};

@@ -1,7 +1,7 @@
 //! `dsctl cache set` and `mset`: values come from arguments, a file or stdin.
 
 use clap::Args;
-use dsync::cache::{Key, VALUE_MAX};
+use dsync::cache::{LongKey as Key, VALUE_MAX};
 use dsync_ops::cache::{self, ValueFields};
 use dsync_ops::parse;
 
@@ -18,8 +18,8 @@ const ELSEWHERE: &str = "store it elsewhere, and a reference to it here";
 ///
 /// The value is the argument, stdin (-) or a file (@FILE). Text from others belongs on stdin: as
 /// an argument that begins with @, it would name a file. The tags and the time to live of the key
-/// are replaced too. Exit code 73 if the condition of --nx, --xx or --if-version is not met; then
-/// nothing was changed.
+/// are replaced too. Exit code 73 if the condition of --nx, --xx or --if-version is not met, or the
+/// key has seen a larger token than --fence; then nothing was changed.
 #[derive(Debug, Args)]
 #[command(
     before_help = "Example:\n  dsctl cache set user/17 ada --ttl 10m --tag users\n  dsctl cache set user/17 @ada.json --if-version 3"
@@ -50,11 +50,14 @@ impl Execute for Set {
 #[command(before_help = "Example:\n  dsctl cache mset user/17=ada user/18=bob --ttl 10m")]
 #[group(skip)]
 pub(crate) struct Mset {
-    /// Keys and values; the first = ends the key
+    /// Keys and values; the first = ends the key, and KEY=@FILE reads a file
     #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse::key_value)]
     pairs: Vec<(Key, String)>,
     #[command(flatten)]
     fields: ValueFields,
+    /// Take values that begin with @ as text; use it for text from others
+    #[arg(long)]
+    literal: bool,
 }
 
 impl Execute for Mset {
@@ -65,6 +68,17 @@ impl Execute for Mset {
             return Err(Failure::usage(format!("{twice} is given twice"))
                 .hint("give each key one value; nothing was set"));
         }
-        cache::Mset::of(self.pairs, &self.fields).execute(ctx).await
+        let read = |(key, value): (Key, String)| {
+            if self.literal || !value.starts_with('@') {
+                return Ok((key, value.into_bytes()));
+            }
+            let bytes = input::bytes(Some(&value), "value", (VALUE_MAX, ELSEWHERE));
+            bytes.map(|bytes| (key, bytes)).map_err(|failure| match failure.fault.hint {
+                Some(_) => failure,
+                None => failure.hint("--literal takes a value with @ as text; nothing was set"),
+            })
+        };
+        let pairs = self.pairs.into_iter().map(read).collect::<Result<_>>()?;
+        cache::Mset::of(pairs, &self.fields).execute(ctx).await
     }
 }

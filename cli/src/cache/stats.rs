@@ -32,7 +32,9 @@ impl Execute for Stats {
         let mut previous = PreviousSample::default();
         repeat(ctx, self.watch.interval, async || {
             let replies = cache::Stats::fetch(ctx).await?;
-            Ok(CacheStatsList::of(&replies, Some(&previous.rates(&replies, Instant::now()))).view())
+            let rates = previous.rates(&replies, Instant::now());
+            let usage = cache::Stats::usage(ctx, &replies).await;
+            Ok(CacheStatsList::of(&replies, Some(&rates)).with_usage(usage).view())
         })
         .await
     }

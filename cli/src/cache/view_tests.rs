@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dsync::cache::{
-    Bytes, CacheStats, Inspected, Key, KeyView, LineView, LostKey, Read, Selector, Source, Tag,
-    ViewMember, ViewReport,
+    Bytes, CacheStats, Inspected, LineView, LongKey as Key, LongKeyView as KeyView, LostKey, Read,
+    Selector, Source, Tag, ViewMember, ViewReport,
 };
 use dsync_core::Fault;
 use dsync_core::cache::command::Size;
@@ -203,7 +203,7 @@ fn figures_of_nodes() {
 #[test]
 fn what_was_lost() {
     let one = |name: &str, at_ms, certain| LostKey {
-        key: key(name),
+        key: key(name).shortened(),
         version: LARGE,
         at_ms,
         node: "cache-node-3".to_owned(),

@@ -65,9 +65,10 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let lacks_redis =
         |node: &NodeObservation| node.problems.iter().any(|it| it.about == About::Store);
     let is_missed = doctor::is_missed(&reach, &nodes) || nodes.iter().any(lacks_redis);
-    let (write, probes, queues, upgrades, containers, again) = tokio::join!(
+    let (write, probes, cache, queues, upgrades, containers, again) = tokio::join!(
         when(plan.writes && covers(Scope::Write), writes::try_writes(ctx, &met, &nodes, until)),
         when(probes, writes::probe(ctx, &met, until)),
+        when(covers(Scope::Write), writes::cache_usage(ctx, &met)),
         when(covers(Scope::Redis), queues::audit(ctx, &met)),
         when(covers(Scope::Network), upgrades::examine(ctx, &met)),
         when(is_missed || plan.containers, containers::examine(&reach, until)),
@@ -87,6 +88,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
         nodes,
         write,
         queues,
+        cache,
         upgrades,
         containers,
         of_containers,

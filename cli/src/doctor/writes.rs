@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dsync::CallOptions;
-use dsync::api::{AdminReply, AdminRequest};
+use dsync::api::{AdminReply, AdminRequest, CacheReply, CacheRequest};
+use dsync::cache::Usage;
 use dsync_core::doctor::{
     ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, WriteObservation,
 };
@@ -45,6 +46,15 @@ pub(super) async fn probe(ctx: &Ctx, met: &[ReachedNode], until: Instant) -> Vec
         Some(ClientProbe { by: one.info.node.clone(), role, fault, is_hurried: within < PROBE })
     });
     join_all(probes).await.into_iter().flatten().collect()
+}
+
+/// How full the cache is, if one of its nodes serves.
+pub(super) async fn cache_usage(ctx: &Ctx, met: &[ReachedNode]) -> Option<Usage> {
+    let serves = |one: &&ReachedNode| one.info.role == Role::Cache && one.info.state == "serving";
+    let client = &met.iter().find(serves)?.route.client;
+    let asked = client.cache(CacheRequest::Usage, options(ctx, EACH, None));
+    let reply = tokio::time::timeout(EACH, asked).await.ok()?.ok()?.result.ok()?;
+    if let CacheReply::Usage(usage) = reply { Some(usage) } else { None }
 }
 
 /// Measures some test writes, at each leader and through its followers.

@@ -100,7 +100,9 @@ pub(super) async fn caches(ctx: &Ctx) -> Result<Caches> {
         cache::Stats::fetch(ctx),
         cache::service::survey(ctx, CacheRequest::View, view)
     );
-    Ok(Caches { nodes: nodes?, views: answered(views?), rates: BTreeMap::new() })
+    let nodes = nodes?;
+    let usage = cache::Stats::usage(ctx, &nodes).await;
+    Ok(Caches { nodes, usage, views: answered(views?), rates: BTreeMap::new() })
 }
 
 fn answered(views: Vec<NodeReply<ViewReport>>) -> BTreeMap<String, ViewReport> {

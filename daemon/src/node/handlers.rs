@@ -1,8 +1,8 @@
 //! The request handlers of all connections.
 
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader, ServiceRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
+    QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync::peer::{
     CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
@@ -87,8 +87,9 @@ impl NodeHandler for NodeService {
         request: CacheRequest,
     ) -> Answer<CacheReply> {
         let begun = Instant::now();
-        let kind = request.spec().kind;
-        let answer = if let (CacheRequest::Do { changes }, 0) = (&request, head.hops)
+        let (kind, request) = (request.spec().kind, request.widened());
+        let answer = if let (CacheRequest::Key(KeyRequest::Do { changes }), 0) =
+            (&request, head.hops)
             && let Some(fault) = reserved(changes.iter().map(|(key, _)| key))
         {
             self.parts.forwarder.answer(Err(fault))

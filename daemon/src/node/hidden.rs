@@ -1,18 +1,18 @@
 //! Keeps the doctor's probes and the users apart: leaves them out of listings and events, and reserves their names.
 
 use dsync::api::{
-    Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest,
+    Answer, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest, QueueReply, QueueRequest,
     ServiceRequest,
 };
 use dsync_core::doctor::is_probe;
 use dsync_core::lock::EventKind;
-use dsync_core::name::Name;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
 
 /// The error for a client that changes a queue or a key of the probes: they would take its jobs and overwrite its values.
-pub(super) fn reserved<'a>(mut names: impl Iterator<Item = &'a Name>) -> Option<Fault> {
-    let name = names.find(|name| is_probe(name.as_str()))?;
+pub(super) fn reserved(mut names: impl Iterator<Item = impl AsRef<str>>) -> Option<Fault> {
+    let name = names.find(|name| is_probe(name.as_ref()))?;
+    let name = name.as_ref();
     let text = format!("the name {name} is reserved for `dsctl doctor`");
     Some(Fault::new(Code::InvalidArgument, text).hint("use another name"))
 }
@@ -96,14 +96,26 @@ impl Listing for QueueRequest {
 
 impl Listing for CacheRequest {
     fn is_listing(&self) -> bool {
-        matches!(self, Self::Keys { .. })
+        matches!(self, Self::Keys { .. } | Self::Key(KeyRequest::Keys { .. }))
     }
 
     fn hide(&mut self, reply: &mut CacheReply) -> bool {
-        let (Self::Keys { after, .. }, CacheReply::Keys { items, more }) = (self, reply) else {
-            return false;
-        };
-        let last = emptied(items, *more, |view| view.key.as_str());
-        last.map(|last| *after = Some(last.key)).is_some()
+        // A node of an earlier version has answered.
+        if matches!((&*self, &*reply), (Self::Key(_), CacheReply::Keys { .. }))
+            && let Some((items, more)) = reply.clone().into_page()
+        {
+            *reply = CacheReply::LongKeys { items, more };
+        }
+        match (self, reply) {
+            (Self::Keys { after, .. }, CacheReply::Keys { items, more }) => {
+                let last = emptied(items, *more, |view| view.key.as_str());
+                last.map(|last| *after = Some(last.key)).is_some()
+            }
+            (Self::Key(KeyRequest::Keys { after, .. }), CacheReply::LongKeys { items, more }) => {
+                let last = emptied(items, *more, |view| view.key.as_str());
+                last.map(|last| *after = Some(last.key)).is_some()
+            }
+            _ => false,
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dsync::api::{
-    Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest,
+    Answer, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest, QueueReply, QueueRequest,
     RequestHeader, ServiceRequest, Setting,
 };
 use dsync::net::Net;
@@ -334,6 +334,6 @@ fn is_about_one_node(request: &CacheRequest) -> bool {
         CacheRequest::Stats
             | CacheRequest::Lost { .. }
             | CacheRequest::View
-            | CacheRequest::Line { .. }
+            | CacheRequest::Key(KeyRequest::Line { .. })
     )
 }

@@ -215,7 +215,7 @@ impl Probe<'_> {
             && let op::Outcome::Full { used, limit } = changed.outcome
         {
             let fault = Fault::new(Code::LimitReached, no_room(used, limit));
-            return Err(fault.hint("delete keys, or raise CACHE_MEMORY_BYTES on all cache nodes"));
+            return Err(fault.hint("delete keys, let it evict (dsctl cache set-policy evict), or raise CACHE_MEMORY_BYTES on all cache nodes"));
         }
         Ok(())
     }

@@ -54,9 +54,11 @@ impl Reply for CacheReply {
             Err(fault) => Some(fault.code),
             Ok(changed) => match changed.outcome {
                 cache::Outcome::Unmet(_)
+                | cache::Outcome::StaleFence(_)
+                | cache::Outcome::Superseded
                 | cache::Outcome::NotANumber
                 | cache::Outcome::Overflow => Some(Code::Conflict),
-                cache::Outcome::Full { .. } => Some(Code::LimitReached),
+                cache::Outcome::Full { .. } | cache::Outcome::NoRoom(_) => Some(Code::LimitReached),
                 cache::Outcome::Set | cache::Outcome::Deleted(_) | cache::Outcome::Number(_) => {
                     None
                 }

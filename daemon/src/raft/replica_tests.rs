@@ -55,7 +55,8 @@ fn the_first_version_refuses_a_later_snapshot_by_its_format() {
     assert_eq!(rest.first(), Some(&2));
     let snapshot = read_by_the_first::<cache::snapshot::Snapshot>(&bytes);
     let refused = BackingMachine::restore(snapshot).unwrap_err();
-    assert_eq!(refused.message, "the cache snapshot has version 2, this program supports 1");
+    let words = "the cache snapshot has version 2, this program supports 1";
+    assert!(refused.message.starts_with(words), "{refused}");
 }
 
 #[test]

@@ -19,7 +19,7 @@
 //! - S5 If a handler panics, the request is answered with `Internal` immediately, and the
 //!   connection continues.
 //! - S6 A stopping server refuses new connections and requests, and gives requests in flight
-//!   `drain` to finish.
+//!   `drain` to finish. A connection that was just greeted may still send its first one.
 //! - S7 Clients and nodes have separate slots; the greeting names the plane. Without a free slot, a
 //!   connection is refused immediately, unless it is an HTTP probe. During a flood of clients,
 //!   connections wait in handshake slots, where silent ones are evicted first, or are refused.

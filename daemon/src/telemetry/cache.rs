@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use dsync::api::CacheStats;
+use dsync_core::cache::eviction::{Policy, Usage};
 use dsync_core::cache::line_events::LineState;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -54,6 +55,47 @@ pub struct CacheMetrics {
     revoked: Counter,
     lost: Counter,
     calls: Family<ByTo, Counter>,
+    store: StoreMetrics,
+}
+
+/// Metrics of the backing store. All nodes report the same.
+#[derive(Debug, Default)]
+struct StoreMetrics {
+    keys: Level,
+    bytes: Level,
+    limit: Level,
+    pinned: Level,
+    evicts: Level,
+    evictions: Counter,
+}
+
+impl StoreMetrics {
+    fn register(&self, registry: &mut Registry) {
+        let registry = registry.sub_registry_with_prefix("store");
+        for (name, help, level) in [
+            ("keys", "Keys in the backing store", &self.keys),
+            ("bytes", "Bytes that count against the limit of the backing store", &self.bytes),
+            ("limit_bytes", "Limit of the backing store; 0 if it has none", &self.limit),
+            ("pinned_bytes", "Bytes that cannot be evicted: locks, fences, loads", &self.pinned),
+            ("evicts", "1 if a full backing store evicts, 0 if it refuses writes", &self.evicts),
+        ] {
+            registry.register(name, help, level.clone());
+        }
+        registry.register(
+            "evictions",
+            "Keys evicted from the backing store",
+            self.evictions.clone(),
+        );
+    }
+
+    fn show(&self, usage: &Usage) {
+        self.keys.set(usage.size.keys);
+        self.bytes.set(usage.size.bytes);
+        self.limit.set(usage.size.limit);
+        self.pinned.set(usage.pinned_bytes);
+        self.evicts.set(u64::from(usage.policy == Policy::Evict));
+        raise(&self.evictions, usage.evicted);
+    }
 }
 
 /// The counters of the cache role.
@@ -75,6 +117,8 @@ pub struct CacheCounters {
     pub asked: u64,
     /// Calls to other nodes, including those that have the backing store.
     pub calls: u64,
+    /// How full the backing store is, if it has answered.
+    pub usage: Option<Usage>,
 }
 
 impl CacheMetrics {
@@ -113,6 +157,7 @@ impl CacheMetrics {
         registry.register("revoked", "Cache lines revoked by homes", self.revoked.clone());
         registry.register("lost", "Acknowledged changes that were lost", self.lost.clone());
         registry.register("calls", "Calls by destination", self.calls.clone());
+        self.store.register(registry);
         for state in LineState::ALL {
             drop(self.lines.get_or_create(&ByState { state: State(state) }));
         }
@@ -129,6 +174,9 @@ impl CacheMetrics {
     /// Updates the metrics.
     pub fn show(&self, now: &CacheCounters) {
         let stats = &now.stats;
+        if let Some(usage) = &now.usage {
+            self.store.show(usage);
+        }
         for (state, count) in &now.states {
             self.lines.get_or_create(&ByState { state: State(*state) }).set(*count);
         }

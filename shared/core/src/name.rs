@@ -3,9 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use serde::de::{self, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
 use crate::fault::{Code, Fault};
 
 /// Maximum length of a name in bytes.
@@ -25,81 +22,109 @@ impl Name {
     /// # Errors
     /// `InvalidArgument` with the broken rule.
     pub fn parse(what: &str, text: &str) -> Result<Self, Fault> {
-        let bad = |why: &str| {
-            Fault::new(Code::InvalidArgument, format!("{what} {:?} {why}", Shortened(text)))
-                .hint("a name is 1 to 255 bytes of UTF-8 without control characters")
-        };
-        if text.is_empty() {
-            return Err(bad("is empty"));
-        }
-        if text.len() > NAME_MAX {
-            return Err(bad(&format!("has {} bytes", text.len())));
-        }
-        if text.chars().any(char::is_control) {
-            return Err(bad("contains a control character"));
-        }
-        Ok(Self(text.into()))
+        checked(what, text, ("name", NAME_MAX)).map(Self)
     }
 
-    /// The text.
-    pub fn as_str(&self) -> &str {
-        &self.0
+    /// The same text, if it is short enough; it was checked otherwise.
+    pub(crate) fn of_checked(text: &Arc<str>) -> Option<Self> {
+        (text.len() <= NAME_MAX).then(|| Self(Arc::clone(text)))
+    }
+
+    pub(crate) fn into_text(self) -> Arc<str> {
+        self.0
     }
 }
 
-impl TryFrom<String> for Name {
-    type Error = Fault;
-    fn try_from(text: String) -> Result<Self, Fault> {
-        Self::parse("name", &text)
+/// Checks a text against the rule of its kind, which has at most so many bytes.
+pub(crate) fn checked(
+    what: &str,
+    text: &str,
+    (kind, most): (&str, usize),
+) -> Result<Arc<str>, Fault> {
+    let bad = |why: &str| {
+        Fault::new(Code::InvalidArgument, format!("{what} {:?} {why}", Shortened(text)))
+            .hint(format!("a {kind} is 1 to {most} bytes of UTF-8 without control characters"))
+    };
+    if text.is_empty() {
+        return Err(bad("is empty"));
     }
+    if text.len() > most {
+        return Err(bad(&format!("has {} bytes", text.len())));
+    }
+    if text.chars().any(char::is_control) {
+        return Err(bad("contains a control character"));
+    }
+    Ok(text.into())
 }
 
-impl From<Name> for String {
-    fn from(name: Name) -> Self {
-        name.as_str().to_owned()
-    }
-}
-
-impl Serialize for Name {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.0)
-    }
-}
-
-/// Reads from a borrowed string: through a `String`, each name would be copied twice.
-impl<'de> Deserialize<'de> for Name {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Text;
-        impl Visitor<'_> for Text {
-            type Value = Name;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a string")
-            }
-            fn visit_str<E: de::Error>(self, text: &str) -> Result<Name, E> {
-                Name::parse("name", text).map_err(E::custom)
+/// Makes a type that wraps an `Arc<str>`, and has a function `parse`, behave like a string.
+macro_rules! checked_text {
+    ($type:ident, $what:literal) => {
+        impl $type {
+            /// The text.
+            pub fn as_str(&self) -> &str {
+                &self.0
             }
         }
-        deserializer.deserialize_str(Text)
-    }
-}
 
-impl AsRef<str> for Name {
-    fn as_ref(&self) -> &str {
-        &self.0
-    }
-}
+        impl TryFrom<String> for $type {
+            type Error = Fault;
+            fn try_from(text: String) -> Result<Self, Fault> {
+                Self::parse($what, &text)
+            }
+        }
 
-impl std::borrow::Borrow<str> for Name {
-    fn borrow(&self) -> &str {
-        &self.0
-    }
-}
+        impl From<$type> for String {
+            fn from(text: $type) -> Self {
+                text.as_str().to_owned()
+            }
+        }
 
-impl fmt::Display for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(&self.0)
+            }
+        }
+
+        /// Reads from a borrowed string: through a `String`, each text would be copied twice.
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                struct Text;
+                impl serde::de::Visitor<'_> for Text {
+                    type Value = $type;
+                    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                        f.write_str("a string")
+                    }
+                    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<$type, E> {
+                        $type::parse($what, text).map_err(E::custom)
+                    }
+                }
+                from.deserialize_str(Text)
+            }
+        }
+
+        impl AsRef<str> for $type {
+            fn as_ref(&self) -> &str {
+                &self.0
+            }
+        }
+
+        impl std::borrow::Borrow<str> for $type {
+            fn borrow(&self) -> &str {
+                &self.0
+            }
+        }
+
+        impl std::fmt::Display for $type {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(&self.0)
+            }
+        }
+    };
 }
+pub(crate) use checked_text;
+
+checked_text!(Name, "name");
 
 /// Displays at most 64 characters of a text, which may be very long.
 struct Shortened<'a>(&'a str);

@@ -39,9 +39,20 @@ pub mod queue {
 
 /// The cache.
 pub mod cache {
-    pub use crate::cache::command::{KeyView, Selector, Size};
+    pub use crate::cache::command::{Selector, Size};
+    pub use crate::cache::edit::{Edit, EditKind};
+    pub use crate::cache::eviction::{Policy, Usage};
+    pub use crate::cache::item::Expiry;
     pub use crate::cache::losses::LostKey;
     pub use crate::cache::op::{
-        Action, Bytes, Condition, Key, Outcome, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX, Value,
+        Action, Bytes, Condition, KEY_MAX, Key as LongKey, Outcome, TAGS_MAX, TTL_MAX_MS, Tag,
+        VALUE_MAX, Value,
     };
+
+    /// A key of at most 255 bytes, which all versions can read; [`LongKey`] is any key.
+    pub type Key = crate::name::Name;
+    /// A [`Key`] in a list.
+    pub type KeyView = crate::cache::command::KeyView<Key>;
+    /// A [`LongKey`] in a list.
+    pub type LongKeyView = crate::cache::command::KeyView<LongKey>;
 }

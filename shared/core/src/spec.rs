@@ -172,4 +172,6 @@ request_kinds! {
     Invalidate = "invalidate",
     /// Reads information about the cache.
     LookAtCache = "look_at_cache",
+    /// Claims the load of a cached key, waits for one, or renews one.
+    Load = "load",
 }

@@ -46,6 +46,10 @@ pub enum Reason {
     DurabilityNotReached,
     /// The key does not meet the condition of a change.
     ConditionUnmet,
+    /// The key has seen a larger fencing token.
+    StaleFence,
+    /// The key was changed while its value was loaded.
+    Superseded,
     /// The key does not hold a number.
     NotANumber,
     /// A sum does not fit in 64 bits.
@@ -67,6 +71,8 @@ impl Reason {
             Self::StaleReceipt => "stale_receipt",
             Self::DurabilityNotReached => "durability_not_reached",
             Self::ConditionUnmet => "condition_unmet",
+            Self::StaleFence => "stale_fence",
+            Self::Superseded => "superseded",
             Self::NotANumber => "not_a_number",
             Self::Overflow => "overflow",
             Self::MemoryFull => "memory_full",

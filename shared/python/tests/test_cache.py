@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 from proxy import Fault, always, once
 from support import NODES, Case
 
-from dsync_client import Client, Error, Unavailable, Unmet
+from dsync_client import Client, Error, StaleFence, Unavailable, Unmet
 
 
 class Values(Case):
@@ -76,3 +78,60 @@ class Failures(Case):
             Client(proxy.address).cache.mset({f"{self.name}/{at}": "x" for at in range(513)})
         self.assertEqual([item["result"] for item in failed.exception.items], ["set"] * 256 + ["unknown"] * 256 + ["not-tried"])
         self.assertEqual((failed.exception.outcome, failed.exception.undone), ("unknown", list(range(256, 513))))
+
+
+class Loads(Case):
+    def test_one_thread_loads_for_all(self) -> None:
+        key, runs = f"{self.name}/{'x' * 900}", []
+
+        def load() -> str:
+            runs.append(1)
+            time.sleep(0.3)
+            return "loaded"
+
+        with ThreadPoolExecutor(8) as pool:
+            values = list(pool.map(lambda _: self.cache.get_or_load(key, load, ttl=60, tags="t"), range(8)))
+        self.assertEqual((values, runs), ([b"loaded"] * 8, [1]))
+        self.assertIsNotNone(self.cache.ttl(key))
+
+    def test_a_change_in_between_wins_and_a_failure_frees_the_key(self) -> None:
+        def load() -> str:
+            self.cache.delete(self.name)
+            return "old"
+
+        self.assertEqual(self.cache.get_or_load(self.name, load), b"old")
+        self.assertIsNone(self.cache.get(self.name))
+        self.assertRaises(ValueError, self.cache.get_or_load, self.name, self.fail, ttl=0)
+        self.assertRaises(ZeroDivisionError, self.cache.get_or_load, self.name, lambda: str(1 // 0))
+        self.assertEqual(self.cache.get_or_load(self.name, lambda: "new", wait=0), b"new")
+
+    def test_an_expired_value_serves_while_another_loads(self) -> None:
+        def inner() -> bytes:
+            self.assertRaises(Error, self.cache.get_or_load, self.name, str, wait=0)
+            return b"after " + self.cache.get_or_load(self.name, str, stale_while_loading=60, wait=0)
+
+        self.cache.get_or_load(self.name, lambda: "first", ttl=0.05, stale_while_loading=60)
+        time.sleep(0.2)
+        self.assertEqual(self.cache.get_or_load(self.name, inner), b"after first")
+
+
+class Options(Case):
+    def test_times_to_live(self) -> None:
+        cache, key = self.cache, self.name
+        self.assertFalse(cache.expire(key, 60) or cache.persist(key) or cache.touch(key))
+        cache.incr(key, ttl=3600)
+        cache.set(key, "x", keep_ttl=True)
+        self.assertTrue(cache.touch(key))
+        self.assertGreater(cache.ttl(key) or 0, 60)
+        self.assertTrue(cache.expire(key, 60))
+        self.assertLessEqual(cache.ttl(key) or 99, 60)
+        self.assertTrue(cache.persist(key))
+        self.assertIsNone(cache.ttl(key))
+
+    def test_a_smaller_token_is_refused(self) -> None:
+        self.cache.set(self.name, "1", fence=5)
+        self.assertEqual(self.cache.incr(self.name, fence=5), 2)
+        self.assertRaises(StaleFence, self.cache.set, self.name, "x", fence=4)
+        self.assertRaises(StaleFence, self.cache.incr, self.name, fence=4)
+        self.assertRaises(StaleFence, self.cache.delete, self.name, fence=4)
+        self.assertRaises(StaleFence, self.cache.delete_many, [self.name], fence=4)

@@ -21,8 +21,9 @@ mod request;
 mod request_rules;
 
 pub use cache::{
-    CacheReply, CacheRequest, CacheStats, Changed, GetResult, INVALIDATION_KNOWN, Inspected,
-    KEYS_MAX, LineView, LostKey, Source, ViewMember, ViewReport,
+    CacheReply, CacheRequest, CacheStats, Changed, DELETED_THEN, GetResult, INVALIDATION_KNOWN,
+    Inspected, KEYS_MAX, KeyRequest, LineView, LoadTurn, LostKey, Source, ViewMember, ViewReport,
+    deleted_before,
 };
 pub use logs::{LOGS_MAX, LOGS_WAIT_MAX_MS, LogLevel, LogLine, LogPage};
 pub use node_environment::NodeEnvironment;

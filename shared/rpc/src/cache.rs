@@ -28,6 +28,8 @@
 //!   writes to it. A node that cannot determine the current value returns an error instead of a
 //!   stale value, unless [`CacheClient::get_stale`] allowed one; then the source is
 //!   [`Source::Stale`].
+//! - **A full cache evicts** the keys that are read least, unless its [`Policy`] is another one. Values of at most
+//!   128 bytes that were set [`if_absent`](Set::if_absent) with a time to live may be locks, and are never evicted.
 //! - **Operations on several keys are not atomic.** [`get_many`](CacheClient::get_many),
 //!   [`set_many`](CacheClient::set_many) and the invalidations save round trips, but they process
 //!   the keys one by one, and others can see intermediate states.
@@ -48,15 +50,18 @@ pub mod batch;
 mod client;
 mod error;
 mod inspect;
+mod load;
 mod set;
 
 pub use crate::api::{CacheStats, Inspected, LineView, LostKey, Source, ViewMember, ViewReport};
 /// The former name of [`IncrementResult`].
 pub use answer::IncrementResult as Sum;
-pub use answer::{Changed, Deleted, IncrementResult, Page, Read};
+pub use answer::{Changed, Deleted, IncrementResult, LongPage, Page, Read};
 pub use client::CacheClient;
 pub use dsync_core::public_api::cache::{
-    Bytes, Key, KeyView, Selector, Size, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX,
+    Bytes, KEY_MAX, Key, KeyView, LongKey, LongKeyView, Policy, Selector, Size, TAGS_MAX,
+    TTL_MAX_MS, Tag, Usage, VALUE_MAX,
 };
 pub use error::CacheError;
+pub use load::{Load, LoadError, Loaded};
 pub use set::Set;

@@ -210,14 +210,16 @@ impl NodeConnection {
     pub async fn send<R: ServiceRequest>(
         &self,
         head: RequestHeader,
-        request: R,
+        mut request: R,
         limit: Duration,
     ) -> Result<Answer<R::Reply>, CallError> {
         if request.spec().since > self.format() {
-            return Err(CallError::Unreadable(format!(
-                "{} runs an earlier version of dsd, which does not know this request",
-                self.greeting().id
-            )));
+            request = request.for_earlier_version().ok_or_else(|| {
+                CallError::Unreadable(format!(
+                    "{} runs an earlier version of dsd, which does not know this request",
+                    self.greeting().id
+                ))
+            })?;
         }
         let call = self.stub.call(context(limit), request.into_message(head));
         R::answer_in(self.call(limit, call).await?).ok_or_else(mismatch)

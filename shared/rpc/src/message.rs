@@ -43,8 +43,8 @@ pub mod cache {
     /// The former name of [`GetResult`].
     pub use crate::api::GetResult as Got;
     pub use crate::api::{
-        CacheReply, CacheRequest, CacheStats, Changed, GetResult, Inspected, KEYS_MAX, LineView,
-        Source, ViewMember, ViewReport,
+        CacheReply, CacheRequest, CacheStats, Changed, GetResult, Inspected, KEYS_MAX, KeyRequest,
+        LineView, LoadTurn, Source, ViewMember, ViewReport,
     };
     pub use dsync_core::public_api::cache::*;
 }

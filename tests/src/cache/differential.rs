@@ -56,6 +56,13 @@ impl Differential {
         self.machine = BackingMachine::new();
     }
 
+    /// Gives the keys in Redis the latest format, which the machine has anyway.
+    pub fn upgrade(&mut self) {
+        let mut set = redis::cmd("SET");
+        set.arg("dsync:{dsync-cache}:format").arg(dsync_core::format::Format::LATEST.0);
+        set.exec(&mut self.connection).expect("Redis is there");
+    }
+
     /// The connection, for commands of Redis itself.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.connection
@@ -68,10 +75,8 @@ impl Differential {
 
     /// The version of a key at the machine.
     pub fn version(&self, key: &Key) -> u64 {
-        match self.machine.look(self.now_ms, &Query::Get(key.clone())) {
-            QueryResult::Item { item, .. } => item.version,
-            QueryResult::Keys { .. } | QueryResult::Size(_) => 0,
-        }
+        let found = self.machine.look(self.now_ms, &Query::Get(key.clone()));
+        if let QueryResult::Item { item, .. } = found { item.version } else { 0 }
     }
 
     /// What the scripts say.
@@ -81,7 +86,7 @@ impl Differential {
     pub fn redis(&mut self, request: &StoreRequest) -> Result<StoreReply, String> {
         let sha =
             if matches!(request, StoreRequest::Look(_)) { &self.reads } else { &self.commands };
-        let value: Result<Value, _> = evalsha(sha, &encode(request)).query(&mut self.connection);
+        let value: Result<Value, _> = evalsha(sha, &encode(request, 0)).query(&mut self.connection);
         decode(request, "r", reply(value.map_err(|error| format!("{request:?}: {error}"))?))
     }
 
@@ -135,8 +140,15 @@ fn comparable(mut result: StoreReply) -> (StoreReply, Option<Vec<u8>>) {
             }
         }
         StoreReply::Found(QueryResult::Size(size)) => (size.bytes, size.limit) = (0, 0),
+        StoreReply::Found(QueryResult::Usage(usage)) => {
+            // Each store counts its own memory: only whether there is any must be the same.
+            (usage.size.bytes, usage.size.limit) = (0, 0);
+            usage.counted_bytes = usage.counted_bytes.min(1);
+            usage.pinned_bytes = usage.pinned_bytes.min(1);
+        }
+        StoreReply::Found(QueryResult::Sample(all)) => all.iter_mut().for_each(|one| one.bytes = 0),
         StoreReply::Seen(heartbeat_reply) => heartbeat_reply.beats.clear(),
-        StoreReply::Done(_) => {}
+        StoreReply::Done(_) | StoreReply::Found(QueryResult::Loading { .. }) => {}
     }
     (result, bytes)
 }

@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::journal::{Journal, Observed};
-use super::test_client::{CacheTestClient, set, set_for, set_if, text};
+use super::test_client::{CacheTestClient, set, set_for, set_if, set_with, text};
 
 /// What clients do.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +29,8 @@ pub struct Mix {
     pub deletes: bool,
     /// Longest time to live of values that have one; 0: none has.
     pub ttl_ms: u64,
+    /// The store evicts: keys may go at any time, but not the counters, which begin as locks.
+    pub evicts: bool,
 }
 
 impl Mix {
@@ -53,7 +55,11 @@ pub struct Work {
 pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<CacheTestClient>, work: Arc<Work>) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number));
     let client = format!("client-{number}");
-    let mut serial = 0_u64;
+    let (mut serial, mut is_pinned) =
+        (0_u64, vec![!mix.evicts; usize::try_from(mix.counters).expect("few")]);
+    for which in (0..mix.keys).filter(|_| mix.evicts) {
+        work.journal.note(&client, &mix.name(which), Duration::ZERO, Observed::PerhapsDeleted);
+    }
     while !work.stop.load(Ordering::Relaxed) {
         let at = rng.random_range(0..hands.len());
         let user = hands.get(at).expect("below the length");
@@ -65,7 +71,10 @@ pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<CacheTestClient>,
         let seen = if kind < mix.reads {
             read(user, &name, &work).await.into_iter().collect()
         } else if counter {
-            count(user, &name).await.into_iter().collect()
+            let at = usize::try_from(which - mix.keys).expect("few");
+            let is_pinned = is_pinned.get_mut(at).expect("one of them");
+            *is_pinned = *is_pinned || pin(user, &name).await;
+            if *is_pinned { count(user, &name).await.into_iter().collect() } else { Vec::new() }
         } else {
             serial += 1;
             let rest = 100 - mix.reads;
@@ -164,6 +173,12 @@ async fn delete(user: &CacheTestClient, name: &str) -> Option<Observed> {
         Err(Fault { effect: Effect::None, .. }) => None,
         Err(_) => Some(Observed::PerhapsDeleted),
     }
+}
+
+/// Makes sure that a counter exists as a lock.
+async fn pin(user: &CacheTestClient, name: &str) -> bool {
+    let done = user.act(name, set_with("0", Condition::Absent, Some(3_600_000))).await;
+    done.is_ok_and(|done| matches!(done.outcome, Outcome::Set | Outcome::Unmet(_)))
 }
 
 async fn count(user: &CacheTestClient, name: &str) -> Option<Observed> {

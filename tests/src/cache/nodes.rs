@@ -75,6 +75,12 @@ impl Nodes {
         CacheTestClient::new(client_of(vec![listen], "hand").fail_fast())
     }
 
+    /// The client of the library, at one node.
+    pub fn client(&self, node: usize) -> dsync::cache::CacheClient {
+        let listen = self.cluster.nodes.get(node).expect("a node of that place").listen.clone();
+        dsync::cache::CacheClient::new(&client_of(vec![listen], "library"))
+    }
+
     /// A hand at any node.
     pub fn any(&self) -> CacheTestClient {
         CacheTestClient::new(self.cluster.client("hand"))

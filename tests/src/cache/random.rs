@@ -3,12 +3,14 @@
 
 use dsync_core::cache::backing::SKIP;
 use dsync_core::cache::command::{
-    Command, HeartbeatRequest, Query, Selector, StoreRequest, WriteId, WritePayload, Writer,
+    Command, CommandResult, HeartbeatRequest, Query, Selector, StoreReply, StoreRequest, WriteId,
+    WritePayload, Writer,
 };
-use dsync_core::cache::item::Session;
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::eviction::Policy;
+use dsync_core::cache::item::{Expiry, Session};
 use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Value, tags_of};
 use dsync_core::cache::view::{Member, View, partition_of};
-use dsync_core::name::Name;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -51,16 +53,23 @@ pub struct Random {
     rng: StdRng,
     ids: u128,
     sent: Vec<Command>,
+    /// The last load that was claimed.
+    load: Option<(Key, u64)>,
 }
 
-fn name(text: &str) -> Name {
-    Name::parse("name", text).expect("a good name")
+fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
+    text.to_owned().try_into().expect("a good name")
 }
 
 impl Random {
     /// The questions of a seed.
     pub fn new(seed: u64) -> Self {
-        Self { rng: StdRng::seed_from_u64(seed), ids: u128::from(seed) << 90, sent: Vec::new() }
+        Self {
+            rng: StdRng::seed_from_u64(seed),
+            ids: u128::from(seed) << 90,
+            sent: Vec::new(),
+            load: None,
+        }
     }
 
     /// True so many times of a hundred.
@@ -88,6 +97,77 @@ impl Random {
             0..=11 => StoreRequest::Look(self.query()),
             12..=14 => StoreRequest::Live(self.sign()),
             _ => StoreRequest::Do(self.command(now, version)),
+        }
+    }
+
+    /// Takes note of the answer to a question.
+    pub fn hear(&mut self, asked: &StoreRequest, reply: &StoreReply) {
+        if let StoreRequest::Do(Command::Claim { key, .. }) = asked
+            && let StoreReply::Done(CommandResult::Claimed(ticket)) = reply
+        {
+            self.load = Some((key.clone(), *ticket));
+        }
+    }
+
+    /// A question of format 3.
+    pub fn ask_later(&mut self, now: Now, version: impl Fn(&Key) -> u64) -> StoreRequest {
+        let key = self.key();
+        let (loading, ticket) = self.load.clone().unwrap_or_else(|| (key.clone(), 1));
+        let lease_ms = 3_600_000;
+        let command = match self.below(24) {
+            0 => return StoreRequest::Look(Query::Usage),
+            1 => return StoreRequest::Look(Query::Sample(vec![(0, 2), (self.below(4) + 2, 3)])),
+            2 => return StoreRequest::Look(Query::Loading(loading)),
+            3 => {
+                let policy = self.one(&[Policy::Evict, Policy::Evict, Policy::Refuse]);
+                Command::SetPolicy { policy, if_none: policy == Policy::Evict && self.chance(50) }
+            }
+            4 | 5 => {
+                let keys =
+                    [key, self.key()].map(|key| (key.clone(), version(&key) + self.below(2)));
+                let mut keys = keys.to_vec();
+                keys.dedup_by(|a, b| a.0 == b.0);
+                Command::Evict { by: self.by(now.serving), keys }
+            }
+            6..=9 => Command::Claim { key, id: u128::from(self.below(3)), lease_ms },
+            10 => Command::RenewLoad { key: loading, ticket, lease_ms: lease_ms * self.below(2) },
+            11 => Command::Invalidating(self.selector()),
+            12 => Command::ClearFence(key),
+            13..=16 => {
+                let stale_ms = lease_ms * self.below(2);
+                let kind = EditKind::Fill { value: self.value(), ticket, stale_ms };
+                self.edit(loading, kind, now)
+            }
+            _ => {
+                let kind = match self.below(5) {
+                    0 | 1 => EditKind::Set(self.value()),
+                    2 => EditKind::Delete,
+                    3 => EditKind::Increment(self.one(&ADDED)),
+                    _ => EditKind::Touch,
+                };
+                self.edit(key, kind, now)
+            }
+        };
+        self.sent.push(command.clone());
+        StoreRequest::Do(command)
+    }
+
+    fn edit(&mut self, key: Key, kind: EditKind, now: Now) -> Command {
+        let hours = 3_600_000 * (1 + self.below(3));
+        let expiries =
+            [Expiry::Kept, Expiry::Never, Expiry::After(hours), Expiry::AfterIfNone(hours)];
+        let always = Condition::Always;
+        let condition = self.one(&[always, always, always, Condition::Absent, Condition::Present]);
+        let fence = self.chance(40).then(|| self.one(&[9, 10, u64::MAX - 1, u64::MAX]));
+        let action = Edit { kind, condition, expiry: self.one(&expiries), fence }.into();
+        let (by, id) = (self.by(now.serving), self.id());
+        Command::Write { key, by, id, write: WritePayload::Apply(Op { request: id, action }) }
+    }
+
+    fn selector(&mut self) -> Selector {
+        match self.below(5) {
+            0 | 1 => Selector::Tag(name(self.one(&TAGS))),
+            _ => Selector::Prefix(self.one(&["", "a", "a:", "ü", "z"]).to_owned()),
         }
     }
 
@@ -201,10 +281,7 @@ impl Random {
     }
 
     fn query(&mut self) -> Query {
-        let of = match self.below(5) {
-            0 | 1 => Selector::Tag(name(self.one(&TAGS))),
-            _ => Selector::Prefix(self.one(&["", "a", "a:", "ü", "z"]).to_owned()),
-        };
+        let of = self.selector();
         match self.below(5) {
             0 => Query::Size,
             1 => Query::Get(self.key()),

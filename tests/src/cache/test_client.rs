@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use dsync::api::{CacheReply, CacheRequest, Changed, GetResult, Inspected, ViewReport};
+use dsync::api::{CacheReply, CacheRequest, Changed, GetResult, Inspected, KeyRequest, ViewReport};
 use dsync::{CallOptions, Client, Fault};
 use dsync_core::cache::command::Selector;
-use dsync_core::cache::op::{Action, Bytes, Condition, Key, Outcome, Value, tags_of};
-use dsync_core::name::Name;
+use dsync_core::cache::op::{Action, Bytes, Condition, Outcome, Value, tags_of};
 
 /// Time of one request.
 const LIMIT: Duration = Duration::from_secs(8);
@@ -18,9 +17,9 @@ pub struct CacheTestClient {
     limit: Duration,
 }
 
-/// A key.
-pub fn key(text: &str) -> Key {
-    Name::parse("key", text).expect("a name")
+/// A key, as a name or as a long one.
+pub fn key<K: TryFrom<String, Error = Fault>>(text: &str) -> K {
+    text.to_owned().try_into().expect("a key")
 }
 
 /// Sets a key to a text.
@@ -38,7 +37,8 @@ pub fn set_for(text: &str, ttl_ms: u64) -> Action {
     set_with(text, Condition::Always, Some(ttl_ms))
 }
 
-fn set_with(text: &str, condition: Condition, ttl_ms: Option<u64>) -> Action {
+/// Sets a key to a text on a condition, perhaps for so many milliseconds.
+pub fn set_with(text: &str, condition: Condition, ttl_ms: Option<u64>) -> Action {
     let value = Value { bytes: Bytes::from(text.as_bytes()), tags: tags_of(Vec::new()) };
     Action::Set { value, condition, ttl_ms }
 }
@@ -74,7 +74,7 @@ impl CacheTestClient {
     /// # Errors
     /// As of [`Self::ask`].
     pub async fn got(&self, name: &str, max_stale_ms: Option<u64>) -> Result<GetResult, Fault> {
-        let request = CacheRequest::Get { keys: vec![key(name)], max_stale_ms };
+        let request = KeyRequest::Get { keys: vec![key(name)], max_stale_ms }.into();
         match self.ask(request).await? {
             CacheReply::Read(mut got) => Ok(got.remove(0)),
             other => panic!("{other:?}"),
@@ -94,7 +94,7 @@ impl CacheTestClient {
     /// # Errors
     /// As of [`Self::ask`].
     pub async fn act(&self, name: &str, action: Action) -> Result<Changed, Fault> {
-        let request = CacheRequest::Do { changes: vec![(key(name), action)] };
+        let request = KeyRequest::Do { changes: vec![(key(name), action)] }.into();
         match self.ask(request).await? {
             CacheReply::Done(mut done) => done.remove(0),
             other => panic!("{other:?}"),
@@ -129,6 +129,17 @@ impl CacheTestClient {
     pub async fn inspect(&self, name: &str) -> Result<Inspected, Fault> {
         match self.ask(CacheRequest::Inspect { key: key(name) }).await? {
             CacheReply::Inspected(seen) => Ok(seen),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// How full the backing store is.
+    ///
+    /// # Errors
+    /// As of [`Self::ask`].
+    pub async fn usage(&self) -> Result<dsync::cache::Usage, Fault> {
+        match self.ask(CacheRequest::Usage).await? {
+            CacheReply::Usage(usage) => Ok(usage),
             other => panic!("{other:?}"),
         }
     }

@@ -13,14 +13,14 @@ use crate::cache::Random;
 use crate::cache::random::Now;
 
 variants! {
-    Command { Write Fence Replace TakeOver }
-    CommandResult { Written Fenced Full Is }
+    Command { Write Fence Replace TakeOver; never: Evict SetPolicy Claim RenewLoad Invalidating ClearFence }
+    CommandResult { Written Fenced Full Is; never: NoRoom Evicted Claimed }
     Writer { Holder Home }
     WritePayload { Apply Put }
-    Action { Set Delete Increment }
+    Action { Set Delete Increment; never: Edit }
     Condition { Always Absent Present Version }
     // `Full` is what a node makes of `CommandResult::Full`.
-    Outcome { Set Deleted Number Unmet NotANumber Overflow; never: Full }
+    Outcome { Set Deleted Number Unmet NotANumber Overflow; never: Full StaleFence Superseded NoRoom }
 }
 
 /// What they ask, and what came of it.
@@ -92,8 +92,6 @@ impl Values {
 }
 
 fn version(machine: &BackingMachine, key: &Key) -> u64 {
-    match machine.look(machine.now_ms(), &Query::Get(key.clone())) {
-        QueryResult::Item { item, .. } => item.version,
-        QueryResult::Keys { .. } | QueryResult::Size(_) => 0,
-    }
+    let found = machine.look(machine.now_ms(), &Query::Get(key.clone()));
+    if let QueryResult::Item { item, .. } = found { item.version } else { 0 }
 }

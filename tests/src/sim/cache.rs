@@ -37,6 +37,8 @@ use crate::cache::test_client::{CacheTestClient, set, text};
 const LOOK_PATIENCE: Duration = Duration::from_millis(120);
 /// In so long all nodes must serve in one view after the last fault is mended.
 const RECOVERY: Duration = Duration::from_secs(20);
+/// Bytes of a store with room for about five keys.
+const FEW_KEYS: u64 = 2_200;
 /// Time between two looks at the views.
 const LOOK: Duration = Duration::from_millis(100);
 
@@ -123,8 +125,15 @@ impl CacheSetup {
 
     /// A run of the usual size.
     pub fn new(seed: u64) -> Self {
-        let mix =
-            Mix { keys: 6, counters: 1, pause_ms: 40, reads: 60, deletes: true, ttl_ms: 1_500 };
+        let mix = Mix {
+            keys: 6,
+            counters: 1,
+            pause_ms: 40,
+            reads: 60,
+            deletes: true,
+            ttl_ms: 1_500,
+            evicts: false,
+        };
         Self {
             seed,
             nodes: 3,
@@ -166,6 +175,8 @@ pub struct CacheRunStats {
     pub views: usize,
     /// Keys of which nodes said that they lost changes.
     pub lost: usize,
+    /// Keys that were evicted.
+    pub evicted: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
 }
@@ -179,6 +190,7 @@ impl CacheRunStats {
         self.local += other.local;
         self.views += other.views;
         self.lost += other.lost;
+        self.evicted += other.evicted;
         for (kind, count) in other.faults {
             *self.faults.entry(kind).or_insert(0) += count;
         }
@@ -219,6 +231,7 @@ struct End {
     found: Vec<String>,
     /// Keys of which nodes say that they lost changes.
     lost: BTreeSet<String>,
+    evicted: u64,
 }
 
 /// Runs one seed to its end.
@@ -236,8 +249,11 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     });
     let shared = Arc::new(Work { journal, ..Work::default() });
     let mut sim = simulation(setup.seed, setup.until_ms + 200_000);
-    let cache =
+    let mut cache =
         CacheConfig { lease_ms: setup.lease_ms, write: setup.write, ..CacheConfig::default() };
+    if setup.mix.evicts {
+        cache.memory_bytes = FEW_KEYS;
+    }
     let told = NodeSettings { role: Role::Cache, cache };
     let hosts = Hosts::new(setup.seed, setup.nodes, told);
     let hosts = hosts.whose_clocks_differ();
@@ -280,7 +296,7 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     figures.seen = shared.journal.summary();
     figures.local = shared.local.load(Ordering::Relaxed);
     figures.views = views.members.len();
-    figures.lost = end.lost.len();
+    (figures.lost, figures.evicted) = (end.lost.len(), end.evicted);
     // What was lost is told: of all other keys nothing is.
     let mut violations = shared.journal.violations_of(|key| !end.lost.contains(key));
     violations.extend(views.found);
@@ -369,7 +385,8 @@ fn finish(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>, seed: u
         if said.len() != nodes {
             found.push(format!("{} of {nodes} nodes tell their Raft status", said.len()));
         }
-        *into.lock() = End { found, lost };
+        let usage = CacheTestClient::new(any).usage().await;
+        *into.lock() = End { found, lost, evicted: usage.map_or(0, |usage| usage.evicted) };
         Ok(())
     });
     sim.run().unwrap_or_else(|e| panic!("seed {seed}: {e}"));

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dsync::api::{CacheReply, CacheRequest, CacheStats, Source};
-use dsync_core::cache::op::Key;
+use dsync::cache::Key;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{CacheTestClient, key, set, set_for};
 

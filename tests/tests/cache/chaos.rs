@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use dsync::cache::Set;
 use dsync_tests::cache::CacheTestClient;
 use dsync_tests::cache::load::{Mix, Work, work};
 use dsync_tests::cache::nodes::Nodes;
@@ -66,19 +67,36 @@ async fn disturb(nodes: &mut Nodes, seed: u64, until: Instant) -> [u32; 3] {
     done
 }
 
-async fn what_clients_see_is_linearizable(on_redis: bool, lines: &str, seed: u64) {
+/// Fills the store with locks, so that it has room for only a few other keys.
+async fn fill_with_locks(nodes: &Nodes) -> Vec<String> {
+    let (cache, mut locks) = (nodes.client(0), Vec::new());
+    let lock = Set::new("holder").if_absent().ttl(Duration::from_secs(3_600));
+    while cache.usage().await.expect("it has a usage").pinned_bytes < (1 << 20) - 12_000 {
+        let more: Vec<String> = (0..4).map(|n| format!("lock-{}", locks.len() + n)).collect();
+        let set = cache.set_many(more.iter().map(|key| (key, lock.clone()))).await;
+        assert!(set.expect("they are good").iter().all(Result::is_ok));
+        locks.extend(more);
+    }
+    locks
+}
+
+async fn what_clients_see_is_linearizable(on_redis: bool, evicts: bool, seed: u64) {
+    let (lines, lasts) =
+        if evicts { ("CACHE_MEMORY_BYTES=1MiB\n", LASTS / 2) } else { ("", LASTS) };
     let asked = std::env::var("DSYNC_CHAOS_SEED").ok().and_then(|text| text.parse().ok());
     let seed = asked.unwrap_or(seed);
     let mut nodes = Nodes::start(on_redis, true, lines).await;
+    let locks = if evicts { fill_with_locks(&nodes).await } else { Vec::new() };
     let shared = Arc::new(Work::default());
-    let mix = Mix { keys: 49, counters: 1, pause_ms: 4, reads: 70, deletes: true, ttl_ms: 3_000 };
+    let mix =
+        Mix { keys: 49, counters: 1, pause_ms: 4, reads: 70, deletes: true, ttl_ms: 3_000, evicts };
     let workers: Vec<_> = (0..CLIENTS)
         .map(|number| {
             let hands = hands(&nodes, &format!("client-{number}"));
             tokio::spawn(work(number, seed, mix, hands, Arc::clone(&shared)))
         })
         .collect();
-    let done = disturb(&mut nodes, seed, Instant::now() + LASTS).await;
+    let done = disturb(&mut nodes, seed, Instant::now() + lasts).await;
     nodes.all_serve(3).await;
     sleep(Duration::from_secs(1)).await;
     shared.stop.store(true, Ordering::Relaxed);
@@ -93,6 +111,10 @@ async fn what_clients_see_is_linearizable(on_redis: bool, lines: &str, seed: u64
     // Enough to see a violation; how much more there is depends on the machine.
     assert!(summary.reads > 1_000 && summary.writes > 300, "the cluster served: {summary:?}");
     assert!(done.iter().all(|count| *count > 0), "each kind of fault came: {done:?}");
+    let kept = nodes.client(1).get_many(&locks).await.expect("they are read");
+    assert!(kept.iter().all(|lock| lock.value.is_some()), "a lock was evicted");
+    let evicted = nodes.any().usage().await.expect("it has a usage").evicted;
+    assert_eq!(evicted > 100, evicts, "{evicted} keys were evicted");
     for node in &nodes.cluster.nodes {
         node.assert_no_panic();
     }
@@ -100,10 +122,20 @@ async fn what_clients_see_is_linearizable(on_redis: bool, lines: &str, seed: u64
 
 #[tokio::test]
 async fn what_clients_see_is_linearizable_on_raft() {
-    what_clients_see_is_linearizable(false, "", 11).await;
+    what_clients_see_is_linearizable(false, false, 11).await;
 }
 
 #[tokio::test]
 async fn what_clients_see_is_linearizable_on_redis() {
-    what_clients_see_is_linearizable(true, "", 12).await;
+    what_clients_see_is_linearizable(true, false, 12).await;
+}
+
+#[tokio::test]
+async fn with_evictions_it_is_linearizable_on_raft() {
+    what_clients_see_is_linearizable(false, true, 11).await;
+}
+
+#[tokio::test]
+async fn with_evictions_it_is_linearizable_on_redis() {
+    what_clients_see_is_linearizable(true, true, 12).await;
 }

@@ -4,10 +4,13 @@
 mod capacity;
 mod chaos;
 mod errors;
+mod eviction;
 mod histories;
+mod loads;
 mod losses;
 mod nodes;
 mod raft_backing;
 mod redis_backing;
 mod redis_model;
 mod redis_work;
+mod restarts;

@@ -11,9 +11,10 @@
 use std::time::Duration;
 
 use dsync::api::{CacheReply, CacheRequest, Source};
+use dsync::cache::Key;
 use dsync_core::Code;
 use dsync_core::cache::command::Selector;
-use dsync_core::cache::op::{Action, Bytes, Condition, Key, Outcome, Value, tags_of};
+use dsync_core::cache::op::{Action, Bytes, Condition, Outcome, Value, tags_of};
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{key, set_if, text};
 use rustix::process::Signal;

@@ -26,7 +26,6 @@ use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, VALUE_MAX, Va
 use dsync_core::cache::view::{HeartbeatReply, Member, View};
 use dsync_core::config::LimitsConfig;
 use dsync_core::config::Timers;
-use dsync_core::name::Name;
 use dsync_core::node::{Hello, Role};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -34,8 +33,8 @@ use tokio_util::sync::CancellationToken;
 
 const LIMIT: u64 = 4 * 1024 * 1024;
 
-fn name(text: &str) -> Name {
-    Name::parse("name", text).unwrap()
+fn name<T: TryFrom<String, Error = Fault>>(text: &str) -> T {
+    text.to_owned().try_into().unwrap()
 }
 
 /// The backing store of a cluster of one, and what keeps it up.
@@ -215,12 +214,9 @@ async fn what_is_over_goes_though_nobody_writes() {
     let mut full = 0;
     for n in 0..20_u32 {
         let reply = ask(backing, set(&format!("l{n}"), u128::from(n) + 100, VALUE_MAX, None)).await;
-        full += u32::from(matches!(
-            reply,
-            Ok(StoreReply::Done(CommandResult::Full { limit: LIMIT, .. }))
-        ));
+        full += u32::from(matches!(reply, Ok(StoreReply::Done(CommandResult::NoRoom(_)))));
     }
-    assert_eq!(full, 13, "seven are in four megabytes");
+    assert_eq!(full, 14, "six are in four megabytes, as an allocator takes them");
     node.group.shutdown().await;
 }
 

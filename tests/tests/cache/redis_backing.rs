@@ -13,14 +13,13 @@ use dsync_core::cache::command::{
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, Value};
 use dsync_core::cache::view::{HeartbeatReply, Member, View};
 use dsync_core::config::{Redis as Config, Store};
-use dsync_core::name::Name;
 use dsync_core::{Code, Effect, Fault};
 use dsync_tests::process::{Redis, RedisPlan};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-fn name(text: &str) -> Name {
-    Name::parse("name", text).unwrap()
+fn name<T: TryFrom<String, Error = Fault>>(text: &str) -> T {
+    text.to_owned().try_into().unwrap()
 }
 
 fn config(port: u16) -> Config {

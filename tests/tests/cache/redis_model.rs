@@ -11,7 +11,6 @@ use dsync_core::cache::command::{
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, Value, tags_of};
 use dsync_core::cache::redis::COMMANDS;
 use dsync_core::cache::view::{Member, View};
-use dsync_core::name::Name;
 use dsync_tests::cache::{Differential, Random};
 use dsync_tests::process::{Redis, RedisPlan};
 
@@ -25,6 +24,11 @@ type OutcomeCounts = BTreeMap<String, u64>;
 
 fn history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Result<(), String> {
     both.begin();
+    // Every other history has what format 3 adds.
+    let is_later = seed % 2 == 1;
+    if is_later {
+        both.upgrade();
+    }
     let mut random = Random::new(seed);
     let mut reply: Vec<String> = Vec::new();
     // Nobody serves at first: that is tried too.
@@ -37,13 +41,18 @@ fn history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Re
         both.ask(&StoreRequest::Do(Command::TakeOver { epoch: epoch + 1, skip: 0 }))?;
     }
     for asked in 0..ASKED {
-        let req = random.ask(both.now(), |key| both.version(key));
+        let req = if is_later && random.chance(60) {
+            random.ask_later(both.now(), |key| both.version(key))
+        } else {
+            random.ask(both.now(), |key| both.version(key))
+        };
         reply.push(format!("{req:?}"));
         let answer = both.ask(&req).map_err(|why| {
             let from = reply.len().saturating_sub(12);
             let last = reply.get(from..).unwrap_or_default().join("\n");
             format!("seed {seed}, question {asked}:\n{last}\n{why}")
         })?;
+        random.hear(&req, &answer);
         note(&req, &answer, result);
         if asked % 20 == 19 {
             let all = Query::Keys { of: Selector::Prefix(String::new()), after: None, limit: 100 };
@@ -51,7 +60,22 @@ fn history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Re
             both.ask(&StoreRequest::Look(Query::Get(random.key())))?;
         }
     }
-    Ok(())
+    if is_later { nothing_stays_counted(both) } else { Ok(()) }
+}
+
+/// Once all keys and marks are gone, Redis counts no byte.
+fn nothing_stays_counted(both: &mut Differential) -> Result<(), String> {
+    let (mut random, serving) = (Random::new(0), both.now().serving);
+    for id in (0..100).filter(|_| serving > 0) {
+        let (key, action) = (random.key(), Action::Delete { condition: Condition::Always });
+        let (by, write) = (Writer::Home(serving), WritePayload::Apply(Op { request: id, action }));
+        both.ask(&StoreRequest::Do(Command::Write { key: key.clone(), by, id: !id, write }))?;
+        both.ask(&StoreRequest::Do(Command::ClearFence(key)))?;
+    }
+    let reply = both.redis(&StoreRequest::Look(Query::Usage))?;
+    let is_empty = matches!(reply, StoreReply::Found(QueryResult::Usage(usage))
+        if (usage.counted_bytes, usage.pinned_bytes, usage.evictable) == (0, 0, 0));
+    if is_empty { Ok(()) } else { Err(format!("nothing is left, and Redis says {reply:?}")) }
 }
 
 fn note(req: &StoreRequest, reply: &StoreReply, result: &mut OutcomeCounts) {
@@ -78,13 +102,23 @@ fn note(req: &StoreRequest, reply: &StoreReply, result: &mut OutcomeCounts) {
         }
         (_, StoreReply::Found(QueryResult::Size(_))) => "size".to_owned(),
         (_, StoreReply::Seen(_)) => "seen".to_owned(),
-        (_, StoreReply::Done(_)) => "other".to_owned(),
+        (_, StoreReply::Done(CommandResult::Evicted(1..))) => "evicted".to_owned(),
+        (_, StoreReply::Done(CommandResult::Claimed(_))) => "claimed".to_owned(),
+        (_, StoreReply::Done(_) | StoreReply::Found(_)) => "other".to_owned(),
     };
     *result.entry(kind).or_default() += 1;
 }
 
 /// All that must have happened: a suite in which nothing happens proves nothing.
-const KINDS: [&str; 25] = [
+const KINDS: [&str; 33] = [
+    "evicted",
+    "claimed",
+    "Claim false",
+    "RenewLoad true",
+    "RenewLoad false",
+    "StaleFence",
+    "StaleFence ttl",
+    "Superseded",
     "put true",
     "put false",
     "Fence true",
@@ -134,7 +168,13 @@ async fn random_questions_are_answered_alike() {
 }
 
 /// A fault, put into the script on purpose: a line of it, and what stands there instead.
-const FAULTS: [(&str, &str, &str); 14] = [
+const FAULTS: [(&str, &str, &str); 20] = [
+    ("a smaller token passes", "and edit.fence < mark.fence", "and false"),
+    ("a change ends no load", "elseif edit.kind ~= 'T' then", "elseif false then"),
+    ("an invalidation ends no load", "if is_invalidated(edit.number, key, edit.tags)", "if false"),
+    ("a renewal makes a lock evictable", "(is_taken or was_lock)", "is_taken"),
+    ("a lock is evicted", "and bytes and not is_lock then", "and bytes then"),
+    ("an old value stays counted", "if bytes then account(-bytes, was_lock) end", ""),
     ("a repetition is done again", "if last == id then", "if false then"),
     (
         "a repeated delete is not known",
@@ -143,8 +183,8 @@ const FAULTS: [(&str, &str, &str); 14] = [
     ),
     (
         "a condition that does not hold hides the change before it",
-        "if not holds(a) then return",
-        "if not holds(a) then if present then call('HSET', record, 'i', id, 'o', 'S') end return",
+        "if not holds(edit.condition) then return",
+        "if not holds(edit.condition) then if present then call('HSET', record, 'i', id, 'o', 'S') end return",
     ),
     ("fences are ignored", "return tonumber(generation) >= ", "return true or "),
     ("epochs are ignored", "if call('HGET', S, 'serving') ~= epoch then", "if false then"),
@@ -156,7 +196,7 @@ const FAULTS: [(&str, &str, &str); 14] = [
     ("a stale view is taken", "if epoch ~= ARGV[2] or ", "if "),
     ("a key has versions of its own", "call('HSET', S, 'version', next_version())", ""),
     ("sums are doubles", "'N' .. call('HGET', record, 'v')", "'N' .. integer(done)"),
-    ("old tags stay", "if tags ~= before then", "if false then"),
+    ("old tags stay", "if new.tags ~= tags then", "if false then"),
 ];
 
 /// The comparison sees what it is there for.
@@ -173,8 +213,8 @@ async fn faults_in_the_script_are_seen() {
     }
 }
 
-fn name(text: &str) -> Name {
-    Name::parse("name", text).unwrap()
+fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
+    text.to_owned().try_into().unwrap()
 }
 
 fn serving(both: &mut Differential) {

@@ -10,14 +10,13 @@ use dsync_core::cache::op::{Action, Bytes, Condition, Op, TAGS_MAX, Value, tags_
 use dsync_core::cache::redis::COMMANDS;
 use dsync_core::cache::view::{Member, View};
 use dsync_core::format::Format;
-use dsync_core::name::Name;
 use dsync_tests::cache::Differential;
 use dsync_tests::process::meter::{check, metered};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::scripts::fence_all;
 
-fn name(text: &str) -> Name {
-    Name::parse("name", text).unwrap()
+fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
+    text.to_owned().try_into().unwrap()
 }
 
 fn serving(server: &Redis, commands: &str) -> Differential {

@@ -228,7 +228,7 @@ fn queues() -> Vec<u8> {
 fn memory() -> Vec<u8> {
     let write = |key, id, action| {
         let write = WritePayload::Apply(Op { request: id, action });
-        Memory::Write { key: name(key), by: Writer::Home(1), id, write }
+        Memory::Write { key: name(key).into(), by: Writer::Home(1), id, write }
     };
     let value = Value { bytes: vec![b'7'].into(), tags: vec![name("t")].into() };
     let set = Action::Set { value, condition: Condition::Absent, ttl_ms: Some(1_000) };

@@ -179,10 +179,10 @@ async fn many_keys_are_set_listed_read_and_invalidated() {
 async fn bad_input_is_64_and_names_the_value() {
     let nodes = start().await;
     cache(&nodes, &["set", "k", "v"]).await.ok();
-    let long = "k".repeat(256);
+    let long = "k".repeat(1_025);
     for (arguments, text) in [
         (&["get", ""][..], ""),
-        (&["get", &long], "256"),
+        (&["get", &long], "1025"),
         (&["set", "k", "x", "--ttl", "0"], "0"),
         (&["set", "k", "x", "--ttl", "-1s"], "-1s"),
         (&["set", "k", "x", "--nx", "--xx"], "--xx"),
@@ -325,6 +325,52 @@ async fn nodes_of_other_roles_hand_requests_on() {
         let inspected = at(&through, &["inspect", &key]).await.ok();
         assert_eq!(inspected["lines"].as_array().map(Vec::len), Some(3), "{inspected}");
     }
+}
+
+#[tokio::test]
+async fn a_command_loads_once_and_one_that_fails_stores_nothing() {
+    let (nodes, folder) = (start().await, tempfile::tempdir().unwrap());
+    let (endpoints, runs) = (nodes.cluster.endpoints(), folder.path().join("runs"));
+    let load = async |script: &str| {
+        let arguments = ["cache", "get", "k", "--or-load", "-o", "plain", "--", "sh", "-c", script];
+        dsctl::run(&endpoints, &arguments).await
+    };
+    assert_eq!(load("echo part; sleep 600 & exit 3").await.expect(3).stdout, "");
+    // The first to load dies with its dsctl, and another one takes over.
+    let script = format!(
+        "echo run >>{0}; [ $(wc -l <{0}) = 1 ] && kill -9 $PPID; sleep 0.3; printf value",
+        runs.display()
+    );
+    let arguments = ["cache", "get", "k", "--or-load", "--", "sh", "-c", &script];
+    assert!(!dsctl::command(&endpoints, &arguments).output().unwrap().status.success());
+    for run in futures::future::join_all((0..6).map(|_| load(&script))).await {
+        assert_eq!(run.expect(0).stdout, "value");
+    }
+    assert_eq!(std::fs::read_to_string(runs).unwrap().lines().count(), 2);
+}
+
+#[tokio::test]
+async fn several_values_come_from_files_and_are_printed_whole() {
+    let (nodes, folder) = (start().await, tempfile::tempdir().unwrap());
+    let (file, long) = (folder.path().join("value"), "x".repeat(200));
+    std::fs::write(&file, [0, 255]).unwrap();
+    cache(&nodes, &["mset", &format!("a=@{}", file.display()), &format!("b={long}")]).await.ok();
+    cache(&nodes, &["mset", "c=@ada"]).await.expect(66);
+    cache(&nodes, &["mset", "c=@ada", "--literal"]).await.ok();
+    let run = nodes.cluster.dsctl(&["cache", "mget", "a", "b", "c", "-o", "plain"]).await;
+    let values: Vec<_> = run.stdout.lines().filter_map(|line| line.split('\t').nth(1)).collect();
+    assert_eq!(values, ["base64:AP8=", &long, "@ada"]);
+}
+
+#[tokio::test]
+async fn an_invalidation_goes_on_beyond_its_timeout() {
+    let nodes = start().await;
+    let set = dsync::cache::Set::new("x").tag("t").unwrap();
+    let sets = (0..30_000).map(|number| (number.to_string(), set.clone()));
+    assert!(nodes.client(0).set_many(sets).await.unwrap().iter().all(Result::is_ok));
+    let done = cache(&nodes, &["invalidate", "--tag", "t", "--timeout", "1s"]).await.ok();
+    assert_eq!(done["deleted"], 30_000);
+    assert!(items(&cache(&nodes, &["keys"]).await.ok()).is_empty());
 }
 
 #[tokio::test]

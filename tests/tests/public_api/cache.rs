@@ -7,6 +7,10 @@ use dsync::cache::{
     KeyView, LineView, LostKey, Page, Read, Selector, Set, Size, Source, TAGS_MAX, TTL_MAX_MS, Tag,
     VALUE_MAX, ViewMember, ViewReport,
 };
+use dsync::cache::{
+    KEY_MAX, Load, LoadError, Loaded, LongKey, LongKeyView, LongPage, Policy, Usage,
+};
+use dsync::lock::Token;
 use dsync::{Client, Fault};
 
 use super::any;
@@ -46,6 +50,47 @@ async fn look(cache: &CacheClient) -> Result<(), CacheError> {
     Ok(())
 }
 
+async fn later(cache: &CacheClient, token: Token) -> Result<(), LoadError<std::io::Error>> {
+    let minute = Duration::from_secs(60);
+    cache.clone().fenced(token).set("report", Set::new("x").keep_ttl()).await?;
+    let _got: [Option<Changed>; 3] =
+        [cache.expire("a", minute).await?, cache.persist("a").await?, cache.touch("a").await?];
+    let _got: IncrementResult = cache.increment_with_ttl("visits", 1, minute).await?;
+    let _: bool = cache.clear_fence("report").await?;
+    let after = LongKey::parse("key", &"x".repeat(KEY_MAX)).map_err(CacheError::from)?;
+    let _got: (bool, Option<Key>) = (after.is_long(), after.as_name());
+    let LongPage { items, more } = cache.list(&any::<Selector>(), Some(&after), 100).await?;
+    drop::<(Vec<LongKeyView>, bool)>((items, more));
+    let _: Usage = cache.set_policy(Policy::Evict).await?;
+    let _: Option<u64> = cache.usage().await?.percent();
+    let load = Load::new().ttl(minute).stale_while_loading(minute).wait(minute);
+    let load = load.tag("t").map_err(CacheError::from)?;
+    let loaded: Loaded = cache.get_or_load("k", &load, async || Ok("value")).await?;
+    let _: &[u8] = loaded.as_bytes();
+    Ok(())
+}
+
+fn loaded() -> ([Loaded; 2], [LoadError<Fault>; 2], [Policy; 3]) {
+    let fresh =
+        Loaded::Fresh { value: any::<Bytes>(), stored: any::<Result<Changed, CacheError>>() };
+    (
+        [Loaded::Cached(any::<Read>()), fresh],
+        [LoadError::Cache(any::<CacheError>()), LoadError::Loader(any::<Fault>())],
+        [Policy::Legacy, Policy::Evict, Policy::Refuse],
+    )
+}
+
+fn usage() -> Usage {
+    Usage {
+        policy: any::<Policy>(),
+        size: any::<Size>(),
+        counted_bytes: any::<u64>(),
+        pinned_bytes: any::<u64>(),
+        evictable: any::<u64>(),
+        evicted: any::<u64>(),
+    }
+}
+
 fn may_try_again(error: &CacheError) -> bool {
     error.is_retryable()
 }
@@ -54,7 +99,7 @@ fn tags(read: &Read) -> (bool, &'static str) {
     (read.tags.len() == TAGS_MAX, read.source.as_str())
 }
 
-fn cache_error() -> [CacheError; 9] {
+fn cache_error() -> [CacheError; 12] {
     [
         CacheError::Unmet { key: any::<Key>(), version: any::<Option<u64>>() },
         CacheError::NotANumber { key: any::<Key>() },
@@ -65,6 +110,9 @@ fn cache_error() -> [CacheError; 9] {
         CacheError::Unknown { request_id: any::<u128>(), fault: any::<Fault>() },
         CacheError::NotTried { key: any::<Key>() },
         CacheError::Fault(any::<Fault>()),
+        CacheError::StaleFence { key: any::<Key>(), largest: any::<u64>() },
+        CacheError::Superseded { key: any::<Key>() },
+        CacheError::NoRoom(any::<Fault>()),
     ]
 }
 

@@ -34,6 +34,14 @@ fn setup(kind: &str, seed: u64) -> CacheSetup {
             let setup = CacheSetup { lease_ms, patience_ms, until_ms, faults, mix, ..usual };
             CacheSetup { look_ms: 0, clients: 8, ..setup }
         }
+        "evict" => {
+            let mix = Mix { keys: 16, evicts: true, ..usual.mix };
+            CacheSetup { lease_ms: 700, until_ms: 12_000, mix, ..usual }
+        }
+        "back-evict" => {
+            let (mix, faults) = (Mix { keys: 16, evicts: true, ..usual.mix }, Faults::None);
+            CacheSetup { write: WritePolicy::Back, faults, until_ms: 6_000, mix, ..usual }
+        }
         "back" => {
             let faults = Faults::None;
             CacheSetup { write: WritePolicy::Back, faults, until_ms: 8_000, ..usual }
@@ -111,6 +119,13 @@ fn five_nodes_are_linearizable() {
 #[test]
 fn with_short_leases_they_are_linearizable() {
     check_through("short", 25);
+}
+
+#[test]
+fn with_a_store_for_few_keys_they_are_linearizable_and_lose_no_lock() {
+    let is_small = |total: &CacheRunStats| total.evicted > 50 * total.seeds;
+    check_many("evict", 10, is_small);
+    assert_eq!(check_many("back-evict", 2, is_small).lost, 0);
 }
 
 #[test]

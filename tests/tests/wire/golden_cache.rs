@@ -7,9 +7,11 @@ use std::sync::Arc;
 use dsync::api::*;
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, PeerRequest, PeerResponse};
 use dsync_core::cache::command::*;
-use dsync_core::cache::item::{GrantId, Item, RevokeKind, Right, Session};
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::eviction::{Candidate, Policy, Usage};
+use dsync_core::cache::item::{Expiry, GrantId, Item, RevokeKind, Right, Session};
 use dsync_core::cache::line_events::Revocation;
-use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome, Value};
+use dsync_core::cache::op::{Action, Condition, Op, Outcome, Value};
 use dsync_core::cache::view::{HeartbeatReply, Member, MemberHeartbeat, View};
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
@@ -17,11 +19,11 @@ use dsync_core::{Code, Fault};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::{golden, hex};
 
-fn name(text: &str) -> Name {
-    Name::parse("name", text).unwrap()
+fn name<T: TryFrom<String, Error = Fault>>(text: &str) -> T {
+    text.to_owned().try_into().unwrap()
 }
 
-fn key() -> Key {
+fn key<K: TryFrom<String, Error = Fault>>() -> K {
     name("k")
 }
 
@@ -72,7 +74,7 @@ fn prefix() -> Selector {
     Selector::Prefix("p".into())
 }
 
-fn key_view() -> KeyView {
+fn key_view<K: TryFrom<String, Error = Fault>>() -> KeyView<K> {
     let tags: Arc<[Name]> = [name("t")].as_slice().into();
     KeyView { key: key(), version: 300, bytes: 2, ttl_ms: Some(400), tags }
 }
@@ -81,12 +83,60 @@ fn size() -> Size {
     Size { keys: 1, bytes: 300, limit: 400 }
 }
 
+fn usage() -> Usage {
+    let (policy, size) = (Policy::Evict, size());
+    Usage { policy, size, counted_bytes: 301, pinned_bytes: 2, evictable: 3, evicted: 4 }
+}
+
+fn edit() -> Action {
+    let (condition, expiry) = (Condition::Present, Expiry::After(400));
+    Edit { kind: EditKind::Touch, condition, expiry, fence: Some(300) }.into()
+}
+
+/// Each of them, with a value in every field.
+fn key_requests() -> Vec<KeyRequest> {
+    vec![
+        KeyRequest::Get { keys: vec![key()], max_stale_ms: Some(300) },
+        KeyRequest::Do { changes: vec![(key(), edit())] },
+        KeyRequest::Inspect { key: key() },
+        KeyRequest::Line { key: key() },
+        KeyRequest::Keys { of: prefix(), after: Some(key()), limit: 300 },
+        KeyRequest::Load { key: key(), lease_ms: 300, wait_ms: 400, stale_ms: 500 },
+        KeyRequest::RenewLoad { key: key(), ticket: 300, lease_ms: 400 },
+        KeyRequest::ClearFence { key: key() },
+    ]
+}
+
+#[test]
+fn what_format_3_adds() {
+    let kinds = [
+        EditKind::Set(value()),
+        EditKind::Delete,
+        EditKind::Increment(-2),
+        EditKind::Touch,
+        EditKind::Fill { value: value(), ticket: 300, stale_ms: 400 },
+    ];
+    let expiries = [Expiry::Kept, Expiry::Never, Expiry::After(300), Expiry::AfterIfNone(300)];
+    let turns = [LoadTurn::Value(got()), LoadTurn::Yours(300), LoadTurn::Busy];
+    let text = [
+        golden(&kinds, variants!(EditKind: Set Delete Increment Touch Fill)),
+        golden(&expiries, variants!(Expiry: Kept Never After AfterIfNone)),
+        golden(&Policy::ALL, variants!(Policy: Legacy Evict Refuse)),
+        golden(&turns, variants!(LoadTurn: Value Yours Busy)),
+        golden(
+            &key_requests(),
+            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence),
+        ),
+    ];
+    insta::assert_snapshot!(text.concat());
+}
+
 #[test]
 fn actions_and_outcomes() {
     let conditions =
         [Condition::Always, Condition::Absent, Condition::Present, Condition::Version(300)];
     let always = Condition::Always;
-    let actions = [set(always), Action::Delete { condition: always }, op().action];
+    let actions = [set(always), Action::Delete { condition: always }, op().action, edit()];
     let outcomes = [
         Outcome::Set,
         Outcome::Deleted(true),
@@ -95,14 +145,17 @@ fn actions_and_outcomes() {
         Outcome::NotANumber,
         Outcome::Overflow,
         Outcome::Full { used: 300, limit: 400 },
+        Outcome::StaleFence(300),
+        Outcome::Superseded,
+        Outcome::NoRoom(300),
     ];
     insta::assert_snapshot!(
         [
             golden(&conditions, variants!(Condition: Always Absent Present Version)),
-            golden(&actions, variants!(Action: Set Delete Increment)),
+            golden(&actions, variants!(Action: Set Delete Increment Edit)),
             golden(
                 &outcomes,
-                variants!(Outcome: Set Deleted Number Unmet NotANumber Overflow Full)
+                variants!(Outcome: Set Deleted Number Unmet NotANumber Overflow Full StaleFence Superseded NoRoom)
             ),
         ]
         .concat()
@@ -111,7 +164,7 @@ fn actions_and_outcomes() {
 
 /// Each of them, with a value in every field.
 pub(super) fn requests_all() -> Vec<CacheRequest> {
-    vec![
+    let first = [
         CacheRequest::Get { keys: vec![key()], max_stale_ms: Some(300) },
         CacheRequest::Do { changes: vec![(key(), set(Condition::Version(300)))] },
         CacheRequest::Invalidate { of: prefix() },
@@ -121,7 +174,10 @@ pub(super) fn requests_all() -> Vec<CacheRequest> {
         CacheRequest::Stats,
         CacheRequest::Lost { from: 1 },
         CacheRequest::View,
-    ]
+    ];
+    let keys = key_requests().into_iter().map(CacheRequest::Key);
+    let policy = [CacheRequest::Usage, CacheRequest::SetPolicy(Policy::Evict)];
+    first.into_iter().chain(keys).chain(policy).collect()
 }
 
 #[test]
@@ -129,7 +185,7 @@ fn requests() {
     let requests = requests_all();
     insta::assert_snapshot!(golden(
         &requests,
-        variants!(CacheRequest: Get Do Invalidate Inspect Line Keys Stats Lost View)
+        variants!(CacheRequest: Get Do Invalidate Inspect Line Keys Stats Lost View Key Usage SetPolicy)
     ));
 }
 
@@ -222,12 +278,16 @@ fn replies() {
         CacheReply::Stats(Box::new(stats())),
         CacheReply::Lost { items: vec![lost], more: true },
         CacheReply::View(report()),
+        CacheReply::LongKeys { items: vec![key_view()], more: true },
+        CacheReply::Load(LoadTurn::Busy),
+        CacheReply::Found(true),
+        CacheReply::Usage(usage()),
     ];
     let text = [
         golden(&sources, variants!(Source: Shared Exclusive Modified Fetched Memory Stale)),
         golden(
             &replies,
-            variants!(CacheReply: Read Done Invalidated Inspected Line Keys Stats Lost View),
+            variants!(CacheReply: Read Done Invalidated Inspected Line Keys Stats Lost View LongKeys Load Found Usage),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -244,11 +304,21 @@ fn what_the_memory_is_asked() {
         Command::Fence { partition: 1_023, node: name("n"), session: session(), skip: 300 },
         Command::Replace { epoch: 3, view: view() },
         Command::TakeOver { epoch: 3, skip: 300 },
+        Command::Evict { by: Writer::Home(3), keys: vec![(key(), 300)] },
+        Command::SetPolicy { policy: Policy::Evict, if_none: true },
+        Command::Claim { key: key(), id: 300, lease_ms: 400 },
+        Command::RenewLoad { key: key(), ticket: 300, lease_ms: 400 },
+        Command::Invalidating(prefix()),
+        Command::ClearFence(key()),
     ];
     let queries = [
         Query::Get(key()),
         Query::Keys { of: prefix(), after: Some(key()), limit: 300 },
         Query::Size,
+        Query::Usage,
+        Query::Sample(vec![(300, 16)]),
+        Query::Loading(key()),
+        Query::KeysAndExpired { of: prefix(), after: Some(key()) },
     ];
     let asks = [
         StoreRequest::Do(Command::TakeOver { epoch: 3, skip: 300 }),
@@ -258,8 +328,11 @@ fn what_the_memory_is_asked() {
     let text = [
         golden(&by, variants!(Writer: Holder Home)),
         golden(&written, variants!(WritePayload: Apply Put)),
-        golden(&commands, variants!(Command: Write Fence Replace TakeOver)),
-        golden(&queries, variants!(Query: Get Keys Size)),
+        golden(
+            &commands,
+            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence),
+        ),
+        golden(&queries, variants!(Query: Get Keys Size Usage Sample Loading KeysAndExpired)),
         golden(&asks, variants!(StoreRequest: Do Look Live)),
     ];
     insta::assert_snapshot!(text.concat());
@@ -272,11 +345,17 @@ fn what_the_memory_tells() {
         CommandResult::Fenced,
         CommandResult::Full { used: 300, limit: 400 },
         CommandResult::Is(true),
+        CommandResult::NoRoom(300),
+        CommandResult::Evicted(300),
+        CommandResult::Claimed(300),
     ];
     let found = [
         QueryResult::Item { item: Item { version: 300, value: None }, ttl_ms: None, versions: 400 },
         QueryResult::Keys { keys: vec![key_view()], more: true },
         QueryResult::Size(size()),
+        QueryResult::Usage(usage()),
+        QueryResult::Sample(vec![Candidate { key: key(), version: 300, bytes: 400 }]),
+        QueryResult::Loading { is_claimed: true, expired: Some((item(), 400)) },
     ];
     let heartbeat_reply = HeartbeatReply {
         view: view(),
@@ -290,8 +369,8 @@ fn what_the_memory_tells() {
         StoreReply::Seen(heartbeat_reply),
     ];
     let text = [
-        golden(&done, variants!(CommandResult: Written Fenced Full Is)),
-        golden(&found, variants!(QueryResult: Item Keys Size)),
+        golden(&done, variants!(CommandResult: Written Fenced Full Is NoRoom Evicted Claimed)),
+        golden(&found, variants!(QueryResult: Item Keys Size Usage Sample Loading)),
         golden(&reply, variants!(StoreReply: Done Found Seen)),
     ];
     insta::assert_snapshot!(text.concat());
@@ -312,6 +391,8 @@ fn calls_between_nodes() {
         CacheCall::Revoke { key: key(), revocation: revocation(RevokeKind::Invalidate) },
         CacheCall::Directory { key: key() },
         CacheCall::PassOn(StoreRequest::Look(Query::Size)),
+        CacheCall::Reads(vec![key()]),
+        CacheCall::Evict { epoch: 3, keys: vec![(key(), 300)] },
     ];
     let answers = [
         CacheAnswer::Memory(StoreReply::Done(CommandResult::Fenced)),
@@ -333,15 +414,17 @@ fn calls_between_nodes() {
         CacheAnswer::Unknown,
         CacheAnswer::Acknowledged { kept: true },
         CacheAnswer::Directory("shared".into(), vec![name("n")], 1),
+        CacheAnswer::Reads(vec![15]),
+        CacheAnswer::Evicted,
     ];
     let text = [
         golden(
             &calls,
-            variants!(CacheCall: Memory Prepare Open Renew Line Execute Revoke Directory PassOn),
+            variants!(CacheCall: Memory Prepare Open Renew Line Execute Revoke Directory PassOn Reads Evict),
         ),
         golden(
             &answers,
-            variants!(CacheAnswer: Memory View Opened Wait Renewed Over NotNow Granted Executed Full Unknown Acknowledged Directory),
+            variants!(CacheAnswer: Memory View Opened Wait Renewed Over NotNow Granted Executed Full Unknown Acknowledged Directory Reads Evicted),
         ),
     ];
     insta::assert_snapshot!(text.concat());

@@ -243,7 +243,8 @@ fn caches_shown(found: &Caches, columns: &'static str) -> ViewContent {
         .fill("LINES", found.nodes.iter().map(lines));
     let silent =
         caches::service::unreachable(&found.nodes).map(|(node, why)| format!("{node}: {why}"));
-    ViewContent { table, notes: silent.collect() }
+    let store = found.usage.map(|usage| format!("backing store: {usage}"));
+    ViewContent { table, notes: store.into_iter().chain(silent).collect() }
 }
 
 fn caches_document(found: &Caches) -> Document {
@@ -254,5 +255,10 @@ fn caches_document(found: &Caches) -> Document {
             "epoch": view.map(|view| long(view.epoch)),
         })
     });
-    with(caches::CacheStatsList::of(&found.nodes, Some(&found.rates)).document(), more)
+    with(
+        caches::CacheStatsList::of(&found.nodes, Some(&found.rates))
+            .with_usage(found.usage)
+            .document(),
+        more,
+    )
 }

@@ -106,7 +106,8 @@ pub(super) async fn on_redis(
     let cluster = link.cluster();
     on_redis::introduce(&link, config, me.incarnation).await;
     let backing = RedisBacking::new(link.clone()).map_err(CannotStart::config)?;
-    let backing = BackingStore::Redis(backing.counting_from(config.count_from));
+    let backing = backing.counting_from(config.count_from).limited_to(config.cache.memory_bytes);
+    let backing = BackingStore::Redis(backing);
     let run = (me.node.clone(), me.incarnation);
     let own_greeting = OwnGreeting::new(&config.node_id);
     let peers = Peers::new(Arc::clone(&host.net), own_greeting, run, cluster.clone());

@@ -1,19 +1,23 @@
-//! A holder that is paused for too long, and the resource that rejects its write.
+//! A holder that is paused for too long, and the cache that refuses its write.
 
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::Duration;
 
 use dsync::Client;
-use dsync::lock::{Acquire, FencingGuard, LockError, Session, SessionOptions, StaleToken, Token};
+use dsync::cache::{CacheClient, CacheError};
+use dsync::lock::{Acquire, LockError, Session, SessionOptions, Token};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::cluster::client_of;
 use super::contend::token;
 use super::narration::since;
 use super::{Narrator, Stage, StepError};
 
 const LOCK: &str = "report/daily";
+/// The key in the cache that the lock protects.
+const KEY: &str = "report";
 const TTL: Duration = Duration::from_secs(1);
 
 /// The observations of the paused program after it continues.
@@ -22,19 +26,20 @@ struct Woken {
     was_valid: bool,
     /// Whether its lock was valid after the pause.
     is_valid: bool,
-    /// The resource's answer to its write.
-    written: Result<(), StaleToken>,
+    /// The answer of the cache to its write.
+    written: Result<(), CacheError>,
 }
 
 pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
     narrator.step("A paused holder wakes up too late, and is fenced off");
-    // The resource protected by the lock: it remembers the largest token.
-    let resource = Arc::new(FencingGuard::new());
+    let node =
+        stage.caches.nodes().pop().ok_or_else(|| StepError::new("there is no cache node"))?;
+    let cache = CacheClient::new(&client_of(&node.1));
     let (has, took) = oneshot::channel();
     let (wake, sleeping) = mpsc::channel::<()>();
     let program = {
-        let (client, resource) = (stage.client.clone(), Arc::clone(&resource));
-        tokio::task::spawn_blocking(move || paused_program(&client, &resource, has, &sleeping))
+        let client = stage.client.clone();
+        tokio::task::spawn_blocking(move || paused_program(&client, &node.1, has, &sleeping))
     };
     let old = took.await.map_err(|_| StepError::new("dave's program ended early"))??;
     let paused = Instant::now();
@@ -54,15 +59,16 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         ),
         token(held.token().0),
     );
-    resource.check(held.token()).map_err(|stale| StepError::new(stale.to_string()))?;
-    narrator.fact("erin writes to the resource", "accepted");
+    cache.clone().fenced(held.token()).set(KEY, "by erin").await?;
+    narrator.fact(format_args!("erin sets the key {KEY} in the cache, with her token"), "accepted");
     drop(wake);
     let woken = program.await.map_err(|e| StepError::new(e.to_string()))??;
-    narrator.fact("dave wakes up and tries to write to the resource", said(&woken.written));
-    let fenced = woken.written.is_err_and(|s| s.token == old && s.largest == held.token());
+    narrator.fact("dave wakes up and sets it with his token", said(&woken.written));
+    let is_refused = matches!(woken.written, Err(CacheError::StaleFence { .. }));
+    let fenced = is_refused && cache.get(KEY).await?.as_bytes() == Some(b"by erin");
     if !woken.was_valid || !fenced {
         return Err(StepError::new(
-            "the resource accepted a write from a holder that had lost the lock",
+            "the cache accepted a write from a holder that had lost the lock",
         ));
     }
     narrator
@@ -75,7 +81,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     Ok(())
 }
 
-fn said(written: &Result<(), StaleToken>) -> String {
+fn said(written: &Result<(), CacheError>) -> String {
     match written {
         Ok(()) => "accepted".to_owned(),
         Err(stale) => format!("refused: {stale}"),
@@ -86,7 +92,7 @@ fn said(written: &Result<(), StaleToken>) -> String {
 /// timers, like a suspended process.
 fn paused_program(
     client: &Client,
-    resource: &FencingGuard,
+    cache_node: &str,
     has: oneshot::Sender<Result<Token, LockError>>,
     sleeping: &mpsc::Receiver<()>,
 ) -> Result<Woken, StepError> {
@@ -113,6 +119,10 @@ fn paused_program(
     drop(has.send(Ok(guard.token())));
     // The pause lasts until the other side closes the channel.
     while sleeping.recv().is_ok() {}
-    let written = resource.check(guard.token());
-    Ok(Woken { was_valid, is_valid: session.is_valid(), written })
+    let is_valid = session.is_valid();
+    let written = runtime.block_on(async {
+        let cache = CacheClient::new(&client_of(cache_node)).fenced(guard.token());
+        cache.set(KEY, "by dave").await.map(drop)
+    });
+    Ok(Woken { was_valid, is_valid, written })
 }

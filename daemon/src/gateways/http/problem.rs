@@ -69,10 +69,11 @@ impl From<Error> for Problem {
             // No other node could answer, so it is not misdirected.
             Reason::NoRaftGroup => StatusCode::NOT_FOUND,
             Reason::NotGranted => StatusCode::LOCKED,
-            Reason::ConditionUnmet => StatusCode::PRECONDITION_FAILED,
+            Reason::ConditionUnmet | Reason::Superseded => StatusCode::PRECONDITION_FAILED,
             Reason::RequestIdReused
             | Reason::QueueFull
             | Reason::StaleReceipt
+            | Reason::StaleFence
             | Reason::DurabilityNotReached
             | Reason::NotANumber
             | Reason::Overflow

@@ -9,7 +9,7 @@ use dsync::peer::CacheAnswer;
 use dsync_core::cache::directory::{Entry, HomeEffect, HomeRequest, Request, Sequences};
 use dsync_core::cache::item::{GrantId, Item, Right, Session};
 use dsync_core::cache::line_events::Revocation;
-use dsync_core::cache::op::{Key, Op, Outcome, Value};
+use dsync_core::cache::op::{Key, Op, Value};
 use dsync_core::cache::session::{HomeSessions, OpenResult};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
@@ -19,38 +19,19 @@ use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+pub(super) use self::work::{Executed, HomeWork, Task, WorkKind};
 use super::lost_writes::UnwrittenKey;
 
 mod unwritten;
+mod work;
 
-type KeyEntry = Entry<Name, Op>;
-type Effects = Vec<HomeEffect<Name, Value, Op>>;
+type KeyEntry = Entry<Name, Task>;
+type Effects = Vec<HomeEffect<Name, Value, Task>>;
 
 /// Number of parts of the directory. Each has its own lock.
 const SHARDS: usize = 16;
 /// Maximum number of entries in one part; beyond it, entries are evicted.
 static ENTRIES_MAX: TunableLimit = TunableLimit::new("cache: entries of a home", 1, 65_536);
-
-/// Work for a key that is valid only in one epoch.
-#[derive(Debug)]
-pub(super) struct HomeWork {
-    pub(super) epoch: u64,
-    pub(super) key: Key,
-    pub(super) what: WorkKind,
-}
-
-/// The kind of work.
-#[derive(Debug)]
-pub(super) enum WorkKind {
-    /// Revoke the cache line of a node.
-    Revoke { from: Name, revocation: Revocation },
-    /// Fence off a session: the backing store must refuse its writes.
-    Fence { node: Name, session: Session },
-    /// Read the key from the backing store.
-    Read,
-    /// Execute a change in the backing store.
-    Execute { request: u64, op: Op },
-}
 
 /// What a request waits for.
 #[derive(Debug)]
@@ -58,17 +39,6 @@ enum Awaited {
     Line(oneshot::Sender<CacheAnswer>),
     Execute(oneshot::Sender<CacheAnswer>),
     Clear,
-}
-
-/// The answer of the backing store to a change.
-#[derive(Debug)]
-pub(super) enum Executed {
-    /// It was executed, now or earlier.
-    Done(Outcome, u64),
-    /// It was not executed.
-    Not(String),
-    /// It may have been executed, or may still be.
-    Unknown,
 }
 
 /// The home node's state. Cheap to clone.
@@ -303,14 +273,29 @@ impl Home {
         key: &Key,
         op: Op,
     ) -> (oneshot::Receiver<CacheAnswer>, Vec<HomeWork>) {
-        self.request(epoch, key, (None, HomeRequest::Execute(op)), Awaited::Execute)
+        self.request(epoch, key, (None, HomeRequest::Execute(Task::Change(op))), Awaited::Execute)
+    }
+
+    /// Evicts a key that has this version, in this epoch only.
+    pub(super) fn evict(
+        &self,
+        epoch: u64,
+        key: &Key,
+        version: u64,
+    ) -> (oneshot::Receiver<CacheAnswer>, Vec<HomeWork>) {
+        self.request(
+            epoch,
+            key,
+            (None, HomeRequest::Execute(Task::Evict(version))),
+            Awaited::Execute,
+        )
     }
 
     fn request(
         &self,
         epoch: u64,
         key: &Key,
-        (by, want): (Option<(Name, Session)>, HomeRequest<Op>),
+        (by, want): (Option<(Name, Session)>, HomeRequest<Task>),
         asked: impl FnOnce(oneshot::Sender<CacheAnswer>) -> Awaited,
     ) -> (oneshot::Receiver<CacheAnswer>, Vec<HomeWork>) {
         let (sender, answer) = oneshot::channel();
@@ -445,7 +430,7 @@ impl Home {
                 }
                 HomeEffect::Read { .. } => work.push(errand(WorkKind::Read)),
                 HomeEffect::Execute { request, change } => {
-                    work.push(errand(WorkKind::Execute { request, op: change }));
+                    work.push(errand(WorkKind::Execute { request, task: change }));
                 }
                 HomeEffect::Grant { request, right, item, gid } => {
                     let (ttl_ms, after) = keys.told.get(key).copied().unwrap_or_default();

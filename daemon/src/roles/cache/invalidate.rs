@@ -7,16 +7,20 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dsync::api::{Answer, CacheReply, CacheRequest, INVALIDATION_KNOWN, RequestHeader};
-use dsync_core::cache::command::{KeyView, PAGE_MAX, Selector};
-use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
+use dsync::api::{
+    Answer, CacheReply, CacheRequest, DELETED_THEN, INVALIDATION_KNOWN, RequestHeader,
+};
+use dsync_core::cache::command::{Command, KeyView, PAGE_MAX, Query, Selector};
+use dsync_core::cache::edit::WITH_EDITS;
+use dsync_core::cache::op::{Action, Condition, KEY_MAX, Key, Op, Outcome};
 use dsync_core::cache::view::Member;
+use dsync_core::config::Store;
 use dsync_core::{Effect, Fault};
 use futures::StreamExt as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{CacheRole, may_ask_another};
+use super::{BUDGET, CacheRole, INVALIDATE, may_ask_another};
 use crate::task::spawn;
 
 /// Maximum number of keys that are deleted in parallel, because others need the backing store too.
@@ -37,6 +41,13 @@ pub(super) struct Invalidation {
     told: watch::Receiver<InvalidationResult>,
     /// Number of keys deleted so far.
     deleted: Arc<AtomicU64>,
+}
+
+/// The error of an invalidation that may have deleted some keys.
+fn unfinished(deleted: &AtomicU64, fault: Fault) -> Fault {
+    let deleted = deleted.load(Ordering::Relaxed);
+    let message = format!("{deleted}{DELETED_THEN}{}", fault.message);
+    Fault { message, effect: Effect::Unknown, ..fault }
 }
 
 impl CacheRole {
@@ -82,8 +93,8 @@ impl CacheRole {
         of: Selector,
         until: Instant,
     ) -> Result<u64, Fault> {
-        let mut told = self.begin_or_join(request, of, until);
-        let late = || Fault::unknown("the time ran out before all keys were deleted");
+        let (mut told, deleted) = self.begin_or_join(request, of, until);
+        let late = || unfinished(&deleted, Fault::unknown("the time ran out"));
         let done = tokio::time::timeout_at(until, told.wait_for(Option::is_some)).await;
         let done = done.map_err(|_| late())?.map_err(|_| late())?;
         done.clone().map_or_else(|| Err(late()), |(_, result)| result)
@@ -96,7 +107,7 @@ impl CacheRole {
         request: u128,
         of: Selector,
         until: Instant,
-    ) -> watch::Receiver<InvalidationResult> {
+    ) -> (watch::Receiver<InvalidationResult>, Arc<AtomicU64>) {
         let mut known = self.cache.shared.invalidations.lock();
         let is_over = |told: &InvalidationResult| {
             told.as_ref().is_some_and(|(at, _)| at.elapsed() >= INVALIDATION_KNOWN)
@@ -123,8 +134,9 @@ impl CacheRole {
         if known.len() >= KNOWN {
             known.pop_front();
         }
-        known.push_back(Invalidation { request, of, told: told.clone(), deleted });
-        told
+        let both = (told.clone(), Arc::clone(&deleted));
+        known.push_back(Invalidation { request, of, told, deleted });
+        both
     }
 
     async fn invalidate(
@@ -133,18 +145,32 @@ impl CacheRole {
         deleted: &AtomicU64,
         until: Instant,
     ) -> Result<u64, Fault> {
-        let mut after = None;
+        let backing = &self.cache.shared.backing;
+        // A node learns the format of Redis late, and its scripts follow the store.
+        let has_loads = backing.format() >= WITH_EDITS || backing.store() == Store::Redis;
+        if matches!(&of, Selector::Prefix(prefix) if prefix.len() > KEY_MAX) {
+            return Ok(0);
+        }
+        if has_loads {
+            // First, so that a value is either refused or listed, whenever its load ends.
+            self.cache.run(Command::Invalidating(of.clone()), until).await?;
+        }
+        let (mut after, end) = (None, Instant::now() + INVALIDATE);
         loop {
-            let (page, more) = self.page(of.clone(), after, PAGE_MAX, until).await?;
+            // Not the caller's time: deletions that it cuts short would take effect, and not be counted.
+            let until = end.min(Instant::now() + BUDGET);
+            let query = if has_loads {
+                Query::KeysAndExpired { of: of.clone(), after }
+            } else {
+                Query::Keys { of: of.clone(), after, limit: PAGE_MAX }
+            };
+            let listed = self.page(query, until).await;
+            let (page, more) = listed.map_err(|fault| unfinished(deleted, fault))?;
             after = page.last().map(|view| view.key.clone());
             let deletions = page.into_iter().map(|view| self.delete(&of, view, until));
             let mut deletions = futures::stream::iter(deletions).buffer_unordered(TOGETHER);
             while let Some(done) = deletions.next().await {
-                let done = done.map_err(|fault| {
-                    let deleted = deleted.load(Ordering::Relaxed);
-                    let message = format!("{deleted} keys were deleted, then: {}", fault.message);
-                    Fault { message, effect: Effect::Unknown, ..fault }
-                })?;
+                let done = done.map_err(|fault| unfinished(deleted, fault))?;
                 deleted.fetch_add(u64::from(done), Ordering::Relaxed);
             }
             if !more || after.is_none() {

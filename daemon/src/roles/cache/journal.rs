@@ -84,7 +84,9 @@ impl Journal {
     /// Records that the backing store may lack this version of the key and later ones. Returns
     /// false if it cannot be recorded, if there are too many dirty keys, or if the node stops.
     fn dirty(&self, key: &Key, version: u64) -> bool {
-        let note = Note::Dirty(key.clone(), version);
+        // Earlier versions could not read a long key in the list of losses.
+        let Some(key) = key.as_name() else { return false };
+        let note = Note::Dirty(key, version);
         let mut kept = self.kept.lock();
         if kept.closed || kept.losses.dirty() >= DIRTY_MAX.get() {
             return false;
@@ -103,7 +105,7 @@ impl Journal {
 
     /// Records that the backing store has the current value of the key.
     pub(super) fn clean(&self, key: &Key) {
-        let note = Note::Clean(key.clone());
+        let Some(note) = key.as_name().map(Note::Clean) else { return };
         let mut kept = self.kept.lock();
         if kept.losses.take(&note) {
             // If this fails, the key is listed although it is not lost.
@@ -182,11 +184,17 @@ mod tests {
     use super::*;
 
     fn key(text: &str) -> Key {
-        Name::parse("key", text).unwrap()
+        Key::parse("key", text).unwrap()
     }
 
     fn certain(text: &str, version: u64) -> LostKey {
-        LostKey { key: key(text), version, at_ms: 5, node: "n".to_owned(), certain: true }
+        LostKey {
+            key: Name::parse("key", text).unwrap(),
+            version,
+            at_ms: 5,
+            node: "n".to_owned(),
+            certain: true,
+        }
     }
 
     fn listed(journal: &Journal) -> Vec<(String, u64, bool)> {
@@ -290,13 +298,13 @@ mod tests {
         let (_dir, path) = place();
         let mut file = NoteFile::new(&path);
         file.read().unwrap();
-        assert!(file.append(&[Note::Dirty(key("a"), 1)]));
+        assert!(file.append(&[Note::Dirty(key("a").shortened(), 1)]));
         fs::OpenOptions::new().append(true).open(&path).unwrap().write_all(b"{\"dir").unwrap();
         let mut file = NoteFile::new(&path);
         let (notes, bad) = file.read().unwrap();
         assert_eq!((notes.len(), bad), (1, 1));
         // The disk is so full that they cannot be written anew.
-        assert!(file.append(&[Note::Dirty(key("b"), 2)]));
+        assert!(file.append(&[Note::Dirty(key("b").shortened(), 2)]));
         assert_eq!(NoteFile::new(&path).read().unwrap().0.len(), 2);
     }
 

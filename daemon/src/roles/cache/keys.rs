@@ -14,10 +14,11 @@ use std::time::Duration;
 
 use dsync::api::{Changed, GetResult, Source};
 use dsync::peer::{CacheAnswer, CacheCall};
+use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::item::Item;
 use dsync_core::cache::line_events::{LineState, WaitError, WritePolicy};
-use dsync_core::cache::op::{Key, Op, Value};
-use dsync_core::{Effect, Fault};
+use dsync_core::cache::op::{Action, Key, Op, Outcome, Value};
+use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
 
 use super::remote_calls::{Cache, count};
@@ -192,12 +193,20 @@ impl Cache {
     /// Changes a key: here, if this node has write access, or else at its home node.
     ///
     /// # Errors
-    /// `Unavailable`, with effect `Unknown` if the change may have been executed.
+    /// `Unavailable`, with effect `Unknown` if the change may have been executed. `LimitReached`: no
+    /// eviction can make room for it.
     ///
     /// # Cancel safety
     /// The change may still be executed.
     pub(super) async fn change(&self, key: &Key, op: Op, until: Instant) -> Result<Changed, Fault> {
+        if let Action::Edit(edit) = &op.action
+            && let EditKind::Fill { ticket: 0, .. } = edit.kind
+        {
+            let full = Fault::new(Code::LimitReached, "the cache was full when the load began");
+            return Err(Fault { retryable: true, ..full }.hint("see `dsctl cache policy`"));
+        }
         count(&self.shared.counters.writes);
+        self.will_write(key, &op);
         let mut pause = PAUSE;
         loop {
             let table = &self.shared.table;
@@ -209,6 +218,13 @@ impl Cache {
                 self.change_at_home(key, op.clone(), until).await
             };
             let why = match attempt {
+                Attempt::Done(Changed { outcome: Outcome::NoRoom(bytes), .. }) => {
+                    self.wait_for_room(bytes, until).await?;
+                    if Instant::now() + PAUSE_MAX < until {
+                        continue;
+                    }
+                    "the cache is full, and other writes took the room that was made".to_owned()
+                }
                 Attempt::Done(changed) => return Ok(changed),
                 Attempt::Again(why) => why,
                 Attempt::Unknown(why) => return Err(unknown(key, &why)),
@@ -279,7 +295,7 @@ impl Cache {
                 () = async {
                     self.epoch_over(epoch).await;
                     tokio::time::sleep(OLD_HOME_TIMEOUT).await;
-                } => Ok(CacheAnswer::Unknown),
+                } => return Attempt::Unknown(format!("its home {} did not answer", home.node)),
             }
         };
         match answer {
@@ -291,12 +307,16 @@ impl Cache {
                 Attempt::Again("the cache view has changed".to_owned())
             }
             Ok(CacheAnswer::NotNow(why)) => Attempt::Again(why),
-            Ok(CacheAnswer::Unknown) => {
-                Attempt::Unknown("the backing store did not answer in time".to_owned())
-            }
+            Ok(CacheAnswer::Unknown) => Attempt::Unknown(format!(
+                "its home {} got no answer in time, from {} or from a node with a copy",
+                home.node,
+                shared.backing.name()
+            )),
             Ok(_) => Attempt::Unknown(format!("{} sent an unexpected reply", home.node)),
             Err(fault) if fault.effect == Effect::None => Attempt::Again(fault.message),
-            Err(fault) => Attempt::Unknown(fault.message),
+            Err(fault) => {
+                Attempt::Unknown(format!("its home {} did not answer: {fault}", home.node))
+            }
         }
     }
 
@@ -323,9 +343,8 @@ impl Cache {
 }
 
 fn unknown(key: &Key, why: &str) -> Fault {
-    let code = dsync_core::Code::Unavailable;
     Fault {
-        code,
+        code: Code::Unavailable,
         retryable: false,
         ..Fault::unknown(format!("{key}: {why}; the change may have taken effect"))
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dsync_core::cache::cost;
 use dsync_core::cache::item::GrantId;
 use dsync_core::cache::line::Env;
 use dsync_core::cache::line_events::{Effect, LineState, Waiter};
@@ -26,6 +27,8 @@ const EVICTED_MANY: usize = 256;
 const INSPECTED: usize = 4;
 /// The same if the shard is full.
 const INSPECTED_IF_FULL: usize = 64;
+/// Memory of an entry in a directory besides its key, with the free places of its hash table.
+const DIRECTORY_ENTRY: u64 = 512;
 /// Number of states of a cache line.
 pub(super) const STATES: usize = LineState::ALL.len();
 
@@ -55,14 +58,11 @@ pub(super) fn number_of(state: LineState) -> usize {
     LineState::ALL.iter().position(|one| *one == state).unwrap_or(0)
 }
 
-/// Memory used by a cache line on the heap.
+/// Memory used by a cache line on the heap, and by its entry in the directory of its home. Homes are spread evenly, so
+/// each node has as many entries as an average one has lines.
 fn weight(key: &Key, line: &KeyLine) -> u64 {
     let value = line.kept().and_then(|(item, ..)| item.value.as_ref());
-    let value = value.map_or(0, |value| {
-        let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + 16).sum();
-        value.bytes.as_slice().len() + tags
-    });
-    u64::try_from(key.as_str().len() + value).unwrap_or(u64::MAX)
+    2 * cost::of_key(key) + value.map_or(0, cost::of_value) + DIRECTORY_ENTRY
 }
 
 impl Lines {

@@ -23,7 +23,7 @@ pub(super) struct UnwrittenKey {
 impl Cache {
     /// An acknowledged change did not reach the backing store and never will, or, if not `certain`,
     /// it is unknown whether it did.
-    pub(super) fn lose(&self, key: Key, version: u64, certain: bool) {
+    pub(super) fn lose(&self, key: &Key, version: u64, certain: bool) {
         let shared = &*self.shared;
         if is_probe(key.as_str()) {
             return;
@@ -42,7 +42,7 @@ impl Cache {
             );
         }
         count(&shared.counters.lost);
-        let node = shared.me.node.to_string();
+        let (key, node) = (key.shortened(), shared.me.node.to_string());
         shared.journal.list(vec![LostKey { key, version, at_ms: wall_ms(), node, certain }]);
     }
 
@@ -73,7 +73,7 @@ impl Cache {
     }
 
     fn may_be_lost(&self, mut unwritten: Vec<UnwrittenKey>) {
-        unwritten.retain(|one| !is_probe(one.key.as_str()));
+        unwritten.retain(|one| !is_probe(one.key.as_str()) && !one.key.is_long());
         if unwritten.is_empty() {
             return;
         }
@@ -84,7 +84,7 @@ impl Cache {
         );
         let at_ms = wall_ms();
         let lost = unwritten.into_iter().map(|UnwrittenKey { node, key, version }| {
-            let node = node.to_string();
+            let (key, node) = (key.shortened(), node.to_string());
             LostKey { key, version, at_ms, node, certain: false }
         });
         self.shared.journal.list(lost.collect());

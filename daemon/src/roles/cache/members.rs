@@ -32,6 +32,9 @@ const LAST_OF_LEASE: u64 = 50;
 const SOON: Duration = Duration::from_millis(20);
 /// Maximum number of waiting events.
 const EVENTS: usize = 1_024;
+/// How long a node that has left still forwards requests. Busy clients move to the node that answers, and so have no
+/// change on the way when this one closes its connections.
+const HAND_OVER: Duration = Duration::from_millis(200);
 /// How often a stopping node tries to leave the view.
 const LEAVE_TRIES: usize = 5;
 /// Maximum number of evicted cache lines that one renewal reports.
@@ -324,8 +327,8 @@ impl Members {
     async fn skip(&self) -> Option<u64> {
         let view = self.standing.lock().view().clone();
         let until = Instant::now() + self.third();
-        let key = &self.cache.shared.me.node;
-        let (_, _, found) = self.cache.read_memory(key, until).await.ok()?;
+        let key = self.cache.shared.me.node.clone().into();
+        let (_, _, found) = self.cache.read_memory(&key, until).await.ok()?;
         let first = view.is_first() && found == 0;
         if view.is_anew()
             && let BackingStore::Redis(redis) = &self.cache.shared.backing
@@ -464,6 +467,9 @@ impl Members {
             }
         });
         drop(tokio::time::timeout(self.third(), join_few(asking)).await);
+        if !view.members.is_empty() {
+            tokio::time::sleep(HAND_OVER).await;
+        }
     }
 
     /// Removes the heartbeat of this node, and reads the view. If that fails, the others notice by

@@ -5,9 +5,10 @@
 //! - `table`, `lines`: the cache lines of this node, and the requests that wait for them;
 //! - `home`: the directory of the keys that this node is the home of, and the sessions of other
 //!   nodes;
-//! - `remote_calls`, `revocation`: requests to other nodes and to the backing store;
+//! - `remote_calls`, `store_calls`, `revocation`: requests to other nodes and to the backing store;
 //! - `members`: heartbeats and the view; `sessions`: leases of nodes with home nodes;
-//! - `keys`: reads and changes, with retries;
+//! - `requests`: what clients ask; `keys`: reads and changes, with retries; `loads`: get-or-load;
+//! - `room`: when keys are evicted; `evictions`: how their home does it;
 //! - `invalidate`: many keys at once; `peer_requests`: requests of other nodes;
 //! - `report`: information for people;
 //! - `journal`, `lost_writes`: lost changes, and the file of dirty keys;
@@ -15,40 +16,41 @@
 
 mod active_view;
 mod backing;
+mod evictions;
 mod fences;
 mod home;
 mod invalidate;
 mod journal;
 mod keys;
 mod lines;
+mod loads;
 mod lost_writes;
 mod members;
 mod peer_requests;
 mod peers;
 mod remote_calls;
 mod report;
+mod requests;
 mod revocation;
+mod room;
 mod sessions;
+mod store_calls;
 mod table;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use dsync::api::{Answer, CacheReply, CacheRequest, Changed, GetResult, KEYS_MAX, RequestHeader};
-use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
-use dsync_core::cache::command::{
-    KeyView, PAGE_MAX, Query, QueryResult, Selector, StoreReply, StoreRequest,
+use dsync::api::{
+    Answer, CacheReply, CacheRequest, KeyRequest, RequestHeader, ServiceRequest as _,
 };
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
 use dsync_core::cache::membership::Membership;
-use dsync_core::cache::op::{Action, Key, Op, check};
 use dsync_core::cache::view::Member;
 use dsync_core::config::CacheConfig;
-use dsync_core::format::Format;
 use dsync_core::{Code, Effect, Fault};
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -62,26 +64,22 @@ use self::journal::Journal;
 use self::members::{Members, ViewNotifier};
 pub use self::peers::Peers;
 use self::remote_calls::{Cache, Counters, Shared};
+use self::requests::admit;
 use self::table::Table;
 use crate::cluster::forward::Forwarder;
-use crate::roles::leader::{answer_by, stopping};
+use crate::roles::leader::answer_by;
+use crate::task::spawn;
 
 /// Maximum time for a request.
 const BUDGET: Duration = Duration::from_secs(10);
+/// Maximum time that a request waits for a loader on top of that.
+const WAIT_MAX: Duration = Duration::from_secs(20);
 /// Maximum time for deleting all keys with a prefix or a tag.
 const INVALIDATE: Duration = Duration::from_secs(600);
-/// Maximum size of the values in one reply, so that it fits into a frame.
-const REPLY_BYTES: usize = 900 * 1024;
-/// Size of the other data for each value.
-const VALUE_OVERHEAD: usize = 64;
 /// How long others are asked for the current value if this node has only an older copy.
 const CURRENT: Duration = Duration::from_secs(1);
 /// Minimum time left for asking another node.
 const LEFT_MIN: Duration = Duration::from_millis(300);
-/// Maximum number of keys that are deleted in parallel.
-const TOGETHER: usize = 64;
-/// The same at the beginning of a request for many keys: their values may be large.
-const TOGETHER_FIRST: usize = 4;
 
 /// The cache service of one node. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -140,6 +138,9 @@ impl CacheRole {
             fenced: fences::Fenced::default(),
             invalidations: Mutex::default(),
             journal,
+            room: room::Room::default(),
+            evictions: evictions::Evictions::default(),
+            watchers: loads::Watchers::default(),
             counters: Counters::default(),
             me,
             config,
@@ -147,6 +148,8 @@ impl CacheRole {
         let cache = Cache { shared: Arc::new(shared) };
         let members = Members { cache: cache.clone(), standing };
         members.start(rung);
+        let (stop, keeping) = (cache.shared.stop.clone(), Box::pin(cache.clone().keep_room()));
+        spawn(async move { stop.run_until_cancelled(keeping).await });
         Self { cache, members, forwarder }
     }
 
@@ -219,7 +222,8 @@ impl CacheRole {
         request: CacheRequest,
         within: Duration,
     ) -> Answer<CacheReply> {
-        if let CacheRequest::Get { keys, .. } = &request
+        let request = request.widened();
+        if let CacheRequest::Key(KeyRequest::Get { keys, .. }) = &request
             && let [key] = &keys[..]
             && let Some(got) = self.cache.hit(key)
         {
@@ -237,12 +241,13 @@ impl CacheRole {
         within: Duration,
     ) -> Answer<CacheReply> {
         let many = matches!(request, CacheRequest::Invalidate { .. });
-        let until = answer_by(Instant::now() + within.min(if many { INVALIDATE } else { BUDGET }));
+        let budget = if many { INVALIDATE } else { BUDGET + request.wait().min(WAIT_MAX) };
+        let until = answer_by(Instant::now() + within.min(budget));
         if let Err(fault) = admit(&request) {
             return self.forwarder.answer(Err(fault));
         }
         if !self.has_lease()
-            && let CacheRequest::Get { keys, max_stale_ms } = &request
+            && let CacheRequest::Key(KeyRequest::Get { keys, max_stale_ms }) = &request
         {
             if head.hops > 0 && max_stale_ms.is_none() {
                 // Another cache node asks, which has others to ask, or an older copy.
@@ -251,7 +256,7 @@ impl CacheRole {
             if let (Some(most), [key]) = (max_stale_ms, &keys[..])
                 && self.cache.recent(key, *most).is_some()
             {
-                let strict = CacheRequest::Get { keys: keys.clone(), max_stale_ms: None };
+                let strict = KeyRequest::Get { keys: keys.clone(), max_stale_ms: None }.into();
                 let soon = until.min(Instant::now() + CURRENT);
                 let current = self.elsewhere(head, &strict, soon).await;
                 if let Some(answer) = current.filter(|answer| answer.result.is_ok()) {
@@ -281,12 +286,12 @@ impl CacheRole {
         request: &CacheRequest,
         until: Instant,
     ) -> Option<Answer<CacheReply>> {
-        let keys = matches!(
+        let keys = !matches!(
             request,
-            CacheRequest::Get { .. }
-                | CacheRequest::Do { .. }
-                | CacheRequest::Invalidate { .. }
-                | CacheRequest::Keys { .. }
+            CacheRequest::Key(KeyRequest::Inspect { .. } | KeyRequest::Line { .. })
+                | CacheRequest::Stats
+                | CacheRequest::Lost { .. }
+                | CacheRequest::View
         );
         let cannot = || !self.has_lease() && !self.problems().is_empty();
         if !keys || head.hops > 0 || !(self.cache.is_leaving() || cannot()) {
@@ -296,7 +301,7 @@ impl CacheRole {
             let active = self.cache.shared.active.read();
             (active.view.members.clone(), self.cache.shared.me.clone())
         };
-        let reads = matches!(request, CacheRequest::Get { .. } | CacheRequest::Keys { .. });
+        let reads = request.rules().is_read();
         for member in members.into_iter().filter(|member| *member != me) {
             // If the next node is cut off too, there must be time for another one, and for the
             // answer.
@@ -319,175 +324,8 @@ impl CacheRole {
         }
         None
     }
-
-    async fn here(
-        &self,
-        head: &RequestHeader,
-        request: CacheRequest,
-        until: Instant,
-    ) -> Result<CacheReply, Fault> {
-        match request {
-            CacheRequest::Get { keys, max_stale_ms } => self.read(&keys, max_stale_ms, until).await,
-            CacheRequest::Do { changes } => {
-                let made = self.change(head.request_id, changes, until).await;
-                if self.cache.is_leaving()
-                    && made.iter().all(|one| may_ask_another(one.as_ref().err()))
-                {
-                    // As a whole, it can be repeated at another node.
-                    return Err(stopping());
-                }
-                Ok(CacheReply::Done(made))
-            }
-            CacheRequest::Invalidate { of } => {
-                self.invalidate_once(head.request_id, of, until).await.map(CacheReply::Invalidated)
-            }
-            CacheRequest::Keys { of, after, limit } => {
-                let (items, more) = self.page(of, after, limit, until).await?;
-                Ok(CacheReply::Keys { items, more })
-            }
-            CacheRequest::Inspect { key } => {
-                self.inspect(&key, until).await.map(CacheReply::Inspected)
-            }
-            CacheRequest::Line { key } => Ok(CacheReply::Line(self.line(&key))),
-            CacheRequest::Stats => Ok(CacheReply::Stats(Box::new(self.stats(until).await))),
-            CacheRequest::Lost { from } => {
-                let from = usize::try_from(from).unwrap_or(usize::MAX);
-                let (items, more) = self.cache.shared.journal.page(from, REPLY_BYTES / 2);
-                Ok(CacheReply::Lost { items, more })
-            }
-            CacheRequest::View => Ok(CacheReply::View(self.view())),
-        }
-    }
-
-    async fn read(
-        &self,
-        keys: &[Key],
-        max_stale_ms: Option<u64>,
-        until: Instant,
-    ) -> Result<CacheReply, Fault> {
-        let (mut all, mut room) = (Vec::with_capacity(keys.len()), REPLY_BYTES);
-        // Values beyond the reply's size limit are fetched for nothing: start with few, and add
-        // more while they fit.
-        let (mut rest, mut some) = (keys, TOGETHER_FIRST);
-        while !rest.is_empty() {
-            let (now, later) = rest.split_at(some.min(rest.len()));
-            for got in self.read_some(now, max_stale_ms, until).await? {
-                let bytes = size(&got);
-                // The first value always fits. The client requests the rest again.
-                if bytes > room && !all.is_empty() {
-                    return Ok(CacheReply::Read(all));
-                }
-                room = room.saturating_sub(bytes);
-                all.push(got);
-            }
-            (rest, some) = (later, (some * 2).min(TOGETHER));
-        }
-        Ok(CacheReply::Read(all))
-    }
-
-    async fn read_some(
-        &self,
-        keys: &[Key],
-        max_stale_ms: Option<u64>,
-        until: Instant,
-    ) -> Result<Vec<GetResult>, Fault> {
-        let mut read: Vec<Option<GetResult>> = keys.iter().map(|key| self.cache.hit(key)).collect();
-        let missing = keys.iter().zip(&read).filter(|(_, got)| got.is_none());
-        let fetched = missing.map(|(key, _)| {
-            let (cache, key) = (self.cache.clone(), key.clone());
-            async move { cache.get(&key, max_stale_ms, until).await }
-        });
-        // Collected here, because a future that borrows from each key is not general enough for a
-        // handler.
-        let fetched: Vec<_> = fetched.collect();
-        let fetched = futures::future::join_all(fetched).await;
-        for (place, got) in read.iter_mut().filter(|got| got.is_none()).zip(fetched) {
-            *place = Some(got?);
-        }
-        Ok(read.into_iter().flatten().collect())
-    }
-
-    /// Executes the changes of one key in order, and those of different keys in parallel.
-    async fn change(
-        &self,
-        request: u128,
-        changes: Vec<(Key, Action)>,
-        until: Instant,
-    ) -> Vec<Result<Changed, Fault>> {
-        // Nodes of the first format do not derive ids, and may get a repetition with this one.
-        let named = self.cache.shared.backing.format() > Format::FIRST;
-        let mut of_keys: BTreeMap<Key, Vec<(u128, Action)>> = BTreeMap::new();
-        for ((key, action), place) in changes.into_iter().zip(0..) {
-            of_keys.entry(key).or_default().push((place, action));
-        }
-        let made = of_keys.into_iter().map(|(key, changes)| async move {
-            let mut made = Vec::with_capacity(changes.len());
-            for (place, action) in changes {
-                let request = request.wrapping_add(place);
-                let op = if named { Op::named(request, action) } else { Op { request, action } };
-                made.push((place, self.cache.change(&key, op, until).await));
-            }
-            made
-        });
-        let made = futures::stream::iter(made).buffer_unordered(TOGETHER);
-        let mut made: Vec<_> = made.collect::<Vec<_>>().await.into_iter().flatten().collect();
-        made.sort_unstable_by_key(|(place, _)| *place);
-        made.into_iter().map(|(_, changed)| changed).collect()
-    }
-
-    async fn page(
-        &self,
-        of: Selector,
-        after: Option<Key>,
-        limit: u32,
-        until: Instant,
-    ) -> Result<(Vec<KeyView>, bool), Fault> {
-        let req = StoreRequest::Look(Query::Keys { of, after, limit: limit.clamp(1, PAGE_MAX) });
-        let StoreReply::Found(QueryResult::Keys { keys, more }) =
-            self.cache.ask_memory(&req, until).await?
-        else {
-            return Err(Fault::new(Code::Internal, "the backing store sent an unexpected reply"));
-        };
-        Ok((keys, more))
-    }
-}
-
-/// Size of a value in a reply.
-fn size(got: &GetResult) -> usize {
-    let value = got.value.as_ref().map_or(0, |value| {
-        let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + 4).sum();
-        value.bytes.as_slice().len() + tags
-    });
-    value + VALUE_OVERHEAD
 }
 
 fn may_ask_another(fault: Option<&Fault>) -> bool {
     fault.is_some_and(|fault| fault.effect == Effect::None && fault.code == Code::Unavailable)
-}
-
-/// Refuses invalid requests.
-fn admit(request: &CacheRequest) -> Result<(), Fault> {
-    let count = match request {
-        CacheRequest::Get { keys, .. } => keys.len(),
-        CacheRequest::Do { changes } => {
-            for (_, action) in changes {
-                check(action)?;
-            }
-            changes.len()
-        }
-        CacheRequest::Invalidate { .. }
-        | CacheRequest::Inspect { .. }
-        | CacheRequest::Line { .. }
-        | CacheRequest::Keys { .. }
-        | CacheRequest::Stats
-        | CacheRequest::Lost { .. }
-        | CacheRequest::View => 1,
-    };
-    if count == 0 || count > KEYS_MAX {
-        let text = format!("a request with {count} keys: allowed are 1 to {KEYS_MAX}");
-        return Err(
-            Fault::new(Code::InvalidArgument, text).hint("split them into several requests")
-        );
-    }
-    Ok(())
 }

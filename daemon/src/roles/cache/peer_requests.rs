@@ -66,6 +66,8 @@ impl Cache {
                 }
             }
             CacheCall::Revoke { key, revocation } => self.give_back(&key, revocation).await,
+            CacheCall::Reads(keys) => CacheAnswer::Reads(shared.table.reads(&keys)),
+            CacheCall::Evict { epoch, keys } => self.evict_here(epoch, keys).await,
             CacheCall::Directory { key } => {
                 let (words, holders, waiting) = shared.home.look(&key);
                 CacheAnswer::Directory(words, holders, waiting)

@@ -27,12 +27,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::active_view::ActiveView;
 use super::backing::BackingStore;
+use super::evictions::Evictions;
 use super::fences::Fenced;
 use super::home::{Executed, Home, HomeWork};
 use super::invalidate::Invalidation;
 use super::journal::Journal;
+use super::loads::Watchers;
 use super::members::ViewNotifier;
 use super::peers::Peers;
+use super::room::Room;
 use super::table::{Ctx, Table, Work};
 use crate::task::spawn;
 
@@ -75,6 +78,9 @@ pub(super) struct Shared {
     pub(super) journal: Arc<Journal>,
     /// Results of the last requests to delete many keys.
     pub(super) invalidations: Mutex<VecDeque<Invalidation>>,
+    pub(super) room: Room,
+    pub(super) evictions: Evictions,
+    pub(super) watchers: Watchers,
     pub(super) counters: Counters,
 }
 
@@ -94,6 +100,11 @@ pub(super) struct Counters {
 /// Increments a counter.
 pub(super) fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
+}
+
+/// The error for a reply that does not match its request.
+pub(super) fn unexpected() -> Fault {
+    Fault::unavailable("the backing store sent an unexpected reply")
 }
 
 impl Cache {
@@ -142,7 +153,7 @@ impl Cache {
                     let writing = async move { cache.write(key, id, change, session).await };
                     spawn(writing);
                 }
-                Work::Lost { key, version, certain } => self.lose(key, version, certain),
+                Work::Lost { key, version, certain } => self.lose(&key, version, certain),
             }
         }
     }
@@ -311,14 +322,18 @@ impl Cache {
                 }
                 WriteResult::Not(Outcome::Full { used, limit })
             }
+            Answered::Done(CommandResult::NoRoom(bytes)) => {
+                if flush {
+                    drop(self.wait_for_room(bytes, Instant::now() + PAUSE_MAX).await);
+                }
+                WriteResult::Not(Outcome::NoRoom(bytes))
+            }
             // The cache line stays dirty, and is written again while the session lasts.
             Answered::NotDone(_) if flush => {
                 tokio::time::sleep(PAUSE_MAX).await;
                 WriteResult::Not(Outcome::Unmet(None))
             }
-            Answered::Done(CommandResult::Fenced | CommandResult::Is(_)) | Answered::NotDone(_) => {
-                WriteResult::Fenced
-            }
+            Answered::Done(_) | Answered::NotDone(_) => WriteResult::Fenced,
             Answered::Unknown => WriteResult::Unknown,
         };
         self.with(false, |ctx| {
@@ -345,7 +360,7 @@ impl Cache {
                     return (sent, Answered::Unknown, true);
                 }
                 Ok(StoreReply::Done(done)) => return (sent, Answered::Done(done), uncertain),
-                Ok(_) => Fault::unavailable("the backing store sent an unexpected reply"),
+                Ok(_) => unexpected(),
                 Err(fault) => fault,
             };
             uncertain |= fault.effect == Effect::Unknown;
@@ -400,9 +415,7 @@ impl Cache {
                 Ok(StoreReply::Found(QueryResult::Item { item, ttl_ms, versions })) => {
                     return Ok((item, ttl_ms, versions));
                 }
-                Ok(_) => {
-                    return Err(Fault::unavailable("the backing store sent an unexpected reply"));
-                }
+                Ok(_) => return Err(unexpected()),
                 Err(fault) if !fault.retryable || Instant::now() + pause >= until => {
                     return Err(fault);
                 }
@@ -439,6 +452,9 @@ impl Cache {
                 }
                 Answered::Done(CommandResult::Full { used, limit }) => {
                     Executed::Done(Outcome::Full { used, limit }, 0)
+                }
+                Answered::Done(CommandResult::NoRoom(bytes)) => {
+                    Executed::Done(Outcome::NoRoom(bytes), 0)
                 }
                 // It was fenced off because of another key in the partition: nothing was done.
                 Answered::Done(CommandResult::Fenced)

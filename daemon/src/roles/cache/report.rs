@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync::api::{
-    CacheReply, CacheRequest, CacheStats, Inspected, LineView, RequestHeader, ViewMember,
-    ViewReport,
+    CacheReply, CacheRequest, CacheStats, Inspected, KeyRequest, LineView, RequestHeader,
+    ViewMember, ViewReport,
 };
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Fault;
@@ -93,7 +93,7 @@ impl CacheRole {
         }
         let head =
             RequestHeader { request_id: rand::random(), hops: 0, target: Some(node.clone()) };
-        let request = CacheRequest::Line { key: key.clone() };
+        let request = CacheRequest::Key(KeyRequest::Line { key: key.clone() });
         let line =
             match self.forwarder.forward_request(&member.address, &head, request, until).await {
                 Ok(answer) => match answer.result {
@@ -184,6 +184,7 @@ impl CacheRole {
             past: read(&shared.counters.past),
             asked: read(&shared.counters.asked),
             calls: shared.peers.calls(),
+            usage: self.cache.last_usage(),
         });
     }
 

@@ -8,14 +8,20 @@ use dsync_core::cache::op::Key;
 use dsync_core::name::Name;
 use tokio::time::Instant;
 
-use super::home::{HomeWork, WorkKind};
+use super::evictions::Revoked;
+use super::home::{HomeWork, Task, WorkKind};
 use super::remote_calls::{Cache, PAUSE, PAUSE_MAX};
 use crate::task::spawn;
 
 impl Cache {
     /// Executes what the directory requests.
     pub(super) fn perform_at_home(&self, work: Vec<HomeWork>) {
+        let mut revoked = Vec::new();
         for HomeWork { epoch, key, what } in work {
+            if let WorkKind::Execute { request, task: Task::Evict(version) } = what {
+                revoked.push(Revoked { epoch, key, request, version });
+                continue;
+            }
             let cache = self.clone();
             let doing = async move {
                 let more = match what {
@@ -24,13 +30,17 @@ impl Cache {
                     }
                     WorkKind::Fence { node, session } => cache.fence(key, node, session).await,
                     WorkKind::Read => cache.read_for_home(epoch, key).await,
-                    WorkKind::Execute { request, op } => {
+                    WorkKind::Execute { request, task: Task::Change(op) } => {
                         cache.execute(epoch, key, request, op).await
                     }
+                    WorkKind::Execute { task: Task::Evict(_), .. } => Vec::new(),
                 };
                 cache.perform_at_home(more);
             };
             spawn(doing);
+        }
+        if !revoked.is_empty() {
+            self.remove_revoked(revoked);
         }
     }
 

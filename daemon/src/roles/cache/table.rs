@@ -327,6 +327,18 @@ impl Table {
         work
     }
 
+    /// Counts the reads of so many keys from now on, whether this node has copies of them or not.
+    pub(super) fn count_reads(&self, keys: u64) {
+        let each = keys / u64::try_from(self.shards.len()).unwrap_or(1);
+        self.shards.iter().for_each(|shard| shard.lock().store.count_uses(each));
+    }
+
+    /// How often each key was read here lately.
+    pub(super) fn reads(&self, keys: &[Key]) -> Vec<u8> {
+        let reads = |key| u8::try_from(self.shard(key).lock().store.uses(key)).unwrap_or(u8::MAX);
+        keys.iter().map(reads).collect()
+    }
+
     /// Number of dirty cache lines.
     pub(super) fn dirty(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().dirty.len()).sum()

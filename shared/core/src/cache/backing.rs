@@ -155,7 +155,8 @@ impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
         self.versions = self.versions.max(version);
     }
 
-    fn takes(&self, partition: &P, by: &Writer<N>) -> bool {
+    /// Whether this writer may write to this partition.
+    pub(super) fn takes(&self, partition: &P, by: &Writer<N>) -> bool {
         if self.serving == 0 {
             return false;
         }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::eviction::{Candidate, Policy, Run, Usage};
 use super::item::{Item, Session};
-use super::op::{Action, Key, Op, Outcome, Tag, Value};
+use super::op::{Key, Op, Outcome, Tag, Value};
 use super::view::{HeartbeatReply, Member, View};
 use crate::name::Name;
 
@@ -75,7 +76,46 @@ pub enum Command {
         /// Number of versions to skip: some of earlier epochs may be lost.
         skip: u64,
     },
+    /// Removes keys that no node has a copy of. Since format 3, like all that follow.
+    Evict {
+        /// Their home. Its fence is that of [`EVICTING`], whatever the partitions of the keys are.
+        by: Writer,
+        /// The keys, each only if it still has this version and is no lock.
+        keys: Vec<(Key, u64)>,
+    },
+    /// Sets what a full store does.
+    SetPolicy {
+        /// The policy.
+        policy: Policy,
+        /// Only if none was ever set. In Redis, `Evict` that was set in this way counts as none.
+        if_none: bool,
+    },
+    /// Begins a load of a missing key, unless one is in progress.
+    Claim {
+        /// The key.
+        key: Key,
+        /// Id of the request: a repetition gets the same ticket.
+        id: WriteId,
+        /// How long the load lasts unless it is renewed.
+        lease_ms: u64,
+    },
+    /// Renews a load, or ends it.
+    RenewLoad {
+        /// The key.
+        key: Key,
+        /// Identifies the load.
+        ticket: u64,
+        /// How long it lasts from now; 0 ends it.
+        lease_ms: u64,
+    },
+    /// An invalidation begins: loads in progress must not fill the keys that it covers.
+    Invalidating(Selector),
+    /// Removes the fence of a key.
+    ClearFence(Key),
 }
+
+/// The partition whose fences also hold for evictions, so that one fence stops a late copy of the command.
+pub const EVICTING: u16 = 0;
 
 /// The result of a command. Append only: the variant's number is sent over the network.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -98,8 +138,16 @@ pub enum CommandResult {
         /// Limit in bytes.
         limit: u64,
     },
-    /// Result of `Fence`, `Replace` and `TakeOver`: false if the epoch did not match.
+    /// Result of `Fence`, `Replace` and `TakeOver`: false if the epoch did not match. Of later commands: false if
+    /// there was nothing to do.
     Is(bool),
+    /// Result of `Write` and `Claim`: other keys must be evicted first, to make room for this many bytes. Nothing
+    /// was changed.
+    NoRoom(u64),
+    /// Result of `Evict`: the number of keys.
+    Evicted(u64),
+    /// Result of `Claim`: the ticket of the load.
+    Claimed(u64),
 }
 
 /// A query of the backing store.
@@ -118,6 +166,19 @@ pub enum Query {
     },
     /// Size and limits.
     Size,
+    /// The same in detail. Since format 3, like all that follow.
+    Usage,
+    /// The keys that could be evicted at these places in their order.
+    Sample(Vec<Run>),
+    /// Whether a key is being loaded, and its expired value.
+    Loading(Key),
+    /// Like `Keys`, but also those whose expired value is still kept, so that an invalidation reaches it.
+    KeysAndExpired {
+        /// Filter.
+        of: Selector,
+        /// Start after this key.
+        after: Option<Key>,
+    },
 }
 
 /// Maximum number of keys in a page: the backing store does nothing else while it lists them.
@@ -155,13 +216,24 @@ pub enum QueryResult {
     },
     /// Result of `Size`.
     Size(Size),
+    /// Result of `Usage`.
+    Usage(Usage),
+    /// Result of `Sample`, oldest first.
+    Sample(Vec<Candidate>),
+    /// Result of `Loading`.
+    Loading {
+        /// A load is in progress.
+        is_claimed: bool,
+        /// The value that has expired, if it is still kept, and for how many milliseconds it has been expired.
+        expired: Option<(Item<Value>, u64)>,
+    },
 }
 
 /// A key in a list.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct KeyView {
+pub struct KeyView<K = Key> {
     /// The key.
-    pub key: Key,
+    pub key: K,
     /// Its version.
     pub version: u64,
     /// Size of its value in bytes.
@@ -170,6 +242,15 @@ pub struct KeyView {
     pub ttl_ms: Option<u64>,
     /// Its tags.
     pub tags: Arc<[Tag]>,
+}
+
+impl<K> KeyView<K> {
+    /// The same with the key in another type, if it can have that.
+    #[doc(hidden)]
+    pub fn convert<To>(self, key: impl FnOnce(K) -> Option<To>) -> Option<KeyView<To>> {
+        let Self { version, bytes, ttl_ms, tags, .. } = self;
+        Some(KeyView { key: key(self.key)?, version, bytes, ttl_ms, tags })
+    }
 }
 
 /// Size of the backing store.
@@ -225,10 +306,8 @@ impl WritePayload {
     /// The value.
     fn value(&self) -> Option<&Value> {
         match self {
-            Self::Apply(Op { action: Action::Set { value, .. }, .. }) | Self::Put { value, .. } => {
-                Some(value)
-            }
-            Self::Apply(_) => None,
+            Self::Apply(op) => op.action.value(),
+            Self::Put { value, .. } => Some(value),
         }
     }
 }
@@ -246,7 +325,13 @@ impl Command {
                 let members = view.members.iter().chain(&view.silent);
                 members.map(|one| one.node.as_str().len() + one.address.len() + 32).sum()
             }
-            Self::Fence { .. } | Self::TakeOver { .. } => 0,
+            Self::Evict { keys, .. } => keys.iter().map(|(key, _)| key.as_str().len() + 12).sum(),
+            Self::Claim { key, .. } | Self::RenewLoad { key, .. } | Self::ClearFence(key) => {
+                key.as_str().len()
+            }
+            Self::Invalidating(Selector::Prefix(prefix)) => prefix.len(),
+            Self::Invalidating(Selector::Tag(tag)) => tag.as_str().len(),
+            Self::Fence { .. } | Self::TakeOver { .. } | Self::SetPolicy { .. } => 0,
         };
         most_of_it + 64
     }

@@ -74,8 +74,8 @@ impl<V> Changed<V> {
     }
 }
 
-/// The effect of a change on the time to live of a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// The effect of a change on the time to live of a key. Append only: the variant's number is stored on disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Expiry {
     /// Unchanged.
     Kept,
@@ -83,6 +83,22 @@ pub enum Expiry {
     Never,
     /// The key expires after this many milliseconds.
     After(u64),
+    /// The same if the key has no time to live; otherwise it is unchanged.
+    AfterIfNone(u64),
+}
+
+impl Expiry {
+    /// When a key expires that would have expired at `before`.
+    #[doc(hidden)]
+    pub fn until(self, now: u64, before: Option<u64>) -> Option<u64> {
+        let after = |ms: u64| Some(now.saturating_add(ms.max(1)));
+        match self {
+            Self::Kept => before,
+            Self::Never => None,
+            Self::After(ms) => after(ms),
+            Self::AfterIfNone(ms) => before.or_else(|| after(ms)),
+        }
+    }
 }
 
 /// A change of one key. It is evaluated where the key is written.

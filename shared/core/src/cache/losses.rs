@@ -13,7 +13,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use super::op::Key;
+use crate::name::Name;
+
+/// Long keys are never dirty, so that every client can read the list.
+type Key = Name;
 
 /// Maximum number of remembered losses, for certain and uncertain ones each.
 pub const LOST_MAX: usize = 10_000;
@@ -24,7 +27,7 @@ const NOTES_MIN: usize = 10_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostKey {
     /// The key.
-    pub key: Key,
+    pub key: Name,
     /// For a certain loss, the lost version. For a key of the node itself, the first version that
     /// may be lost. Otherwise the version that the node got with its grant; 0 if the key did not
     /// exist.
@@ -118,7 +121,6 @@ impl Losses {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::name::Name;
 
     fn key(text: &str) -> Key {
         Name::parse("key", text).unwrap()

@@ -6,20 +6,22 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::backing::{WriteDecision, WriteFence};
-use super::command::{
-    Command, CommandResult, Query, QueryResult, Size, WriteId, WritePayload, Writer,
-};
-use super::item::{Expiry, Item, Operation as _};
-use super::line_events::Change;
-use super::op::{Key, Op, Outcome, Value};
-use super::records::{Record, Records};
-use super::view::{View, partition_of};
+use super::backing::WriteFence;
+use super::command::{Command, CommandResult, PAGE_MAX, Query, QueryResult, Selector, Size};
+use super::edit::WITH_EDITS;
+use super::eviction::{Policy, Usage};
+use super::item::Item;
+use super::marks::{Invalidations, Mark, Marks};
+use super::op::{Key, Value};
+use super::records::Records;
+use super::view::View;
 use crate::format::Format;
 use crate::lock::LogPosition;
 use crate::name::Name;
 use crate::tunable_limit::TunableLimit;
 use crate::unique_numbers::Origin;
+
+mod write;
 
 /// Maximum number of expired keys, and of deleted keys, that one log entry removes.
 pub static SWEEP_MAX: TunableLimit = TunableLimit::new("cache: sweep", 1, 256);
@@ -39,6 +41,12 @@ pub struct BackingMachine {
     pub(super) view: View,
     pub(super) gate: WriteFence<u16, Name>,
     pub(super) records: Records,
+    pub(super) marks: Marks,
+    pub(super) invalidations: Invalidations,
+    /// `None`: the cluster has no origin yet, so it is unknown whether it is new.
+    pub(super) policy: Option<Policy>,
+    /// Number of keys that were evicted so far.
+    pub(super) evicted: u64,
     pub(super) limit: u64,
     pub(super) now_ms: u64,
     pub(super) index: u64,
@@ -62,9 +70,12 @@ impl BackingMachine {
         self.format = format;
     }
 
-    /// Continues the versions above the base of the origin. Repeating this changes nothing.
+    /// Continues the versions above the base of the origin, and makes a new cluster evict. Repeating this
+    /// changes nothing.
     pub fn begin(&mut self, origin: Origin) {
         self.gate.took(origin.base);
+        let is_new = origin.cluster.format() >= WITH_EDITS;
+        self.policy.get_or_insert(if is_new { Policy::Evict } else { Policy::Legacy });
     }
 
     /// Number of keys at the time of the last entry.
@@ -74,7 +85,20 @@ impl BackingMachine {
 
     /// Size of all keys, as counted for the limit.
     pub fn used(&self) -> u64 {
-        self.records.bytes()
+        if self.is_legacy() { self.records.bytes() } else { self.cost() }
+    }
+
+    /// About the size of a snapshot.
+    pub fn weight(&self) -> u64 {
+        self.records.bytes() + self.marks.bytes()
+    }
+
+    fn cost(&self) -> u64 {
+        self.records.cost().0 + self.marks.bytes()
+    }
+
+    fn is_legacy(&self) -> bool {
+        self.policy.unwrap_or_default() == Policy::Legacy
     }
 
     /// Size limit in bytes; 0: none.
@@ -115,6 +139,10 @@ impl BackingMachine {
         self.index = at.index;
         self.limit = batch.limit;
         self.records.sweep(self.now_ms, SWEEP_MAX.get());
+        let mut left = SWEEP_MAX.get();
+        while left > 0 && self.marks.sweep_one(self.now_ms) {
+            left -= 1;
+        }
         batch.commands.iter().map(|command| self.execute_command(command)).collect()
     }
 
@@ -141,17 +169,51 @@ impl BackingMachine {
                 QueryResult::Item { item, ttl_ms, versions: self.gate.versions() }
             }
             Query::Keys { of, after, limit } => {
-                let page = self.records.page(now, of, after.as_ref(), *limit);
                 let rest = |last| Query::Keys { of: of.clone(), after: Some(last), limit: *limit };
-                let (keys, more) = page.map_err(rest)?;
-                QueryResult::Keys { keys, more }
+                self.page(now, (of, false), after.as_ref(), *limit).map_err(rest)?
             }
-            Query::Size => QueryResult::Size(Size {
-                keys: self.records.count(now),
-                bytes: self.records.bytes(),
-                limit: self.limit,
-            }),
+            Query::KeysAndExpired { of, after } => {
+                let rest = |last| Query::KeysAndExpired { of: of.clone(), after: Some(last) };
+                self.page(now, (of, true), after.as_ref(), PAGE_MAX).map_err(rest)?
+            }
+            Query::Size => QueryResult::Size(self.size(now)),
+            Query::Usage => QueryResult::Usage(self.usage(now)),
+            Query::Sample(runs) => QueryResult::Sample(self.records.sample(runs)),
+            Query::Loading(key) => QueryResult::Loading {
+                is_claimed: self.marks.get(now, key).load.is_some(),
+                expired: self.records.expired(now, key).map(|record| {
+                    let item = Item { version: record.version, value: Some(record.value.clone()) };
+                    (item, now.saturating_sub(record.until.unwrap_or(now)))
+                }),
+            },
         })
+    }
+
+    fn page(
+        &self,
+        now: u64,
+        of: (&Selector, bool),
+        after: Option<&Key>,
+        limit: u32,
+    ) -> Result<QueryResult, Key> {
+        let (keys, more) = self.records.page(now, of, after, limit)?;
+        Ok(QueryResult::Keys { keys, more })
+    }
+
+    fn size(&self, now: u64) -> Size {
+        Size { keys: self.records.count(now), bytes: self.used(), limit: self.limit }
+    }
+
+    /// How full it is at this cluster time.
+    pub fn usage(&self, now: u64) -> Usage {
+        Usage {
+            policy: self.policy.unwrap_or_default(),
+            size: self.size(now),
+            counted_bytes: self.cost(),
+            pinned_bytes: self.records.cost().1 + self.marks.bytes(),
+            evictable: self.records.evictable(),
+            evicted: self.evicted,
+        }
     }
 
     fn item(&self, now: u64, key: &Key) -> (Item<Value>, Option<u64>) {
@@ -174,97 +236,34 @@ impl BackingMachine {
                 CommandResult::Is(is_next)
             }
             Command::TakeOver { epoch, skip } => {
-                CommandResult::Is(*epoch == self.view.epoch && self.gate.take_over(*epoch, *skip))
-            }
-        }
-    }
-
-    fn write(
-        &mut self,
-        key: &Key,
-        by: &Writer,
-        id: WriteId,
-        write: &WritePayload,
-    ) -> CommandResult {
-        let now = self.now_ms;
-        self.records.drop_if_over(now, key);
-        let known = self.records.known(now, self.gate.versions(), key);
-        let change = change(write);
-        let decision = self.gate.decide_write((&partition_of(key), by), &known, &id, &change);
-        let outcome = match decision {
-            WriteDecision::Fenced => return CommandResult::Fenced,
-            WriteDecision::Repeated(outcome) => outcome,
-            WriteDecision::Take { changed, outcome } => {
-                // A write that changed nothing may be executed again, but the previous one may not.
-                if let Some(item) = changed {
-                    let until = self.until(key, &change);
-                    if let Err(full) = self.change(key, item, until, (id, outcome)) {
-                        return full;
-                    }
+                let before = self.gate.versions();
+                let serves = *epoch == self.view.epoch && self.gate.take_over(*epoch, *skip);
+                if self.gate.versions() > before && self.format >= WITH_EDITS {
+                    self.invalidations.cover_all(self.gate.versions());
                 }
-                outcome
+                CommandResult::Is(serves)
             }
-        };
-        let (item, ttl_ms) = self.item(now, key);
-        CommandResult::Written { item, outcome, ttl_ms }
-    }
-
-    /// When the key expires after this change.
-    fn until(&self, key: &Key, change: &Change<Value, Op>) -> Option<u64> {
-        let Change::Apply(op) = change else { return None };
-        match op.expiry() {
-            Expiry::Never => None,
-            Expiry::After(ms) => Some(self.now_ms.saturating_add(ms.max(1))),
-            Expiry::Kept => self.records.get(self.now_ms, key).and_then(|record| record.until),
-        }
-    }
-
-    /// Sets the item of a key, if there is space.
-    fn change(
-        &mut self,
-        key: &Key,
-        item: Item<Value>,
-        until: Option<u64>,
-        last: (WriteId, Option<Outcome>),
-    ) -> Result<(), CommandResult> {
-        let version = item.version;
-        match item.value {
-            None => {
-                self.records.remove(key);
-                self.records.remember(self.now_ms, key, last);
-            }
-            Some(value) => {
-                let record = Record { value, version, until, last };
-                let before =
-                    self.records.get(self.now_ms, key).map_or(0, |record| record.size(key));
-                let grows = record.size(key).saturating_sub(before);
-                let most = if self.limit == 0 { u64::MAX } else { self.limit };
-                let fits = |used: u64| grows == 0 || used.saturating_add(grows) <= most;
-                // Expired keys do not count, even if the entry does not remove all of them. Since
-                // format 2.
-                while self.format > Format::FIRST
-                    && !fits(self.records.bytes())
-                    && self.records.next_due().is_some_and(|due| due <= self.now_ms)
-                {
-                    self.records.sweep(self.now_ms, 1);
+            Command::Evict { by, keys } => self.evict(by, keys),
+            Command::SetPolicy { policy, if_none } => {
+                let is_set = !if_none || self.policy.is_none();
+                if is_set {
+                    self.policy = Some(*policy);
                 }
-                let used = self.records.bytes();
-                if !fits(used) {
-                    return Err(CommandResult::Full { used, limit: self.limit });
-                }
-                self.records.put(key.clone(), record);
+                CommandResult::Is(is_set)
             }
-        }
-        self.gate.took(version);
-        Ok(())
-    }
-}
-
-fn change(write: &WritePayload) -> Change<Value, Op> {
-    match write {
-        WritePayload::Apply(op) => Change::Apply(op.clone()),
-        WritePayload::Put { value, version } => {
-            Change::Put(Item { version: *version, value: Some(value.clone()) })
+            Command::Claim { key, id, lease_ms } => self.claim(key, *id, *lease_ms),
+            Command::RenewLoad { key, ticket, lease_ms } => {
+                CommandResult::Is(self.renew_load(key, *ticket, *lease_ms))
+            }
+            Command::Invalidating(of) => {
+                self.invalidations.note(self.gate.versions(), of);
+                CommandResult::Is(true)
+            }
+            Command::ClearFence(key) => {
+                let mark = self.marks.get(self.now_ms, key);
+                self.marks.put(key, Mark { fence: None, ..mark });
+                CommandResult::Is(mark.fence.is_some())
+            }
         }
     }
 }

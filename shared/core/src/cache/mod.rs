@@ -12,18 +12,25 @@
 //! - [`store`]: the local store of a node, with its eviction policy.
 //! - [`backing`]: fences, versions and repeated writes; [`command`]: commands and queries of the
 //!   backing store.
+//! - [`edit`]: changes of a value; [`marks`]: fences and loads; [`eviction`]: which keys leave a full
+//!   backing store; [`cost`]: the memory that they take.
 //! - [`machine`]: the backing store in Raft; [`redis`]: the one in Redis.
 //!
 //! The model checker in `model_tests` runs this same code.
 
 pub mod backing;
 pub mod command;
+pub mod cost;
 pub mod directory;
+pub mod edit;
+pub mod eviction;
 pub mod item;
+mod key;
 pub mod line;
 pub mod line_events;
 pub mod losses;
 pub mod machine;
+pub mod marks;
 pub mod membership;
 pub mod op;
 mod records;

@@ -1,16 +1,17 @@
 //! Values of keys, and operations on them.
 
 use std::fmt;
+use std::hash::Hash as _;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use super::edit::check;
+use super::edit::{Edit, add};
 use super::item::{Changed, Expiry, Item, Operation};
+pub use super::key::{KEY_MAX, Key};
 use crate::name::Name;
-use crate::{Code, Fault};
 
-/// A key of the cache.
-pub type Key = Name;
 /// A tag, by which several keys can be deleted together.
 pub type Tag = Name;
 
@@ -126,6 +127,8 @@ pub enum Action {
         /// The number to add.
         by: i64,
     },
+    /// Any other change. Since format 3.
+    Edit(Box<Edit>),
 }
 
 /// An operation with the id of its request.
@@ -161,6 +164,10 @@ impl Op {
             }
             Action::Delete { condition: when } => (1, condition(when), 0),
             Action::Increment { by } => (2, (0_u8, 0), by.cast_unsigned()),
+            Action::Edit(edit) => {
+                edit.hash(&mut hash);
+                (3, (0, 0), 0)
+            }
         };
         hash.update(&[kind, when]);
         hash.update(&version.to_be_bytes());
@@ -193,6 +200,13 @@ pub enum Outcome {
         /// Limit in bytes.
         limit: u64,
     },
+    /// The key has seen this larger fencing token; nothing was changed. Only for an [`Edit`].
+    StaleFence(u64),
+    /// The key was changed since the load began, or the load's lease has expired; nothing was changed. Only for
+    /// an [`Edit`].
+    Superseded,
+    /// Between nodes only: other keys must be evicted first, to make room for this many bytes.
+    NoRoom(u64),
 }
 
 /// The message for [`Outcome::Full`].
@@ -212,23 +226,7 @@ impl Operation for Op {
     type Outcome = Outcome;
 
     fn apply(&self, item: &Item<Value>) -> (Changed<Value>, Outcome) {
-        let unmet = || {
-            let version = item.value.is_some().then_some(item.version);
-            (Changed::Not, Outcome::Unmet(version))
-        };
-        match &self.action {
-            Action::Set { condition, .. } | Action::Delete { condition }
-                if !condition.holds(item) =>
-            {
-                unmet()
-            }
-            Action::Set { value, .. } => (Changed::To(value.clone()), Outcome::Set),
-            Action::Delete { .. } if item.value.is_none() => {
-                (Changed::Not, Outcome::Deleted(false))
-            }
-            Action::Delete { .. } => (Changed::Gone, Outcome::Deleted(true)),
-            Action::Increment { by } => add(item.value.as_ref(), *by),
-        }
+        self.action.edit().apply(item)
     }
 
     /// A change can stay dirty only if the key remains with its tags and time to live, needs no
@@ -251,65 +249,7 @@ impl Operation for Op {
     }
 
     fn expiry(&self) -> Expiry {
-        match &self.action {
-            Action::Set { ttl_ms: Some(ttl), .. } => Expiry::After(*ttl),
-            Action::Set { ttl_ms: None, .. } => Expiry::Never,
-            Action::Delete { .. } | Action::Increment { .. } => Expiry::Kept,
-        }
-    }
-}
-
-fn add(value: Option<&Value>, by: i64) -> (Changed<Value>, Outcome) {
-    let now = match value {
-        None => Some(0),
-        Some(value) => number(value.bytes.as_slice()),
-    };
-    let Some(now) = now else { return (Changed::Not, Outcome::NotANumber) };
-    let Some(sum) = now.checked_add(by) else { return (Changed::Not, Outcome::Overflow) };
-    let bytes = Bytes::from(sum.to_string().into_bytes());
-    let tags = value.map(|value| Arc::clone(&value.tags)).unwrap_or_default();
-    (Changed::To(Value { bytes, tags }), Outcome::Number(sum))
-}
-
-/// Parses a decimal number in canonical form: no plus sign and no leading zeros.
-fn number(bytes: &[u8]) -> Option<i64> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    text.parse::<i64>().ok().filter(|number| number.to_string() == text)
-}
-
-/// Checks an operation for invalid values.
-///
-/// # Errors
-/// `InvalidArgument` or `LimitReached`; the message has the value and the limit.
-pub fn check(action: &Action) -> Result<(), Fault> {
-    let bad = |text: String, hint: &str| Err(Fault::new(Code::InvalidArgument, text).hint(hint));
-    match action {
-        Action::Set { value, ttl_ms, .. } => {
-            let (bytes, tags) = (value.bytes.as_slice().len(), value.tags.len());
-            if bytes > VALUE_MAX {
-                let text = format!("the value has {bytes} bytes, the limit is {VALUE_MAX}");
-                return Err(Fault::new(Code::LimitReached, text)
-                    .hint("store it elsewhere, and a reference to it here"));
-            }
-            if tags > TAGS_MAX {
-                return bad(
-                    format!("the key has {tags} tags, the limit is {TAGS_MAX}"),
-                    "use fewer tags, or give the keys a common prefix",
-                );
-            }
-            match ttl_ms {
-                Some(0) => bad(
-                    "the time to live is 0".to_owned(),
-                    "it must be at least 1 ms; without one the key stays until it is deleted",
-                ),
-                Some(ttl) if *ttl > TTL_MAX_MS => bad(
-                    format!("the time to live is {ttl} ms, the limit is {TTL_MAX_MS} ms"),
-                    "without one the key stays until it is deleted",
-                ),
-                Some(_) | None => Ok(()),
-            }
-        }
-        Action::Delete { .. } | Action::Increment { .. } => Ok(()),
+        self.action.edit().expiry
     }
 }
 

@@ -7,13 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use super::backing::KeyState;
 use super::command::{KeyView, PAGE_BYTES, PAGE_MAX, Selector, WriteId};
+use super::cost;
+use super::eviction::{Candidate, LOCK_BYTES_MAX, Run, SAMPLE_MAX};
 use super::item::Item;
 use super::op::{Key, Outcome, Tag, Value};
 use crate::rank_map::RankMap;
 use crate::tree::Tree;
 use crate::tunable_limit;
 
-/// Overhead of a key in bytes, besides its name, value and tags.
+/// Overhead of a key in bytes, besides its name, value and tags, as the legacy policy counts it.
 pub(super) const OVERHEAD: u64 = 256;
 /// How long the last write of a deleted key is remembered, in milliseconds.
 pub(super) const GONE_MS: u64 = 60_000;
@@ -37,6 +39,22 @@ pub(super) struct Record {
     pub(super) last: LastWrite,
 }
 
+/// What format 3 adds to the record of a key that expires.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Traits {
+    /// It may be a lock, and is never evicted.
+    pub(super) is_lock: bool,
+    /// How long the record is kept after it has expired.
+    pub(super) stale_ms: u64,
+}
+
+impl Traits {
+    /// Those of a record that was written before format 3: nobody knows on which condition.
+    pub(super) fn unknown(record: &Record) -> Self {
+        Self { is_lock: record.could_be_lock(), stale_ms: 0 }
+    }
+}
+
 /// Record of a deleted key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Tombstone {
@@ -51,14 +69,31 @@ pub(super) struct Tombstone {
 pub(super) struct Records {
     pub(super) by_key: Tree<Key, Record>,
     pub(super) gone: Tree<Key, Tombstone>,
-    by_tag: BTreeMap<Tag, BTreeSet<Key>>,
+    /// Of those keys whose traits are not the default.
+    pub(super) traits: Tree<Key, Traits>,
+    /// `None` is never stored: it comes before all keys of a tag.
+    by_tag: BTreeSet<(Tag, Option<Key>)>,
     due: RankMap<(u64, Key), ()>,
+    /// The keys that are no locks, by version.
+    evictable: RankMap<(u64, Key), ()>,
     gone_order: BTreeMap<u64, Key>,
     bytes: u64,
+    cost: u64,
+    cost_of_locks: u64,
 }
 
 impl Record {
-    /// Size of the record with this key, in bytes.
+    /// The memory of the record with this key.
+    pub(super) fn cost(&self, key: &Key) -> u64 {
+        cost::of_record(key, &self.value, self.until.is_some())
+    }
+
+    /// Whether it is small, and expires.
+    pub(super) fn could_be_lock(&self) -> bool {
+        self.until.is_some() && self.value.bytes.as_slice().len() <= LOCK_BYTES_MAX
+    }
+
+    /// Size of the record with this key, as the legacy policy counts it.
     pub(super) fn size(&self, key: &Key) -> u64 {
         let tags: usize = self.value.tags.iter().map(|tag| tag.as_str().len()).sum();
         let bytes = key.as_str().len() + self.value.bytes.as_slice().len() + tags;
@@ -76,12 +111,18 @@ impl Record {
 }
 
 impl Records {
-    /// Creates the collection from stored keys.
-    pub(super) fn rebuild(by_key: Tree<Key, Record>, gone: Tree<Key, Tombstone>) -> Self {
+    /// Creates the collection from stored keys, with the traits of format 3 if they were stored.
+    pub(super) fn rebuild(
+        by_key: Tree<Key, Record>,
+        gone: Tree<Key, Tombstone>,
+        traits: Option<&Tree<Key, Traits>>,
+    ) -> Self {
         let gone_order = gone.iter().map(|(key, one)| (one.number, key.clone())).collect();
         let mut all = Self { gone, gone_order, ..Self::default() };
         for (key, record) in by_key {
-            all.put(key, record);
+            let stored = |all: &Tree<Key, Traits>| all.get(&key).copied().unwrap_or_default();
+            let traits = traits.map_or_else(|| Traits::unknown(&record), stored);
+            all.put(key, record, traits);
         }
         all
     }
@@ -96,15 +137,50 @@ impl Records {
         for gone in gone.values_mut() {
             gone.until = moved(gone.until);
         }
-        *self = Self::rebuild(by_key, gone);
+        *self = Self::rebuild(by_key, gone, Some(&self.traits));
     }
 
-    /// Bytes in use.
+    /// Bytes in use, as the legacy policy counts them.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// When the next key expires.
+    /// The memory of all keys, and that of the locks among them.
+    pub(super) fn cost(&self) -> (u64, u64) {
+        (self.cost, self.cost_of_locks)
+    }
+
+    /// Number of keys that are no locks.
+    pub(super) fn evictable(&self) -> u64 {
+        u64::try_from(self.evictable.len()).unwrap_or(u64::MAX)
+    }
+
+    /// The keys at these places in the order of eviction.
+    pub(super) fn sample(&self, runs: &[Run]) -> Vec<Candidate> {
+        let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+        let run = |(first, count): &Run| self.evictable.ranks_from(size(*first)).take(size(*count));
+        let candidate = |((version, key), ()): (&(u64, Key), &())| {
+            let bytes = self.by_key.get(key)?.cost(key);
+            Some(Candidate { key: key.clone(), version: *version, bytes })
+        };
+        runs.iter().flat_map(run).take(size(SAMPLE_MAX)).filter_map(candidate).collect()
+    }
+
+    /// The traits of a key.
+    pub(super) fn traits(&self, key: &Key) -> Traits {
+        self.traits.get(key).copied().unwrap_or_default()
+    }
+
+    /// The record of a key that has expired, if it is kept for readers who wait for a load.
+    pub(super) fn expired(&self, now: u64, key: &Key) -> Option<&Record> {
+        self.by_key.get(key).filter(|record| record.is_over(now) && !self.is_due(now, key, record))
+    }
+
+    fn is_due(&self, now: u64, key: &Key, record: &Record) -> bool {
+        record.is_over(now) && record.is_over(now.saturating_sub(self.traits(key).stale_ms))
+    }
+
+    /// When the next record is removed.
     pub(super) fn next_due(&self) -> Option<u64> {
         self.due.first().map(|((until, _), ())| *until)
     }
@@ -129,22 +205,32 @@ impl Records {
         KeyState { item: Item { version: versions, value: None }, last: gone.map(|gone| gone.last) }
     }
 
-    /// Number of existing keys.
+    /// Number of existing keys, and of expired ones that are kept.
     pub(super) fn count(&self, now: u64) -> u64 {
         let over = self.due.count_while(|(until, _)| *until <= now);
         u64::try_from(self.by_key.len().saturating_sub(over)).unwrap_or(u64::MAX)
     }
 
     /// Stores an existing key.
-    pub(super) fn put(&mut self, key: Key, record: Record) {
+    pub(super) fn put(&mut self, key: Key, record: Record, traits: Traits) {
         self.remove(&key);
         self.forget(&key);
+        let cost = record.cost(&key);
         self.bytes = self.bytes.saturating_add(record.size(&key));
+        self.cost += cost;
         for tag in record.value.tags.iter() {
-            self.by_tag.entry(tag.clone()).or_default().insert(key.clone());
+            self.by_tag.insert((tag.clone(), Some(key.clone())));
         }
         if let Some(until) = record.until {
-            self.due.insert((until, key.clone()), ());
+            self.due.insert((until.saturating_add(traits.stale_ms), key.clone()), ());
+        }
+        if traits.is_lock {
+            self.cost_of_locks += cost;
+        } else {
+            self.evictable.insert((record.version, key.clone()), ());
+        }
+        if traits != Traits::default() {
+            self.traits.insert(key.clone(), traits);
         }
         self.by_key.insert(key, record);
     }
@@ -152,17 +238,19 @@ impl Records {
     /// Records that a key was deleted.
     pub(super) fn remove(&mut self, key: &Key) {
         let Some(record) = self.by_key.remove(key) else { return };
+        let (traits, cost) = (self.traits.remove(key).unwrap_or_default(), record.cost(key));
         self.bytes = self.bytes.saturating_sub(record.size(key));
+        self.cost -= cost;
         for tag in record.value.tags.iter() {
-            if let Some(keys) = self.by_tag.get_mut(tag) {
-                keys.remove(key);
-                if keys.is_empty() {
-                    self.by_tag.remove(tag);
-                }
-            }
+            self.by_tag.remove(&(tag.clone(), Some(key.clone())));
         }
         if let Some(until) = record.until {
-            self.due.remove(&(until, key.clone()));
+            self.due.remove(&(until.saturating_add(traits.stale_ms), key.clone()));
+        }
+        if traits.is_lock {
+            self.cost_of_locks -= cost;
+        } else {
+            self.evictable.remove(&(record.version, key.clone()));
         }
     }
 
@@ -218,17 +306,21 @@ impl Records {
         }
     }
 
-    /// One page of matching keys, and whether there are more.
+    /// One page of matching keys, and whether there are more. `with_expired`: also those that are kept
+    /// after they have expired.
     ///
     /// # Errors
     /// The key to continue after: all keys up to it have expired, and there are more.
     pub(super) fn page(
         &self,
         now: u64,
-        of: &Selector,
+        (of, with_expired): (&Selector, bool),
         after: Option<&Key>,
         limit: u32,
     ) -> Result<(Vec<KeyView>, bool), Key> {
+        let is_gone = |key: &Key, record: &Record| {
+            if with_expired { self.is_due(now, key, record) } else { record.is_over(now) }
+        };
         match of {
             Selector::Prefix(prefix) => {
                 let from = match after {
@@ -239,27 +331,27 @@ impl Records {
                 };
                 let all = self.by_key.range_from::<str>(from);
                 let begin = all.take_while(|(key, _)| key.as_str().starts_with(prefix.as_str()));
-                page(now, begin, limit)
+                page((now, is_gone), begin, limit)
             }
             Selector::Tag(tag) => {
-                let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-                let tagged = self.by_tag.get(tag).into_iter();
-                let keys = tagged.flat_map(|keys| keys.range::<Key, _>((from, Bound::Unbounded)));
-                page(now, keys.filter_map(|key| self.by_key.get_key_value(key)), limit)
+                let from = Bound::Excluded((tag.clone(), after.cloned()));
+                let all = self.by_tag.range((from, Bound::Unbounded));
+                let keys = all.map_while(|(of, key)| key.as_ref().filter(|_| of == tag));
+                page((now, is_gone), keys.filter_map(|key| self.by_key.get_key_value(key)), limit)
             }
         }
     }
 }
 
 fn page<'a>(
-    now: u64,
+    (now, is_gone): (u64, impl Fn(&Key, &Record) -> bool),
     records: impl Iterator<Item = (&'a Key, &'a Record)>,
     limit: u32,
 ) -> Result<(Vec<KeyView>, bool), Key> {
     let limit = usize::try_from(limit.clamp(1, PAGE_MAX)).unwrap_or(1);
     let (mut keys, mut bytes, mut over) = (Vec::new(), 0, 0);
     for (key, record) in records {
-        if record.is_over(now) {
+        if is_gone(key, record) {
             over += 1;
             if over < LOOKS.get() {
                 continue;

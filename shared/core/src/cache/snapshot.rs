@@ -1,11 +1,18 @@
 //! Snapshots of the backing store in canonical form: equal states give equal bytes.
 
-use serde::{Deserialize, Serialize};
+use std::fmt;
+
+use serde::de::{self, SeqAccess, Visitor};
+use serde::ser::SerializeTuple as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::backing::WriteFence;
+use super::edit::WITH_EDITS;
+use super::eviction::Policy;
 use super::machine::BackingMachine;
+use super::marks::{Invalidations, Mark, Marks};
 use super::op::Key;
-use super::records::{Record, Records, Tombstone};
+use super::records::{Record, Records, Tombstone, Traits};
 use super::view::{Member, View};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
@@ -15,8 +22,11 @@ use crate::tree::Tree;
 use crate::unique_numbers::Restore;
 use crate::vec_map::VecSet;
 
-/// Version of the snapshot format.
-pub const SNAPSHOT_VERSION: u32 = 1;
+/// Latest version of the snapshot format, since format 3. There is no version 2: that number is what nodes of the
+/// first format read, and refuse, in a snapshot of format 2.
+pub const SNAPSHOT_VERSION: u32 = 3;
+/// The version before that.
+const FIRST_VERSION: u32 = 1;
 /// Added to the versions when a backup is restored and the clock does not help, so that versions
 /// assigned after the backup are never used again.
 pub const RESTORE_GAP: u64 = 1_000_000_000;
@@ -31,8 +41,15 @@ const COUNTED_MAX: u64 = u64::MAX / 2;
 pub const RAFT_RUN: &str = "raft";
 
 /// A frozen copy of the state. It shares its data with the machine, so it is cheap.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
+    head: Head,
+    tail: Option<Tail>,
+}
+
+/// What all versions have.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Head {
     version: u32,
     index: u64,
     now_ms: u64,
@@ -43,11 +60,58 @@ pub struct Snapshot {
     gone: Tree<Key, Tombstone>,
 }
 
+/// What follows in the latest version.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct Tail {
+    policy: Option<Policy>,
+    evicted: u64,
+    traits: Tree<Key, Traits>,
+    marks: Tree<Key, Mark>,
+    invalidations: Invalidations,
+}
+
+impl Serialize for Snapshot {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let mut parts = to.serialize_tuple(1 + usize::from(self.tail.is_some()))?;
+        parts.serialize_element(&self.head)?;
+        if let Some(tail) = &self.tail {
+            parts.serialize_element(tail)?;
+        }
+        parts.end()
+    }
+}
+
+impl<'de> Deserialize<'de> for Snapshot {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct Parts;
+        impl<'de> Visitor<'de> for Parts {
+            type Value = Snapshot;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a snapshot of the cache")
+            }
+            fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Snapshot, A::Error> {
+                let head: Option<Head> = parts.next_element()?;
+                let head = head.ok_or_else(|| de::Error::invalid_length(0, &self))?;
+                let has_tail = head.version == SNAPSHOT_VERSION;
+                Ok(Snapshot { tail: if has_tail { parts.next_element()? } else { None }, head })
+            }
+        }
+        from.deserialize_tuple(2, Parts)
+    }
+}
+
 impl BackingMachine {
     /// Freezes the current state, to be encoded while the machine continues.
     pub fn frozen(&self) -> Snapshot {
-        Snapshot {
-            version: SNAPSHOT_VERSION,
+        let tail = (self.format >= WITH_EDITS).then(|| Tail {
+            policy: self.policy,
+            evicted: self.evicted,
+            traits: self.records.traits.clone(),
+            marks: self.marks.by_key.clone(),
+            invalidations: self.invalidations.clone(),
+        });
+        let head = Head {
+            version: if tail.is_some() { SNAPSHOT_VERSION } else { FIRST_VERSION },
             index: self.index,
             now_ms: self.now_ms,
             limit: self.limit,
@@ -55,13 +119,16 @@ impl BackingMachine {
             gate: self.gate.clone(),
             records: self.records.by_key.clone(),
             gone: self.records.gone.clone(),
-        }
+        };
+        Snapshot { head, tail }
     }
 
     /// A snapshot for a backup at cluster time `now_ms`: the time since the last entry counts as
     /// elapsed.
     pub fn backup(&self, now_ms: u64) -> Snapshot {
-        Snapshot { now_ms: self.now_ms.max(now_ms), ..self.frozen() }
+        let mut backup = self.frozen();
+        backup.head.now_ms = self.now_ms.max(now_ms);
+        backup
     }
 
     /// Creates a machine from a snapshot.
@@ -69,19 +136,30 @@ impl BackingMachine {
     /// # Errors
     /// `Incompatible`: a version that this program does not support.
     pub fn restore(snapshot: Snapshot) -> Result<Self, Fault> {
-        if snapshot.version != SNAPSHOT_VERSION {
-            return Err(Fault::new(
-                Code::Incompatible,
-                format!(
-                    "the cache snapshot has version {}, this program supports {SNAPSHOT_VERSION}",
-                    snapshot.version
-                ),
-            ));
+        let Head { version, index, now_ms, limit, view, gate, records, gone } = snapshot.head;
+        if ![FIRST_VERSION, SNAPSHOT_VERSION].contains(&version) {
+            let text = format!(
+                "the cache snapshot has version {version}, this program supports {FIRST_VERSION} and \
+                 {SNAPSHOT_VERSION}"
+            );
+            return Err(Fault::new(Code::Incompatible, text));
         }
-        let Snapshot { index, now_ms, limit, view, gate, records, gone, .. } = snapshot;
-        let records = Records::rebuild(records, gone);
-        let format = Format::default();
-        Ok(Self { view, gate, records, limit, now_ms, index, format })
+        let records = Records::rebuild(records, gone, snapshot.tail.as_ref().map(|it| &it.traits));
+        let Tail { policy, evicted, marks, invalidations, .. } = snapshot.tail.unwrap_or_default();
+        let (marks, format) = (Marks::rebuild(marks, |at| at), Format::default());
+        Ok(Self {
+            view,
+            gate,
+            records,
+            marks,
+            invalidations,
+            policy,
+            evicted,
+            limit,
+            now_ms,
+            index,
+            format,
+        })
     }
 
     /// A copy without keys, which is cheap: all that [`restore_backup`](Self::restore_backup) needs.
@@ -91,6 +169,8 @@ impl BackingMachine {
             view: self.view.clone(),
             gate: self.gate.clone(),
             records: Records::default(),
+            marks: Marks::default(),
+            invalidations: Invalidations::default(),
             ..*self
         }
     }
@@ -104,7 +184,16 @@ impl BackingMachine {
     /// Same as [`restore`](Self::restore). `Internal`: an impossible counter. This is checked
     /// because a backup comes from outside and reaches all nodes.
     pub fn restore_backup(&self, backup: Snapshot, floor: u64) -> Result<Self, Fault> {
+        if backup.tail.is_some() && self.format < WITH_EDITS {
+            let text = "the backup needs the latest format: finish the upgrade of the cache nodes";
+            return Err(Fault::new(Code::Incompatible, text));
+        }
         let mut machine = Self::restore(backup)?;
+        if self.format >= WITH_EDITS {
+            // Keys that were safe from eviction when they were saved stay so.
+            machine.policy.get_or_insert_default();
+        }
+        machine.evicted = self.evicted;
         machine.check_counters()?;
         let (here, there) = (&self.view, &machine.view);
         let known = [&here.members, &here.silent, &there.members, &there.silent];
@@ -120,11 +209,16 @@ impl BackingMachine {
         let clock = if self.format >= WITH_FLOOR { floor } else { 0 };
         let restore = Restore { format: self.format, clock, gap: RESTORE_GAP };
         machine.gate.shut(restore.after_both(machine.gate.versions(), self.gate.versions()));
+        if self.format >= WITH_EDITS {
+            machine.invalidations.cover_all(machine.gate.versions());
+        }
         machine.index = self.index;
         if self.format >= WITH_TIME_LEFT {
             // Remaining times stay the same, even if this cluster has been running for a different
             // time.
             machine.records.move_times(moved(machine.now_ms, self.now_ms));
+            let marks = machine.marks.by_key.clone();
+            machine.marks = Marks::rebuild(marks, moved(machine.now_ms, self.now_ms));
             machine.now_ms = self.now_ms;
         }
         machine.now_ms = machine.now_ms.max(self.now_ms);
@@ -162,10 +256,10 @@ mod tests {
             let key = Key::parse("key", &format!("k{n}")).unwrap();
             let record =
                 Record { value: Value::default(), version: 1, until: None, last: (0, None) };
-            machine.records.put(key.clone(), record);
+            machine.records.put(key.clone(), record, Traits::default());
             machine.records.remember(0, &key, (0, None));
         }
-        assert!(machine.frozen().gone.is_shared_with(&machine.records.gone));
-        assert!(machine.frozen().records.is_shared_with(&machine.records.by_key));
+        assert!(machine.frozen().head.gone.is_shared_with(&machine.records.gone));
+        assert!(machine.frozen().head.records.is_shared_with(&machine.records.by_key));
     }
 }

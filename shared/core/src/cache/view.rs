@@ -292,7 +292,7 @@ mod tests {
         let homes = Homes::of(&nodes(3));
         let text: String = (0..48).map(|p| homes.get(p).unwrap().to_string()).collect();
         assert_eq!(text, "020001021011101022001100201121200000100212021212");
-        let partition = |text: &str| partition_of(&Name::parse("key", text).unwrap());
+        let partition = |text: &str| partition_of(&Key::parse("key", text).unwrap());
         assert_eq!(["user:42", "a", "ü"].map(partition), [170, 543, 878]);
     }
 

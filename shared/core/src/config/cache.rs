@@ -18,7 +18,7 @@ pub struct CacheConfig {
     pub entries: u64,
     /// `CACHE_POLICY`: the eviction policy.
     pub policy: Policy,
-    /// `CACHE_MEMORY_BYTES`: maximum size of all values with `STORE=raft`.
+    /// `CACHE_MEMORY_BYTES`: the memory that all keys may take in the backing store.
     pub memory_bytes: u64,
     /// `CACHE_LEASE_MS`: how long a disconnected node may still read its copies.
     pub lease_ms: u64,

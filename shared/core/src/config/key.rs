@@ -62,9 +62,9 @@ pub enum Key {
     CacheBytes,
     /// Cache: maximum number of a node's copies.
     CacheEntries,
-    /// Cache: eviction policy.
+    /// Cache: eviction policy for copies.
     CachePolicy,
-    /// Cache: maximum size of all values with `STORE=raft`.
+    /// Cache: the memory that all keys may take in the backing store.
     CacheMemoryBytes,
     /// Cache: length of leases.
     CacheLeaseMs,

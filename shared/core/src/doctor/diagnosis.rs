@@ -54,6 +54,7 @@ pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
     checks.extend(stores::checks(observed));
     checks.extend(write::checks(observed));
     checks.extend(queues::checks(observed));
+    checks.extend(super::cache::checks(observed));
     checks.extend(host::clocks(observed));
     checks.extend(security::checks(observed));
     checks.extend(upgrade::checks(observed));

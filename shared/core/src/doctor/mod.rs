@@ -14,6 +14,7 @@
 //! # Source
 //! The staged checks of `linkerd check` and of `rabbitmq-diagnostics`.
 
+mod cache;
 mod catalog;
 mod clusters;
 mod config;

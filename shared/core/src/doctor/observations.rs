@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::docker::ContainerObservation;
 use super::{Check, Departure, Dial, DialClass, DialResult, NodeProblem};
+use crate::cache::eviction::Usage;
 use crate::format::Upgrade;
 use crate::name::Name;
 use crate::node::{ClusterId, Role};
@@ -339,6 +340,8 @@ pub struct Observations {
     pub write: Option<WriteObservation>,
     /// Queues; `None`: they could not be checked.
     pub queues: Option<QueuesObservation>,
+    /// How full the cache is; `None`: there is none, it did not answer, or its upgrade is not finished.
+    pub cache: Option<Usage>,
     /// Progress of upgrades, for each role.
     pub upgrades: Vec<Upgrade>,
     /// Containers created by Compose on the machine of `dsctl`, if they can be listed.

@@ -7,10 +7,9 @@ use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, Value, tags_of};
 use dsync_core::cache::view::View;
 use dsync_core::lock::LogPosition;
-use dsync_core::name::Name;
 
-pub(crate) fn name(text: &str) -> Name {
-    Name::parse("name", text).unwrap()
+pub(crate) fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
+    text.to_owned().try_into().unwrap()
 }
 
 pub(crate) fn value(text: &str, tags: &[&str]) -> Value {
@@ -62,7 +61,8 @@ impl Bench {
     /// The machine of its own snapshot, which must be the same.
     pub(crate) fn restored(&self) -> BackingMachine {
         let bytes = postcard::to_stdvec(&self.machine.frozen()).unwrap();
-        let machine = BackingMachine::restore(postcard::from_bytes(&bytes).unwrap()).unwrap();
+        let mut machine = BackingMachine::restore(postcard::from_bytes(&bytes).unwrap()).unwrap();
+        machine.set_format(self.machine.format());
         let again = postcard::to_stdvec(&machine.frozen()).unwrap();
         assert_eq!(bytes, again, "canonical");
         machine

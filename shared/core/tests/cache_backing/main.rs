@@ -4,6 +4,7 @@
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test is about the variants it names")]
 
 mod bench;
+mod marks;
 mod properties;
 mod reference;
 mod rules;

@@ -113,6 +113,7 @@ impl Reference {
                 self.serving = *epoch;
                 CommandResult::Is(true)
             }
+            other => panic!("{other:?} is compared with Redis instead"),
         }
     }
 
@@ -127,6 +128,7 @@ impl Reference {
                     Expiry::Kept => kept,
                     Expiry::Never => None,
                     Expiry::After(ms) => Some(now + ms),
+                    Expiry::AfterIfNone(ms) => kept.or(Some(now + ms)),
                 };
                 let next = self.versions + 1;
                 match changed {
@@ -176,6 +178,7 @@ impl Reference {
                 keys.truncate(limit);
                 QueryResult::Keys { keys, more }
             }
+            other => panic!("{other:?} is compared with Redis instead"),
         }
     }
 }

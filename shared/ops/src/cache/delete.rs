@@ -1,14 +1,15 @@
 //! `cache del`, for several keys or one.
 
 use clap::Args;
-use dsync::cache::Key;
-use dsync_core::cache::op::{Action, Condition, Outcome};
+use dsync::cache::LongKey as Key;
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::op::{Condition, Outcome};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::results::{KeyResult, KeyResults};
 use super::service::change_one;
-use super::set::only_condition;
+use super::set::{Fence, only_condition};
 use crate::parse::Version;
 use crate::view::View;
 use crate::{Answer, Backend, Error, Method, Operation, Parameters, Result, Route, Verdict, parse};
@@ -18,12 +19,15 @@ use crate::{Answer, Backend, Error, Method, Operation, Parameters, Result, Route
 #[command(before_help = "Example:\n  dsctl cache del user/17 user/18")]
 pub struct Del {
     /// The keys
-    #[arg(required = true, value_name = "KEY", value_parser = parse::name)]
+    #[arg(required = true, value_name = "KEY", value_parser = parse::key)]
     #[param(about = "The keys, at most 256")]
     keys: Vec<Key>,
     /// Only if the key has this version; works with one key only
     #[arg(long, value_name = "VERSION", value_parser = parse::version, allow_negative_numbers = true)]
     if_version: Option<Version>,
+    /// Its fence.
+    #[command(flatten)]
+    fence: Fence,
 }
 
 impl Operation for Del {
@@ -31,9 +35,9 @@ impl Operation for Del {
     type Answer = CacheDeletionList;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheDeletionList> {
-        let Self { keys, if_version } = self;
+        let Self { keys, if_version, fence } = self;
         if if_version.is_none() {
-            let delete = |key| (key, Action::Delete { condition: Condition::Always });
+            let delete = |key| (key, fence.on(Edit::new(EditKind::Delete)));
             let changes = keys.into_iter().map(delete).collect();
             let results = KeyResults::change(backend, changes, "deleted").await?;
             return Ok(CacheDeletionList { results });
@@ -42,7 +46,8 @@ impl Operation for Del {
             let text = format!("{} works with one key only", backend.spell("if_version"));
             return Err(Error::usage(text).hint("delete them one by one; nothing was deleted"));
         };
-        let deletion = DeleteKey { key, if_version, conditions: Vec::new() }.run(backend).await?;
+        let deletion =
+            DeleteKey { key, if_version, fence, conditions: Vec::new() }.run(backend).await?;
         Ok(CacheDeletionList { results: vec![deletion.result].into() })
     }
 }
@@ -55,6 +60,9 @@ pub struct DeleteKey {
     key: Key,
     /// Only if the key has this version
     if_version: Option<Version>,
+    /// Its fence.
+    #[param(flatten)]
+    fence: Fence,
     /// Conditions that were given in another way, such as `If-Match`.
     #[param(skip)]
     pub conditions: Vec<Condition>,
@@ -66,7 +74,8 @@ impl Operation for DeleteKey {
 
     async fn run(mut self, backend: &dyn Backend) -> Result<CacheDeletion> {
         self.conditions.extend(self.if_version.map(|Version(version)| Condition::Version(version)));
-        let action = Action::Delete { condition: only_condition(&self.conditions)? };
+        let condition = only_condition(&self.conditions)?;
+        let action = self.fence.on(Edit { condition, ..Edit::new(EditKind::Delete) });
         let read = |outcome: &Outcome| {
             if let Outcome::Deleted(existed) = outcome { Some(*existed) } else { None }
         };

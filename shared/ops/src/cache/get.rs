@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use dsync::api::{CacheReply, CacheRequest, KEYS_MAX};
-use dsync::cache::{Key, Read, Source};
+use dsync::api::{CacheReply, KEYS_MAX, KeyRequest};
+use dsync::cache::{LongKey as Key, Read, Source};
 use dsync_core::Code;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -28,16 +28,16 @@ const TOGETHER_MAX: usize = 8 << 20;
 /// backing store (memory). Exit code 66 if the key does not exist.
 #[derive(Debug, Args, Parameters)]
 #[command(
-    before_help = "Example:\n  dsctl cache get user/17\n  dsctl cache get logo -o plain > logo.png"
+    before_help = "Example:\n  dsctl cache get user/17\n  dsctl cache get logo -o plain > logo.png\n  dsctl cache get rates --or-load --ttl 1m -- curl -fsS localhost:3000/rates"
 )]
 pub struct Get {
     /// The key
-    #[arg(value_parser = parse::name)]
+    #[arg(value_parser = parse::key)]
     #[param(path)]
     pub key: Key,
     /// If the current value cannot be read, accept one that was current at most this long ago
     #[arg(long, value_name = "DURATION", value_parser = parse::positive, allow_hyphen_values = true)]
-    max_stale: Option<Duration>,
+    pub max_stale: Option<Duration>,
 }
 
 impl Get {
@@ -66,7 +66,7 @@ impl Operation for Get {
 #[command(before_help = "Example:\n  dsctl cache mget user/17 user/18")]
 pub struct Mget {
     /// The keys
-    #[arg(required = true, value_name = "KEY", value_parser = parse::name)]
+    #[arg(required = true, value_name = "KEY", value_parser = parse::key)]
     #[param(about = "The keys, at most 256")]
     keys: Vec<Key>,
 }
@@ -99,7 +99,7 @@ async fn read(
     keys: &[Key],
     max_stale: Option<Duration>,
 ) -> Result<Vec<Read>> {
-    let get = CacheRequest::Get { keys: keys.to_vec(), max_stale_ms: max_stale.map(human::millis) };
+    let get = KeyRequest::Get { keys: keys.to_vec(), max_stale_ms: max_stale.map(human::millis) };
     let read = |reply| if let CacheReply::Read(all) = reply { Some(all) } else { None };
     let Served { reply, by } = request(backend, get, read).await?;
     if reply.is_empty() || reply.len() > keys.len() {
@@ -122,7 +122,7 @@ pub struct CacheValue {
     /// The value in base64, if it is not.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    /// Where the node got it: `shared`, `exclusive`, `modified`, `fetched`, `memory` or `stale`.
+    /// Where the node got it: `shared`, `exclusive`, `modified`, `fetched`, `memory` or `stale`; `loaded` by `--or-load`.
     state: Option<&'static str>,
     /// The node that answered.
     served_by: String,
@@ -157,6 +157,12 @@ impl CacheValue {
             tags: read.tags.iter().map(ToString::to_string).collect(),
             bytes: read.as_bytes().map_or(0, <[u8]>::len),
         }
+    }
+
+    /// The document of a value that the caller has just loaded, with its version if it was stored.
+    pub fn loaded(key: &Key, read: &Read, is_stored: bool) -> Self {
+        let document = Self::of(key, read);
+        Self { state: Some("loaded"), version: document.version.filter(|_| is_stored), ..document }
     }
 
     fn text(&self) -> Option<&str> {
@@ -207,11 +213,21 @@ impl Answer for CacheValueList {
     const ITEM_KIND: Option<&'static str> = Some(CacheValue::KIND);
 
     fn view(&self) -> View {
-        let value = |one: &CacheValue| match (one.text(), &one.value_base64) {
+        self.view_with(|one| match (one.text(), &one.value_base64) {
             (Some(text), _) => Cell::shortened(text, false),
             (None, Some(_)) => Cell::text(format!("({} bytes)", one.bytes)),
             (None, None) => Cell::None,
-        };
+        })
+    }
+}
+
+impl CacheValueList {
+    /// The view for programs, which need whole values.
+    pub fn whole_view(&self) -> View {
+        self.view_with(|one| Cell::text_or_base64(one.text(), one.value_base64.as_deref()))
+    }
+
+    fn view_with(&self, value: impl Fn(&CacheValue) -> Cell) -> View {
         let document = self.document();
         let table = Table::of(document.records(), "KEY:key,VALUE,VERSION:version,STATE,TTL:ttl_ms")
             .fill("VALUE", self.items.iter().map(value))

@@ -1,14 +1,19 @@
 //! `cache incr`.
 
+use std::time::Duration;
+
 use clap::Args;
-use dsync::cache::Key;
-use dsync_core::cache::op::{Action, Outcome};
+use dsync::cache::LongKey as Key;
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::item::Expiry;
+use dsync_core::cache::op::Outcome;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::change_one;
+use super::set::Fence;
 use crate::view::View;
-use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, Served, parse};
+use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, Served, human, parse};
 
 /// Add to the number that a key holds
 ///
@@ -18,12 +23,18 @@ use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, Served,
 #[command(before_help = "Example:\n  dsctl cache incr visits\n  dsctl cache incr stock/17 -3")]
 pub struct Incr {
     /// The key
-    #[arg(value_parser = parse::name)]
+    #[arg(value_parser = parse::key)]
     #[param(path)]
     pub key: Key,
     /// Number to add; may be negative
     #[arg(value_name = "N", default_value = "1", value_parser = parse::signed, allow_negative_numbers = true)]
     by: i64,
+    /// Time to live for a key that has none, such as a new one
+    #[arg(long, value_name = "DURATION", value_parser = parse::ttl_of_key, allow_hyphen_values = true)]
+    ttl: Option<Duration>,
+    /// Its fence.
+    #[command(flatten)]
+    fence: Fence,
 }
 
 impl Operation for Incr {
@@ -34,8 +45,10 @@ impl Operation for Incr {
         let read = |outcome: &Outcome| {
             if let Outcome::Number(number) = outcome { Some(number.to_string()) } else { None }
         };
+        let expiry = self.ttl.map(human::millis).map_or(Expiry::Kept, Expiry::AfterIfNone);
+        let action = self.fence.on(Edit { expiry, ..Edit::new(EditKind::Increment(self.by)) });
         let Served { reply: (number, version), by } =
-            change_one(backend, &self.key, Action::Increment { by: self.by }, read).await?;
+            change_one(backend, &self.key, action, read).await?;
         Ok(CacheSum { key: self.key.into(), number, version: Long(version), served_by: by })
     }
 }

@@ -1,8 +1,8 @@
 //! `cache inspect`.
 
 use clap::Args;
-use dsync::api::{CacheReply, CacheRequest};
-use dsync::cache::{Inspected, Key, LineView};
+use dsync::api::{CacheReply, KeyRequest};
+use dsync::cache::{Inspected, LineView, LongKey as Key};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -18,7 +18,7 @@ use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, 
 #[command(before_help = "Example:\n  dsctl cache inspect user/17")]
 pub struct Inspect {
     /// The key
-    #[arg(value_parser = parse::name)]
+    #[arg(value_parser = parse::key)]
     #[param(path)]
     pub key: Key,
 }
@@ -30,7 +30,7 @@ impl Operation for Inspect {
     async fn run(self, backend: &dyn Backend) -> Result<CacheInspection> {
         let read =
             |reply| if let CacheReply::Inspected(found) = reply { Some(found) } else { None };
-        let found = request(backend, CacheRequest::Inspect { key: self.key.clone() }, read).await?;
+        let found = request(backend, KeyRequest::Inspect { key: self.key.clone() }, read).await?;
         Ok(CacheInspection::of(&self.key, found.reply))
     }
 }

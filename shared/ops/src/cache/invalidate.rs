@@ -1,7 +1,7 @@
 //! `cache invalidate`.
 
 use clap::Args;
-use dsync::api::{CacheReply, CacheRequest};
+use dsync::api::{CacheReply, CacheRequest, deleted_before};
 use dsync::cache::{Selector, Tag};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -12,8 +12,8 @@ use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, parse}
 
 /// Delete all keys with a prefix or a tag
 ///
-/// A key that is created meanwhile may remain. Keys are deleted one by one: for many keys,
-/// raise --timeout.
+/// A key that is created meanwhile may remain. Keys are deleted one by one; the command goes
+/// on as long as some are deleted within --timeout.
 #[derive(Debug, Args, Parameters)]
 #[command(
     before_help = "Example:\n  dsctl cache invalidate --prefix user/\n  dsctl cache invalidate --tag users"
@@ -59,8 +59,20 @@ impl Operation for Invalidate {
         let of = self.selector(|name| backend.spell(name))?;
         let read =
             |reply| if let CacheReply::Invalidated(count) = reply { Some(count) } else { None };
-        let deleted = request(backend, CacheRequest::Invalidate { of: of.clone() }, read).await?;
-        Ok(CacheInvalidation::of(of, deleted.reply))
+        let mut before = 0;
+        loop {
+            let error =
+                match request(backend, CacheRequest::Invalidate { of: of.clone() }, read).await {
+                    Ok(deleted) => return Ok(CacheInvalidation::of(of, deleted.reply)),
+                    Err(error) => error,
+                };
+            // Under the same id, a node goes on where it has stopped.
+            match deleted_before(&error.fault) {
+                Some(deleted) if deleted > before && !backend.is_paged() => before = deleted,
+                Some(_) | None => return Err(error),
+            }
+            backend.renew_time();
+        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! `cache keys`.
 
 use clap::Args;
-use dsync::api::{CacheReply, CacheRequest};
-use dsync::cache::{Key, KeyView, Selector, Tag};
+use dsync::api::{CacheReply, KeyRequest};
+use dsync::cache::{LongKey as Key, LongKeyView as KeyView, Selector, Tag};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -42,11 +42,8 @@ impl Keys {
             Some(tag) if self.prefix.is_empty() => Selector::Tag(tag.clone()),
             Some(_) => return Err(Error::usage("give prefix or tag, not both")),
         };
-        let page = CacheRequest::Keys { of, after: self.after.clone(), limit: self.page_size };
-        let read = |reply| {
-            if let CacheReply::Keys { items, more } = reply { Some((items, more)) } else { None }
-        };
-        Ok(request(backend, page, read).await?.reply)
+        let page = KeyRequest::Keys { of, after: self.after.clone(), limit: self.page_size };
+        Ok(request(backend, page, CacheReply::into_page).await?.reply)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The results of a verb that changes several keys.
 
 use dsync::cache::batch::ChangeResult;
-use dsync::cache::{CacheError, Key};
+use dsync::cache::{CacheError, LongKey as Key};
 use dsync_core::Effect;
 use dsync_core::cache::op::{Action, Condition, Outcome};
 use schemars::JsonSchema;
@@ -33,7 +33,7 @@ impl KeyResult {
     }
 
     /// The result, and the error if it is one.
-    fn of(key: Key, change: ChangeResult) -> (Self, Option<CacheError>) {
+    fn of(key: &Key, change: ChangeResult) -> (Self, Option<CacheError>) {
         let name = key.to_string();
         let why = match change {
             Ok((changed, _)) if matches!(changed.outcome, Outcome::Set) => {
@@ -42,7 +42,7 @@ impl KeyResult {
             }
             Ok((changed, _)) => {
                 if let Outcome::Deleted(existed) = changed.outcome {
-                    return (Self::deleted(&key, existed), None);
+                    return (Self::deleted(key, existed), None);
                 }
                 CacheError::of(key, changed.outcome)
             }
@@ -94,7 +94,7 @@ impl KeyResults {
         let keys: Vec<Key> = changes.iter().map(|(key, _)| key.clone()).collect();
         let results = keys.into_iter().zip(change(backend, changes).await?);
         let (items, errors): (Vec<_>, Vec<_>) =
-            results.map(|(key, change)| KeyResult::of(key, change)).unzip();
+            results.map(|(key, change)| KeyResult::of(&key, change)).unzip();
         let (failed, all) = (errors.iter().flatten().count(), items.len());
         let mut causes = errors.into_iter().flatten();
         let first = causes.find(|why| !matches!(why, CacheError::NotTried { .. }));

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dsync::api::{CacheReply, CacheRequest, KEYS_MAX};
 use dsync::cache::batch::{ChangeResult, change_all};
-use dsync::cache::{CacheError, Key};
+use dsync::cache::{CacheError, LongKey as Key};
 use dsync_core::Code;
 use dsync_core::cache::op::{Action, Condition, Outcome, check, no_room};
 use dsync_core::node::Role;
@@ -16,12 +16,18 @@ use crate::{Backend, Call, Error, Reason, Result, Served};
 /// Sends a request under the request id of this run. `read` picks the reply that belongs to it.
 pub(super) async fn request<T>(
     backend: &dyn Backend,
-    request: CacheRequest,
+    request: impl Into<CacheRequest>,
     read: fn(CacheReply) -> Option<T>,
 ) -> Result<Served<T>> {
-    let Served { reply, by } = backend.cache(request, Call::of(backend)).await?;
+    let Served { reply, by } = backend.cache(request.into(), Call::of(backend)).await?;
     let reply = read(reply).ok_or_else(|| Error::unexpected(&by))?;
     Ok(Served { reply, by })
+}
+
+/// Reads a reply that tells whether there was something.
+#[expect(clippy::needless_pass_by_value, reason = "it is a reader for `request`")]
+pub(super) fn found(reply: CacheReply) -> Option<bool> {
+    if let CacheReply::Found(is) = reply { Some(is) } else { None }
 }
 
 /// Checks the number of keys of one request.
@@ -63,27 +69,24 @@ pub(super) async fn change_one<T>(
     action: Action,
     read: fn(&Outcome) -> Option<T>,
 ) -> Result<Served<(T, u64)>> {
-    let condition = match &action {
-        Action::Set { condition, .. } | Action::Delete { condition } => *condition,
-        Action::Increment { .. } => Condition::Always,
-    };
+    let condition = action.edit().condition;
     let failed = |why| error(why, condition, backend.request_id());
     let result = change(backend, vec![(key.clone(), action)]).await?.pop();
     let (changed, by) = result.ok_or_else(|| Error::unexpected("a node"))?.map_err(failed)?;
     match read(&changed.outcome) {
         Some(value) => Ok(Served { reply: (value, changed.version), by }),
-        None => Err(failed(CacheError::of(key.clone(), changed.outcome))),
+        None => Err(failed(CacheError::of(key, changed.outcome))),
     }
 }
 
 /// Why a change with this condition failed.
-pub(super) fn error(error: CacheError, condition: Condition, request_id: u128) -> Error {
+pub fn error(error: CacheError, condition: Condition, request_id: u128) -> Error {
     let unchanged = |text: String, reason| {
         Error::new(Code::Conflict, format!("{text}; nothing was changed")).because(reason)
     };
     match error {
         CacheError::Unmet { key, version } => {
-            unchanged(unmet(&key, version, condition), Reason::ConditionUnmet)
+            unchanged(unmet(key.as_str(), version, condition), Reason::ConditionUnmet)
                 .with("version", version.map(|version| version.to_string()).into())
                 .hint("`dsctl cache get KEY` shows the value and its version")
                 .http_hint("GET /v1/cache/get/KEY shows the value and its version")
@@ -97,10 +100,16 @@ pub(super) fn error(error: CacheError, condition: Condition, request_id: u128) -
         CacheError::Full { key, used, limit } => {
             Error::new(Code::LimitReached, format!("{key}: {}", no_room(used, limit)))
                 .because(Reason::MemoryFull)
-                .hint("delete keys, or give them a --ttl; `dsctl cache stats` shows the usage")
+                .hint("delete keys, or give them a --ttl; `dsctl cache policy` shows the usage, and whether keys are evicted")
                 .http_hint("delete keys, or give them a ttl")
                 .retryable()
         }
+        CacheError::NoRoom(fault) => Error::from(fault).because(Reason::MemoryFull),
+        CacheError::StaleFence { largest, .. } => unchanged(error.to_string(), Reason::StaleFence)
+            .with("largest_token", largest.to_string().into())
+            .hint("the lock has passed to somebody else: stop, or acquire it again"),
+        CacheError::Superseded { .. } => unchanged(error.to_string(), Reason::Superseded)
+            .hint("use the value once, and do not store it"),
         CacheError::TooLarge(fault) => Error::from(fault).because(Reason::TooLarge),
         // A node recognises a retry only until the key is changed again.
         CacheError::Unknown { fault, .. } => Error::from(fault)
@@ -120,7 +129,7 @@ pub(super) fn error(error: CacheError, condition: Condition, request_id: u128) -
     }
 }
 
-fn unmet(key: &Key, version: Option<u64>, condition: Condition) -> String {
+fn unmet(key: &str, version: Option<u64>, condition: Condition) -> String {
     match (condition, version) {
         (Condition::Absent, Some(now)) => format!("{key} already exists (version {now})"),
         (Condition::Version(asked), Some(now)) => format!("{key} has version {now}, not {asked}"),
@@ -178,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_condition_that_does_not_hold_names_the_version() {
-        let key = Key::parse("key", "user/17").unwrap();
+        let key = Key::parse("key", "user/17").unwrap().shortened();
         for (condition, version, text) in [
             (Condition::Absent, Some(3), "user/17 already exists (version 3)"),
             (Condition::Present, None, "there is no key user/17"),

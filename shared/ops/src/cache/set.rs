@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use dsync::cache::{Bytes, Key, Tag};
+use dsync::cache::{Bytes, LongKey as Key, Tag};
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::item::Expiry;
 use dsync_core::cache::op::{Action, Condition, Outcome, Value, tags_of};
+use dsync_core::lock::Token;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -22,7 +25,7 @@ use crate::{
 #[derive(Debug, Args, Parameters)]
 pub struct Set {
     /// The key
-    #[arg(value_parser = parse::name)]
+    #[arg(value_parser = parse::key)]
     #[param(path)]
     pub key: Key,
     /// The value, whatever its type
@@ -35,6 +38,33 @@ pub struct Set {
     /// Its other properties.
     #[command(flatten)]
     pub fields: ValueFields,
+    /// Keep the time to live that the key has
+    #[arg(long, conflicts_with = "ttl")]
+    keep_ttl: bool,
+    /// Its fence.
+    #[command(flatten)]
+    fence: Fence,
+    /// Store the value of the load that has this ticket, unless the key was changed since it began
+    #[arg(skip)]
+    ticket: Option<Version>,
+    /// With ticket and ttl: keep the value this long after it has expired, for callers who wait for its next load
+    #[arg(skip)]
+    stale_while_loading: Option<Duration>,
+}
+
+/// The fencing token of a change.
+#[derive(Debug, Clone, Copy, Default, Args, Parameters)]
+pub struct Fence {
+    /// The token of a lock: refuse the change if the key has seen a larger one
+    #[arg(long, value_name = "TOKEN", value_parser = parse::token, allow_negative_numbers = true)]
+    fence: Option<Token>,
+}
+
+impl Fence {
+    /// The action for an edit with this fence.
+    pub(super) fn on(self, edit: Edit) -> Action {
+        Edit { fence: self.fence.map(|Token(token)| token), ..edit }.into()
+    }
 }
 
 /// Conditions of a change.
@@ -80,17 +110,18 @@ pub(super) fn only_condition(all: &[Condition]) -> Result<Condition> {
 pub struct ValueFields {
     /// Time until the key expires [default: never]
     #[arg(long, value_name = "DURATION", value_parser = parse::ttl_of_key, allow_hyphen_values = true)]
-    ttl: Option<Duration>,
+    pub ttl: Option<Duration>,
     /// A tag, to invalidate keys together; may be repeated, up to 16 times
     #[arg(long = "tag", value_name = "TAG", value_parser = parse::name)]
     #[param(name = "tag")]
-    tags: Vec<Tag>,
+    pub tags: Vec<Tag>,
 }
 
 impl ValueFields {
-    fn action(self, bytes: Vec<u8>, condition: Condition) -> Action {
+    fn edit(self, bytes: Vec<u8>, kind: impl FnOnce(Value) -> EditKind) -> Edit {
         let value = Value { bytes: Bytes::from(bytes), tags: tags_of(self.tags) };
-        Action::Set { value, condition, ttl_ms: self.ttl.map(human::millis) }
+        let expiry = self.ttl.map(human::millis).map_or(Expiry::Never, Expiry::After);
+        Edit { expiry, ..Edit::new(kind(value)) }
     }
 }
 
@@ -99,7 +130,22 @@ impl Operation for Set {
     type Answer = CacheSet;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheSet> {
-        let action = self.fields.action(self.value, only_condition(&self.condition.all())?);
+        if self.keep_ttl && self.fields.ttl.is_some() {
+            return Err(Error::usage("give ttl or keep_ttl, not both"));
+        }
+        if self.stale_while_loading.is_some() && self.ticket.is_none() {
+            return Err(Error::usage("stale_while_loading needs the ticket of a load"));
+        }
+        let stale_ms = self.stale_while_loading.map_or(0, human::millis);
+        let mut edit = self.fields.edit(self.value, |value| match self.ticket {
+            Some(Version(ticket)) => EditKind::Fill { value, ticket, stale_ms },
+            None => EditKind::Set(value),
+        });
+        edit.condition = only_condition(&self.condition.all())?;
+        if self.keep_ttl {
+            edit.expiry = Expiry::Kept;
+        }
+        let action = self.fence.on(edit);
         let is_set = |outcome: &Outcome| matches!(outcome, Outcome::Set).then_some(());
         let Served { reply: ((), version), by } =
             change_one(backend, &self.key, action, is_set).await?;
@@ -152,11 +198,11 @@ struct NewValue {
 }
 
 impl Mset {
-    /// Keys with these texts, all with the same options.
-    pub fn of(pairs: Vec<(Key, String)>, fields: &ValueFields) -> Self {
+    /// Keys with these values, all with the same options.
+    pub fn of(pairs: Vec<(Key, Vec<u8>)>, fields: &ValueFields) -> Self {
         let item = |(key, value)| {
             let ValueFields { ttl, tags } = fields.clone();
-            Object(NewValue { key, value: Some(value), value_base64: None, ttl, tags })
+            Object(NewValue { key, value: None, value_base64: Some(Base64(value)), ttl, tags })
         };
         Self { items: pairs.into_iter().map(item).collect() }
     }
@@ -169,7 +215,7 @@ impl Operation for Mset {
     async fn run(self, backend: &dyn Backend) -> Result<CacheSetList> {
         let change = |Object(NewValue { key, value, value_base64, ttl, tags })| {
             let bytes = Base64::or_text(value_base64, value, "value")?;
-            Ok((key, ValueFields { ttl, tags }.action(bytes, Condition::Always)))
+            Ok((key, ValueFields { ttl, tags }.edit(bytes, EditKind::Set).into()))
         };
         let changes = self.items.into_iter().map(change).collect::<Result<_>>()?;
         Ok(CacheSetList { results: KeyResults::change(backend, changes, "set").await? })

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use dsync::api::{CacheReply, CacheRequest};
-use dsync::cache::CacheStats;
+use dsync::cache::{CacheStats, Usage};
 use dsync_core::cache::command::Size;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::service::{no_cache_node, survey, unreachable};
+use super::policy::{CacheUsage, usage};
+use super::service::{no_cache_node, request_at, survey, unreachable};
 use crate::documents::tenths;
 use crate::node::NodeReply;
 use crate::view::{Cell, Severity, Table, View};
@@ -25,6 +26,15 @@ impl Stats {
         let replies = survey(backend, CacheRequest::Stats, stats).await?;
         if replies.is_empty() { Err(no_cache_node()) } else { Ok(replies) }
     }
+
+    /// How full the backing store is, from a node that has just reached it; `None` before format 3.
+    pub async fn usage(backend: &dyn Backend, replies: &[NodeReply<CacheStats>]) -> Option<Usage> {
+        let reaches = |one: &&NodeReply<CacheStats>| {
+            one.answer.as_ref().is_ok_and(|stats| stats.memory.is_some())
+        };
+        let node = &replies.iter().find(reaches)?.known;
+        request_at(backend, node, CacheRequest::Usage, usage).await.ok()
+    }
 }
 
 fn stats(reply: CacheReply) -> Option<CacheStats> {
@@ -36,7 +46,8 @@ impl Operation for Stats {
     type Answer = CacheStatsList;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheStatsList> {
-        Ok(CacheStatsList::of(&survey(backend, CacheRequest::Stats, stats).await?, None))
+        let replies = survey(backend, CacheRequest::Stats, stats).await?;
+        Ok(CacheStatsList::of(&replies, None).with_usage(Self::usage(backend, &replies).await))
     }
 }
 
@@ -186,6 +197,8 @@ pub fn up_cell(is_up: bool) -> Cell {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct CacheStatsList {
     items: Vec<NodeStats>,
+    /// The backing store; `null` if it does not answer, or before the upgrade to format 3 is finished.
+    usage: Option<CacheUsage>,
     #[serde(skip)]
     notes: Vec<String>,
 }
@@ -195,8 +208,16 @@ impl CacheStatsList {
     pub fn of(replies: &[NodeReply<CacheStats>], rates: Option<&Rates>) -> Self {
         Self {
             items: replies.iter().map(|one| NodeStats::of(one, rates)).collect(),
+            usage: None,
             notes: unreachable(replies).map(|(node, why)| format!("{node}: {why}")).collect(),
         }
+    }
+
+    /// Adds how full the backing store is.
+    #[must_use]
+    pub fn with_usage(mut self, usage: Option<Usage>) -> Self {
+        self.notes.extend(usage.map(|usage| format!("backing store: {usage}")));
+        Self { usage: usage.as_ref().map(CacheUsage::of), ..self }
     }
 }
 

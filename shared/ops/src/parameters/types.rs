@@ -5,6 +5,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use clap::ValueEnum;
+use dsync::cache::LongKey;
 use dsync_core::lock::{Mode, SessionId, Token};
 use dsync_core::name::Name;
 use dsync_core::queue::{JobId, Receipt};
@@ -69,6 +70,8 @@ scalars! {
     u64: {"type": "integer", "minimum": 0}, |name, value| number(name, value);
     i64: {"type": "integer"}, |name, value| number(name, value);
     Name: {"type": "string", "minLength": 1, "maxLength": 255, "description": "At most 255 bytes, without control characters"},
+        |name, value| Ok(Self::parse(name, &text(name, value)?)?);
+    LongKey: {"type": "string", "minLength": 1, "maxLength": 1024, "description": "At most 1024 bytes, without control characters"},
         |name, value| Ok(Self::parse(name, &text(name, value)?)?);
     JobId: {"type": "string", "pattern": "^\\S{1,128}$"}, no_blanks: true,
         |name, value| Ok(Self::parse(&text(name, value)?)?);

@@ -2,15 +2,20 @@
 
 use std::time::Duration;
 
-use dsync::cache::Key;
+use dsync::cache::LongKey as Key;
 
-use super::{name, positive};
+use super::{positive, with_hint};
+
+/// A key of the cache.
+pub fn key(text: &str) -> Result<Key, String> {
+    Key::parse("key", text).map_err(with_hint)
+}
 
 /// A time to live of a key: 1 ms or longer.
 pub fn ttl_of_key(text: &str) -> Result<Duration, String> {
     let ttl = positive(text).map_err(|why| {
         if why == super::ZERO {
-            format!("{text:?} is not a time to live; write 10m, or leave it out to keep the key")
+            format!("{text:?} is not a time to live; write 10m; a key without one does not expire")
         } else {
             why
         }
@@ -41,10 +46,10 @@ pub fn signed(text: &str) -> Result<i64, String> {
 
 /// `KEY=VALUE`.
 pub fn key_value(text: &str) -> Result<(Key, String), String> {
-    let Some((key, value)) = text.split_once('=') else {
+    let Some((name, value)) = text.split_once('=') else {
         return Err(format!("{text:?} is not KEY=VALUE; write user/17=ada"));
     };
-    Ok((name(key)?, value.to_owned()))
+    Ok((key(name)?, value.to_owned()))
 }
 
 #[cfg(test)]

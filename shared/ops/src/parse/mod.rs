@@ -10,7 +10,7 @@ use std::time::Duration;
 use dsync_core::lock::Mode;
 use dsync_core::name::Name;
 
-pub use cache::{Version, key_value, signed, ttl_of_key, version};
+pub use cache::{Version, key, key_value, signed, ttl_of_key, version};
 pub use dsync::client::{endpoint, endpoints};
 pub use lock::{reason, session, token};
 pub use queue::{
@@ -97,10 +97,14 @@ pub fn permits(text: &str) -> Result<Mode, String> {
 
 /// A name of a lock or an owner.
 pub fn name(text: &str) -> Result<Name, String> {
-    Name::parse("name", text).map_err(|fault| match fault.hint {
+    Name::parse("name", text).map_err(with_hint)
+}
+
+fn with_hint(fault: dsync_core::Fault) -> String {
+    match fault.hint {
         Some(hint) => format!("{}; {hint}", fault.message),
         None => fault.message,
-    })
+    }
 }
 
 /// A request id: a UUID or up to 32 hexadecimal digits, not zero.

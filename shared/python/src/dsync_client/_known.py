@@ -13,8 +13,11 @@ MARGIN = 2.0
 _QUEUE = {"push": 120.0, "push-batch": 120.0, "pop": 60.0, "pause": 8.0, "resume": 8.0, "limit": 8.0}
 #: They name a delivery, which never comes again.
 _RECEIPTS = ("ack", "nack", "reject", "release", "extend")
+#: A read, and what at worst delays the next load.
+_CACHE = ("mget", "load", "renew-load")
 #: The nodes do not know these again, and refuse an `Idempotency-Key` for them.
 NAMELESS = {
+    ("cache", "clear-fence"),
     *(("queue", verb) for verb in ("purge", "delete", "dlq-redrive", "dlq-purge")),
     *(("raft", verb) for verb in ("probe", "transfer", "replace")),
 }
@@ -23,7 +26,7 @@ NAMELESS = {
 def known_for(request: Request) -> float:
     """For how long after an attempt that may have had an effect the request can be sent again; 0 if never."""
     (noun, verb), named = request.route, request.key is not None
-    if request.method in ("GET", "HEAD") or (noun, verb) == ("cache", "mget") or (noun == "queue" and verb in _RECEIPTS):
+    if request.method in ("GET", "HEAD") or (noun == "cache" and verb in _CACHE) or (noun == "queue" and verb in _RECEIPTS):
         return math.inf
     # Without a name it is a new request, and the node takes back the lock or the jobs that nobody heard of.
     if noun == "lock":

@@ -2,10 +2,15 @@
 
 use std::time::Duration;
 
-use dsync_core::cache::command::{KeyView, Selector, Size};
-use dsync_core::cache::op::{Action, Key, Outcome, Value};
 pub use dsync_core::public_api::cache::LostKey;
+use dsync_core::public_api::cache::{
+    Action, Key, KeyView, LongKeyView, Outcome, Policy, Selector, Size, Usage, Value,
+};
 use serde::{Deserialize, Serialize};
+
+mod keys;
+
+pub use self::keys::{KeyRequest, LoadTurn};
 
 /// Maximum number of keys in one request.
 pub const KEYS_MAX: usize = 256;
@@ -13,7 +18,19 @@ pub const KEYS_MAX: usize = 256;
 /// How long a node keeps the answer to an invalidation.
 pub const INVALIDATION_KNOWN: Duration = Duration::from_secs(30);
 
-/// Requests of the cache service.
+/// Stands in the error of an invalidation between the number of deleted keys and the cause.
+#[doc(hidden)]
+pub const DELETED_THEN: &str = " keys were deleted, then: ";
+
+/// How many keys an invalidation had deleted when it failed with this error.
+#[doc(hidden)]
+pub fn deleted_before(fault: &dsync_core::Fault) -> Option<u64> {
+    let (before, _) = fault.message.split_once(DELETED_THEN)?;
+    before.rsplit(' ').next()?.parse().ok()
+}
+
+/// Requests of the cache service. Those that name a key take only keys of up to 255 bytes, and all versions know
+/// them; [`KeyRequest`] has them for any key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CacheRequest {
     /// Reads keys. Each value is current, but they are not read together. The reply is
@@ -47,7 +64,7 @@ pub enum CacheRequest {
         /// The key.
         key: Key,
     },
-    /// Lists keys, sorted by name. The reply is [`CacheReply::Keys`].
+    /// Lists keys, sorted by name, without those of more than 255 bytes. The reply is [`CacheReply::Keys`].
     Keys {
         /// Which keys.
         of: Selector,
@@ -66,6 +83,12 @@ pub enum CacheRequest {
     },
     /// The nodes that form the cache. The reply is [`CacheReply::View`].
     View,
+    /// A request about keys of any length. Since format 3, like all that follow.
+    Key(KeyRequest),
+    /// How full the backing store is. The reply is [`CacheReply::Usage`].
+    Usage,
+    /// Sets what a full backing store does. The reply is [`CacheReply::Usage`].
+    SetPolicy(Policy),
 }
 
 /// Replies of the cache service.
@@ -100,6 +123,19 @@ pub enum CacheReply {
     },
     /// Reply to `View`.
     View(ViewReport),
+    /// Reply to [`KeyRequest::Keys`].
+    LongKeys {
+        /// One page.
+        items: Vec<LongKeyView>,
+        /// More follow.
+        more: bool,
+    },
+    /// Reply to [`KeyRequest::Load`].
+    Load(LoadTurn),
+    /// Reply to [`KeyRequest::RenewLoad`] and [`KeyRequest::ClearFence`]: whether there was such a load, or a fence.
+    Found(bool),
+    /// Reply to `Usage` and `SetPolicy`.
+    Usage(Usage),
 }
 
 /// The result of a read.

@@ -18,6 +18,11 @@ pub trait ServiceRequest: Clone + Send + Sync {
     /// Its description: right, idempotency, metric label and format.
     fn spec(&self) -> Spec;
 
+    /// A request that means the same to a node of an earlier version, if there is one.
+    fn for_earlier_version(&self) -> Option<Self> {
+        None
+    }
+
     /// How much longer than other requests a healthy node may need for it.
     fn extra_time(&self) -> Duration {
         Duration::ZERO

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use dsync_core::access::Right::{self, Admin, Reader, Writer};
 use dsync_core::cache::command::Selector;
+use dsync_core::cache::edit::WITH_EDITS;
+use dsync_core::cache::op::Action;
 use dsync_core::format::Format;
 use dsync_core::spec::Idempotency::{self, Deduplicated, Idempotent, NotIdempotent, ReadOnly};
 use dsync_core::spec::{RequestKind as Kind, Spec};
@@ -12,8 +14,8 @@ use dsync_core::{lock, queue};
 
 use super::request::{Affinity, ServiceRequest};
 use super::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, INVALIDATION_KNOWN, LockReply,
-    LockRequest, NodeRequest, NodeResponse, QueueReply, QueueRequest, RequestHeader,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, INVALIDATION_KNOWN, KeyRequest,
+    LockReply, LockRequest, NodeRequest, NodeResponse, QueueReply, QueueRequest, RequestHeader,
 };
 
 const FIRST: Format = Format::FIRST;
@@ -210,16 +212,43 @@ impl ServiceRequest for QueueRequest {
     }
 }
 
+const GET: Spec = read("cache get", Kind::Get, FIRST);
+/// A retry could undo a change that another client has made since.
+const CHANGE: Spec = Spec::new("cache change", Writer, Kind::Change, NotIdempotent, FIRST);
+const INSPECT: Spec = read("cache inspect", Kind::LookAtCache, FIRST);
+const LINE: Spec = read("cache line", Kind::LookAtCache, FIRST);
+const KEYS: Spec = read("cache keys", Kind::LookAtCache, FIRST);
+
+#[inline]
+const fn of_keys(request: &KeyRequest) -> Spec {
+    match request {
+        KeyRequest::Get { .. } => GET,
+        KeyRequest::Do { .. } => CHANGE,
+        KeyRequest::Inspect { .. } => INSPECT,
+        KeyRequest::Line { .. } => LINE,
+        KeyRequest::Keys { .. } => KEYS,
+        // A claim that nobody knows of only delays the next one.
+        KeyRequest::Load { .. } => Spec::new("cache load", Writer, Kind::Load, Idempotent, FIRST),
+        KeyRequest::RenewLoad { .. } => {
+            Spec::new("cache renew-load", Writer, Kind::Load, Idempotent, FIRST)
+        }
+        // A retry could remove the fence of a later write.
+        KeyRequest::ClearFence { .. } => {
+            Spec::new("cache clear-fence", Admin, Kind::Change, NotIdempotent, FIRST)
+        }
+    }
+}
+
 impl ServiceRequest for CacheRequest {
     type Reply = CacheReply;
 
     #[inline]
     fn spec(&self) -> Spec {
         match self {
-            Self::Get { .. } => read("cache get", Kind::Get, FIRST),
-            // A retry could undo a change that another client has made since.
-            Self::Do { .. } => {
-                Spec::new("cache change", Writer, Kind::Change, NotIdempotent, FIRST)
+            Self::Get { .. } => GET,
+            Self::Do { changes } => {
+                let has_edit = changes.iter().any(|(_, action)| matches!(action, Action::Edit(_)));
+                Spec { since: if has_edit { WITH_EDITS } else { FIRST }, ..CHANGE }
             }
             Self::Invalidate { of } => {
                 let (name, right) = match of {
@@ -232,21 +261,35 @@ impl ServiceRequest for CacheRequest {
                 Spec::new(name, right, Kind::Invalidate, Deduplicated(INVALIDATION_KNOWN), FIRST)
                     .slow()
             }
-            Self::Inspect { .. } => read("cache inspect", Kind::LookAtCache, FIRST),
-            Self::Line { .. } => read("cache line", Kind::LookAtCache, FIRST),
-            Self::Keys { .. } => read("cache keys", Kind::LookAtCache, FIRST),
+            Self::Inspect { .. } => INSPECT,
+            Self::Line { .. } => LINE,
+            Self::Keys { .. } => KEYS,
             Self::Stats => read("cache stats", Kind::LookAtCache, FIRST),
             Self::Lost { .. } => read("cache lost", Kind::LookAtCache, FIRST),
             Self::View => read("cache view", Kind::LookAtCache, FIRST),
+            Self::Key(request) => Spec { since: WITH_EDITS, ..of_keys(request) },
+            Self::Usage => read("cache policy", Kind::LookAtCache, WITH_EDITS),
+            Self::SetPolicy(_) => {
+                Spec::new("cache set-policy", Admin, Kind::Change, Idempotent, WITH_EDITS)
+            }
         }
     }
 
+    fn for_earlier_version(&self) -> Option<Self> {
+        if let Self::Key(request) = self { request.in_first_format() } else { None }
+    }
+
     fn wait(&self) -> Duration {
-        Duration::ZERO
+        let Self::Key(KeyRequest::Load { wait_ms, .. }) = self else { return Duration::ZERO };
+        Duration::from_millis(*wait_ms)
     }
 
     fn audit_subject(&self) -> Option<String> {
-        None
+        if let Self::SetPolicy(policy) = self {
+            return Some(policy.as_str().to_owned());
+        }
+        let Self::Key(KeyRequest::ClearFence { key }) = self else { return None };
+        Some(key.to_string())
     }
 
     /// Every cache node serves every key.

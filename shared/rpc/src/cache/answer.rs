@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_core::cache::command::KeyView;
-use dsync_core::cache::op::{Bytes, Tag};
+use dsync_core::public_api::cache::{Bytes, KeyView, LongKeyView, Tag};
 
 use crate::api::{GetResult, Source};
 
@@ -17,7 +16,7 @@ pub struct Read {
     /// Its version, which increases with every change; for [`if_version`](super::Set::if_version).
     pub version: u64,
     /// Where the node got the value from. Only [`Source::Stale`] may be outdated, and only
-    /// [`get_stale`](super::CacheClient::get_stale) returns it.
+    /// readers who allow that get it.
     pub source: Source,
     /// Remaining time to live when the node answered; `None`: the key does not expire.
     pub ttl: Option<Duration>,
@@ -59,6 +58,15 @@ pub struct IncrementResult {
 pub struct Page {
     /// The keys.
     pub items: Vec<KeyView>,
+    /// True if there are more keys after the last one.
+    pub more: bool,
+}
+
+/// A page of keys of any length, sorted by name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LongPage {
+    /// The keys.
+    pub items: Vec<LongKeyView>,
     /// True if there are more keys after the last one.
     pub more: bool,
 }

@@ -4,13 +4,13 @@ use dsync_core::cache::op::{Action, Key};
 
 use super::client::misplaced;
 use super::error::CacheError;
-use crate::api::{CacheReply, CacheRequest, Changed, KEYS_MAX};
+use crate::api::{CacheReply, CacheRequest, Changed, KEYS_MAX, KeyRequest};
 use crate::codec::FRAME_MAX_CLIENT;
 
 /// Maximum size of the changes in one request; the frame also has a header.
 const WIRE_MAX: usize = FRAME_MAX_CLIENT - 64 * 1024;
-/// Overhead of a change besides its texts: lengths, condition, time to live.
-const FRAMING: usize = 64;
+/// Overhead of a change besides its texts: lengths, condition, time to live, fence, ticket.
+const FRAMING: usize = 96;
 
 /// The result of one change, and the node that executed it.
 pub type ChangeResult = Result<(Changed, String), CacheError>;
@@ -28,14 +28,14 @@ pub async fn change_all<F: Future<Output = Result<(CacheReply, String), CacheErr
         let keys: Vec<_> = changes.iter().map(|(key, _)| key.clone()).collect();
         let mut results = Vec::new();
         if !failed {
-            results = results_of(id, keys.len(), send(id, CacheRequest::Do { changes }).await);
+            results = results_of(id, keys.len(), send(id, KeyRequest::Do { changes }.into()).await);
         }
         failed |= results.len() < keys.len() || results.iter().any(Result::is_err);
         // A node derives the ids of the changes from the id of the request.
         id = keys.iter().fold(id, |id, _| id.wrapping_add(1));
         let untried = keys.into_iter().skip(results.len());
         all.extend(results);
-        all.extend(untried.map(|key| Err(CacheError::NotTried { key })));
+        all.extend(untried.map(|key| Err(CacheError::NotTried { key: key.shortened() })));
     }
     all
 }
@@ -83,13 +83,10 @@ fn cut(changes: Vec<(Key, Action)>) -> Vec<Vec<(Key, Action)>> {
 }
 
 fn size((key, action): &(Key, Action)) -> usize {
-    let value = match action {
-        Action::Set { value, .. } => {
-            let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + FRAMING).sum();
-            value.bytes.as_slice().len() + tags
-        }
-        Action::Delete { .. } | Action::Increment { .. } => 0,
-    };
+    let value = action.value().map_or(0, |value| {
+        let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + FRAMING).sum();
+        value.bytes.as_slice().len() + tags
+    });
     key.as_str().len() + value + FRAMING
 }
 

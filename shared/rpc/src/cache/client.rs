@@ -3,34 +3,38 @@
 use std::time::Duration;
 
 use dsync_core::cache::command::Selector;
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::item::Expiry;
 use dsync_core::cache::op::{Action, Condition, Key, Outcome, Tag, check};
+use dsync_core::lock::Token;
 use dsync_core::{Code, Fault};
 
 use super::answer::{Changed, Deleted, IncrementResult, Read};
 use super::batch::{ChangeResult, change_all};
 use super::error::CacheError;
 use super::set::Set;
-use crate::api::{self, CacheReply, CacheRequest, KEYS_MAX};
+use crate::api::{self, CacheReply, CacheRequest, KEYS_MAX, KeyRequest};
 use crate::client::{CallOptions, Client};
 use crate::dial::millis;
 
 /// Reads and changes keys; clones share the connections of the client.
 ///
 /// # Errors
-/// All methods return `InvalidArgument` for an invalid name (names are 1 to 255 bytes of UTF-8
-/// without control characters), and [`CacheError::Unavailable`] if no node can be reached, or none
+/// All methods return `InvalidArgument` for an invalid name (keys are 1 to 1 024 bytes of UTF-8
+/// without control characters, tags 1 to 255), and [`CacheError::Unavailable`] if no node can be reached, or none
 /// can serve the key now. Reads are retried at other nodes within their timeout.
 #[derive(Debug, Clone)]
 pub struct CacheClient {
     client: Client,
-    options: CallOptions,
+    pub(super) options: CallOptions,
+    fence: Option<Token>,
 }
 
 impl CacheClient {
     /// A client for all keys.
     pub fn new(client: &Client) -> Self {
         let options = CallOptions { timeout: client.call_timeout(), ..CallOptions::default() };
-        Self { client: client.clone(), options }
+        Self { client: client.clone(), options, fence: None }
     }
 
     /// Sets the timeout of each request, including all attempts; the default is the client's. If a node
@@ -51,6 +55,15 @@ impl CacheClient {
     #[must_use]
     pub fn under(mut self, request_id: u128) -> Self {
         self.options.request_id = request_id;
+        self
+    }
+
+    /// Makes every change by this client name the fencing token of a lock. A key that has seen a larger token refuses
+    /// it with [`CacheError::StaleFence`]; equal tokens and changes without one pass. A key remembers the token for
+    /// an hour after it was deleted, has expired or was evicted. Invalidations are not fenced.
+    #[must_use]
+    pub fn fenced(mut self, token: Token) -> Self {
+        self.fence = Some(token);
         self
     }
 
@@ -87,7 +100,7 @@ impl CacheClient {
 
     async fn read(&self, key: &str, max_stale_ms: Option<u64>) -> Result<Read, CacheError> {
         let keys = vec![Key::parse("key", key)?];
-        let (reply, served_by) = self.ask(CacheRequest::Get { keys, max_stale_ms }).await?;
+        let (reply, served_by) = self.ask(KeyRequest::Get { keys, max_stale_ms }).await?;
         let CacheReply::Read(mut all) = reply else { return Err(misplaced(&served_by)) };
         match (all.pop(), all.is_empty()) {
             (Some(got), true) => Ok(Read::of(got, &served_by)),
@@ -113,7 +126,7 @@ impl CacheClient {
             if asked.is_empty() {
                 return Ok(read);
             }
-            let request = CacheRequest::Get { keys: asked.to_vec(), max_stale_ms: None };
+            let request = KeyRequest::Get { keys: asked.to_vec(), max_stale_ms: None };
             let (reply, served_by) = self.ask(request).await?;
             let CacheReply::Read(some) = reply else { return Err(misplaced(&served_by)) };
             if some.is_empty() || some.len() > asked.len() {
@@ -135,7 +148,7 @@ impl CacheClient {
     pub async fn set(&self, key: &str, set: impl Into<Set>) -> Result<Changed, CacheError> {
         let key = Key::parse("key", key)?;
         let (changed, served_by) = self.change(key.clone(), set.into().action()).await?;
-        was_set(key, changed, served_by)
+        was_set(&key, changed, served_by)
     }
 
     /// Deletes a key; it is not an error if the key does not exist.
@@ -163,7 +176,7 @@ impl CacheClient {
     async fn take_away(&self, key: &str, condition: Condition) -> Result<Deleted, CacheError> {
         let key = Key::parse("key", key)?;
         let (changed, served_by) = self.change(key.clone(), Action::Delete { condition }).await?;
-        was_deleted(key, changed, served_by)
+        was_deleted(&key, changed, served_by)
     }
 
     /// Adds to the decimal number that a key holds; a missing key counts as 0. Tags and time to
@@ -175,12 +188,78 @@ impl CacheClient {
     /// # Cancel safety
     /// If the future is dropped, the number may or may not be added.
     pub async fn increment(&self, key: &str, by: i64) -> Result<IncrementResult, CacheError> {
+        self.add(key, by, Expiry::Kept).await
+    }
+
+    /// The same, and a key without a time to live gets this one, in the same step. So a counter that begins with
+    /// its first increment ends `ttl` later, as a rate limit needs it.
+    ///
+    /// # Errors
+    /// See [`Self::increment`].
+    ///
+    /// # Cancel safety
+    /// See [`Self::increment`].
+    pub async fn increment_with_ttl(
+        &self,
+        key: &str,
+        by: i64,
+        ttl: Duration,
+    ) -> Result<IncrementResult, CacheError> {
+        self.add(key, by, Expiry::AfterIfNone(millis(ttl))).await
+    }
+
+    async fn add(&self, key: &str, by: i64, expiry: Expiry) -> Result<IncrementResult, CacheError> {
         let key = Key::parse("key", key)?;
-        let (changed, served_by) = self.change(key.clone(), Action::Increment { by }).await?;
+        let edit = Edit { expiry, ..Edit::new(EditKind::Increment(by)) };
+        let (changed, served_by) = self.change(key.clone(), edit.into()).await?;
         let Outcome::Number(number) = changed.outcome else {
-            return Err(CacheError::of(key, changed.outcome));
+            return Err(CacheError::of(&key, changed.outcome));
         };
         Ok(IncrementResult { number, version: changed.version, served_by })
+    }
+
+    /// Gives a key a new time to live, and a new version; `None`: there is no such key.
+    ///
+    /// # Errors
+    /// `Unknown`: it may have been changed.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the key may or may not be changed.
+    pub async fn expire(&self, key: &str, ttl: Duration) -> Result<Option<Changed>, CacheError> {
+        self.renew(key, Expiry::After(millis(ttl))).await
+    }
+
+    /// Removes the time to live of a key; otherwise like [`Self::expire`].
+    ///
+    /// # Errors
+    /// See [`Self::expire`].
+    ///
+    /// # Cancel safety
+    /// See [`Self::expire`].
+    pub async fn persist(&self, key: &str) -> Result<Option<Changed>, CacheError> {
+        self.renew(key, Expiry::Never).await
+    }
+
+    /// Makes a key young again, so that it is evicted last, and keeps its time to live; otherwise like
+    /// [`Self::expire`].
+    ///
+    /// # Errors
+    /// See [`Self::expire`].
+    ///
+    /// # Cancel safety
+    /// See [`Self::expire`].
+    pub async fn touch(&self, key: &str) -> Result<Option<Changed>, CacheError> {
+        self.renew(key, Expiry::Kept).await
+    }
+
+    async fn renew(&self, key: &str, expiry: Expiry) -> Result<Option<Changed>, CacheError> {
+        let key = Key::parse("key", key)?;
+        let edit = Edit { expiry, ..Edit::new(EditKind::Touch) };
+        let (changed, served_by) = self.change(key.clone(), edit.into()).await?;
+        if changed.outcome == Outcome::Unmet(None) {
+            return Ok(None);
+        }
+        was_set(&key, changed, served_by).map(Some)
     }
 
     /// Sets several keys, with as few requests as possible. This is not atomic, and different keys
@@ -201,7 +280,7 @@ impl CacheClient {
         let ended = self.change_many(changes).await?;
         let each = ended.into_iter().map(|(key, ended)| {
             let (changed, served_by) = ended?;
-            was_set(key, changed, served_by)
+            was_set(&key, changed, served_by)
         });
         Ok(each.collect())
     }
@@ -224,7 +303,7 @@ impl CacheClient {
         let ended = self.change_many(changes).await?;
         let each = ended.into_iter().map(|(key, ended)| {
             let (changed, served_by) = ended?;
-            was_deleted(key, changed, served_by)
+            was_deleted(&key, changed, served_by)
         });
         Ok(each.collect())
     }
@@ -243,14 +322,19 @@ impl CacheClient {
         Ok(keys.into_iter().zip(self.change_all(changes).await).collect())
     }
 
-    async fn change(&self, key: Key, action: Action) -> ChangeResult {
+    pub(super) async fn change(&self, key: Key, action: Action) -> ChangeResult {
         check(&action).map_err(CacheError::unsent)?;
         let mut ended = self.change_all(vec![(key, action)]).await;
         ended.pop().unwrap_or_else(|| Err(misplaced("a node")))
     }
 
     /// Sends checked changes. Returns one result per change.
-    async fn change_all(&self, changes: Vec<(Key, Action)>) -> Vec<ChangeResult> {
+    async fn change_all(&self, mut changes: Vec<(Key, Action)>) -> Vec<ChangeResult> {
+        if let Some(Token(token)) = self.fence {
+            for (_, action) in &mut changes {
+                *action = Edit { fence: Some(token), ..action.edit() }.into();
+            }
+        }
         let id = match self.options.request_id {
             0 => rand::random(),
             some => some,
@@ -301,19 +385,23 @@ impl CacheClient {
 
     pub(super) async fn ask(
         &self,
-        request: CacheRequest,
+        request: impl Into<CacheRequest>,
     ) -> Result<(CacheReply, String), CacheError> {
-        let answer = self.client.cache(request, self.options.clone()).await?;
+        let answer = self.client.cache(request.into(), self.options.clone()).await?;
         Ok((answer.result?, answer.served_by))
     }
 }
 
-fn was_set(key: Key, changed: api::Changed, served_by: String) -> Result<Changed, CacheError> {
+pub(super) fn was_set(
+    key: &Key,
+    changed: api::Changed,
+    served_by: String,
+) -> Result<Changed, CacheError> {
     let Outcome::Set = changed.outcome else { return Err(CacheError::of(key, changed.outcome)) };
     Ok(Changed { version: changed.version, served_by })
 }
 
-fn was_deleted(key: Key, changed: api::Changed, served_by: String) -> Result<Deleted, CacheError> {
+fn was_deleted(key: &Key, changed: api::Changed, served_by: String) -> Result<Deleted, CacheError> {
     let Outcome::Deleted(existed) = changed.outcome else {
         return Err(CacheError::of(key, changed.outcome));
     };

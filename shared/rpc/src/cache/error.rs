@@ -1,9 +1,10 @@
 //! Errors of the cache.
 
-use dsync_core::cache::op::{Key, Outcome, no_room};
+use dsync_core::cache::op::{Outcome, no_room};
+use dsync_core::public_api::cache::{Key, LongKey};
 use dsync_core::{Code, Effect, Fault};
 
-/// Why a request to the cache failed.
+/// Why a request to the cache failed. Of a key with more than 255 bytes it has only the beginning.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CacheError {
     /// The condition of a change is not met. Nothing was changed.
@@ -26,7 +27,7 @@ pub enum CacheError {
         /// The key.
         key: Key,
     },
-    /// The backing store is full. Nothing was changed.
+    /// The backing store is full, and does not evict. Nothing was changed.
     #[error("{key}: {}", no_room(*used, *limit))]
     Full {
         /// The key.
@@ -61,6 +62,25 @@ pub enum CacheError {
     /// Any other error; nothing was changed.
     #[error(transparent)]
     Fault(Fault),
+    /// The key has seen a larger fencing token: the caller has lost its lock. Nothing was changed.
+    #[error("{key} has seen the larger fencing token {largest}")]
+    StaleFence {
+        /// The key.
+        key: Key,
+        /// The largest token that it has seen.
+        largest: u64,
+    },
+    /// A loaded value was not stored, because the key was changed or invalidated meanwhile, or the lease of the load
+    /// has expired.
+    #[error("{key} was changed or invalidated while it was loaded, or the load has lost its lease")]
+    Superseded {
+        /// The key.
+        key: Key,
+    },
+    /// The store evicts, but the value does not fit beside what it must keep, such as locks; the text says which it
+    /// is. Nothing was changed.
+    #[error(transparent)]
+    NoRoom(Fault),
 }
 
 fn now(version: Option<u64>) -> String {
@@ -85,6 +105,9 @@ impl CacheError {
     pub(super) fn of_change(fault: Fault, request_id: u128) -> Self {
         match fault.effect {
             Effect::Unknown => Self::Unknown { request_id, fault },
+            Effect::None if fault.code == Code::LimitReached && fault.retryable => {
+                Self::NoRoom(fault)
+            }
             Effect::None | Effect::Done => fault.into(),
         }
     }
@@ -96,13 +119,16 @@ impl CacheError {
 
     /// Converts an unsuccessful or unexpected outcome.
     #[doc(hidden)]
-    pub fn of(key: Key, outcome: Outcome) -> Self {
+    pub fn of(key: &LongKey, outcome: Outcome) -> Self {
+        let key = key.shortened();
         match outcome {
             Outcome::Unmet(version) => Self::Unmet { key, version },
             Outcome::NotANumber => Self::NotANumber { key },
             Outcome::Overflow => Self::Overflow { key },
             Outcome::Full { used, limit } => Self::Full { key, used, limit },
-            Outcome::Set | Outcome::Deleted(_) | Outcome::Number(_) => {
+            Outcome::StaleFence(largest) => Self::StaleFence { key, largest },
+            Outcome::Superseded => Self::Superseded { key },
+            Outcome::Set | Outcome::Deleted(_) | Outcome::Number(_) | Outcome::NoRoom(_) => {
                 let text = format!("{key}: unexpected outcome: {outcome:?}");
                 Self::Fault(Fault::new(Code::Incompatible, text))
             }
@@ -116,8 +142,12 @@ impl CacheError {
             Self::Unmet { .. }
             | Self::NotANumber { .. }
             | Self::Overflow { .. }
+            | Self::StaleFence { .. }
+            | Self::Superseded { .. }
             | Self::TooLarge(_) => false,
-            Self::Full { .. } | Self::Unavailable(_) | Self::NotTried { .. } => true,
+            Self::Full { .. } | Self::NoRoom(_) | Self::Unavailable(_) | Self::NotTried { .. } => {
+                true
+            }
             Self::Unknown { fault, .. } | Self::Fault(fault) => fault.retryable,
         }
     }

@@ -1,12 +1,13 @@
 //! Queries for operators: the location of a key, statistics, members.
 
-use dsync_core::cache::command::Selector;
-use dsync_core::cache::op::Key;
+use dsync_core::public_api::cache::{Key, LongKey, Policy, Selector, Usage};
 
-use super::answer::Page;
+use super::answer::{LongPage, Page};
 use super::client::{CacheClient, misplaced};
 use super::error::CacheError;
-use crate::api::{CacheReply, CacheRequest, CacheStats, Inspected, LineView, LostKey, ViewReport};
+use crate::api::{
+    CacheReply, CacheRequest, CacheStats, Inspected, KeyRequest, LineView, LostKey, ViewReport,
+};
 
 impl CacheClient {
     /// A key with its home, its directory entry, and the copy at each node. Not a consistent
@@ -18,8 +19,8 @@ impl CacheClient {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn inspect(&self, key: &str) -> Result<Inspected, CacheError> {
-        let key = Key::parse("key", key)?;
-        let (reply, served_by) = self.ask(CacheRequest::Inspect { key }).await?;
+        let key = LongKey::parse("key", key)?;
+        let (reply, served_by) = self.ask(KeyRequest::Inspect { key }).await?;
         let CacheReply::Inspected(inspected) = reply else { return Err(misplaced(&served_by)) };
         Ok(inspected)
     }
@@ -32,14 +33,15 @@ impl CacheClient {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn line(&self, key: &str) -> Result<LineView, CacheError> {
-        let key = Key::parse("key", key)?;
-        let (reply, served_by) = self.ask(CacheRequest::Line { key }).await?;
+        let key = LongKey::parse("key", key)?;
+        let (reply, served_by) = self.ask(KeyRequest::Line { key }).await?;
         let CacheReply::Line(line) = reply else { return Err(misplaced(&served_by)) };
         Ok(line)
     }
 
     /// Keys after the given one, sorted by name, at most `limit` (maximum 200). A page may be
-    /// shorter than `limit` even if there are more keys.
+    /// shorter than `limit` even if there are more keys. Keys of more than 255 bytes are left out:
+    /// [`Self::list`] has them.
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -56,6 +58,67 @@ impl CacheClient {
         let (reply, served_by) = self.ask(request).await?;
         let CacheReply::Keys { items, more } = reply else { return Err(misplaced(&served_by)) };
         Ok(Page { items, more })
+    }
+
+    /// Like [`Self::keys`], with keys of any length.
+    ///
+    /// # Errors
+    /// See [`CacheClient`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn list(
+        &self,
+        of: &Selector,
+        after: Option<&LongKey>,
+        limit: u32,
+    ) -> Result<LongPage, CacheError> {
+        let request = KeyRequest::Keys { of: of.clone(), after: after.cloned(), limit };
+        let (reply, served_by) = self.ask(request).await?;
+        let (items, more) = reply.into_page().ok_or_else(|| misplaced(&served_by))?;
+        Ok(LongPage { items, more })
+    }
+
+    /// How full the backing store is, and what it does then.
+    ///
+    /// # Errors
+    /// See [`CacheClient`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn usage(&self) -> Result<Usage, CacheError> {
+        self.usage_after(CacheRequest::Usage).await
+    }
+
+    /// Sets what a full backing store does. Needs the right of an admin.
+    ///
+    /// # Errors
+    /// See [`CacheClient`].
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the policy may or may not be set.
+    pub async fn set_policy(&self, policy: Policy) -> Result<Usage, CacheError> {
+        self.usage_after(CacheRequest::SetPolicy(policy)).await
+    }
+
+    async fn usage_after(&self, request: CacheRequest) -> Result<Usage, CacheError> {
+        let (reply, served_by) = self.ask(request).await?;
+        let CacheReply::Usage(usage) = reply else { return Err(misplaced(&served_by)) };
+        Ok(usage)
+    }
+
+    /// Makes a key forget the fencing tokens that it has seen; false: it knew none. Needs the right of an admin.
+    ///
+    /// # Errors
+    /// See [`CacheClient`].
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the fence may or may not be cleared.
+    pub async fn clear_fence(&self, key: &str) -> Result<bool, CacheError> {
+        let key = LongKey::parse("key", key)?;
+        let (reply, served_by) = self.ask(KeyRequest::ClearFence { key }).await?;
+        let CacheReply::Found(had) = reply else { return Err(misplaced(&served_by)) };
+        Ok(had)
     }
 
     /// Statistics of one node since its start, selected by [`Self::at`].

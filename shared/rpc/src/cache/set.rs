@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use dsync_core::Fault;
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::item::Expiry;
 use dsync_core::cache::op::{Action, Bytes, Condition, Tag, Value, tags_of};
 
 use crate::dial::millis;
@@ -16,7 +18,7 @@ use crate::dial::millis;
 pub struct Set {
     bytes: Bytes,
     condition: Condition,
-    ttl: Option<Duration>,
+    expiry: Expiry,
     tags: Vec<Tag>,
 }
 
@@ -24,13 +26,20 @@ impl Set {
     /// Sets this value.
     pub fn new(value: impl Into<Vec<u8>>) -> Self {
         let bytes = Bytes::from(value.into());
-        Self { bytes, condition: Condition::Always, ttl: None, tags: Vec::new() }
+        Self { bytes, condition: Condition::Always, expiry: Expiry::Never, tags: Vec::new() }
     }
 
     /// Sets the time to live, by the clock of the backing store: 1 ms to ten years.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.ttl = Some(ttl);
+        self.expiry = Expiry::After(millis(ttl));
+        self
+    }
+
+    /// Keeps the time to live that the key has.
+    #[must_use]
+    pub fn keep_ttl(mut self) -> Self {
+        self.expiry = Expiry::Kept;
         self
     }
 
@@ -68,7 +77,8 @@ impl Set {
     /// Converts it to an action.
     pub(super) fn action(self) -> Action {
         let value = Value { bytes: self.bytes, tags: tags_of(self.tags) };
-        Action::Set { value, condition: self.condition, ttl_ms: self.ttl.map(millis) }
+        Edit { condition: self.condition, expiry: self.expiry, ..Edit::new(EditKind::Set(value)) }
+            .into()
     }
 }
 

@@ -76,6 +76,15 @@ pub enum CacheCall {
     /// Like `Memory`, but sent to a node that can reach the leader when the sender cannot. Since
     /// format 2.
     PassOn(StoreRequest),
+    /// Asks how often the node has read these keys lately. Since format 3.
+    Reads(Vec<Key>),
+    /// To a home node: evicts keys. Since format 3.
+    Evict {
+        /// Epoch of the sender's view.
+        epoch: u64,
+        /// The keys, each only if it still has this version.
+        keys: Vec<(Key, u64)>,
+    },
 }
 
 /// The reply of a cache node.
@@ -127,4 +136,8 @@ pub enum CacheAnswer {
     /// Reply to `Directory`: the state as text, the nodes with a copy, and the number of waiting
     /// requests.
     Directory(String, Vec<Name>, u32),
+    /// Reply to `Reads`: a count for each key.
+    Reads(Vec<u8>),
+    /// Reply to `Evict`: most of the keys are dealt with.
+    Evicted,
 }

@@ -26,6 +26,10 @@ use crate::connection::{DEADLINE_SLACK, whole_steps};
 use crate::net::Stream;
 use crate::peer::{PeerRequest, PeerResponse};
 
+/// How long a stopping node waits for the first request of a connection that it has just greeted. That request is
+/// probably on its way, and without an answer its caller could not know that nothing was done.
+const FIRST_REQUEST: Duration = Duration::from_millis(250);
+
 /// Answers the requests of one connection.
 ///
 /// tarpc moves the request, the reply and the future between them several times, so all three come in boxes.
@@ -144,13 +148,16 @@ async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
     let mut requests = pin!(channel.requests());
     let mut running = FuturesUnordered::new();
     let mut stopped = pin!(stop.cancelled());
+    let mut first_by = Some(Instant::now() + FIRST_REQUEST);
     loop {
         tokio::select! {
             biased;
             // Checked first: a client that always sends another request must not delay a stop.
-            () = &mut stopped => break,
+            () = &mut stopped, if first_by.is_none() => break,
+            () = stopped_by(stop, first_by), if first_by.is_some() => break,
             next = requests.next() => match next {
                 Some(Ok(request)) => {
+                    first_by = None;
                     let pass = limit.enter();
                     if limit.in_flight() >= room.in_flight {
                         busy();
@@ -173,6 +180,12 @@ async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
         requests.as_mut().channel_pin_mut().close().await.map_err(into_io)
     };
     finish_within(room.drain, last).await
+}
+
+/// Returns once the node stops, but not before this time.
+async fn stopped_by(stop: &CancellationToken, earliest: Option<Instant>) {
+    stop.cancelled().await;
+    tokio::time::sleep_until(earliest.unwrap_or_else(Instant::now)).await;
 }
 
 /// Waits for the last answers on a connection of a stopping node, and drops those that are late.

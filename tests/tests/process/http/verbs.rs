@@ -59,7 +59,7 @@ impl Side {
     }
 
     fn remember(&mut self, document: &Value) {
-        for name in ["token", "session", "receipt", "version"] {
+        for name in ["token", "session", "receipt", "version", "ticket"] {
             if let Some(value) = document[name].as_str().or(document["items"][0][name].as_str()) {
                 self.latest.insert(name, value.to_owned());
             }

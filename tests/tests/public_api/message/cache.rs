@@ -8,6 +8,9 @@ use dsync::message::cache::{
     KEYS_MAX, Key, KeyView, LineView, LostKey, Outcome, Selector, Size, Source, TAGS_MAX,
     TTL_MAX_MS, Tag, VALUE_MAX, Value, ViewReport,
 };
+use dsync::message::cache::{
+    Edit, EditKind, Expiry, KeyRequest, LoadTurn, LongKey, LongKeyView, Policy, Usage,
+};
 
 use crate::public_api::any;
 
@@ -119,4 +122,47 @@ fn size() -> Size {
 
 fn value() -> Value {
     Value { bytes: any::<Bytes>(), tags: any::<Arc<[Tag]>>() }
+}
+
+fn key_request() -> [KeyRequest; 8] {
+    let key = any::<LongKey>;
+    [
+        KeyRequest::Get { keys: vec![key()], max_stale_ms: any::<Option<u64>>() },
+        KeyRequest::Do { changes: vec![(key(), Action::Edit(any::<Box<Edit>>()))] },
+        KeyRequest::Inspect { key: key() },
+        KeyRequest::Line { key: key() },
+        KeyRequest::Keys { of: any::<Selector>(), after: Some(key()), limit: any::<u32>() },
+        KeyRequest::Load { key: key(), lease_ms: 1_u64, wait_ms: 1_u64, stale_ms: 1_u64 },
+        KeyRequest::RenewLoad { key: key(), ticket: any::<u64>(), lease_ms: any::<u64>() },
+        KeyRequest::ClearFence { key: key() },
+    ]
+}
+
+fn since_format_3() -> ([CacheRequest; 3], [CacheReply; 4], [Outcome; 3], [LoadTurn; 3]) {
+    let _got: Option<(Vec<LongKeyView>, bool)> = any::<CacheReply>().into_page();
+    (
+        [CacheRequest::Key(any()), CacheRequest::Usage, CacheRequest::SetPolicy(any::<Policy>())],
+        [
+            CacheReply::LongKeys { items: any::<Vec<LongKeyView>>(), more: any::<bool>() },
+            CacheReply::Load(any::<LoadTurn>()),
+            CacheReply::Found(any::<bool>()),
+            CacheReply::Usage(any::<Usage>()),
+        ],
+        [Outcome::StaleFence(any::<u64>()), Outcome::Superseded, Outcome::NoRoom(any::<u64>())],
+        [LoadTurn::Value(any::<GetResult>()), LoadTurn::Yours(any::<u64>()), LoadTurn::Busy],
+    )
+}
+
+fn edit() -> (Edit, [EditKind; 5], [Expiry; 4]) {
+    (
+        Edit { kind: any(), condition: any::<Condition>(), expiry: any(), fence: Some(1_u64) },
+        [
+            EditKind::Set(any::<Value>()),
+            EditKind::Delete,
+            EditKind::Increment(any::<i64>()),
+            EditKind::Touch,
+            EditKind::Fill { value: any::<Value>(), ticket: any::<u64>(), stale_ms: any::<u64>() },
+        ],
+        [Expiry::Kept, Expiry::Never, Expiry::After(1_u64), Expiry::AfterIfNone(1_u64)],
+    )
 }

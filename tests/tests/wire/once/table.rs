@@ -5,10 +5,12 @@
 use std::time::Duration;
 
 use dsync::api::{
-    CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest, ServiceRequest,
+    CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest, QueueReply, QueueRequest,
+    ServiceRequest,
 };
 use dsync::{CallOptions, Client};
 use dsync_core::cache::command::Selector;
+use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::op::{Action, Condition, Value};
 use dsync_core::format::Format;
 use dsync_core::lock::{self, LockSpec, LogPosition, Mode, Policy, RequestKey, SessionId, Token};
@@ -344,11 +346,13 @@ fn set() -> Action {
 fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency, bool)> {
     let change = |action: Action| match action {
         // They are known until the next change of the key, which no client can rule out.
-        Action::Set { .. } | Action::Delete { .. } | Action::Increment { .. } => (
-            CacheRequest::Do { changes: vec![(key.clone(), action)] },
-            Idempotency::NotIdempotent,
-            false,
-        ),
+        Action::Set { .. } | Action::Delete { .. } | Action::Increment { .. } | Action::Edit(_) => {
+            (
+                CacheRequest::Do { changes: vec![(key.clone(), action)] },
+                Idempotency::NotIdempotent,
+                false,
+            )
+        }
     };
     match kind {
         CacheRequest::Do { .. } => {
@@ -359,7 +363,18 @@ fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency
             let of = Selector::Prefix(key.to_string());
             vec![(CacheRequest::Invalidate { of }, known(30), true)]
         }
+        CacheRequest::Key(KeyRequest::Do { .. }) => {
+            let fenced = Edit { fence: Some(1), ..Edit::new(EditKind::Increment(1)) };
+            vec![change(fenced.into())]
+        }
+        // They change no value: `cache/loads.rs` and the random histories of the stores repeat them.
+        CacheRequest::Key(
+            KeyRequest::Load { .. } | KeyRequest::RenewLoad { .. } | KeyRequest::ClearFence { .. },
+        )
+        | CacheRequest::SetPolicy(_) => Vec::new(),
         CacheRequest::Get { .. }
+        | CacheRequest::Key(_)
+        | CacheRequest::Usage
         | CacheRequest::Inspect { .. }
         | CacheRequest::Line { .. }
         | CacheRequest::Keys { .. }

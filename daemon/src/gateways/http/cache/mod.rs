@@ -3,7 +3,7 @@
 mod conditions;
 
 use dsync::cache::Source;
-use dsync_ops::cache::{CacheDeletion, CacheSet, CacheValue, DeleteKey, Get, Set};
+use dsync_ops::cache::{CacheDeletion, CacheLoad, CacheSet, CacheValue, DeleteKey, Get, Load, Set};
 use dsync_ops::{Answer as _, Method, Operation as _, Result, Route};
 use http::{HeaderName, HeaderValue, StatusCode, header};
 
@@ -109,5 +109,18 @@ impl OwnEndpoint for DeleteKey {
 async fn delete(context: Context) -> Result<Reply> {
     let mut verb: DeleteKey = context.parameters()?;
     verb.conditions = conditions(&context.headers)?;
+    Ok(context.reply(&verb.run(&context.backend).await?))
+}
+
+impl OwnEndpoint for Load {
+    fn endpoint() -> Endpoint {
+        let responses = |to: &mut Responses| to.document::<CacheLoad>(200);
+        Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(load(context)))
+    }
+}
+
+async fn load(mut context: Context) -> Result<Reply> {
+    let verb: Load = context.parameters()?;
+    let _permit = context.wait(verb.wait()?)?;
     Ok(context.reply(&verb.run(&context.backend).await?))
 }

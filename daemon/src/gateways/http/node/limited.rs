@@ -6,8 +6,8 @@
 //! 4. What the reply says of other names is removed: [`redaction`].
 
 use dsync::api::{
-    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader, ServiceRequest,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
+    QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync::cache::Selector;
 use dsync_core::Fault;
@@ -145,14 +145,20 @@ impl Confined for CacheRequest {
     }
 
     async fn send(self, limited: &Limited<'_>) -> Asked<Self> {
-        let Self::Keys { of: Selector::Prefix(prefix), after, limit } = self else {
+        let Self::Key(KeyRequest::Keys { of: Selector::Prefix(prefix), after, limit }) = self
+        else {
             return limited.send(self).await;
         };
-        let request =
-            |prefix| Self::Keys { of: Selector::Prefix(prefix), after: after.clone(), limit };
+        let request = |prefix| {
+            Self::Key(KeyRequest::Keys {
+                of: Selector::Prefix(prefix),
+                after: after.clone(),
+                limit,
+            })
+        };
         limited
             .list((&prefix, limit), request, |reply| {
-                if let CacheReply::Keys { items, more } = reply {
+                if let CacheReply::LongKeys { items, more } = reply {
                     Some((items, more))
                 } else {
                     None

@@ -1,7 +1,7 @@
 //! Which names a request touches, for tokens that are limited to a prefix. The matches are exhaustive, so a new
 //! kind of request does not compile until it is classified.
 
-use dsync::api::{AdminRequest, CacheRequest, LockRequest, QueueRequest};
+use dsync::api::{AdminRequest, CacheRequest, KeyRequest, LockRequest, QueueRequest};
 use dsync::cache::Selector;
 use dsync_core::queue::Query;
 
@@ -85,17 +85,33 @@ pub(super) fn of_cache(request: &CacheRequest) -> NameScope<'_> {
         CacheRequest::Do { changes } => {
             NameScope::Names(changes.iter().map(|(key, _)| key.as_str()).collect())
         }
-        CacheRequest::Keys { of: Selector::Prefix(prefix), .. } => NameScope::Visible(prefix),
-        CacheRequest::Invalidate { of } | CacheRequest::Keys { of, .. } => match of {
+        CacheRequest::Keys { of, .. } | CacheRequest::Invalidate { of } => match of {
             Selector::Prefix(prefix) => NameScope::All(prefix),
             // Keys of any name may have it.
             Selector::Tag(_) => NameScope::All(""),
         },
+        CacheRequest::Key(request) => of_keys(request),
         CacheRequest::Inspect { key } | CacheRequest::Line { key } => {
             NameScope::Names(vec![key.as_str()])
         }
-        CacheRequest::Lost { .. } => NameScope::All(""),
-        CacheRequest::Stats | CacheRequest::View => NameScope::Nothing,
+        CacheRequest::Lost { .. } | CacheRequest::SetPolicy(_) => NameScope::All(""),
+        CacheRequest::Stats | CacheRequest::View | CacheRequest::Usage => NameScope::Nothing,
+    }
+}
+
+fn of_keys(request: &KeyRequest) -> NameScope<'_> {
+    match request {
+        KeyRequest::Get { keys, .. } => NameScope::Names(keys.iter().map(AsRef::as_ref).collect()),
+        KeyRequest::Do { changes } => {
+            NameScope::Names(changes.iter().map(|(key, _)| key.as_str()).collect())
+        }
+        KeyRequest::Keys { of: Selector::Prefix(prefix), .. } => NameScope::Visible(prefix),
+        KeyRequest::Keys { of: Selector::Tag(_), .. } => NameScope::All(""),
+        KeyRequest::Inspect { key }
+        | KeyRequest::Line { key }
+        | KeyRequest::Load { key, .. }
+        | KeyRequest::RenewLoad { key, .. }
+        | KeyRequest::ClearFence { key } => NameScope::Names(vec![key.as_str()]),
     }
 }
 

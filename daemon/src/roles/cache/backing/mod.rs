@@ -83,6 +83,15 @@ impl BackingStore {
         }
     }
 
+    /// Whether only an operator will raise that format: a new Redis store does so by itself, within moments.
+    pub async fn is_format_settled(&self, until: Instant) -> bool {
+        let Self::Redis(backing) = self else { return true };
+        let link = backing.link();
+        // Another node may just have raised it.
+        let is_checked = tokio::time::timeout_at(until, link.check_now()).await.is_ok();
+        is_checked && !link.auto_upgrades()
+    }
+
     /// Its name for error messages.
     pub fn name(&self) -> String {
         match self {

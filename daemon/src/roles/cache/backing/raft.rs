@@ -11,7 +11,7 @@ use dsync_core::cache::command::{
     Command, CommandResult, HeartbeatRequest, Query, QueryResult, StoreReply, StoreRequest,
     WritePayload,
 };
-use dsync_core::cache::op::Action;
+use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::snapshot::RAFT_RUN;
 use dsync_core::cache::view::HeartbeatReply;
 use dsync_core::format::Format;
@@ -190,8 +190,10 @@ impl RaftBacking {
 
 /// Whether the command sets a value. Other commands are not refused when the store is full.
 fn adds(command: &Command) -> bool {
-    let Command::Write { write: WritePayload::Apply(op), .. } = command else { return false };
-    !matches!(op.action, Action::Delete { .. })
+    let Command::Write { write: WritePayload::Apply(op), .. } = command else {
+        return matches!(command, Command::Claim { .. });
+    };
+    !matches!(op.action.edit().kind, EditKind::Delete | EditKind::Touch)
 }
 
 fn is_absent(found: &QueryResult) -> bool {
@@ -243,6 +245,8 @@ impl LeaderCall for StoreCall<'_> {
             | CacheAnswer::Full(..)
             | CacheAnswer::Unknown
             | CacheAnswer::Acknowledged { .. }
+            | CacheAnswer::Reads(_)
+            | CacheAnswer::Evicted
             | CacheAnswer::Directory(..) => {
                 Err(Fault::unknown(format!("{address} sent an unexpected reply")))
             }

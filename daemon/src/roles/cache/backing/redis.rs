@@ -13,6 +13,8 @@ use std::sync::Arc;
 use dsync_core::cache::command::{
     Command, CommandResult, QueryResult, StoreReply, StoreRequest, WritePayload, Writer,
 };
+use dsync_core::cache::edit::WITH_EDITS;
+use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::redis::{COMMANDS, READS, ROLLBACK, WENT_BACK, decode, encode, go_on};
 use dsync_core::cache::view::View;
 use dsync_core::format::Format;
@@ -31,6 +33,8 @@ pub struct RedisBacking {
     reads: Script,
     known: Arc<Mutex<LastLive>>,
     count_from: CountFrom,
+    /// The bytes that all keys may take; 0: any.
+    limit: u64,
 }
 
 /// The result of the last `Live`.
@@ -46,6 +50,8 @@ struct LastLive {
     version: u64,
     /// Why the last `Live` failed although Redis is reachable.
     refused: Option<String>,
+    /// The policy that the store had, in case it loses its data.
+    policy: Option<Policy>,
 }
 
 impl LastLive {
@@ -71,7 +77,20 @@ impl RedisBacking {
         }
         let commands = Script::guarded(&[ROLLBACK, COMMANDS].concat());
         let reads = Script::guarded(READS);
-        Ok(Self { link, commands, reads, known: Arc::default(), count_from: CountFrom::default() })
+        Ok(Self {
+            link,
+            commands,
+            reads,
+            known: Arc::default(),
+            count_from: CountFrom::default(),
+            limit: 0,
+        })
+    }
+
+    /// Sets the bytes that all keys may take.
+    #[must_use]
+    pub fn limited_to(self, limit: u64) -> Self {
+        Self { limit, ..self }
     }
 
     /// Sets where the versions of a new store begin.
@@ -104,10 +123,17 @@ impl RedisBacking {
     /// # Cancel safety
     /// Like that function.
     pub async fn ask(&self, request: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+        if let StoreRequest::Do(Command::Replace { epoch: 0, .. }) = request {
+            Box::pin(self.begin(until)).await?;
+        }
         let wanted = match request {
             StoreRequest::Live(_) => None,
             StoreRequest::Do(command) => {
-                Some(self.wanted(matches!(command, Command::Write { .. }))?)
+                let is_of_keys = matches!(
+                    command,
+                    Command::Write { .. } | Command::Evict { .. } | Command::Claim { .. }
+                );
+                Some(self.wanted(is_of_keys)?)
             }
             StoreRequest::Look(_) => Some(self.wanted(true)?),
         };
@@ -120,8 +146,38 @@ impl RedisBacking {
                 Fault { effect: Effect::None, ..fault }
             }
         });
+        if let Ok((StoreReply::Found(QueryResult::Usage(usage)), _)) = &result
+            && Box::pin(self.restore_policy(usage.policy, until)).await?
+        {
+            return Box::pin(self.ask(request, until)).await;
+        }
         self.note(request, &result);
         result.map(|(result, _)| result)
+    }
+
+    /// Gives a policy to a store without a view: the one that it has lost, or that of a new cluster.
+    async fn begin(&self, until: Instant) -> Result<(), Fault> {
+        let is_new = self.link.auto_upgrades() || self.link.format() >= WITH_EDITS;
+        let known = self.known.lock().policy;
+        let Some(policy) = known.or(is_new.then_some(Policy::Evict)) else { return Ok(()) };
+        self.suggest(policy, until).await.map(drop)
+    }
+
+    /// Whether the store evicted only because it was emptied, and a node that knew no better came first.
+    async fn restore_policy(&self, found: Policy, until: Instant) -> Result<bool, Fault> {
+        let known = self.known.lock().policy;
+        match known.filter(|known| found == Policy::Evict && *known != found) {
+            Some(known) => self.suggest(known, until).await,
+            None => Ok(false),
+        }
+    }
+
+    /// Sets the policy unless somebody has chosen one; true if it did.
+    async fn suggest(&self, policy: Policy, until: Instant) -> Result<bool, Fault> {
+        let request = StoreRequest::Do(Command::SetPolicy { policy, if_none: true });
+        let told = self.told(Some(&self.wanted(false)?), &request, until).await;
+        let (reply, _) = told.map_err(|fault| Fault { effect: Effect::None, ..fault })?;
+        Ok(reply == StoreReply::Done(CommandResult::Is(true)))
     }
 
     /// Moves a write to an epoch that never serves, if its own belongs to an earlier run. It is
@@ -176,7 +232,7 @@ impl RedisBacking {
             let text = format!("{} did not answer in time", self.link.name());
             Fault { code: Code::Unavailable, ..Fault::unknown(text) }
         };
-        let mut call = encode(request);
+        let mut call = encode(request, self.limit);
         if !matches!(request, StoreRequest::Look(_)) {
             let run = self.link.current_run();
             let known = self.known.lock();
@@ -188,7 +244,7 @@ impl RedisBacking {
             let (reply, run) =
                 tokio::time::timeout_at(until, asked).await.map_err(|_| late())??;
             match go_on(request, &reply) {
-                Some(next) => call = encode(&next),
+                Some(next) => call = encode(&next, self.limit),
                 None => break (reply, run),
             }
         };
@@ -218,6 +274,12 @@ impl RedisBacking {
                 )),
             ) if *run == known.run => {
                 known.version = known.version.max(item.version);
+            }
+            // A store that was just emptied has none, which reads as the legacy policy.
+            (_, Ok((StoreReply::Found(QueryResult::Usage(usage)), _)))
+                if usage.policy != Policy::Legacy || usage.size.keys > 0 =>
+            {
+                known.policy = Some(usage.policy);
             }
             // The script has removed the view, so the next one skips what was lost.
             (_, Err(fault)) if fault.message.contains(WENT_BACK) => known.version = 0,

@@ -75,7 +75,7 @@ impl Machine for BackingState {
     }
 
     fn weight(&self) -> u64 {
-        self.machine.used()
+        self.machine.weight()
     }
 
     fn read(bytes: &[u8]) -> io::Result<BackingMachine> {

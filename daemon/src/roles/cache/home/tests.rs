@@ -3,12 +3,12 @@
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
-use dsync_core::cache::op::Action;
+use dsync_core::cache::op::{Action, Outcome};
 
 use super::*;
 
-fn name(text: &str) -> Name {
-    Name::parse("name", text).unwrap()
+fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
+    text.to_owned().try_into().unwrap()
 }
 
 /// A node that joins while a change is on its way leaves nobody in doubt.

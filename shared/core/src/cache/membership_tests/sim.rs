@@ -452,24 +452,22 @@ impl Sim {
         let at = LogPosition { index: self.backing.index() + 1, term: 1, t_ms: self.now };
         let batch = Batch { commands: vec![command.clone()], limit: 0 };
         let done = self.backing.apply(at, &batch).into_iter().next();
-        match *command {
-            Command::Replace { .. } if done == Some(CommandResult::Is(true)) => {
+        let is_done = done == Some(CommandResult::Is(true));
+        if let Command::Replace { .. } = command {
+            if is_done {
                 let view = self.backing.view().clone();
                 self.say(&format!("in force: {}", invariants::brief(&view)));
                 self.views.push(view);
-                Some(What::Replaced)
             }
-            Command::Replace { .. } => Some(What::Replaced),
-            Command::TakeOver { epoch, .. } if done == Some(CommandResult::Is(true)) => {
-                if epoch > before {
-                    self.say(&format!("take over {epoch}"));
-                    let view = self.backing.view().clone();
-                    self.no_lease_before(&view, "the memory fenced");
-                }
-                Some(What::TookOver(epoch))
-            }
-            Command::TakeOver { .. } | Command::Write { .. } | Command::Fence { .. } => None,
+            return Some(What::Replaced);
         }
+        let (&Command::TakeOver { epoch, .. }, true) = (command, is_done) else { return None };
+        if epoch > before {
+            self.say(&format!("take over {epoch}"));
+            let view = self.backing.view().clone();
+            self.no_lease_before(&view, "the memory fenced");
+        }
+        Some(What::TookOver(epoch))
     }
 }
 

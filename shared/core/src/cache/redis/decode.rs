@@ -5,10 +5,11 @@ use crate::cache::command::{
     Command, CommandResult, KeyView, Query, QueryResult, Size, StoreReply, StoreRequest,
     WritePayload,
 };
+use crate::cache::edit::EditKind;
+use crate::cache::eviction::{Candidate, Policy, Usage};
 use crate::cache::item::Item;
-use crate::cache::op::{Action, Op, Value};
+use crate::cache::op::{Key, Value};
 use crate::cache::view::{HeartbeatReply, MemberHeartbeat};
-use crate::name::Name;
 use crate::redis::reply::{Read, Reply};
 
 /// Decodes the reply to the call that [`encode`](super::encode) created from `request`. `run` is the
@@ -18,68 +19,127 @@ use crate::redis::reply::{Read, Reply};
 /// A reply that the script never sends; the text is for the log. It is unknown what the call did.
 pub fn decode(request: &StoreRequest, run: &str, reply: Reply) -> Result<StoreReply, String> {
     Ok(match request {
-        StoreRequest::Do(Command::Write { write, .. }) => StoreReply::Done(written(write, reply)?),
+        StoreRequest::Do(Command::Write { write, .. }) => {
+            StoreReply::Done(executed(Some(write), reply)?)
+        }
+        StoreRequest::Do(Command::Evict { .. } | Command::Claim { .. }) => {
+            StoreReply::Done(executed(None, reply)?)
+        }
         StoreRequest::Do(
-            Command::Fence { .. } | Command::Replace { .. } | Command::TakeOver { .. },
+            Command::Fence { .. }
+            | Command::Replace { .. }
+            | Command::TakeOver { .. }
+            | Command::SetPolicy { .. }
+            | Command::RenewLoad { .. }
+            | Command::Invalidating(_)
+            | Command::ClearFence(_),
         ) => StoreReply::Done(CommandResult::Is(reply.count()? > 0)),
         StoreRequest::Live(_) => StoreReply::Seen(seen(run, reply)?),
-        StoreRequest::Look(Query::Get(_)) => {
-            let (item, ttl_ms, versions) = item(reply)?;
-            StoreReply::Found(QueryResult::Item { item, ttl_ms, versions })
-        }
-        StoreRequest::Look(Query::Keys { .. }) => {
-            let [more, keys, _] = reply.array()?;
-            let keys = keys.list()?.into_iter().map(key).collect::<Read<_>>()?;
-            StoreReply::Found(QueryResult::Keys { keys, more: more.count()? > 0 })
-        }
-        StoreRequest::Look(Query::Size) => {
-            let [keys, bytes, limit] = reply.array()?;
-            let (bytes, limit) = (bytes.count()?, limit.count()?);
-            StoreReply::Found(QueryResult::Size(Size { keys: keys.count()?, bytes, limit }))
-        }
+        StoreRequest::Look(query) => StoreReply::Found(found(query, reply)?),
     })
+}
+
+fn found(query: &Query, reply: Reply) -> Read<QueryResult> {
+    Ok(match query {
+        Query::Get(_) => {
+            let (versions, held) = item(reply)?;
+            let (item, ttl_ms) = held.unwrap_or((Item { version: versions, value: None }, None));
+            QueryResult::Item { item, ttl_ms, versions }
+        }
+        Query::Loading(_) => {
+            let (claims, held) = item(reply)?;
+            let expired = held.map(|(item, since)| (item, since.unwrap_or(0)));
+            QueryResult::Loading { is_claimed: claims > 0, expired }
+        }
+        Query::Keys { .. } | Query::KeysAndExpired { .. } => {
+            let [more, keys, _] = reply.array()?;
+            let keys = keys.list()?.into_iter().map(key_view).collect::<Read<_>>()?;
+            QueryResult::Keys { keys, more: more.count()? > 0 }
+        }
+        Query::Size => QueryResult::Size(usage(reply)?.size),
+        Query::Usage => QueryResult::Usage(usage(reply)?),
+        Query::Sample(_) => QueryResult::Sample(sample(reply)?),
+    })
+}
+
+fn usage(reply: Reply) -> Read<Usage> {
+    let [keys, bytes, limit, policy, counted, pinned, evictable, evicted] = reply.array()?;
+    let name = policy.text()?;
+    let policy = Policy::ALL.into_iter().find(|policy| policy.as_str() == name);
+    Ok(Usage {
+        policy: policy.ok_or_else(|| format!("the cache has the unknown policy {name:?}"))?,
+        size: Size { keys: keys.count()?, bytes: bytes.count()?, limit: limit.count()? },
+        counted_bytes: counted.count()?,
+        pinned_bytes: pinned.count()?,
+        evictable: evictable.count()?,
+        evicted: evicted.count()?,
+    })
+}
+
+fn sample(reply: Reply) -> Read<Vec<Candidate>> {
+    let (mut parts, mut all) = (reply.list()?.into_iter(), Vec::new());
+    while let (Some(name), Some(version), Some(traits)) = (parts.next(), parts.next(), parts.next())
+    {
+        let traits = traits.text()?;
+        let bytes = traits.split('+').next().and_then(|bytes| bytes.parse().ok());
+        let bytes = bytes.ok_or_else(|| format!("the script answered {traits:?} for a size"))?;
+        all.push(Candidate { key: key(name)?, version: version.count()?, bytes });
+    }
+    Ok(all)
 }
 
 /// The next call, if this one found no matching key in its part of the keys, and more keys follow.
 pub fn go_on(request: &StoreRequest, reply: &Reply) -> Option<StoreRequest> {
-    let StoreRequest::Look(Query::Keys { of, limit, .. }) = request else { return None };
+    let StoreRequest::Look(query @ (Query::Keys { .. } | Query::KeysAndExpired { .. })) = request
+    else {
+        return None;
+    };
     let Reply::List(parts) = reply else { return None };
-    let at = parts.get(2)?.clone().text().ok().filter(|at| !at.is_empty())?;
-    let after = Some(Name::parse("key", &at).ok()?);
-    Some(StoreRequest::Look(Query::Keys { of: of.clone(), after, limit: *limit }))
+    let at = key(parts.get(2)?.clone()).ok()?;
+    let mut next = query.clone();
+    if let Query::Keys { after, .. } | Query::KeysAndExpired { after, .. } = &mut next {
+        *after = Some(at);
+    }
+    Some(StoreRequest::Look(next))
 }
 
 /// The value in a write.
 fn sent(write: &WritePayload) -> Value {
-    match write {
-        WritePayload::Put { value, .. }
-        | WritePayload::Apply(Op { action: Action::Set { value, .. }, .. }) => value.clone(),
-        WritePayload::Apply(Op { action: Action::Increment { by }, .. }) => {
+    let kind = match write {
+        WritePayload::Put { value, .. } => return value.clone(),
+        WritePayload::Apply(op) => op.action.edit().kind,
+    };
+    match kind {
+        EditKind::Set(value) | EditKind::Fill { value, .. } => value,
+        EditKind::Increment(by) => {
             Value { bytes: by.to_string().into_bytes().into(), ..Value::default() }
         }
-        WritePayload::Apply(Op { action: Action::Delete { .. }, .. }) => Value::default(),
+        EditKind::Delete | EditKind::Touch => Value::default(),
     }
 }
 
-fn written(write: &WritePayload, reply: Reply) -> Read<CommandResult> {
+fn executed(write: Option<&WritePayload>, reply: Reply) -> Read<CommandResult> {
     let mut parts = reply.list()?.into_iter();
     let mut next = || parts.next().unwrap_or(Reply::Nil);
     let kind = next().text()?;
-    if kind == "x" {
-        return Ok(CommandResult::Fenced);
-    }
-    if kind == "f" {
-        return Ok(CommandResult::Full { used: next().count()?, limit: next().count()? });
-    }
-    let (version, outcome) = (next().count()?, outcome(&next().text()?)?);
-    let (value, ttl_ms) = match kind.as_str() {
-        "a" => (None, None),
-        "s" => (Some(sent(write)), next().count_or_none()?),
-        "h" => {
-            let ttl_ms = next().count_or_none()?;
-            (Some(value(next(), next())?), ttl_ms)
+    let write = match (kind.as_str(), write) {
+        ("x", _) => return Ok(CommandResult::Fenced),
+        ("f", _) => {
+            return Ok(CommandResult::Full { used: next().count()?, limit: next().count()? });
         }
-        other => return Err(format!("the script answered {other:?} to a write")),
+        ("r", _) => return Ok(CommandResult::NoRoom(next().count()?)),
+        ("e", None) => return Ok(CommandResult::Evicted(next().count()?)),
+        ("c", None) => return Ok(CommandResult::Claimed(next().count()?)),
+        ("n", None) => return Ok(CommandResult::Is(false)),
+        ("a" | "s" | "h", Some(write)) => write,
+        (other, _) => return Err(format!("the script answered {other:?} to a command")),
+    };
+    let (version, outcome) = (next().count()?, outcome(&next().text()?)?);
+    let ttl_ms = if kind == "a" { None } else { next().count_or_none()? };
+    let value = match kind.as_str() {
+        "s" => Some(sent(write)),
+        "h" => Some(value(next(), next())?),
+        _ => None,
     };
     Ok(CommandResult::Written { item: Item { version, value }, outcome, ttl_ms })
 }
@@ -88,21 +148,29 @@ fn value(bytes: Reply, of: Reply) -> Read<Value> {
     Ok(Value { bytes: bytes.bytes()?.into(), tags: tags(&of.text()?)? })
 }
 
-fn item(reply: Reply) -> Read<(Item<Value>, Option<u64>, u64)> {
+/// An item with a time.
+type Timed = (Item<Value>, Option<u64>);
+
+/// A number, and perhaps an item.
+fn item(reply: Reply) -> Read<(u64, Option<Timed>)> {
     let mut parts = reply.list()?.into_iter();
     let mut next = || parts.next();
-    let versions = next().unwrap_or(Reply::Nil).count()?;
-    let (Some(version), Some(bytes), Some(of), Some(ttl)) = (next(), next(), next(), next()) else {
-        return Ok((Item { version: versions, value: None }, None, versions));
+    let number = next().unwrap_or(Reply::Nil).count()?;
+    let (Some(version), Some(bytes), Some(of), Some(ms)) = (next(), next(), next(), next()) else {
+        return Ok((number, None));
     };
     let (version, value) = (version.count()?, Some(value(bytes, of)?));
-    Ok((Item { version, value }, ttl.count_or_none()?, versions))
+    Ok((number, Some((Item { version, value }, ms.count_or_none()?))))
 }
 
-fn key(reply: Reply) -> Read<KeyView> {
-    let [key, version, bytes, ttl, of] = reply.array()?;
+fn key(reply: Reply) -> Read<Key> {
+    Key::parse("key", &reply.text()?).map_err(|fault| fault.message)
+}
+
+fn key_view(reply: Reply) -> Read<KeyView> {
+    let [name, version, bytes, ttl, of] = reply.array()?;
     Ok(KeyView {
-        key: Name::parse("key", &key.text()?).map_err(|fault| fault.message)?,
+        key: key(name)?,
         version: version.count()?,
         bytes: bytes.count()?,
         ttl_ms: ttl.count_or_none()?,

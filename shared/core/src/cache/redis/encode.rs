@@ -3,40 +3,73 @@
 use super::KEY;
 use super::record::{member_bytes, tags_text, view_bytes};
 use crate::cache::command::{
-    Command, HeartbeatRequest, PAGE_BYTES, PAGE_MAX, Query, Selector, StoreRequest, WriteId,
-    WritePayload, Writer,
+    Command, EVICTING, HeartbeatRequest, PAGE_BYTES, PAGE_MAX, Query, Selector, StoreRequest,
+    WriteId, WritePayload, Writer,
 };
-use crate::cache::op::{Action, Condition, Key, Op};
+use crate::cache::edit::{Edit, EditKind};
+use crate::cache::item::Expiry;
+use crate::cache::op::{Condition, Key};
 use crate::cache::view::{View, partition_of};
 use crate::name::Name;
 use crate::redis::Call;
 
 type Args = Vec<Vec<u8>>;
 
-/// The call of the [script](super::script) that executes a request in one atomic step.
-pub fn encode(request: &StoreRequest) -> Call {
+/// The call of the [script](super::script) that executes a request in one atomic step. `limit`: the bytes that
+/// all keys may take; 0: any.
+pub fn encode(request: &StoreRequest, limit: u64) -> Call {
     let args = match request {
-        StoreRequest::Do(Command::Write { key, by, id, write }) => {
-            encode_write(key, by, *id, write)
-        }
-        StoreRequest::Do(Command::Fence { partition, node, session, skip }) => vec![
+        StoreRequest::Do(command) => encode_command(command, limit),
+        StoreRequest::Live(heartbeat) => encode_sign(heartbeat),
+        StoreRequest::Look(query) => encode_query(query, limit),
+    };
+    Call { keys: vec![KEY.as_bytes().to_vec()], args }
+}
+
+fn encode_command(command: &Command, limit: u64) -> Args {
+    match command {
+        Command::Write { key, by, id, write } => encode_write((key, by, *id), write, limit),
+        Command::Fence { partition, node, session, skip } => vec![
             b"F".to_vec(),
             fence(*partition, node),
             number(session.epoch),
             number(session.generation),
             number(*skip),
         ],
-        StoreRequest::Do(Command::Replace { epoch, view }) => {
-            let view_is = view_bytes(view);
-            vec![b"R".to_vec(), number(*epoch), number(view.epoch), view_is, names(view)]
+        Command::Replace { epoch, view } => {
+            vec![b"R".to_vec(), number(*epoch), number(view.epoch), view_bytes(view), names(view)]
         }
-        StoreRequest::Do(Command::TakeOver { epoch, skip }) => {
-            vec![b"T".to_vec(), number(*epoch), number(*skip)]
+        Command::TakeOver { epoch, skip } => vec![b"T".to_vec(), number(*epoch), number(*skip)],
+        Command::Evict { by, keys } => {
+            let keys = keys.iter().flat_map(|(key, version)| [text(key), number(*version)]);
+            [b"E".to_vec()].into_iter().chain(writer(by, EVICTING)).chain(keys).collect()
         }
-        StoreRequest::Live(heartbeat) => encode_sign(heartbeat),
-        StoreRequest::Look(query) => encode_query(query),
-    };
-    Call { keys: vec![KEY.as_bytes().to_vec()], args }
+        Command::SetPolicy { policy, if_none } => {
+            vec![b"P".to_vec(), policy.as_str().into(), flag(*if_none)]
+        }
+        Command::Claim { key, id, lease_ms } => {
+            let id = id.to_be_bytes().to_vec();
+            vec![b"C".to_vec(), text(key), id, number(*lease_ms), number(limit)]
+        }
+        Command::RenewLoad { key, ticket, lease_ms } => {
+            vec![b"N".to_vec(), text(key), number(*ticket), number(*lease_ms)]
+        }
+        Command::Invalidating(Selector::Prefix(prefix)) => {
+            vec![b"V".to_vec(), format!("p{prefix}").into_bytes()]
+        }
+        Command::Invalidating(Selector::Tag(tag)) => {
+            vec![b"V".to_vec(), format!("t{tag}").into_bytes()]
+        }
+        Command::ClearFence(key) => vec![b"X".to_vec(), text(key)],
+    }
+}
+
+fn text(key: &Key) -> Vec<u8> {
+    key.as_str().into()
+}
+
+fn flag(is_set: bool) -> Vec<u8> {
+    if is_set { b"y".to_vec() } else { Vec::new() }
 }
 
 fn number(number: u64) -> Vec<u8> {
@@ -54,38 +87,52 @@ fn names(view: &View) -> Vec<u8> {
     names.chain(["\n"]).collect::<String>().into_bytes()
 }
 
-fn encode_write(key: &Key, by: &Writer, id: WriteId, write: &WritePayload) -> Args {
-    let (epoch, of, generation) = match by {
+/// The epoch, the fence and the generation of a writer.
+fn writer(by: &Writer, partition: u16) -> [Vec<u8>; 3] {
+    match by {
         Writer::Holder(node, session) => {
-            (session.epoch, fence(partition_of(key), node), session.generation)
+            [number(session.epoch), fence(partition, node), number(session.generation)]
         }
-        Writer::Home(epoch) => (*epoch, Vec::new(), 0),
-    };
-    let mut args = vec![
-        b"W".to_vec(),
-        key.as_str().into(),
-        number(epoch),
-        of,
-        number(generation),
-        id.to_be_bytes().to_vec(),
-    ];
-    match write {
-        WritePayload::Apply(Op { action: Action::Set { value, condition, ttl_ms }, .. }) => {
-            args.extend([b"S".to_vec(), encode_condition(*condition)]);
-            args.extend([value.bytes.as_slice().to_vec(), tags_text(&value.tags)]);
-            args.push(ttl_ms.map(|ms| number(ms.max(1))).unwrap_or_default());
-        }
-        WritePayload::Apply(Op { action: Action::Delete { condition }, .. }) => {
-            args.extend([b"D".to_vec(), encode_condition(*condition)]);
-        }
-        WritePayload::Apply(Op { action: Action::Increment { by }, .. }) => {
-            args.extend([b"I".to_vec(), by.to_string().into_bytes()]);
-        }
-        WritePayload::Put { value, version } => {
-            args.extend([b"P".to_vec(), value.bytes.as_slice().to_vec()]);
-            args.extend([tags_text(&value.tags), number(*version)]);
-        }
+        Writer::Home(epoch) => [number(*epoch), Vec::new(), number(0)],
     }
+}
+
+fn encode_write((key, by, id): (&Key, &Writer, WriteId), write: &WritePayload, limit: u64) -> Args {
+    let (edit, put) = match write {
+        WritePayload::Apply(op) => (op.action.edit(), None),
+        WritePayload::Put { value, version } => {
+            (Edit::new(EditKind::Set(value.clone())), Some(*version))
+        }
+    };
+    let (kind, own_number, stale_ms) = match (&edit.kind, put) {
+        (_, Some(version)) => (b'P', version, 0),
+        (EditKind::Set(_), None) => (b'S', 0, 0),
+        (EditKind::Delete, None) => (b'D', 0, 0),
+        (EditKind::Increment(_), None) => (b'I', 0, 0),
+        (EditKind::Touch, None) => (b'T', 0, 0),
+        (EditKind::Fill { ticket, stale_ms, .. }, None) => (b'L', *ticket, *stale_ms),
+    };
+    let (value, tags) = match &edit.kind {
+        EditKind::Set(value) | EditKind::Fill { value, .. } => {
+            (value.bytes.as_slice().to_vec(), tags_text(&value.tags))
+        }
+        EditKind::Increment(by) => (by.to_string().into_bytes(), Vec::new()),
+        EditKind::Delete | EditKind::Touch => (Vec::new(), Vec::new()),
+    };
+    let expiry = match edit.expiry {
+        Expiry::Never => Vec::new(),
+        Expiry::Kept => b"k".to_vec(),
+        Expiry::After(ms) => number(ms.max(1)),
+        Expiry::AfterIfNone(ms) => format!("u{}", ms.max(1)).into_bytes(),
+    };
+    let token = edit.fence.map(|token| format!("{token:020}").into_bytes()).unwrap_or_default();
+    let mut args = Vec::with_capacity(16);
+    args.extend([b"W".to_vec(), text(key)]);
+    args.extend(writer(by, partition_of(key)));
+    args.extend([id.to_be_bytes().to_vec(), vec![kind], encode_condition(edit.condition)]);
+    args.extend([value, tags, expiry, token, number(own_number), number(stale_ms)]);
+    // What was acknowledged must be taken.
+    args.push(number(if put.is_some() { 0 } else { limit }));
     args
 }
 
@@ -99,28 +146,37 @@ fn encode_condition(condition: Condition) -> Vec<u8> {
 }
 
 fn encode_sign(HeartbeatRequest { member, count, leaves }: &HeartbeatRequest) -> Args {
-    let leaves = if *leaves { b"l".to_vec() } else { Vec::new() };
+    let leaves = flag(*leaves);
     vec![b"L".to_vec(), member.node.as_str().into(), number(*count), member_bytes(member), leaves]
 }
 
-fn encode_query(query: &Query) -> Args {
+fn encode_query(query: &Query, limit: u64) -> Args {
     match query {
-        Query::Get(key) => vec![b"G".to_vec(), key.as_str().into()],
-        Query::Size => vec![b"Z".to_vec()],
-        Query::Keys { of, after, limit } => {
-            let (set, begin) = match of {
-                Selector::Prefix(prefix) => (Vec::new(), prefix.as_str()),
-                Selector::Tag(tag) => (format!("t{tag}").into_bytes(), ""),
-            };
-            let from = match after {
-                Some(after) if after.as_str() >= begin => format!("({after}"),
-                Some(_) | None => format!("[{begin}"),
-            };
-            // This byte never occurs in UTF-8, so it sorts after all names with this prefix.
-            let to = [b"[", begin.as_bytes(), &[0xff]].concat();
-            let limit = number(u64::from((*limit).clamp(1, PAGE_MAX)));
-            let bytes = PAGE_BYTES.to_string().into_bytes();
-            vec![b"K".to_vec(), set, from.into_bytes(), to, limit, bytes]
+        Query::Get(key) => vec![b"G".to_vec(), text(key)],
+        Query::Loading(key) => vec![b"L".to_vec(), text(key)],
+        Query::Size | Query::Usage => vec![b"Z".to_vec(), number(limit)],
+        Query::Sample(runs) => {
+            let runs = runs.iter().filter(|(_, count)| *count > 0);
+            let ranks = runs.flat_map(|(first, count)| [*first, first.saturating_add(count - 1)]);
+            [b"S".to_vec()].into_iter().chain(ranks.map(number)).collect()
         }
+        Query::Keys { of, after, limit } => encode_page(of, after.as_ref(), *limit, false),
+        Query::KeysAndExpired { of, after } => encode_page(of, after.as_ref(), PAGE_MAX, true),
     }
+}
+
+fn encode_page(of: &Selector, after: Option<&Key>, limit: u32, with_expired: bool) -> Args {
+    let (set, begin) = match of {
+        Selector::Prefix(prefix) => (Vec::new(), prefix.as_str()),
+        Selector::Tag(tag) => (format!("t{tag}").into_bytes(), ""),
+    };
+    let from = match after {
+        Some(after) if after.as_str() >= begin => format!("({after}"),
+        Some(_) | None => format!("[{begin}"),
+    };
+    // This byte never occurs in UTF-8, so it sorts after all names with this prefix.
+    let to = [b"[", begin.as_bytes(), &[0xff]].concat();
+    let limit = number(u64::from(limit.clamp(1, PAGE_MAX)));
+    let bytes = PAGE_BYTES.to_string().into_bytes();
+    vec![b"K".to_vec(), set, from.into_bytes(), to, limit, bytes, flag(with_expired)]
 }

@@ -8,8 +8,9 @@
 //!   sure that no request of an epoch reaches another run than that of the epoch's view.
 //! - Redis's clock is used. It only determines when keys expire and repeated requests are
 //!   forgotten.
-//! - `Full` is returned when Redis reports that its memory is full. Then only writes with a value
+//! - `Full` is also returned when Redis reports that its memory is full. Then only writes with a value
 //!   are refused.
+//! - Keys count for the memory that they take in Redis, against the limit of the node that writes.
 //! - Versions and epochs are exact up to 2^53.
 //!
 //! # Keys
@@ -29,7 +30,11 @@ use super::view::Member;
 pub const COMMANDS: &str = concat!(
     include_str!("../../redis/lua/format.lua"),
     include_str!("lua/common.lua"),
+    include_str!("lua/lists.lua"),
+    include_str!("lua/marks.lua"),
     include_str!("lua/write.lua"),
+    include_str!("lua/loads.lua"),
+    include_str!("lua/room.lua"),
     include_str!("lua/main.lua"),
 );
 
@@ -71,11 +76,20 @@ pub const fn script(request: &StoreRequest) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cache::eviction::LOCK_BYTES_MAX;
+    use crate::cache::marks::{FENCE_MS, INVALIDATIONS_MAX};
     use crate::cache::records::GONE_MS;
 
     #[test]
     fn a_script_says_what_the_constants_say() {
         assert!(ROLLBACK.contains(WENT_BACK));
-        assert!(COMMANDS.contains(&format!("GONE_MS = {GONE_MS}\n")));
+        for line in [
+            format!("GONE_MS = {GONE_MS}\n"),
+            format!("FENCE_MS = {FENCE_MS}\n"),
+            format!("INVALIDATIONS_MAX = {INVALIDATIONS_MAX}\n"),
+            format!("LOCK_BYTES_MAX = {LOCK_BYTES_MAX}\n"),
+        ] {
+            assert!(COMMANDS.contains(&line), "{line}");
+        }
     }
 }

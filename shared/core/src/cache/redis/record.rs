@@ -106,6 +106,8 @@ pub(super) fn outcome(text: &str) -> Read<Option<Outcome>> {
         ("U", version) => Outcome::Unmet(Some(version.parse().map_err(|_| bad())?)),
         ("X", "") => Outcome::NotANumber,
         ("O", "") => Outcome::Overflow,
+        ("F", token) => Outcome::StaleFence(token.parse().map_err(|_| bad())?),
+        ("L", "") => Outcome::Superseded,
         _ => return Err(bad()),
     };
     Ok(Some(outcome))

@@ -80,6 +80,11 @@ impl<K, V> Shard<K, V> {
         self.counters
     }
 
+    /// From now on counts the uses of at least so many keys, whether they have an entry or not.
+    pub fn count_uses(&mut self, keys: u64) {
+        self.sketch.get_or_insert_with(Sketch::new).ensure(keys);
+    }
+
     /// Removes all entries and the usage statistics; the counters continue.
     pub fn clear(&mut self) {
         let (counters, round) = (self.counters, self.round);
@@ -262,6 +267,15 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         Q: Hash + ?Sized,
     {
         self.sample(self.hash(key));
+    }
+
+    /// How often a key was used lately, 0 to 15; sometimes too high.
+    pub fn uses<Q>(&self, key: &Q) -> u64
+    where
+        K: Borrow<Q>,
+        Q: Hash + ?Sized,
+    {
+        self.sketch.as_ref().map_or(0, |sketch| sketch.count(self.hash(key)))
     }
 
     fn hash<Q: Hash + ?Sized>(&self, key: &Q) -> u64

@@ -194,6 +194,23 @@ pub(super) const CHECKS: &[Entry] = &[
          error that a client would get.",
     ),
     check(
+        "DS-WRITE-008",
+        Write,
+        57,
+        "the cache has room, or makes it",
+        "The cache is nearly full and cannot evict: its policy is to refuse writes, or it is full of \
+         possible locks and fences, or the maxmemory of its Redis is below CACHE_MEMORY_BYTES. \
+         `dsctl cache policy` shows the figures.",
+    ),
+    check(
+        "DS-WRITE-009",
+        Write,
+        90,
+        "an upgraded cache has been given a policy",
+        "A cache from before format 3 refuses writes when it is full, counts less memory than it \
+         uses, and has no limit of its own in Redis, until `dsctl cache set-policy` is run.",
+    ),
+    check(
         "DS-QUEUE-001",
         Queue,
         57,

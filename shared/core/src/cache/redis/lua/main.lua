@@ -1,14 +1,6 @@
 -- Fences, views and signs of life; and the way through a call.
 
 local FORGET_MS = 60000
--- Entries of lists that a heartbeat removes.
-local SWEEP_LIVE = 3000
-
--- Redis refuses what takes memory if it is the first write of a script and the memory is full. This
--- is one that takes none: what follows is small, and must be possible then too.
-local function small()
-  call('DEL', base .. '-')
-end
 
 -- Versions that are passed over: they may have been given out, and be lost.
 local function pass_over(skip)
@@ -47,6 +39,8 @@ local function take_over()
     call('HSET', S, 'serving', ARGV[2])
     call('DEL', base .. 'f')
     pass_over(ARGV[3])
+    -- Changes may be lost that had ended a load.
+    if fenced and ARGV[3] ~= '0' then call('HSET', S, 'floor', call('HGET', S, 'version') or '0') end
   end
   return 1
 end
@@ -73,13 +67,14 @@ local function live()
       beats[#beats + 1] = of
     end
   end
-  sweep(SWEEP_LIVE)
+  sweep(SWEEP_MANY)
+  sweep_marks()
+  count_earlier()
   return { call('HGET', S, 'view') or '', call('HGET', S, 'serving') or '0', beats }
 end
 
-local what = ARGV[1]
-if what == 'W' then return write() end
-if what == 'F' then return fence() end
-if what == 'R' then return replace() end
-if what == 'T' then return take_over() end
-return live()
+local commands = {
+  F = fence, R = replace, T = take_over, L = live, E = evict, P = set_policy, C = claim, N = renew_load,
+  V = invalidating, X = clear_fence
+}
+return settle(commands[ARGV[1]]())

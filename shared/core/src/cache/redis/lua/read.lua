@@ -12,14 +12,25 @@ end
 -- G, key
 local function get()
   local record = base .. 'k:' .. ARGV[2]
-  local held = call('HMGET', record, 'n', 'v', 't')
+  local held = call('HMGET', record, 'n', 'v', 't', 'z')
   local version = call('HGET', S, 'version') or '0'
-  if not held[1] then return { version } end
-  return { version, held[1], held[2], held[3], call('PTTL', record) }
+  local ttl = held[1] and ttl_of(record, held[4])
+  if not ttl then return { version } end
+  return { version, held[1], held[2], held[3], ttl }
 end
 
--- K, tag (after a letter) or nothing for all keys, from, to, keys at most, bytes at most. Gives whether there may
--- be more, the keys, and where to go on if none was found yet.
+-- L, key
+local function loading()
+  local record = base .. 'k:' .. ARGV[2]
+  local is_claimed, z = mark_of(ARGV[2]).ticket and 1 or 0, call('HGET', record, 'z')
+  local ttl, since = ttl_of(record, z)
+  if ttl then return { is_claimed } end
+  local held = call('HMGET', record, 'n', 'v', 't')
+  return { is_claimed, held[1], held[2], held[3], since }
+end
+
+-- K, tag (after a letter) or nothing for all keys, from, to, keys at most, bytes at most, whether with those that are
+-- kept after they have expired. Gives whether there may be more, the keys, and where to go on if none was found yet.
 local function keys()
   local set = ARGV[2] == '' and N or base .. 't:' .. sub(ARGV[2], 2)
   local from, limit, most = ARGV[3], tonumber(ARGV[5]), tonumber(ARGV[6])
@@ -30,14 +41,13 @@ local function keys()
     local names = call('ZRANGEBYLEX', set, from, ARGV[4], 'LIMIT', 0, CHUNK)
     for _, name in ipairs(names) do
       local record = base .. 'k:' .. name
-      local held = call('HMGET', record, 'n', 't')
-      if held[1] then
+      local held = call('HMGET', record, 'n', 't', 'z')
+      local ttl = held[1] and (ttl_of(record, held[3]) or (ARGV[7] ~= '' and 0))
+      if ttl then
         bytes = bytes + #name + length(held[2])
         if count == limit or (bytes > most and count > 0) then return { 1, found, '' } end
         count = count + 1
-        found[count] = {
-          name, held[1], call('HSTRLEN', record, 'v'), call('PTTL', record), held[2]
-        }
+        found[count] = { name, held[1], call('HSTRLEN', record, 'v'), ttl, held[2] }
       end
     end
     if #names < CHUNK then return { 0, found, '' } end
@@ -45,13 +55,32 @@ local function keys()
   end
 end
 
--- Z
-local function size()
-  local over = call('ZCOUNT', X, '-inf', '(' .. integer(now))
-  local bytes, limit = used()
-  return { call('ZCARD', N) - over, bytes, limit }
+-- Z, limit
+local function usage()
+  local keys = call('ZCARD', N) - call('ZCOUNT', X, '-inf', '(' .. integer(now))
+  local state = call('HMGET', S, 'policy', 'bytes', 'pinned', 'evicted')
+  local policy, counted = fenced and state[1] or 'legacy', state[2] or '0'
+  local bytes, limit = counted, ARGV[2]
+  if policy == 'legacy' then bytes, limit = used() end
+  return { keys, bytes, limit, policy, counted, state[3] or '0', call('ZCARD', E), state[4] or '0' }
+end
+
+-- S, and for each run its first and its last rank. Gives the name, the version and the traits of each key, in one list.
+local function sample()
+  local found, count, prefix = {}, 0, base .. 'k:'
+  for at = 2, #ARGV, 2 do
+    for _, name in ipairs(call('ZRANGE', E, ARGV[at], ARGV[at + 1])) do
+      local held = call('HMGET', prefix .. name, 'n', 'z')
+      if held[2] then
+        found[count + 1], found[count + 2], found[count + 3], count = name, held[1], held[2], count + 3
+      end
+    end
+  end
+  return found
 end
 
 if ARGV[1] == 'G' then return get() end
 if ARGV[1] == 'K' then return keys() end
-return size()
+if ARGV[1] == 'L' then return loading() end
+if ARGV[1] == 'S' then return sample() end
+return usage()

@@ -1,0 +1,105 @@
+//! `dsctl cache get --or-load`: a command is the loader, and its output the value.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use dsync::cache::{CacheClient, Load, LoadError, Loaded, LongKey, Read, Source, Tag};
+use dsync_core::Code;
+use dsync_core::cache::op::Condition;
+use dsync_ops::cache::{CacheValue, service};
+use tokio::io::AsyncReadExt as _;
+use tokio::process::ChildStdout;
+
+use crate::child::{self, Child, SpawnOptions};
+use crate::ctx::Ctx;
+use crate::error::{Failure, Result};
+use crate::exit::Exit;
+use crate::input::bad_data;
+use crate::output::style::Format;
+use crate::signals::{self, Signals};
+use crate::verbs::print;
+
+/// Maximum output of a loader. What is too large for the cache is still printed.
+const OUTPUT_MAX: u64 = 64 * 1024 * 1024;
+/// How long a loader has to end after a signal.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// The time to live and the tags that a loaded value gets.
+type StoredAs = (Option<Duration>, Vec<Tag>);
+
+/// Prints the value of a key, and loads it first if nobody else does.
+pub(super) async fn run(
+    ctx: &Ctx,
+    key: &LongKey,
+    (options, (ttl, tags)): (&Load, StoredAs),
+    command: &[OsString],
+) -> Result<Exit> {
+    let cache = CacheClient::new(ctx.client()).timeout(ctx.settings.timeout);
+    let loaded = Box::pin(cache.get_or_load(key.as_str(), options, || output_of(ctx, command)));
+    let loaded = loaded.await.map_err(|error| match error {
+        LoadError::Cache(error) => service::error(error, Condition::Always, ctx.request_id).into(),
+        LoadError::Loader(failure) => failure,
+    })?;
+    if let Loaded::Fresh { stored: Err(why), .. } = &loaded {
+        ctx.out.note(&format!("the value was not stored: {why}"));
+    }
+    if ctx.settings.output == Format::Plain {
+        ctx.out.bytes(loaded.as_bytes())?;
+        return Ok(Exit::Done);
+    }
+    let document = match loaded {
+        Loaded::Cached(read) => CacheValue::of(key, &read),
+        Loaded::Fresh { value, stored } => {
+            let is_stored = stored.is_ok();
+            let (version, served_by) =
+                stored.map(|changed| (changed.version, changed.served_by)).unwrap_or_default();
+            let (value, source, ttl) = (Some(value), Source::Fetched, ttl.filter(|_| is_stored));
+            let read = Read { value, tags, version, source, ttl, served_by };
+            CacheValue::loaded(key, &read, is_stored)
+        }
+    };
+    print(ctx, &document)
+}
+
+/// Runs the loader. If it fails, or `dsctl` is told to end, its output may be a part of the value and is dropped.
+async fn output_of(ctx: &Ctx, command: &[OsString]) -> Result<Vec<u8>> {
+    let mut signals = Signals::ending_not_stopping()?;
+    let options = SpawnOptions { variables: &[], group: true, deadline: None, out: &ctx.out };
+    let (mut child, stdout) = child::start_read(command, &options)?;
+    let signal = tokio::select! {
+        output = collect(&mut child, stdout) => return output,
+        signal = signals.next_ending() => signal,
+    };
+    child.signal(signal);
+    drop(tokio::time::timeout(GRACE, child.wait()).await);
+    child.kill();
+    Err(not_loaded("interrupted").exit(signals::exit_of(signal)))
+}
+
+/// The whole output, as a shell takes it: until all that have it open have closed it. A failure ends the wait at once.
+async fn collect(child: &mut Child, stdout: ChildStdout) -> Result<Vec<u8>> {
+    let reading = async {
+        let mut output = Vec::new();
+        let read = stdout.take(OUTPUT_MAX + 1).read_to_end(&mut output).await;
+        let bytes =
+            read.map_err(|error| not_loaded(&format!("cannot read the output: {error}")))?;
+        if u64::try_from(bytes).is_ok_and(|bytes| bytes > OUTPUT_MAX) {
+            return Err(bad_data(format!("the loader has written more than {OUTPUT_MAX} bytes")));
+        }
+        Ok(output)
+    };
+    let ending = async {
+        let status = child.wait().await?;
+        let failed = || not_loaded(&format!("the loader failed ({status})"));
+        if status.success() { Ok(()) } else { Err(failed().exit(child::exit_of(status))) }
+    };
+    let both = tokio::try_join!(biased; reading, ending);
+    if both.is_err() {
+        child.kill();
+    }
+    both.map(|(output, ())| output)
+}
+
+fn not_loaded(why: &str) -> Failure {
+    Failure::new(Code::Internal, format!("{why}; nothing was stored")).named("load_failed")
+}

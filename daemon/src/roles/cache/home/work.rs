@@ -1,0 +1,47 @@
+//! What the directory of a home asks its node to do.
+
+use dsync_core::cache::item::Session;
+use dsync_core::cache::line_events::Revocation;
+use dsync_core::cache::op::{Key, Op, Outcome};
+use dsync_core::name::Name;
+
+/// What a home does in the backing store once no node has a copy of the key.
+#[derive(Debug, Clone)]
+pub(in crate::roles::cache) enum Task {
+    /// A change.
+    Change(Op),
+    /// Evicts the key if it has this version.
+    Evict(u64),
+}
+
+/// Work for a key that is valid only in one epoch.
+#[derive(Debug)]
+pub(in crate::roles::cache) struct HomeWork {
+    pub(in crate::roles::cache) epoch: u64,
+    pub(in crate::roles::cache) key: Key,
+    pub(in crate::roles::cache) what: WorkKind,
+}
+
+/// The kind of work.
+#[derive(Debug)]
+pub(in crate::roles::cache) enum WorkKind {
+    /// Revoke the cache line of a node.
+    Revoke { from: Name, revocation: Revocation },
+    /// Fence off a session: the backing store must refuse its writes.
+    Fence { node: Name, session: Session },
+    /// Read the key from the backing store.
+    Read,
+    /// Execute a task in the backing store.
+    Execute { request: u64, task: Task },
+}
+
+/// The answer of the backing store to a change.
+#[derive(Debug)]
+pub(in crate::roles::cache) enum Executed {
+    /// It was executed, now or earlier.
+    Done(Outcome, u64),
+    /// It was not executed.
+    Not(String),
+    /// It may have been executed, or may still be.
+    Unknown,
+}

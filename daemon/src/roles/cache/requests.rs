@@ -1,0 +1,285 @@
+//! Answers the requests of clients at this node.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dsync::api::{
+    CacheReply, CacheRequest, Changed, GetResult, KEYS_MAX, KeyRequest, RequestHeader,
+    ServiceRequest as _,
+};
+use dsync_core::cache::command::{
+    Command, CommandResult, KeyView, PAGE_MAX, Query, QueryResult, Selector,
+};
+use dsync_core::cache::eviction::Policy;
+use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
+use dsync_core::cache::op::{Action, Key, Op, check};
+use dsync_core::format::Format;
+use dsync_core::{Code, Fault};
+use futures::StreamExt as _;
+use tokio::time::Instant;
+
+use super::loads::LoadRequest;
+use super::remote_calls::unexpected;
+use super::{CacheRole, may_ask_another};
+use crate::roles::leader::stopping;
+
+/// Maximum size of the values in one reply, so that it fits into a frame.
+const REPLY_BYTES: usize = 900 * 1024;
+/// Size of the other data for each value.
+const VALUE_OVERHEAD: usize = 64;
+/// Maximum number of keys that are read or changed in parallel.
+const TOGETHER: usize = 64;
+/// The same at the beginning of a request for many keys: their values may be large.
+const TOGETHER_FIRST: usize = 4;
+/// A request stops waiting for a loader so long before its time is over.
+const LAST_LOOK: Duration = Duration::from_millis(500);
+
+impl CacheRole {
+    /// Answers a request that was [widened](CacheRequest::widened).
+    pub(super) async fn here(
+        &self,
+        head: &RequestHeader,
+        request: CacheRequest,
+        until: Instant,
+    ) -> Result<CacheReply, Fault> {
+        let needs_edits = if let CacheRequest::Key(request) = &request {
+            request.needs_edits()
+        } else {
+            request.spec().since > Format::FIRST
+        };
+        if needs_edits {
+            self.cache.require_edits(until).await?;
+        }
+        match request {
+            CacheRequest::Key(request) => self.about_keys(head.request_id, request, until).await,
+            CacheRequest::Invalidate { of } => {
+                self.invalidate_once(head.request_id, of, until).await.map(CacheReply::Invalidated)
+            }
+            CacheRequest::Keys { of, after, limit } => {
+                self.short_keys(of, after.map(Into::into), limit, until).await
+            }
+            CacheRequest::Stats => Ok(CacheReply::Stats(Box::new(self.stats(until).await))),
+            CacheRequest::Lost { from } => {
+                let from = usize::try_from(from).unwrap_or(usize::MAX);
+                let (items, more) = self.cache.shared.journal.page(from, REPLY_BYTES / 2);
+                Ok(CacheReply::Lost { items, more })
+            }
+            CacheRequest::View => Ok(CacheReply::View(self.view())),
+            CacheRequest::Usage => self.cache.usage(until).await.map(CacheReply::Usage),
+            CacheRequest::SetPolicy(policy) => self.set_policy(policy, until).await,
+            CacheRequest::Get { .. }
+            | CacheRequest::Do { .. }
+            | CacheRequest::Inspect { .. }
+            | CacheRequest::Line { .. } => {
+                Err(Fault::new(Code::Internal, "the request was not widened"))
+            }
+        }
+    }
+
+    async fn about_keys(
+        &self,
+        id: u128,
+        request: KeyRequest,
+        until: Instant,
+    ) -> Result<CacheReply, Fault> {
+        let command = match request {
+            KeyRequest::Get { keys, max_stale_ms } => {
+                return self.read(&keys, max_stale_ms, until).await;
+            }
+            KeyRequest::Do { changes } => {
+                let made = self.change(id, changes, until).await;
+                if self.cache.is_leaving()
+                    && made.iter().all(|one| may_ask_another(one.as_ref().err()))
+                {
+                    // As a whole, it can be repeated at another node.
+                    return Err(stopping());
+                }
+                return Ok(CacheReply::Done(made));
+            }
+            KeyRequest::Inspect { key } => {
+                return self.inspect(&key, until).await.map(CacheReply::Inspected);
+            }
+            KeyRequest::Line { key } => return Ok(CacheReply::Line(self.line(&key))),
+            KeyRequest::Keys { of, after, limit } => {
+                let query = Query::Keys { of, after, limit: limit.clamp(1, PAGE_MAX) };
+                let (items, more) = self.page(query, until).await?;
+                return Ok(CacheReply::LongKeys { items, more });
+            }
+            KeyRequest::Load { key, lease_ms, wait_ms, stale_ms } => {
+                let left = until.saturating_duration_since(Instant::now());
+                let wait = Duration::from_millis(wait_ms).min(left.saturating_sub(LAST_LOOK));
+                let load =
+                    LoadRequest { id, key, lease_ms, stale_ms, waits_until: Instant::now() + wait };
+                return Box::pin(self.cache.load(&load, until)).await.map(CacheReply::Load);
+            }
+            KeyRequest::RenewLoad { key, ticket, lease_ms } => {
+                Command::RenewLoad { key, ticket, lease_ms }
+            }
+            KeyRequest::ClearFence { key } => Command::ClearFence(key),
+        };
+        Ok(CacheReply::Found(self.cache.run(command, until).await? == CommandResult::Is(true)))
+    }
+
+    async fn set_policy(&self, policy: Policy, until: Instant) -> Result<CacheReply, Fault> {
+        self.cache.run(Command::SetPolicy { policy, if_none: false }, until).await?;
+        tracing::info!(policy = policy.as_str(), "the policy of the cache was set");
+        self.cache.usage(until).await.map(CacheReply::Usage)
+    }
+
+    async fn read(
+        &self,
+        keys: &[Key],
+        max_stale_ms: Option<u64>,
+        until: Instant,
+    ) -> Result<CacheReply, Fault> {
+        let (mut all, mut room) = (Vec::with_capacity(keys.len()), REPLY_BYTES);
+        // Values beyond the reply's size limit are fetched for nothing: start with few, and add
+        // more while they fit.
+        let (mut rest, mut some) = (keys, TOGETHER_FIRST);
+        while !rest.is_empty() {
+            let (now, later) = rest.split_at(some.min(rest.len()));
+            for got in self.read_some(now, max_stale_ms, until).await? {
+                let bytes = size(&got);
+                // The first value always fits. The client requests the rest again.
+                if bytes > room && !all.is_empty() {
+                    return Ok(CacheReply::Read(all));
+                }
+                room = room.saturating_sub(bytes);
+                all.push(got);
+            }
+            (rest, some) = (later, (some * 2).min(TOGETHER));
+        }
+        Ok(CacheReply::Read(all))
+    }
+
+    async fn read_some(
+        &self,
+        keys: &[Key],
+        max_stale_ms: Option<u64>,
+        until: Instant,
+    ) -> Result<Vec<GetResult>, Fault> {
+        let mut read: Vec<Option<GetResult>> = keys.iter().map(|key| self.cache.hit(key)).collect();
+        let missing = keys.iter().zip(&read).filter(|(_, got)| got.is_none());
+        let fetched = missing.map(|(key, _)| {
+            let (cache, key) = (self.cache.clone(), key.clone());
+            async move { cache.get(&key, max_stale_ms, until).await }
+        });
+        // Collected here, because a future that borrows from each key is not general enough for a
+        // handler.
+        let fetched: Vec<_> = fetched.collect();
+        let fetched = futures::future::join_all(fetched).await;
+        for (place, got) in read.iter_mut().filter(|got| got.is_none()).zip(fetched) {
+            *place = Some(got?);
+        }
+        Ok(read.into_iter().flatten().collect())
+    }
+
+    /// Executes the changes of one key in order, and those of different keys in parallel.
+    async fn change(
+        &self,
+        request: u128,
+        changes: Vec<(Key, Action)>,
+        until: Instant,
+    ) -> Vec<Result<Changed, Fault>> {
+        // Nodes of the first format do not derive ids, and may get a repetition with this one.
+        let named = self.cache.shared.backing.format() > Format::FIRST;
+        let mut of_keys: BTreeMap<Key, Vec<(u128, Action)>> = BTreeMap::new();
+        for ((key, action), place) in changes.into_iter().zip(0..) {
+            of_keys.entry(key).or_default().push((place, action));
+        }
+        let made = of_keys.into_iter().map(|(key, changes)| async move {
+            let mut made = Vec::with_capacity(changes.len());
+            for (place, action) in changes {
+                let request = request.wrapping_add(place);
+                let op = if named { Op::named(request, action) } else { Op { request, action } };
+                made.push((place, self.cache.change(&key, op, until).await));
+            }
+            made
+        });
+        let made = futures::stream::iter(made).buffer_unordered(TOGETHER);
+        let mut made: Vec<_> = made.collect::<Vec<_>>().await.into_iter().flatten().collect();
+        made.sort_unstable_by_key(|(place, _)| *place);
+        made.into_iter().map(|(_, changed)| changed).collect()
+    }
+
+    /// A page for clients that cannot read long keys. It is not empty if more follow: they could not go on.
+    async fn short_keys(
+        &self,
+        of: Selector,
+        mut after: Option<Key>,
+        limit: u32,
+        until: Instant,
+    ) -> Result<CacheReply, Fault> {
+        let most = limit.clamp(1, PAGE_MAX);
+        let mut limit = most;
+        loop {
+            let (page, more) =
+                self.page(Query::Keys { of: of.clone(), after, limit }, until).await?;
+            after = page.last().map(|view| view.key.clone());
+            let short = page.into_iter().filter_map(|view| view.convert(|key| key.as_name()));
+            let mut items: Vec<_> = short.collect();
+            if !items.is_empty() || !more || after.is_none() {
+                let most = usize::try_from(most).unwrap_or(usize::MAX);
+                let more = more || items.len() > most;
+                items.truncate(most);
+                return Ok(CacheReply::Keys { items, more });
+            }
+            limit = PAGE_MAX;
+        }
+    }
+
+    /// A page of keys, and whether more follow.
+    pub(super) async fn page(
+        &self,
+        query: Query,
+        until: Instant,
+    ) -> Result<(Vec<KeyView>, bool), Fault> {
+        let QueryResult::Keys { keys, more } = self.cache.look(query, until).await? else {
+            return Err(unexpected());
+        };
+        Ok((keys, more))
+    }
+}
+
+/// Size of a value in a reply.
+fn size(got: &GetResult) -> usize {
+    let value = got.value.as_ref().map_or(0, |value| {
+        let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + 4).sum();
+        value.bytes.as_slice().len() + tags
+    });
+    value + VALUE_OVERHEAD
+}
+
+/// Refuses invalid requests.
+pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
+    let CacheRequest::Key(request) = request else { return Ok(()) };
+    let count = match request {
+        KeyRequest::Get { keys, .. } => keys.len(),
+        KeyRequest::Do { changes } => {
+            changes.iter().try_for_each(|(_, action)| check(action))?;
+            changes.len()
+        }
+        KeyRequest::Load { lease_ms: 0, .. } => {
+            return Err(Fault::new(Code::InvalidArgument, "the lease of a load is 0"));
+        }
+        KeyRequest::Load { lease_ms, .. } | KeyRequest::RenewLoad { lease_ms, .. }
+            if *lease_ms > LOAD_LEASE_MAX_MS =>
+        {
+            let text = "the lease of a load is longer than an hour";
+            return Err(Fault::new(Code::InvalidArgument, text).hint("renew a shorter one"));
+        }
+        KeyRequest::Inspect { .. }
+        | KeyRequest::Line { .. }
+        | KeyRequest::Keys { .. }
+        | KeyRequest::Load { .. }
+        | KeyRequest::RenewLoad { .. }
+        | KeyRequest::ClearFence { .. } => 1,
+    };
+    if count == 0 || count > KEYS_MAX {
+        let text = format!("a request with {count} keys: allowed are 1 to {KEYS_MAX}");
+        return Err(
+            Fault::new(Code::InvalidArgument, text).hint("split them into several requests")
+        );
+    }
+    Ok(())
+}

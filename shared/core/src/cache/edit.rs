@@ -1,0 +1,184 @@
+//! A change of a key with all its options, and what it does to the value.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::item::{Changed, Expiry, Item};
+use super::op::{Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_MAX_MS, VALUE_MAX, Value};
+use crate::format::Format;
+use crate::{Code, Fault};
+
+/// Since this format the cache has [`Edit`]s, long keys, loads, fences and eviction.
+pub const WITH_EDITS: Format = Format(3);
+
+/// A change of a key, in the general form that every [`Action`] can be given.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Edit {
+    /// What happens to the value.
+    pub kind: EditKind,
+    /// The condition on the key.
+    pub condition: Condition,
+    /// What happens to the time to live.
+    pub expiry: Expiry,
+    /// A fencing token: the change is refused if the key has seen a larger one.
+    pub fence: Option<u64>,
+}
+
+/// What an [`Edit`] does to the value. Append only: the variant's number is stored on disk.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum EditKind {
+    /// Sets it.
+    Set(Value),
+    /// Deletes the key.
+    Delete,
+    /// Adds to the decimal number that the key holds; a missing key counts as 0.
+    Increment(i64),
+    /// Keeps it, under a new version. The key must exist.
+    Touch,
+    /// Sets it as the result of a load, unless the key was changed since the load began.
+    Fill {
+        /// The value.
+        value: Value,
+        /// Identifies the load.
+        ticket: u64,
+        /// How long the value is kept after it has expired, for readers who wait for the next load.
+        stale_ms: u64,
+    },
+}
+
+impl Edit {
+    /// An edit without a condition or a fence. A new value does not expire; otherwise the time to live is kept.
+    pub const fn new(kind: EditKind) -> Self {
+        let expiry = match kind {
+            EditKind::Set(_) | EditKind::Fill { .. } => Expiry::Never,
+            EditKind::Delete | EditKind::Increment(_) | EditKind::Touch => Expiry::Kept,
+        };
+        Self { kind, condition: Condition::Always, expiry, fence: None }
+    }
+
+    /// The effect on an item, and the outcome. Fences and tickets are checked by the backing store.
+    pub(super) fn apply(&self, item: &Item<Value>) -> (Changed<Value>, Outcome) {
+        if !self.condition.holds(item) {
+            return (Changed::Not, Outcome::Unmet(item.value.is_some().then_some(item.version)));
+        }
+        match (&self.kind, &item.value) {
+            (EditKind::Set(value) | EditKind::Fill { value, .. }, _)
+            | (EditKind::Touch, Some(value)) => (Changed::To(value.clone()), Outcome::Set),
+            (EditKind::Touch, None) => (Changed::Not, Outcome::Unmet(None)),
+            (EditKind::Delete, None) => (Changed::Not, Outcome::Deleted(false)),
+            (EditKind::Delete, Some(_)) => (Changed::Gone, Outcome::Deleted(true)),
+            (EditKind::Increment(by), value) => add(value.as_ref(), *by),
+        }
+    }
+}
+
+impl Action {
+    /// The same change in the general form.
+    #[doc(hidden)]
+    pub fn edit(&self) -> Edit {
+        match self {
+            Self::Set { value, condition, ttl_ms } => Edit {
+                condition: *condition,
+                expiry: ttl_ms.map_or(Expiry::Never, Expiry::After),
+                ..Edit::new(EditKind::Set(value.clone()))
+            },
+            Self::Delete { condition } => {
+                Edit { condition: *condition, ..Edit::new(EditKind::Delete) }
+            }
+            Self::Increment { by } => Edit::new(EditKind::Increment(*by)),
+            Self::Edit(edit) => Edit::clone(edit),
+        }
+    }
+
+    /// The value that it sets.
+    #[doc(hidden)]
+    pub fn value(&self) -> Option<&Value> {
+        match self {
+            Self::Set { value, .. } => Some(value),
+            Self::Delete { .. } | Self::Increment { .. } => None,
+            Self::Edit(edit) => match &edit.kind {
+                EditKind::Set(value) | EditKind::Fill { value, .. } => Some(value),
+                EditKind::Delete | EditKind::Increment(_) | EditKind::Touch => None,
+            },
+        }
+    }
+}
+
+/// Uses a variant of the first format if one means the same, so that all nodes can execute it.
+impl From<Edit> for Action {
+    fn from(edit: Edit) -> Self {
+        let Edit { kind, condition, expiry, fence } = edit;
+        match (kind, condition, expiry, fence) {
+            (EditKind::Set(value), _, Expiry::Never, None) => {
+                Self::Set { value, condition, ttl_ms: None }
+            }
+            (EditKind::Set(value), _, Expiry::After(ms), None) => {
+                Self::Set { value, condition, ttl_ms: Some(ms) }
+            }
+            (EditKind::Delete, _, _, None) => Self::Delete { condition },
+            (EditKind::Increment(by), Condition::Always, Expiry::Kept, None) => {
+                Self::Increment { by }
+            }
+            (kind, ..) => Self::Edit(Box::new(Edit { kind, condition, expiry, fence })),
+        }
+    }
+}
+
+pub(super) fn add(value: Option<&Value>, by: i64) -> (Changed<Value>, Outcome) {
+    let now = match value {
+        None => Some(0),
+        Some(value) => number(value.bytes.as_slice()),
+    };
+    let Some(now) = now else { return (Changed::Not, Outcome::NotANumber) };
+    let Some(sum) = now.checked_add(by) else { return (Changed::Not, Outcome::Overflow) };
+    let bytes = Bytes::from(sum.to_string().into_bytes());
+    let tags = value.map(|value| Arc::clone(&value.tags)).unwrap_or_default();
+    (Changed::To(Value { bytes, tags }), Outcome::Number(sum))
+}
+
+/// Parses a decimal number in canonical form: no plus sign and no leading zeros.
+fn number(bytes: &[u8]) -> Option<i64> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    text.parse::<i64>().ok().filter(|number| number.to_string() == text)
+}
+
+/// Checks an operation for invalid values.
+///
+/// # Errors
+/// `InvalidArgument` or `LimitReached`; the message has the value and the limit.
+pub fn check(action: &Action) -> Result<(), Fault> {
+    let bad = |text: String, hint: &str| Err(Fault::new(Code::InvalidArgument, text).hint(hint));
+    if let Some(value) = action.value() {
+        let (bytes, tags) = (value.bytes.as_slice().len(), value.tags.len());
+        if bytes > VALUE_MAX {
+            let text = format!("the value has {bytes} bytes, the limit is {VALUE_MAX}");
+            return Err(Fault::new(Code::LimitReached, text)
+                .hint("store it elsewhere, and a reference to it here"));
+        }
+        if tags > TAGS_MAX {
+            return bad(
+                format!("the key has {tags} tags, the limit is {TAGS_MAX}"),
+                "use fewer tags, or give the keys a common prefix",
+            );
+        }
+    }
+    let edit = action.edit();
+    if let EditKind::Fill { stale_ms, .. } = edit.kind
+        && stale_ms > TTL_MAX_MS
+    {
+        let text = format!("a stale value is wanted for {stale_ms} ms, the limit is {TTL_MAX_MS}");
+        return bad(text, "use about the time that a load takes");
+    }
+    match edit.expiry {
+        Expiry::After(0) | Expiry::AfterIfNone(0) => bad(
+            "the time to live is 0".to_owned(),
+            "it must be at least 1 ms; without one the key stays until it is deleted",
+        ),
+        Expiry::After(ttl) | Expiry::AfterIfNone(ttl) if ttl > TTL_MAX_MS => bad(
+            format!("the time to live is {ttl} ms, the limit is {TTL_MAX_MS} ms"),
+            "without one the key stays until it is deleted",
+        ),
+        Expiry::Kept | Expiry::Never | Expiry::After(_) | Expiry::AfterIfNone(_) => Ok(()),
+    }
+}

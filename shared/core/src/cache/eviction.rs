@@ -1,0 +1,237 @@
+//! Which keys leave a full backing store. The policy is written once, here; the stores only offer samples, and
+//! remove what they are told to.
+//!
+//! A store keeps the keys that may be evicted in the order of their last change. From [`HIGH_PERCENT`] of the limit on,
+//! a node looks at some of them, asks all nodes how often each was read, and evicts those that are worth least, until
+//! the store is at [`LOW_PERCENT`]. The youngest tenth is spared, unless a write waits and there is nothing else.
+//!
+//! Half of a sample comes from the keys that have just ceased to be young, because most keys that nobody reads again
+//! are there. So a scan passes through without displacing what is in use, as in W-TinyLFU.
+//!
+//! # Locks
+//! A small value that was set on condition that the key is missing, with a time to live, may be a lock. It is
+//! never evicted.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::command::Size;
+use super::op::Key;
+
+/// Maximum size of a value that may be a lock.
+pub const LOCK_BYTES_MAX: usize = 128;
+/// Eviction begins at this share of the limit,
+pub const HIGH_PERCENT: u64 = 95;
+/// and ends at this one.
+pub const LOW_PERCENT: u64 = 92;
+/// Maximum number of keys in a sample: the store does nothing else meanwhile.
+pub const SAMPLE_MAX: u64 = 1_024;
+/// So many keys are looked at for each one that is evicted.
+const CHOICES: u64 = 4;
+/// Minimum size of a sample.
+const SAMPLE_MIN: u64 = 64;
+/// Neighbours in the order that are sampled together. They are cheaper, but alike.
+const RUN: u64 = 16;
+/// One of so many keys is young.
+const YOUNG: u64 = 10;
+
+/// What a full cache does. Append only: the variant's number is stored on disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub enum Policy {
+    /// As before format 3: it refuses writes. With Raft, less is counted than is in use; Redis has no limit but
+    /// its own.
+    #[default]
+    Legacy,
+    /// It evicts the keys that are read least.
+    Evict,
+    /// It refuses writes.
+    Refuse,
+}
+
+impl Policy {
+    /// All policies.
+    pub const ALL: [Self; 3] = [Self::Legacy, Self::Evict, Self::Refuse];
+
+    /// Its name in commands, JSON and metrics.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Legacy => "legacy",
+            Self::Evict => "evict",
+            Self::Refuse => "refuse",
+        }
+    }
+}
+
+/// How full the backing store is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct Usage {
+    /// What it does when it is full.
+    pub policy: Policy,
+    /// Its size and its limit, as the policy counts them.
+    pub size: Size,
+    /// The memory that keys, fences and loads take. Only with [`Policy::Legacy`] does it differ from `size`.
+    pub counted_bytes: u64,
+    /// The part of it that cannot be evicted: possible locks, fences and loads.
+    pub pinned_bytes: u64,
+    /// Number of keys that can be evicted.
+    pub evictable: u64,
+    /// Number of keys that were evicted so far.
+    pub evicted: u64,
+}
+
+impl Usage {
+    /// The share of the limit that is in use; `None`: there is no limit.
+    pub fn percent(&self) -> Option<u64> {
+        self.size.bytes.saturating_mul(100).checked_div(self.size.limit)
+    }
+
+    /// Whether so many more bytes fit.
+    #[doc(hidden)]
+    pub fn has_room(&self, bytes: u64) -> bool {
+        self.size.limit == 0 || self.size.bytes.saturating_add(bytes) <= self.size.limit
+    }
+
+    /// Whether so many more bytes fit once all keys are evicted that can be.
+    #[doc(hidden)]
+    pub fn can_have_room(&self, bytes: u64) -> bool {
+        let fits = self.pinned_bytes.saturating_add(bytes) <= self.size.limit;
+        self.has_room(bytes) || (fits && self.evictable > 0)
+    }
+
+    /// The bytes above this share of the room that what is pinned leaves; 0 if it does not evict.
+    #[doc(hidden)]
+    pub fn above(&self, percent: u64) -> u64 {
+        if self.policy != Policy::Evict || self.size.limit == 0 {
+            return 0;
+        }
+        let room = self.size.limit.saturating_sub(self.pinned_bytes);
+        self.size.bytes.saturating_sub(self.pinned_bytes).saturating_sub(room / 100 * percent)
+    }
+}
+
+/// For people: `1200 keys, 60.8 of 64.0 MiB (95 %), policy evict, 300 evicted`.
+impl fmt::Display for Usage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Size { keys, bytes, limit } = self.size;
+        let mib = |bytes: u64| format!("{}.{}", bytes >> 20, (bytes % (1 << 20) * 10) >> 20);
+        write!(f, "{keys} keys, {}", mib(bytes))?;
+        match self.percent() {
+            Some(percent) => write!(f, " of {} MiB ({percent} %)", mib(limit))?,
+            None => f.write_str(" MiB without a limit")?,
+        }
+        write!(f, ", policy {}, {} evicted", self.policy.as_str(), self.evicted)
+    }
+}
+
+/// A key that could be evicted.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Candidate {
+    /// The key.
+    pub key: Key,
+    /// Its version.
+    pub version: u64,
+    /// The memory that it takes.
+    pub bytes: u64,
+}
+
+/// Neighbours in the order of eviction: the rank of the first, counted from the oldest, and their number.
+pub type Run = (u64, u64);
+
+/// Where to look for keys that free so many bytes. `is_urgent`: a write waits, so young keys go if there are no
+/// others. `random` are any bits.
+pub fn sample(usage: &Usage, bytes: u64, is_urgent: bool, random: u64) -> Vec<Run> {
+    let all = usage.evictable;
+    let old = all - all.div_ceil(YOUNG);
+    if old == 0 {
+        return if is_urgent && all > 0 { vec![(0, all)] } else { Vec::new() };
+    }
+    let average = (usage.size.bytes.saturating_sub(usage.pinned_bytes) / all).max(1);
+    let wanted = bytes.div_ceil(average).saturating_mul(CHOICES).clamp(SAMPLE_MIN, SAMPLE_MAX);
+    if old <= wanted {
+        return vec![(0, old)];
+    }
+    let recent = (all / YOUNG).max(wanted / 2);
+    let mut runs = spread((0, old - recent), wanted / 2, random);
+    runs.extend(spread((old - recent, recent), wanted / 2, random.rotate_left(32)));
+    runs
+}
+
+/// Runs with at most `count` keys in all, at equal distances within a run that is not shorter.
+fn spread((first, length): Run, count: u64, random: u64) -> Vec<Run> {
+    let runs = count / RUN;
+    let step = length / runs;
+    let offset = random % (step - RUN + 1);
+    (0..runs).map(|run| (first + run * step + offset, RUN)).collect()
+}
+
+/// The keys of a sample to evict, given how often each was read lately: enough to free so many bytes, but only the
+/// worst part of the sample.
+pub fn victims(mut sample: Vec<(Candidate, u32)>, bytes: u64) -> Vec<Candidate> {
+    // Counts stop at 15 on each node, so that a high one stands for many more reads. Among equals the oldest goes.
+    let worth = |(one, reads): &(Candidate, u32)| {
+        ((u128::from(*reads).pow(3) << 20) / u128::from(one.bytes.max(1)), one.version)
+    };
+    sample.sort_by_cached_key(worth);
+    sample.truncate(sample.len().div_ceil(usize::try_from(CHOICES).unwrap_or(1)));
+    let mut freed = 0;
+    let is_needed = |one: &Candidate| {
+        let before = freed;
+        freed = one.bytes.saturating_add(freed);
+        before < bytes
+    };
+    sample.into_iter().map(|(one, _)| one).take_while(is_needed).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn usage(keys: u64) -> Usage {
+        let size = Size { keys, bytes: keys * 500, limit: keys * 500 };
+        Usage { policy: Policy::Evict, size, evictable: keys, ..Usage::default() }
+    }
+
+    #[test]
+    fn a_sample_has_no_key_twice_and_no_young_one() {
+        for keys in (0..3_000).chain([1_000_000]) {
+            for (bytes, random) in [(1, 0), (20_000, 7), (u64::MAX, u64::MAX)] {
+                let runs = sample(&usage(keys), bytes, false, random);
+                let mut end = 0;
+                for (first, count) in &runs {
+                    assert!(*first >= end, "{keys}: {runs:?}");
+                    end = first + count;
+                }
+                assert!(end <= keys - keys.div_ceil(10), "{keys}: {runs:?}");
+                assert!(runs.iter().map(|(_, count)| count).sum::<u64>() <= SAMPLE_MAX);
+                assert_eq!(runs.is_empty(), keys < 2);
+            }
+        }
+        assert_eq!(sample(&usage(1), 1, true, 0), [(0, 1)], "a write waits for the last key");
+    }
+
+    #[test]
+    fn unread_keys_go_first_then_large_ones_then_old_ones() {
+        let one = |version: u64, bytes, reads| {
+            let key = Key::parse("key", &version.to_string()).unwrap();
+            (Candidate { key, version, bytes }, reads)
+        };
+        let mut all = vec![one(1, 500, 2), one(2, 5_000, 2), one(4, 500, 0), one(3, 500, 0)];
+        all.extend((5..17).map(|version| one(version, 100_000, 15)));
+        let order = |bytes| -> Vec<u64> {
+            victims(all.clone(), bytes).iter().map(|one| one.version).collect()
+        };
+        assert_eq!(order(u64::MAX), [3, 4, 2, 1]);
+        assert_eq!(order(501), [3, 4]);
+    }
+
+    #[test]
+    fn only_the_policy_evict_has_marks() {
+        let full = usage(1_000);
+        assert_eq!(full.above(HIGH_PERCENT), 25_000);
+        assert_eq!(Usage { pinned_bytes: 480_000, ..full }.above(HIGH_PERCENT), 1_000);
+        assert_eq!(Usage { policy: Policy::Refuse, ..full }.above(HIGH_PERCENT), 0);
+        assert!(!full.has_room(1) && full.can_have_room(500_000));
+        assert!(!Usage { pinned_bytes: 1, ..full }.can_have_room(500_000));
+    }
+}

@@ -1,0 +1,204 @@
+//! What the backing store knows of a key besides its value: its fence, and the load in progress.
+//!
+//! Both outlive the value, so they are kept apart from it, and are never evicted.
+//!
+//! # Fences
+//! The fence of a key is the largest token that a change has named. It stays while the key exists, and for
+//! [`FENCE_MS`] after that.
+//!
+//! # Loads
+//! Who finds a key missing may claim it, and gets a *ticket*, a number that is never used again. Only the holder of
+//! the ticket can fill the key. Every attempt to change the key ends the load, even a delete of the missing key: the
+//! source of the value may have changed. An invalidation cannot find keys that are missing, so it is remembered
+//! instead, and a fill that it covers is refused.
+//!
+//! # Source
+//! R. Nishtala et al., "Scaling Memcache at Facebook" (NSDI 2013), section 3.2.1.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::command::{Selector, WriteId};
+use super::cost;
+use super::edit::{Edit, EditKind};
+use super::op::{Key, Outcome, Value};
+use crate::tree::Tree;
+
+/// How long a fence outlives its key, in milliseconds: an hour.
+pub const FENCE_MS: u64 = 3_600_000;
+/// Maximum lease of a load, in milliseconds: an hour.
+pub const LOAD_LEASE_MAX_MS: u64 = 3_600_000;
+/// Number of different invalidations that are remembered. A load that lasts longer than these is not stored.
+pub const INVALIDATIONS_MAX: usize = 1_024;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Fence {
+    token: u64,
+    /// `None`: the key exists, and does not expire.
+    until: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Load {
+    pub(super) ticket: u64,
+    /// The request that has claimed it, which gets the same ticket if it is repeated.
+    pub(super) holder: WriteId,
+    pub(super) until: u64,
+}
+
+/// The mark of one key. `Default`: it has none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Mark {
+    pub(super) fence: Option<Fence>,
+    pub(super) load: Option<Load>,
+}
+
+impl Mark {
+    /// Lets an edit pass, and takes note of it. `is_invalidated` tells whether an invalidation since a ticket covers
+    /// the key with a value.
+    ///
+    /// # Errors
+    /// Why the edit is refused. The mark must be stored all the same.
+    pub(super) fn pass(
+        &mut self,
+        edit: &Edit,
+        is_invalidated: impl Fn(u64, &Value) -> bool,
+    ) -> Result<(), Outcome> {
+        if let (Some(token), Some(fence)) = (edit.fence, self.fence)
+            && token < fence.token
+        {
+            return Err(Outcome::StaleFence(fence.token));
+        }
+        match &edit.kind {
+            EditKind::Fill { value, ticket, .. } => {
+                let is_mine = self.load.take_if(|load| load.ticket == *ticket).is_some();
+                if !is_mine || is_invalidated(*ticket, value) {
+                    return Err(Outcome::Superseded);
+                }
+            }
+            // Readers that extend the life of what they read say nothing about the source.
+            EditKind::Touch => {}
+            EditKind::Set(_) | EditKind::Delete | EditKind::Increment(_) => self.load = None,
+        }
+        if let Some(token) = edit.fence {
+            self.fence = Some(Fence { token, until: None });
+        }
+        Ok(())
+    }
+
+    /// Makes the fence outlive a key that ends at this time; `None`: never.
+    pub(super) fn outlive(&mut self, end: Option<u64>) {
+        if let Some(fence) = &mut self.fence {
+            fence.until = end.map(|end| end.saturating_add(FENCE_MS));
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// When nothing is left of it; `None`: never.
+    fn due(&self) -> Option<u64> {
+        let fence = self.fence.map_or(Some(0), |fence| fence.until)?;
+        Some(fence.max(self.load.map_or(0, |load| load.until)))
+    }
+}
+
+/// The marks of all keys. Only `by_key` is stored.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Marks {
+    pub(super) by_key: Tree<Key, Mark>,
+    due: BTreeSet<(u64, Key)>,
+    bytes: u64,
+}
+
+impl Marks {
+    /// Creates the collection from stored marks, with all times shifted.
+    pub(super) fn rebuild(by_key: Tree<Key, Mark>, moved: impl Fn(u64) -> u64) -> Self {
+        let mut all = Self::default();
+        for (key, Mark { fence, load }) in by_key {
+            let fence = fence.map(|fence| Fence { until: fence.until.map(&moved), ..fence });
+            let load = load.map(|load| Load { until: moved(load.until), ..load });
+            all.put(&key, Mark { fence, load });
+        }
+        all
+    }
+
+    /// Memory in use.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// What is left of the mark of a key.
+    pub(super) fn get(&self, now: u64, key: &Key) -> Mark {
+        let Mark { fence, load } = self.by_key.get(key).copied().unwrap_or_default();
+        Mark {
+            fence: fence.filter(|fence| fence.until.is_none_or(|until| until > now)),
+            load: load.filter(|load| load.until > now),
+        }
+    }
+
+    /// The memory that a key has for its mark now, and would have for this one.
+    pub(super) fn sizes(&self, key: &Key, mark: &Mark) -> (u64, u64) {
+        let size = |is_there: bool| if is_there { cost::of_mark(key) } else { 0 };
+        (size(self.by_key.contains_key(key)), size(!mark.is_empty()))
+    }
+
+    /// Stores the mark of a key.
+    pub(super) fn put(&mut self, key: &Key, mark: Mark) {
+        if let Some(before) = self.by_key.remove(key) {
+            self.bytes = self.bytes.saturating_sub(cost::of_mark(key));
+            if let Some(due) = before.due() {
+                self.due.remove(&(due, key.clone()));
+            }
+        }
+        if !mark.is_empty() {
+            self.bytes = self.bytes.saturating_add(cost::of_mark(key));
+            self.due.extend(mark.due().map(|due| (due, key.clone())));
+            self.by_key.insert(key.clone(), mark);
+        }
+    }
+
+    /// Removes a mark of which nothing is left; false: there is none.
+    pub(super) fn sweep_one(&mut self, now: u64) -> bool {
+        let Some((_, key)) = self.due.first().filter(|(due, _)| *due <= now) else { return false };
+        self.put(&key.clone(), Mark::default());
+        true
+    }
+}
+
+/// The latest invalidations, each with the version counter at its time.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Invalidations {
+    /// Oldest first.
+    latest: Vec<(u64, Selector)>,
+    /// The version of the last one that was forgotten.
+    floor: u64,
+}
+
+impl Invalidations {
+    /// Remembers an invalidation.
+    pub(super) fn note(&mut self, version: u64, of: &Selector) {
+        self.latest.retain(|(_, known)| known != of);
+        self.latest.push((version, of.clone()));
+        if self.latest.len() > INVALIDATIONS_MAX {
+            self.floor = self.floor.max(self.latest.remove(0).0);
+        }
+    }
+
+    /// Covers all tickets up to this version: changes that ended their loads may be lost.
+    pub(super) fn cover_all(&mut self, version: u64) {
+        self.floor = version;
+    }
+
+    /// Whether one since this ticket may cover the key with this value.
+    pub(super) fn cover(&self, ticket: u64, key: &Key, value: &Value) -> bool {
+        let mut since = self.latest.iter().rev().take_while(|(version, _)| *version >= ticket);
+        self.floor >= ticket
+            || since.any(|(_, of)| match of {
+                Selector::Prefix(prefix) => key.as_str().starts_with(prefix),
+                Selector::Tag(tag) => value.tags.contains(tag),
+            })
+    }
+}

@@ -1,0 +1,81 @@
+//! Whether the cache has room, or makes it.
+
+use super::observations::Observations;
+use super::{Check, Subject};
+use crate::cache::eviction::{Policy, Usage};
+use crate::node::Role;
+
+/// Percentage of the limit from which a cache that cannot make room is reported.
+const NEAR: u64 = 90;
+const RAISE: &str = "raise CACHE_MEMORY_BYTES on all cache nodes";
+
+pub(super) fn checks(observed: &Observations) -> Vec<Check> {
+    let Some(usage) = &observed.cache else { return Vec::new() };
+    let about_cache = |check: Check| check.about(Subject::Group(Role::Cache));
+    [room(observed, usage)].into_iter().chain(legacy(observed, usage)).map(about_cache).collect()
+}
+
+fn room(observed: &Observations, usage: &Usage) -> Check {
+    let (evicts, limit) = (usage.policy == Policy::Evict, usage.size.limit);
+    let fixed = if evicts { usage.pinned_bytes } else { usage.size.bytes };
+    let warn = |text: &str| Check::warn("DS-WRITE-008", text).because(usage.to_string());
+    if limit > 0 && fixed >= limit / 100 * NEAR {
+        return if evicts {
+            warn("the cache is nearly full of possible locks and fences, which it cannot evict")
+                .fix(format!(
+                    "{RAISE}; or set fewer small values with NX, and fence fewer different keys in an hour"
+                ))
+        } else {
+            warn("the cache is nearly full, and will refuse writes")
+                .fix(format!("dsctl cache set-policy evict; or delete keys, or {RAISE}"))
+        };
+    }
+    let caches = observed.nodes.iter().filter(|node| node.role == Role::Cache);
+    let most = caches.filter_map(|node| node.redis.as_ref()?.limit).find(|most| *most > 0);
+    if let Some(most) = most.filter(|most| evicts && *most <= limit) {
+        return warn("Redis will be full before the cache evicts, and then refuse writes")
+            .because(format!("maxmemory is {most} bytes, CACHE_MEMORY_BYTES {limit}"))
+            .fix("set CACHE_MEMORY_BYTES on all cache nodes well below maxmemory, or raise that");
+    }
+    Check::pass("DS-WRITE-008", format!("the cache has {usage}"))
+}
+
+fn legacy(observed: &Observations, usage: &Usage) -> Option<Check> {
+    let caches = observed.nodes.iter().filter(|node| node.role == Role::Cache);
+    let mut settings = caches.filter_map(|node| node.settings.get("CACHE_MEMORY_BYTES"));
+    let limit = settings.next().map_or("unknown", String::as_str);
+    (usage.policy == Policy::Legacy).then(|| {
+        Check::warn("DS-WRITE-009", "the cache was upgraded, and does not evict yet")
+            .because(format!(
+                "its keys take {} bytes, and CACHE_MEMORY_BYTES is {limit}",
+                usage.counted_bytes
+            ))
+            .fix(
+                "check that CACHE_MEMORY_BYTES is large enough, then: dsctl cache set-policy evict \
+                 (or refuse, if no key may ever be dropped)",
+            )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Status;
+    use super::*;
+    use crate::cache::command::Size;
+
+    #[test]
+    fn a_full_cache_is_a_finding_only_if_it_cannot_make_room() {
+        let found = |policy, bytes, pinned_bytes| -> Vec<(&str, Status)> {
+            let size = Size { keys: 1, bytes, limit: 1_000 };
+            let cache = Some(Usage { policy, size, pinned_bytes, ..Usage::default() });
+            let all = checks(&Observations { cache, ..Observations::default() });
+            all.iter().map(|check| (check.id, check.status)).collect()
+        };
+        let (passes, warns) = (("DS-WRITE-008", Status::Pass), ("DS-WRITE-008", Status::Warn));
+        assert_eq!(found(Policy::Evict, 990, 899), [passes]);
+        assert_eq!(found(Policy::Evict, 990, 900), [warns]);
+        assert_eq!(found(Policy::Refuse, 899, 0), [passes]);
+        assert_eq!(found(Policy::Refuse, 900, 0), [warns]);
+        assert_eq!(found(Policy::Legacy, 0, 0), [passes, ("DS-WRITE-009", Status::Warn)]);
+    }
+}

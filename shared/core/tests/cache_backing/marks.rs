@@ -1,0 +1,169 @@
+//! Fences, loads and locks as time passes, and through snapshots. Random histories compare the rest with Redis.
+
+use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult, Selector, Writer};
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::eviction::Policy;
+use dsync_core::cache::item::Expiry;
+use dsync_core::cache::machine::BackingMachine;
+use dsync_core::cache::marks::{FENCE_MS, INVALIDATIONS_MAX};
+use dsync_core::cache::op::{Condition, Outcome};
+use dsync_core::format::Format;
+
+use crate::bench::{Bench, by, name, value};
+
+fn evicting() -> Bench {
+    let mut bench = Bench::serving(1);
+    bench.run(Command::SetPolicy { policy: Policy::Evict, if_none: false });
+    bench
+}
+
+fn edit(bench: &mut Bench, key: &str, edit: Edit) -> Outcome {
+    let id = u128::from(bench.machine.index());
+    let done = bench.run(by(key, Writer::Home(1), id, edit.into()));
+    assert_eq!(bench.restored(), bench.machine);
+    let CommandResult::Written { outcome, .. } = done else { panic!("{done:?}") };
+    outcome.unwrap()
+}
+
+fn set(expiry: Expiry, fence: Option<u64>) -> Edit {
+    Edit { expiry, fence, ..Edit::new(EditKind::Set(value("1", &[]))) }
+}
+
+/// Evicts all that can be, and returns their number.
+fn evict_all(bench: &mut Bench) -> CommandResult {
+    let QueryResult::Sample(all) = bench.look(&Query::Sample(vec![(0, 100)])) else { panic!() };
+    let keys = all.into_iter().map(|one| (one.key, one.version)).collect();
+    bench.run(Command::Evict { by: Writer::Home(1), keys })
+}
+
+fn claim(bench: &mut Bench, id: u128) -> Option<u64> {
+    let done = bench.run(Command::Claim { key: name("k"), id, lease_ms: 1_000 });
+    if let CommandResult::Claimed(ticket) = done { Some(ticket) } else { None }
+}
+
+fn fill(ticket: u64) -> Edit {
+    let kind = EditKind::Fill { value: value("loaded", &["t"]), ticket, stale_ms: 500 };
+    Edit { expiry: Expiry::After(100), ..Edit::new(kind) }
+}
+
+#[test]
+fn a_fence_outlives_its_key_by_an_hour_however_that_ends() {
+    for end in ["delete", "expiry", "eviction"] {
+        let mut bench = evicting();
+        edit(&mut bench, "k", set(Expiry::Never, Some(7)));
+        bench.now += 5 * FENCE_MS;
+        assert_eq!(edit(&mut bench, "k", set(Expiry::Never, Some(6))), Outcome::StaleFence(7));
+        match end {
+            "delete" => drop(edit(&mut bench, "k", Edit::new(EditKind::Delete))),
+            "eviction" => assert_eq!(evict_all(&mut bench), CommandResult::Evicted(1)),
+            _ => {
+                edit(&mut bench, "k", set(Expiry::After(10), None));
+                bench.now += 10;
+            }
+        }
+        bench.now += FENCE_MS - 1;
+        let late = set(Expiry::Never, Some(6));
+        assert_eq!(edit(&mut bench, "k", late.clone()), Outcome::StaleFence(7), "{end}");
+        bench.now += 1;
+        bench.apply(Vec::new());
+        assert_eq!(bench.machine.used(), 0, "{end}");
+        assert_eq!(edit(&mut bench, "k", late), Outcome::Set, "{end}");
+    }
+}
+
+#[test]
+fn a_lock_stays_one_through_renewals() {
+    let mut bench = evicting();
+    let hour = Expiry::After(3_600_000);
+    edit(&mut bench, "lock", Edit { condition: Condition::Absent, ..set(hour, None) });
+    let touch = |expiry| Edit { expiry, ..Edit::new(EditKind::Touch) };
+    let renewals =
+        [touch(hour), set(hour, None), set(Expiry::Kept, None), Edit::new(EditKind::Increment(1))];
+    for renewal in renewals {
+        edit(&mut bench, "lock", renewal);
+        assert_eq!(evict_all(&mut bench), CommandResult::Evicted(0));
+    }
+    edit(&mut bench, "lock", touch(Expiry::Never));
+    assert_eq!(evict_all(&mut bench), CommandResult::Evicted(1), "it has no time any more");
+}
+
+#[test]
+fn what_may_be_a_lock_of_an_earlier_format_is_one_from_the_log_and_from_a_snapshot() {
+    let mut bench = Bench::serving(1);
+    bench.machine.set_format(Format(2));
+    bench.run(by("lock", Writer::Home(1), 1, set(Expiry::After(9_000), None).into()));
+    bench.run(by("plain", Writer::Home(1), 2, set(Expiry::Never, None).into()));
+    assert_eq!(bench.restored(), bench.machine);
+    bench.machine.set_format(Format(3));
+    assert_eq!(evict_all(&mut bench), CommandResult::Evicted(0), "nobody has asked for it");
+    bench.run(Command::SetPolicy { policy: Policy::Evict, if_none: false });
+    assert_eq!(evict_all(&mut bench), CommandResult::Evicted(1));
+}
+
+#[test]
+fn a_backup_brings_its_policy() {
+    let mut old = BackingMachine::new();
+    old.set_format(Format(2));
+    let mut refusing = Bench::serving(1);
+    refusing.run(Command::SetPolicy { policy: Policy::Refuse, if_none: false });
+    for (saved, policy) in [(old, Policy::Legacy), (refusing.machine, Policy::Refuse)] {
+        let restored = evicting().machine.restore_backup(saved.frozen(), 0).unwrap();
+        assert_eq!(restored.usage(0).policy, policy);
+    }
+}
+
+#[test]
+fn a_restore_ends_the_loads_of_its_backup() {
+    let mut bench = evicting();
+    let ticket = claim(&mut bench, 1).unwrap();
+    bench.machine = bench.machine.restore_backup(bench.machine.frozen(), 0).unwrap();
+    bench.run(Command::TakeOver { epoch: 2, skip: 0 });
+    let done = bench.run(by("k", Writer::Home(2), 9, fill(ticket).into()));
+    let is_refused =
+        matches!(done, CommandResult::Written { outcome: Some(Outcome::Superseded), .. });
+    assert!(is_refused, "{done:?}");
+}
+
+#[test]
+fn a_loader_that_is_late_is_replaced() {
+    let mut bench = evicting();
+    let first = claim(&mut bench, 1).unwrap();
+    assert_eq!((claim(&mut bench, 1), claim(&mut bench, 2)), (Some(first), None));
+    bench.now += 1_000;
+    let second = claim(&mut bench, 2).unwrap();
+    assert_eq!(edit(&mut bench, "k", fill(first)), Outcome::Superseded);
+    assert_eq!(edit(&mut bench, "k", fill(second)), Outcome::Set);
+}
+
+#[test]
+fn an_expired_value_is_kept_only_for_those_who_wait_and_until_it_is_deleted() {
+    for (waited, deletes, age) in [(150, false, Some(50)), (600, false, None), (150, true, None)] {
+        let mut bench = evicting();
+        let ticket = claim(&mut bench, 1).unwrap();
+        edit(&mut bench, "k", fill(ticket));
+        bench.now += waited;
+        if deletes {
+            assert_eq!(edit(&mut bench, "k", Edit::new(EditKind::Delete)), Outcome::Deleted(false));
+        }
+        let QueryResult::Item { item, .. } = bench.look(&Query::Get(name("k"))) else { panic!() };
+        assert_eq!(item.value, None);
+        let QueryResult::Loading { expired, .. } = bench.look(&Query::Loading(name("k"))) else {
+            panic!()
+        };
+        assert_eq!(expired.map(|(_, age)| age), age);
+    }
+}
+
+#[test]
+fn a_load_that_outlasts_the_remembered_invalidations_is_not_stored() {
+    for (count, outcome) in
+        [(INVALIDATIONS_MAX, Outcome::Set), (INVALIDATIONS_MAX + 1, Outcome::Superseded)]
+    {
+        let mut bench = evicting();
+        let ticket = claim(&mut bench, 1).unwrap();
+        for number in 0..count {
+            bench.run(Command::Invalidating(Selector::Prefix(format!("other{number}"))));
+        }
+        assert_eq!(edit(&mut bench, "k", fill(ticket)), outcome);
+    }
+}

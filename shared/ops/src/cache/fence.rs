@@ -1,0 +1,49 @@
+//! `cache clear-fence`.
+
+use clap::Args;
+use dsync::api::KeyRequest;
+use dsync::cache::LongKey as Key;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::{found, request};
+use crate::view::View;
+use crate::{Answer, Backend, Operation, Parameters, Result, Route, parse};
+
+/// Make a key forget the fencing tokens that it has seen
+///
+/// Use it after a write with a wrong, too large --fence. The value stays.
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl cache clear-fence report/daily")]
+pub struct ClearFence {
+    /// The key
+    #[arg(value_parser = parse::key)]
+    #[param(path)]
+    key: Key,
+}
+
+impl Operation for ClearFence {
+    const ROUTE: Route = Route::post("/v1/cache/clear-fence/{name}").without_idempotency_key();
+    type Answer = CacheFence;
+
+    async fn run(self, backend: &dyn Backend) -> Result<CacheFence> {
+        let had = request(backend, KeyRequest::ClearFence { key: self.key.clone() }, found).await?;
+        Ok(CacheFence { key: self.key.into(), result: if had.reply { "cleared" } else { "none" } })
+    }
+}
+
+/// A key that has no fence now.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct CacheFence {
+    key: String,
+    /// `cleared`, or `none` if it had no fence.
+    result: &'static str,
+}
+
+impl Answer for CacheFence {
+    const KIND: &'static str = "CacheFence";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns("KEY:key,RESULT:result").named("key")
+    }
+}

@@ -1,0 +1,125 @@
+//! `cache policy` and `cache set-policy`.
+
+use clap::{Args, ValueEnum};
+use dsync::api::{CacheReply, CacheRequest};
+use dsync::cache::Usage;
+use dsync_core::cache::eviction;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::request;
+use crate::parameters::word_parameters;
+use crate::view::View;
+use crate::{Answer, Backend, Operation, Parameters, Result, Route};
+
+/// Show how full the cache is, and what it does when it is full
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl cache policy")]
+pub struct Policy;
+
+impl Policy {
+    /// The usage, as a node reports it.
+    pub async fn fetch(backend: &dyn Backend) -> Result<Usage> {
+        Ok(request(backend, CacheRequest::Usage, usage).await?.reply)
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is a reader for `request`")]
+pub(super) fn usage(reply: CacheReply) -> Option<Usage> {
+    if let CacheReply::Usage(usage) = reply { Some(usage) } else { None }
+}
+
+impl Operation for Policy {
+    const ROUTE: Route = Route::get("/v1/cache/policy");
+    type Answer = CacheUsage;
+
+    async fn run(self, backend: &dyn Backend) -> Result<CacheUsage> {
+        Ok(CacheUsage::of(&Self::fetch(backend).await?))
+    }
+}
+
+/// What a full cache does.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Choice {
+    /// Evict the keys that are read least
+    Evict,
+    /// Refuse writes
+    Refuse,
+    /// Refuse writes, and count memory as before format 3
+    Legacy,
+}
+
+word_parameters!(Choice);
+
+/// Set what the cache does when it is full
+///
+/// The policy is stored in the cluster. With evict, keys go at once if they take more than
+/// the limit: `dsctl cache policy` shows what they take as COUNTED.
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl cache set-policy evict")]
+pub struct SetPolicy {
+    /// The policy
+    #[arg(value_enum)]
+    policy: Choice,
+}
+
+impl Operation for SetPolicy {
+    const ROUTE: Route = Route::post("/v1/cache/set-policy");
+    type Answer = CacheUsage;
+
+    async fn run(self, backend: &dyn Backend) -> Result<CacheUsage> {
+        let policy = match self.policy {
+            Choice::Evict => eviction::Policy::Evict,
+            Choice::Refuse => eviction::Policy::Refuse,
+            Choice::Legacy => eviction::Policy::Legacy,
+        };
+        Ok(CacheUsage::of(&request(backend, CacheRequest::SetPolicy(policy), usage).await?.reply))
+    }
+}
+
+/// How full the backing store is.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "CacheStoreUsage")]
+pub struct CacheUsage {
+    /// `evict`, `refuse`, or `legacy` in a cluster that was upgraded.
+    policy: &'static str,
+    keys: u64,
+    /// What counts against the limit. With `legacy` and Redis, that is all of the server's memory.
+    bytes: u64,
+    /// 0: no limit.
+    bytes_max: u64,
+    /// Share of the limit that is in use.
+    percent: Option<u64>,
+    /// The memory that the keys take. Only with `legacy` does it differ from `bytes`.
+    counted_bytes: u64,
+    /// The part of it that is never evicted: possible locks, fences and loads.
+    pinned_bytes: u64,
+    /// Number of keys that were evicted so far.
+    evicted: u64,
+}
+
+impl CacheUsage {
+    /// The document of a usage.
+    pub fn of(usage: &Usage) -> Self {
+        Self {
+            policy: usage.policy.as_str(),
+            keys: usage.size.keys,
+            bytes: usage.size.bytes,
+            bytes_max: usage.size.limit,
+            percent: usage.percent(),
+            counted_bytes: usage.counted_bytes,
+            pinned_bytes: usage.pinned_bytes,
+            evicted: usage.evicted,
+        }
+    }
+}
+
+impl Answer for CacheUsage {
+    const KIND: &'static str = "CacheUsage";
+
+    fn view(&self) -> View {
+        let columns = "POLICY:policy,KEYS:keys,BYTES:bytes,LIMIT:bytes_max,FULL %:percent,\
+                       COUNTED:counted_bytes,PINNED:pinned_bytes,EVICTED:evicted";
+        View::from(self.document()).columns(columns).named("policy")
+    }
+}

@@ -1,0 +1,164 @@
+//! Requests about keys of any length, and their forms for earlier versions.
+
+use dsync_core::public_api::cache::{Action, LongKey, LongKeyView, Selector};
+use serde::{Deserialize, Serialize};
+
+use super::{CacheReply, CacheRequest, GetResult};
+
+/// Requests about keys of up to 1 024 bytes. A node of an earlier version gets the [`CacheRequest`] of the same name
+/// instead, if that can say the same.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyRequest {
+    /// See [`CacheRequest::Get`].
+    Get {
+        /// The keys.
+        keys: Vec<LongKey>,
+        /// The age of an acceptable copy.
+        max_stale_ms: Option<u64>,
+    },
+    /// See [`CacheRequest::Do`].
+    Do {
+        /// The keys and their changes.
+        changes: Vec<(LongKey, Action)>,
+    },
+    /// See [`CacheRequest::Inspect`].
+    Inspect {
+        /// The key.
+        key: LongKey,
+    },
+    /// See [`CacheRequest::Line`].
+    Line {
+        /// The key.
+        key: LongKey,
+    },
+    /// Lists keys, sorted by name. [`CacheReply::into_page`] reads the reply.
+    Keys {
+        /// Which keys.
+        of: Selector,
+        /// Only keys after this one.
+        after: Option<LongKey>,
+        /// Maximum number.
+        limit: u32,
+    },
+    /// Reads a key. If it is missing, makes the caller its loader, or waits for the one that there is. The reply is
+    /// [`CacheReply::Load`].
+    Load {
+        /// The key.
+        key: LongKey,
+        /// How long the caller is the loader, unless it renews that.
+        lease_ms: u64,
+        /// How long to wait for another loader.
+        wait_ms: u64,
+        /// While another one loads, accept a value that has expired at most this long ago.
+        stale_ms: u64,
+    },
+    /// Renews a load, or ends it. The reply is [`CacheReply::Found`].
+    RenewLoad {
+        /// The key.
+        key: LongKey,
+        /// From [`LoadTurn::Yours`].
+        ticket: u64,
+        /// How long it lasts from now; 0 ends it.
+        lease_ms: u64,
+    },
+    /// Removes the fence of a key. The reply is [`CacheReply::Found`].
+    ClearFence {
+        /// The key.
+        key: LongKey,
+    },
+}
+
+/// The result of [`KeyRequest::Load`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LoadTurn {
+    /// The value: the current one, or a stale one while another caller loads.
+    Value(GetResult),
+    /// The caller loads the value, and fills the key with this ticket. It is 0 if the cache is full: then the
+    /// value will not be stored.
+    Yours(u64),
+    /// Another caller is still loading.
+    Busy,
+}
+
+impl From<KeyRequest> for CacheRequest {
+    fn from(request: KeyRequest) -> Self {
+        Self::Key(request)
+    }
+}
+
+impl KeyRequest {
+    /// The same request in the first format, if it can be said there.
+    pub(crate) fn in_first_format(&self) -> Option<CacheRequest> {
+        Some(match self {
+            Self::Get { keys, max_stale_ms } => CacheRequest::Get {
+                keys: keys.iter().map(LongKey::as_name).collect::<Option<_>>()?,
+                max_stale_ms: *max_stale_ms,
+            },
+            Self::Do { changes } => {
+                let short = |(key, action): &(LongKey, Action)| {
+                    let is_first = !matches!(action, Action::Edit(_));
+                    key.as_name().filter(|_| is_first).map(|key| (key, action.clone()))
+                };
+                CacheRequest::Do { changes: changes.iter().map(short).collect::<Option<_>>()? }
+            }
+            Self::Inspect { key } => CacheRequest::Inspect { key: key.as_name()? },
+            Self::Line { key } => CacheRequest::Line { key: key.as_name()? },
+            Self::Keys { of, after, limit } => {
+                let after = after.as_ref().map_or(Some(None), |key| key.as_name().map(Some))?;
+                CacheRequest::Keys { of: of.clone(), after, limit: *limit }
+            }
+            Self::Load { .. } | Self::RenewLoad { .. } | Self::ClearFence { .. } => return None,
+        })
+    }
+
+    /// Whether only a backing store with format 3 can serve it.
+    #[doc(hidden)]
+    pub fn needs_edits(&self) -> bool {
+        match self {
+            Self::Get { keys, .. } => keys.iter().any(LongKey::is_long),
+            Self::Do { changes } => changes
+                .iter()
+                .any(|(key, action)| key.is_long() || matches!(action, Action::Edit(_))),
+            Self::Inspect { key } | Self::Line { key } => key.is_long(),
+            Self::Keys { after, .. } => after.as_ref().is_some_and(LongKey::is_long),
+            Self::Load { .. } | Self::RenewLoad { .. } | Self::ClearFence { .. } => true,
+        }
+    }
+}
+
+impl CacheRequest {
+    /// The same as a [`KeyRequest`], if there is one with the same reply.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn widened(self) -> Self {
+        Self::Key(match self {
+            Self::Get { keys, max_stale_ms } => {
+                KeyRequest::Get { keys: keys.into_iter().map(Into::into).collect(), max_stale_ms }
+            }
+            Self::Do { changes } => KeyRequest::Do {
+                changes: changes.into_iter().map(|(key, action)| (key.into(), action)).collect(),
+            },
+            Self::Inspect { key } => KeyRequest::Inspect { key: key.into() },
+            Self::Line { key } => KeyRequest::Line { key: key.into() },
+            Self::Invalidate { .. }
+            | Self::Keys { .. }
+            | Self::Stats
+            | Self::Lost { .. }
+            | Self::View
+            | Self::Key(_)
+            | Self::Usage
+            | Self::SetPolicy(_) => return self,
+        })
+    }
+}
+
+impl CacheReply {
+    /// The keys in a reply to [`KeyRequest::Keys`] by a node of any version, and whether more follow.
+    pub fn into_page(self) -> Option<(Vec<LongKeyView>, bool)> {
+        if let Self::Keys { items, more } = self {
+            let items = items.into_iter().filter_map(|view| view.convert(|key| Some(key.into())));
+            return Some((items.collect(), more));
+        }
+        if let Self::LongKeys { items, more } = self { Some((items, more)) } else { None }
+    }
+}

@@ -1,0 +1,210 @@
+//! Get-or-load: one loader for all who miss a key.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::item::Expiry;
+use dsync_core::cache::op::{Action, Bytes, Key, Tag, Value, check, tags_of};
+use dsync_core::{Code, Fault};
+use tokio::time::{Instant, sleep};
+
+use super::answer::{Changed, Read};
+use super::client::{CacheClient, misplaced, was_set};
+use super::error::CacheError;
+use crate::api::{CacheReply, KeyRequest, LoadTurn};
+use crate::dial::millis;
+
+/// How long a loader that has died is waited for.
+const LEASE: Duration = Duration::from_secs(5);
+/// How long one request waits for another loader.
+const POLL: Duration = Duration::from_secs(5);
+
+/// Options of [`CacheClient::get_or_load`]. By default the value does not expire, and a caller waits as long as
+/// another one loads.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Load {
+    ttl: Option<Duration>,
+    tags: Vec<Tag>,
+    stale: Duration,
+    wait: Option<Duration>,
+}
+
+impl Load {
+    /// The defaults.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the time to live of a loaded value.
+    #[must_use]
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl = Some(ttl);
+        self
+    }
+
+    /// Adds a tag to a loaded value.
+    ///
+    /// # Errors
+    /// `InvalidArgument` with the broken rule.
+    pub fn tag(mut self, tag: &str) -> Result<Self, Fault> {
+        self.tags.push(Tag::parse("tag", tag)?);
+        Ok(self)
+    }
+
+    /// While another caller loads, accepts a value that has expired at most this long ago; and keeps a loaded value
+    /// for that. One that was deleted or invalidated is never returned.
+    #[must_use]
+    pub fn stale_while_loading(mut self, stale: Duration) -> Self {
+        self.stale = stale;
+        self
+    }
+
+    /// Waits at most this long for another loader.
+    #[must_use]
+    pub fn wait(mut self, wait: Duration) -> Self {
+        self.wait = Some(wait);
+        self
+    }
+
+    fn fill(&self, bytes: Bytes, ticket: u64) -> Action {
+        let value = Value { bytes, tags: tags_of(self.tags.clone()) };
+        let fill = Edit::new(EditKind::Fill { value, ticket, stale_ms: millis(self.stale) });
+        Edit { expiry: self.ttl.map(millis).map_or(Expiry::Never, Expiry::After), ..fill }.into()
+    }
+}
+
+/// The result of [`CacheClient::get_or_load`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Loaded {
+    /// The cache had the value, or another caller has loaded it.
+    Cached(Read),
+    /// This caller has loaded it.
+    Fresh {
+        /// What the loader returned.
+        value: Bytes,
+        /// Its version in the cache, or why it was not stored.
+        stored: Result<Changed, CacheError>,
+    },
+}
+
+impl Loaded {
+    /// The bytes of the value.
+    pub fn as_bytes(&self) -> &[u8] {
+        match self {
+            Self::Cached(read) => read.as_bytes().unwrap_or_default(),
+            Self::Fresh { value, .. } => value.as_slice(),
+        }
+    }
+}
+
+/// Why [`CacheClient::get_or_load`] has no value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LoadError<E> {
+    /// The cache cannot be used; or, with the code `Timeout`, another caller is still loading.
+    #[error(transparent)]
+    Cache(#[from] CacheError),
+    /// The loader has failed. Nothing was stored, and the next caller loads.
+    #[error(transparent)]
+    Loader(E),
+}
+
+impl CacheClient {
+    /// Reads a key, and if it is missing, loads and stores its value. Of all who miss the key at the same time, in
+    /// whatever process, one runs its loader, and the others wait for that value.
+    ///
+    /// If the key is set, deleted or invalidated while the loader runs, the value is returned but not stored. So a
+    /// program that first changes its database and then deletes the key never leaves an old value in the cache.
+    ///
+    /// The loader must not block its task: a load that is not renewed for 5 s passes to the next caller.
+    ///
+    /// # Errors
+    /// See [`LoadError`].
+    ///
+    /// # Cancel safety
+    /// If the future is dropped while it loads, the next caller loads 5 s later.
+    pub async fn get_or_load<V: Into<Vec<u8>>, E, F: Future<Output = Result<V, E>>>(
+        &self,
+        key: &str,
+        options: &Load,
+        loader: impl FnOnce() -> F,
+    ) -> Result<Loaded, LoadError<E>> {
+        check(&options.fill(Bytes::default(), 0)).map_err(CacheError::unsent)?;
+        let read = self.get(key).await?;
+        if read.value.is_some() {
+            return Ok(Loaded::Cached(read));
+        }
+        let key = Key::parse("key", key).map_err(CacheError::from)?;
+        // A ticket must not be given again for a later load.
+        let cache = self.clone().under(0);
+        let ticket = match Box::pin(cache.turn(&key, options)).await? {
+            Ok(read) => return Ok(Loaded::Cached(read)),
+            Err(ticket) => ticket,
+        };
+        let loaded = tokio::select! {
+            loaded = loader() => loaded.map(|value| Bytes::from(value.into())),
+            never = Box::pin(cache.keep_loading(&key, ticket)) => match never {},
+        };
+        let value = match loaded {
+            Ok(value) => value,
+            Err(error) => {
+                cache.renew_load(&key, ticket, Duration::ZERO).await;
+                return Err(LoadError::Loader(error));
+            }
+        };
+        let filled = cache.change(key.clone(), options.fill(value.clone(), ticket)).await;
+        let stored = filled.and_then(|(changed, served_by)| was_set(&key, changed, served_by));
+        if stored.as_ref().is_err_and(|why| !matches!(why, CacheError::Superseded { .. })) {
+            cache.renew_load(&key, ticket, Duration::ZERO).await;
+        }
+        Ok(Loaded::Fresh { value, stored })
+    }
+
+    /// Waits for the value, or for the ticket to load it.
+    async fn turn(&self, key: &Key, options: &Load) -> Result<Result<Read, u64>, CacheError> {
+        let begun = Instant::now();
+        loop {
+            let left = options.wait.map_or(POLL, |wait| wait.saturating_sub(begun.elapsed()));
+            let wait = left.min(POLL);
+            let mut patient = self.clone();
+            if !patient.options.timeout.is_zero() {
+                patient.options.timeout = patient.options.timeout.saturating_add(wait);
+            }
+            let request = KeyRequest::Load {
+                key: key.clone(),
+                lease_ms: millis(LEASE),
+                wait_ms: millis(wait),
+                stale_ms: millis(options.stale),
+            };
+            let (reply, served_by) = patient.ask(request).await?;
+            let CacheReply::Load(turn) = reply else { return Err(misplaced(&served_by)) };
+            match turn {
+                LoadTurn::Value(got) => return Ok(Ok(Read::of(got, &served_by))),
+                LoadTurn::Yours(ticket) => return Ok(Err(ticket)),
+                LoadTurn::Busy if options.wait.is_some_and(|wait| begun.elapsed() >= wait) => {
+                    let text = format!("another caller is still loading {key}");
+                    return Err(CacheError::Fault(Fault::new(Code::Timeout, text)));
+                }
+                LoadTurn::Busy => {}
+            }
+        }
+    }
+
+    async fn keep_loading(&self, key: &Key, ticket: u64) -> Infallible {
+        // A node that hangs must leave time to ask another one.
+        let hasty = self.clone().timeout(LEASE / 2);
+        loop {
+            sleep(LEASE / 5).await;
+            if hasty.renew_load(key, ticket, LEASE).await == Some(false) {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Whether the load was still in progress; `None`: unknown, and then its lease decides.
+    async fn renew_load(&self, key: &Key, ticket: u64, lease: Duration) -> Option<bool> {
+        let request = KeyRequest::RenewLoad { key: key.clone(), ticket, lease_ms: millis(lease) };
+        let (reply, _) = Box::pin(self.ask(request)).await.ok()?;
+        Some(reply == CacheReply::Found(true))
+    }
+}

@@ -1,0 +1,215 @@
+//! Figures of eviction: `cache_evict hits|churn|tags`.
+//!
+//! Run by `tests/bench`, in a release build. Each run has three nodes of its own, and prints one line per figure.
+#![expect(clippy::print_stdout, reason = "a bench prints")]
+#![expect(clippy::panic, clippy::expect_used, reason = "a bench fails by panicking")]
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use dsync::cache::{CacheClient, Set};
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::{Redis, RedisPlan};
+use futures::future::join_all;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::Instant;
+
+/// Keys that are asked for; the store holds about a tenth of them.
+const KEYS: u32 = 50_000;
+/// Reads of a run, of which the second half counts.
+const READS: usize = 200_000;
+/// Reads that are sent together.
+const BATCH: usize = 50;
+const CLIENTS: u32 = 64;
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    for on_redis in [false, true] {
+        match std::env::args().nth(1).as_deref() {
+            Some("hits") => {
+                hits(on_redis, 0.8).await;
+                hits(on_redis, 1.0).await;
+            }
+            Some("churn") => churn(on_redis).await,
+            Some("tags") => tags(on_redis).await,
+            _ => panic!("usage: cache_evict hits | churn | tags"),
+        }
+    }
+}
+
+const fn store(on_redis: bool) -> &'static str {
+    if on_redis { "redis" } else { "raft" }
+}
+
+fn float(count: impl TryInto<u32>) -> f64 {
+    count.try_into().map_or(f64::INFINITY, f64::from)
+}
+
+/// Keys by Zipf's law; one read in five belongs to a scan of keys that never come again.
+fn trace(skew: f64) -> Vec<String> {
+    let mut sum = 0.0;
+    let sums: Vec<f64> = (1..=KEYS)
+        .map(|rank| {
+            sum += f64::from(rank).powf(-skew);
+            sum
+        })
+        .collect();
+    let mut rng = StdRng::seed_from_u64(1);
+    let key = |at: usize| {
+        let drawn = rng.random::<f64>() * sum;
+        let rank = sums.partition_point(|sum| *sum < drawn);
+        if at % 20_000 < 4_000 { format!("scan:{at:07}") } else { format!("user:{rank:07}") }
+    };
+    (0..READS).map(key).collect()
+}
+
+/// Cache-aside at three nodes, and then at a Redis with `allkeys-lfu` that holds as many keys.
+async fn hits(on_redis: bool, skew: f64) {
+    let limit = if on_redis { "5MiB" } else { "2500KiB" };
+    let nodes = Nodes::start(on_redis, false, &format!("CACHE_MEMORY_BYTES={limit}\n")).await;
+    let (caches, trace) = ([0, 1, 2].map(|node| nodes.client(node)), trace(skew));
+    let (mut hits, mut held) = (0, Vec::new());
+    for ((at, keys), cache) in trace.chunks(BATCH).enumerate().zip(caches.iter().cycle()) {
+        let reads = cache.get_many(keys).await.expect("they are read");
+        let missed = keys.iter().zip(reads).filter(|(_, read)| read.value.is_none());
+        let set = cache.set_many(missed.map(|(key, _)| (key, Set::new(vec![0; 100])))).await;
+        let set = set.expect("they are good");
+        assert!(set.iter().all(Result::is_ok), "{set:?}");
+        if at * BATCH >= READS / 2 {
+            hits += BATCH - set.len();
+            held.push(cache.usage().await.expect("it has a usage").size.keys);
+        }
+    }
+    let keys = float(held.iter().sum::<u64>()) / float(held.len());
+    let (peer_hits, peer_keys) = lfu(&trace, keys).await;
+    let percent = |hits: usize| float(hits) * 200.0 / float(READS);
+    println!(
+        "hits     {:5} Zipf {skew:.1} with scans: dsync {:.1} % with {keys:.0} keys, Redis allkeys-lfu {:.1} % with {peer_keys:.0}",
+        store(on_redis),
+        percent(hits),
+        percent(peer_hits)
+    );
+}
+
+/// Hits in the second half, and the keys that were held on average.
+async fn lfu(trace: &[String], keys: f64) -> (usize, f64) {
+    let server = Redis::start(RedisPlan::default()).await;
+    let mut redis = server.connection();
+    let mut run = |words: &str| -> redis::Value {
+        let mut command = redis::Cmd::new();
+        command.arg(words.split(' ').collect::<Vec<_>>()).query(&mut redis).expect("it is there")
+    };
+    run("CONFIG SET maxmemory-policy allkeys-lfu");
+    let (mut limit, mut hits, mut held) = (keys.mul_add(180.0, 1_200_000.0), 0, Vec::new());
+    let value = "x".repeat(100);
+    for (at, key) in trace.iter().enumerate() {
+        if at % 500 == 0 {
+            let now = float(redis::from_redis_value::<u64>(run("DBSIZE")).expect("a number"));
+            // Redis has no limit of keys, so its limit of bytes follows their number.
+            limit += if at < READS / 10 { 0.0 } else { (keys - now) * 50.0 };
+            run(&format!("CONFIG SET maxmemory {limit:.0}"));
+            held.extend((at >= READS / 2).then_some(now));
+        }
+        if run(&format!("GET {key}")) == redis::Value::Nil {
+            run(&format!("SET {key} {value}"));
+        } else if at >= READS / 2 {
+            hits += 1;
+        }
+    }
+    (hits, held.iter().sum::<f64>() / float(held.len()))
+}
+
+/// The largest resident size that a process has had, in MiB.
+fn peak_mib(pid: u32) -> f64 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("it is told");
+    line.trim().trim_end_matches(" kB").parse::<f64>().expect("a number") / 1_024.0
+}
+
+/// The same for the largest node, or for Redis if that is the store.
+fn store_mib(nodes: &Nodes) -> f64 {
+    let Some(redis) = &nodes.redis else { return nodes_mib(nodes) };
+    let mut info = redis::cmd("INFO");
+    let info: String = info.arg("server").query(&mut redis.connection()).expect("it is there");
+    let pid = info.lines().find_map(|line| line.strip_prefix("process_id:")?.parse().ok());
+    peak_mib(pid.expect("it is told"))
+}
+
+fn nodes_mib(nodes: &Nodes) -> f64 {
+    let pids = nodes.cluster.nodes.iter().map(|node| node.pid().expect("it runs"));
+    pids.map(peak_mib).fold(0.0, f64::max)
+}
+
+/// Sets so many new keys, and gives the rate.
+async fn write(nodes: &Nodes, (next, count): (&AtomicU32, u32), set: impl Fn(u32) -> Set) -> f64 {
+    let (begun, end) = (Instant::now(), next.load(Ordering::Relaxed) + count);
+    let caches = [0, 1, 2].map(|node| nodes.client(node));
+    let client = async |cache: &CacheClient| {
+        let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        for number in numbers.take_while(|number| *number < end) {
+            cache.set(&format!("user:{number:08}"), set(number)).await.expect("it is set");
+        }
+    };
+    join_all((0..CLIENTS).zip(caches.iter().cycle()).map(|(_, cache)| client(cache))).await;
+    f64::from(count) / begun.elapsed().as_secs_f64()
+}
+
+/// Ten times the store's size is written through it.
+async fn churn(on_redis: bool) {
+    const MIB: u32 = 64;
+    let lines = format!("CACHE_MEMORY_BYTES={MIB}MiB\n");
+    let nodes = Nodes::start(on_redis, false, &lines).await;
+    let (idle, next, value) = (store_mib(&nodes), AtomicU32::new(0), |_| Set::new(vec![0; 2_000]));
+    write(&nodes, (&next, 2_000), value).await;
+    let usage = nodes.any().usage().await.expect("it has a usage");
+    let fit = u32::try_from(usage.size.limit / (usage.size.bytes / usage.size.keys)).expect("few");
+    write(&nodes, (&next, fit), value).await;
+    // In turns with a store of the same size whose keys are only replaced: its log and its snapshots are alike.
+    let roomy = Nodes::start(on_redis, false, &lines).await;
+    let replace = async || write(&roomy, (&AtomicU32::new(0), fit * 8 / 10), value).await;
+    replace().await;
+    let (mut full, mut with_room) = (Vec::new(), Vec::new());
+    for _ in 0..9 {
+        full.push(write(&nodes, (&next, fit), value).await);
+        with_room.push(replace().await);
+    }
+    let [full, with_room] = [full, with_room].map(|mut rates| {
+        rates.sort_by(f64::total_cmp);
+        *rates.get(4).expect("the median")
+    });
+    let grown = store_mib(&nodes) - idle;
+    println!(
+        "churn    {:5} sets when full {:.2}x of those with room ({full:.0} and {with_room:.0}/s); the store has grown by {grown:.0} MiB at most, {:.2}x of its limit",
+        store(on_redis),
+        full / with_room,
+        grown / f64::from(MIB)
+    );
+}
+
+/// Keys with 16 tags of their own; then one node reads them all.
+async fn tags(on_redis: bool) {
+    const COUNT: u32 = 50_000;
+    let nodes = Nodes::start(on_redis, false, "CACHE_MEMORY_BYTES=1GiB\nCACHE_BYTES=1GiB\n").await;
+    let idle = store_mib(&nodes);
+    let tagged = |number| {
+        let tag = |set: Set, tag| set.tag(&format!("{number}-{tag}")).expect("a good tag");
+        (0..16).fold(Set::new(vec![0; 100]), tag)
+    };
+    write(&nodes, (&AtomicU32::new(0), COUNT), tagged).await;
+    let mib = |bytes: u64| float(bytes >> 10) / 1_024.0;
+    let counted = mib(nodes.any().usage().await.expect("it has a usage").size.bytes);
+    let grown = store_mib(&nodes) - idle;
+    println!(
+        "tags     {:5} store: {counted:.0} MiB counted, {grown:.0} MiB resident",
+        store(on_redis)
+    );
+    if on_redis {
+        let keys: Vec<String> = (0..COUNT).map(|number| format!("user:{number:08}")).collect();
+        let idle = nodes_mib(&nodes);
+        for node in 0..3 {
+            nodes.client(node).get_many(&keys).await.expect("they are read");
+        }
+        let counted = mib(nodes.client(0).stats().await.expect("it has statistics").bytes);
+        println!("copies   {counted:.0} MiB counted, {:.0} MiB resident", nodes_mib(&nodes) - idle);
+    }
+}

@@ -1,0 +1,200 @@
+//! A full store, with the same scenarios on both kinds.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use dsync::cache::{CacheClient, CacheError, Loaded, Policy, Selector, Set};
+use dsync::lock::Token;
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::node::http_get;
+use dsync_tests::process::{Redis, RedisPlan};
+
+const LIMIT: u64 = 1 << 20;
+const HOUR: Duration = Duration::from_secs(3_600);
+
+fn names(of: &str, count: usize) -> Vec<String> {
+    (0..count).map(|n| format!("{of}/{n:04}")).collect()
+}
+
+async fn set_all(cache: &CacheClient, keys: &[String], set: &Set) {
+    for some in keys.chunks(50) {
+        for done in cache.set_many(some.iter().map(|key| (key, set.clone()))).await.unwrap() {
+            done.unwrap();
+        }
+    }
+}
+
+async fn present(cache: &CacheClient, keys: &[String]) -> usize {
+    cache.get_many(keys).await.unwrap().iter().filter(|read| read.value.is_some()).count()
+}
+
+/// Writes three times the store's size.
+async fn flood(cache: &CacheClient) {
+    set_all(cache, &names("flood", 1_000), &Set::new(vec![0; 3_000])).await;
+}
+
+async fn keeps_what_is_read_and_locks(nodes: &Nodes) {
+    let (writer, reader) = (nodes.client(0), nodes.client(1));
+    assert_eq!(writer.usage().await.unwrap().policy, Policy::Evict);
+    let (hot, cold, locks) = (names("hot", 20), names("cold", 20), names("lock", 20));
+    set_all(&writer, &[hot.clone(), cold.clone()].concat(), &Set::new(vec![0; 3_000])).await;
+    set_all(&writer, &locks, &Set::new("me").if_absent().ttl(HOUR)).await;
+    writer.clone().fenced(Token(7)).set("fenced", vec![0; 3_000]).await.unwrap();
+    for _ in 0..5 {
+        present(&reader, &hot).await;
+    }
+    flood(&writer).await;
+    let usage = writer.usage().await.unwrap();
+    assert!(usage.size.bytes <= LIMIT && usage.evicted > 600, "{usage:?}");
+    assert_eq!(present(&reader, &[hot, locks].concat()).await, 40);
+    // Keys are chosen from samples, which may miss one.
+    assert!(present(&reader, &cold).await < 10);
+    assert_eq!(
+        present(&reader, &names("flood", 1_000).split_off(990)).await,
+        10,
+        "young keys go last"
+    );
+}
+
+async fn the_fence_has_stayed(nodes: &Nodes) {
+    let reader = nodes.client(1);
+    // It has most likely been evicted.
+    reader.delete("fenced").await.unwrap();
+    let late = reader.fenced(Token(6)).set("fenced", "x").await;
+    assert!(matches!(late, Err(CacheError::StaleFence { largest: 7, .. })), "{late:?}");
+}
+
+async fn metrics_show_it(nodes: &Nodes) {
+    let shown = async || {
+        let page = http_get(&nodes.cluster.nodes.first()?.metrics, "/metrics").await;
+        let has_evicted = !page.contains("dsync_cache_store_evictions_total 0");
+        (has_evicted && page.contains("dsync_cache_store_limit_bytes 1048576")).then_some(())
+    };
+    nodes.cluster.wait_until("the metrics", shown).await;
+    nodes.client(0).invalidate_prefix("").await.unwrap();
+}
+
+/// An invalidation finds only what the store has.
+async fn no_copy_outlives_its_key(nodes: &Nodes) {
+    let (writer, keys) = (nodes.client(0), names("read", 600));
+    for some in keys.chunks(50) {
+        set_all(&writer, some, &Set::new(vec![0; 4_000])).await;
+        present(&nodes.client(1), some).await;
+        present(&nodes.client(2), some).await;
+    }
+    assert!(writer.invalidate_prefix("read/").await.unwrap() < 300);
+    for node in 0..3 {
+        assert_eq!(present(&nodes.client(node), &keys).await, 0);
+    }
+}
+
+async fn only_locks_are_left(nodes: &Nodes) {
+    let (cache, lock) = (nodes.client(0), Set::new(vec![0; 128]).if_absent().ttl(HOUR));
+    let mut taken = 0;
+    let refusal = loop {
+        let sets = (0..50).map(|n| (format!("lock/{}", taken + n), lock.clone()));
+        let done = cache.set_many(sets).await.unwrap();
+        taken += done.iter().filter(|one| one.is_ok()).count();
+        if let Some(refusal) = done.into_iter().find_map(Result::err) {
+            break refusal;
+        }
+    };
+    let CacheError::NoRoom(fault) = refusal else { panic!("{refusal:?}") };
+    assert!(fault.message.contains("possible locks"), "{fault}");
+    assert_eq!(cache.expire("lock/0", HOUR).await.unwrap().map(drop), Some(()), "a renewal fits");
+    let load = dsync::cache::Load::new();
+    let loaded = cache.get_or_load("k", &load, async || Ok::<_, ()>(vec![1; 999])).await.unwrap();
+    assert_eq!(loaded.as_bytes(), [1; 999], "a full cache keeps nobody from his data");
+    let Loaded::Fresh { stored: Err(why), .. } = loaded else { panic!("{loaded:?}") };
+    assert!(why.to_string().contains("full"), "{why}");
+    assert_eq!(cache.invalidate_prefix("lock/").await, Ok(u64::try_from(taken).unwrap()));
+}
+
+async fn refusing_is_a_choice(nodes: &mut Nodes) {
+    let cache = nodes.client(0);
+    cache.set_policy(Policy::Refuse).await.unwrap();
+    let large = || Set::new(vec![0; 400_000]);
+    set_all(&cache, &names("large", 2), &large()).await;
+    let full = cache.set("more", large()).await;
+    assert!(matches!(full, Err(CacheError::Full { limit: LIMIT, .. })), "{full:?}");
+    for node in 0..3 {
+        nodes.cluster.node(node).kill();
+    }
+    nodes.cluster.spawn_all().await;
+    nodes.all_serve(3).await;
+    assert_eq!(cache.usage().await.unwrap().policy, Policy::Refuse, "the cluster stores it");
+    cache.set_policy(Policy::Evict).await.unwrap();
+    cache.set("more", large()).await.unwrap();
+    let page = cache.list(&Selector::Prefix(String::new()), None, 9).await.unwrap();
+    assert_eq!(page.items.len(), 2);
+}
+
+async fn a_full_store(on_redis: bool) {
+    let mut nodes = Nodes::start(on_redis, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
+    keeps_what_is_read_and_locks(&nodes).await;
+    the_fence_has_stayed(&nodes).await;
+    metrics_show_it(&nodes).await;
+    no_copy_outlives_its_key(&nodes).await;
+    only_locks_are_left(&nodes).await;
+    refusing_is_a_choice(&mut nodes).await;
+}
+
+#[tokio::test]
+async fn a_full_store_makes_room_on_raft() {
+    a_full_store(false).await;
+}
+
+#[tokio::test]
+async fn a_full_store_makes_room_on_redis() {
+    a_full_store(true).await;
+}
+
+fn used_memory(connection: &mut redis::Connection) -> u64 {
+    let info: String = redis::cmd("INFO").arg("memory").query(connection).unwrap();
+    info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse().ok()).unwrap()
+}
+
+/// Other data in the same Redis, such as jobs, is not counted.
+#[tokio::test]
+async fn redis_takes_about_what_is_counted() {
+    let nodes = Nodes::start_on(Some(Redis::start(RedisPlan::default()).await), false, "").await;
+    let (cache, mut raw) = (nodes.client(0), nodes.redis.as_ref().unwrap().connection());
+    redis::cmd("SETRANGE").arg("other").arg(4 << 20).arg("x").exec(&mut raw).unwrap();
+    assert_eq!(cache.usage().await.unwrap().size.bytes, 0);
+    let tagged = (0..16).fold(Set::new("x"), |set, n| set.tag(&format!("tag-{n}")).unwrap());
+    let long = "k".repeat(900);
+    for (kind, set) in [
+        ("small", Set::new("x")),
+        ("usual", Set::new(vec![0; 100]).ttl(HOUR)),
+        ("large", Set::new(vec![0; 5_000])),
+        ("tagged", tagged),
+        (&long, Set::new("x").ttl(HOUR)),
+    ] {
+        let before = (used_memory(&mut raw), cache.usage().await.unwrap().size.bytes);
+        set_all(&cache, &names(kind, 4_000), &set).await;
+        let used = used_memory(&mut raw) - before.0;
+        let counted = cache.usage().await.unwrap().size.bytes - before.1;
+        let told = format!("{kind:.9}: {used} used, {counted} counted");
+        println!("{told}");
+        assert!(used < counted * 11 / 10 && counted < used * 3, "{told}");
+    }
+}
+
+#[tokio::test]
+async fn a_redis_that_is_emptied_gets_its_policy_back() {
+    let nodes = Nodes::start(true, false, "").await;
+    let mut raw = nodes.redis.as_ref().unwrap().connection();
+    for _ in 0..2 {
+        // Only this node has heard of it.
+        nodes.client(0).set_policy(Policy::Refuse).await.unwrap();
+        redis::cmd("FLUSHALL").exec(&mut raw).unwrap();
+        let is_back = async || {
+            nodes.at(1).set("k", "x").await.ok()?;
+            nodes.at(1).usage().await.ok().filter(|usage| usage.policy == Policy::Refuse)
+        };
+        nodes.cluster.wait_until("the policy", is_back).await;
+        let changed = nodes.client(2).set_policy(Policy::Evict).await.unwrap();
+        assert_eq!(changed.policy, Policy::Evict, "what is chosen is no guess");
+        assert_eq!(nodes.at(0).usage().await.unwrap().policy, Policy::Evict);
+    }
+}
