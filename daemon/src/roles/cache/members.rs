@@ -33,7 +33,7 @@ const SOON: Duration = Duration::from_millis(20);
 /// Maximum number of waiting events.
 const EVENTS: usize = 1_024;
 /// How long a node that has left still forwards requests. Busy clients move to the node that answers, and so have no
-/// change on the way when this one closes its connections.
+/// change on the way when this one closes its connections. Write-through only.
 const HAND_OVER: Duration = Duration::from_millis(200);
 /// How often a stopping node tries to leave the view.
 const LEAVE_TRIES: usize = 5;
@@ -467,7 +467,7 @@ impl Members {
             }
         });
         drop(tokio::time::timeout(self.third(), join_few(asking)).await);
-        if !view.members.is_empty() {
+        if !view.members.is_empty() && shared.config.write == WritePolicy::Through {
             tokio::time::sleep(HAND_OVER).await;
         }
     }
