@@ -71,6 +71,7 @@ pub fn node(role: Role, number: usize, ports: &Ports, data_dir: &Path) -> NodeCo
         host: "127.0.0.1".to_owned(),
         port,
         advertise: address(&port),
+        resp_public_address: None,
         peers: own.iter().filter(|p| **p != port).map(address).collect(),
         cluster: elsewhere.flat_map(|other| ports.of(other)).map(address).collect(),
         absolute_names: Vec::new(),

@@ -2,3 +2,5 @@
 //! [`dsync::api`], which the node answers like those of any other client.
 
 pub(crate) mod http;
+mod node;
+pub(crate) mod resp;

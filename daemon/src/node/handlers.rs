@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::hidden::{Listing as _, reserved, without_probes};
 use super::refused::Reply;
 use super::{NodeService, RunningRole};
+use crate::roles::cache::Hit;
 use crate::server::{Call, NodeHandler, PeerHandler};
 use crate::telemetry::Outcome;
 
@@ -102,6 +103,19 @@ impl NodeHandler for NodeService {
         warn_of_unknown(&head, &call, &answer);
         self.account(&head, kind, begun, &answer);
         answer
+    }
+
+    fn hit(&self, key: &str) -> Option<Hit> {
+        if let RunningRole::Cache(role) = &self.parts.role { role.hit(key) } else { None }
+    }
+
+    fn count_hits(&self, hits: u64) {
+        let get = CacheRequest::Get { keys: Vec::new(), max_stale_ms: None };
+        self.parts.telemetry.metrics.untimed_requests(get.spec().kind, hits);
+    }
+
+    fn is_out_of_cache(&self) -> bool {
+        matches!(&self.parts.role, RunningRole::Cache(role) if !role.is_serving())
     }
 
     async fn admin(

@@ -1,6 +1,7 @@
 //! The node as one caller may use it, for callers that do not speak dsync's own protocol.
 
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use dsync::api::{
@@ -17,6 +18,7 @@ use super::greeting::Identity;
 use super::handler::{Caller, NodeHandler};
 use super::log_throttle::LogThrottle;
 use super::serve::{NodeService, Scope};
+use crate::roles::cache::Hit;
 use crate::security::{Admission, Security};
 
 /// Requests of one caller. Each is checked for its rights, counted, and answered even if its handler panics.
@@ -55,6 +57,15 @@ pub(crate) trait NodeAccess: Send + Sync {
         head: RequestHeader,
         request: AdminRequest,
     ) -> BoxFuture<'_, Answer<AdminReply>>;
+
+    /// See [`NodeHandler::hit`]. Every role may read.
+    fn hit(&self, key: &str) -> Option<Hit>;
+
+    /// See [`NodeHandler::count_hits`].
+    fn count_hits(&self, hits: u64);
+
+    /// See [`NodeHandler::is_out_of_cache`].
+    fn is_out_of_cache(&self) -> bool;
 }
 
 impl<N: NodeHandler> NodeAccess for NodeService<N> {
@@ -105,6 +116,19 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         let handle = |head, request| self.handler.admin(call, head, request);
         Box::pin(self.scope.answer("admin", head, request, handle))
     }
+
+    fn hit(&self, key: &str) -> Option<Hit> {
+        self.handler.hit(key)
+    }
+
+    fn count_hits(&self, hits: u64) {
+        self.scope.counters.requests.fetch_add(hits, Ordering::Relaxed);
+        self.handler.count_hits(hits);
+    }
+
+    fn is_out_of_cache(&self) -> bool {
+        self.handler.is_out_of_cache()
+    }
 }
 
 /// Lets in the callers on one connection, each by its own token.
@@ -117,6 +141,9 @@ pub(crate) trait Authenticator: Send + Sync {
 
     /// The node, for a load balancer that has no token. Nothing that it answers may be passed on.
     fn for_probe(&self) -> Arc<dyn NodeAccess>;
+
+    /// Returns when the token of a caller is revoked, or expires.
+    fn invalidated(&self, caller: &Caller) -> BoxFuture<'static, ()>;
 
     /// Notes that a caller was not let in.
     fn turned_away(&self, refusal: &Refusal);
@@ -134,6 +161,8 @@ pub(crate) trait Authenticator: Send + Sync {
 /// The entrance to a node with this handler.
 pub(super) struct NodeAuthenticator<N> {
     pub(super) handler: N,
+    /// What callers are called in logs.
+    pub(super) protocol: &'static str,
     pub(super) identity: Arc<Identity>,
     pub(super) counters: Arc<Counters>,
     pub(super) log_throttle: Arc<LogThrottle>,
@@ -146,13 +175,10 @@ pub(super) struct NodeAuthenticator<N> {
     pub(super) open: OnceLock<Arc<dyn NodeAccess>>,
 }
 
-/// What callers are called in logs.
-const NAME: &str = "http";
-
 impl<N: NodeHandler> NodeAuthenticator<N> {
     fn access(&self, admission: Admission) -> Arc<dyn NodeAccess> {
         let caller = Caller {
-            id: NAME.to_owned(),
+            id: self.protocol.to_owned(),
             version: String::new(),
             plane: Plane::Client,
             address: self.address,
@@ -176,6 +202,12 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
 
     fn for_probe(&self) -> Arc<dyn NodeAccess> {
         self.access(Admission::OPEN)
+    }
+
+    fn invalidated(&self, caller: &Caller) -> BoxFuture<'static, ()> {
+        let Some(security) = self.security.clone() else { return Box::pin(std::future::pending()) };
+        let admission = caller.admission.clone();
+        Box::pin(async move { security.token_invalidated(&admission).await })
     }
 
     fn turned_away(&self, refusal: &Refusal) {

@@ -2,15 +2,16 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::BytesMut;
 use dsync::codec::{FRAME_MAX_CLIENT, FRAME_MAX_PEER};
-use dsync::net::Stream;
+use dsync::net::{Stream, local_address};
 use dsync::preamble::{ClientHello, Plane, Refusal};
 use dsync::secure::member_of;
 use dsync::transport::StallTimeouts;
 use dsync::transport::serve::{ConnectionLimits, Link};
+use dsync_core::node::Role;
 use futures::future::OptionFuture;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
@@ -18,14 +19,14 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::accept::Shared;
-use super::access::NodeAuthenticator;
 use super::counters::{Counters, Gauge, count};
 use super::greeting::{self, HandshakeResult};
 use super::handler::{Caller, NodeHandler, PeerHandler};
 use super::handshake_slots::Slot;
 use super::log_throttle::LogThrottle;
 use super::serve::{NodeService, PeerService, Scope};
-use crate::gateways::http;
+use super::visitors::{self, HttpConnection, RespConnection};
+use crate::gateways::{http, resp};
 use crate::security::Admission;
 
 /// Greets and serves one connection.
@@ -49,54 +50,19 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
             drop(slot);
             stay(shared, *welcome, from, connection).await;
         }
+        Accepted::Resp(resp_connection) => {
+            drop(slot);
+            visitors::resp(shared, resp_connection, from, connection).await;
+        }
         Accepted::Http(http_connection) => {
             // A probe at a full node stays in its handshake slot.
             let slot = http_connection.slot_permit.is_none().then_some(slot);
             tokio::select! {
-                () = visit(shared, http_connection, from, connection) => {}
+                () = visitors::http(shared, http_connection, from, connection) => {}
                 Some(()) = OptionFuture::from(slot.as_ref().map(Slot::must_leave)) => {}
             }
         }
     }
-}
-
-/// Serves HTTP requests until the connection ends.
-async fn visit<N: NodeHandler, P>(
-    shared: &Shared<N, P>,
-    http_connection: HttpConnection,
-    from: SocketAddr,
-    connection: u64,
-) {
-    let HttpConnection { stream, head, slot_permit } = http_connection;
-    tracing::debug!(%from, connection, "connected by HTTP");
-    let _open = slot_permit.is_some().then(|| Gauge::up(&shared.counters.clients));
-    let authenticator = NodeAuthenticator {
-        handler: shared.handlers.node.clone(),
-        identity: Arc::clone(&shared.identity),
-        counters: Arc::clone(&shared.counters),
-        log_throttle: Arc::clone(&shared.log_throttle),
-        security: shared.lock.as_ref().map(|lock| Arc::clone(&lock.security)),
-        address: from,
-        connection,
-        open: OnceLock::new(),
-    };
-    let state = http::HttpState {
-        authenticator: Arc::new(authenticator),
-        node: Arc::clone(&shared.identity),
-        limits: shared.limits,
-        waits: Arc::clone(&shared.connection_slots.waits),
-        used_keys: Arc::clone(&shared.used_keys),
-        intake: shared.intake.clone(),
-        keep_alive: slot_permit.is_some(),
-        stop: shared.stop.clone(),
-    };
-    if let Err(error) = Box::pin(http::serve(stream, head, state)).await {
-        if error.kind() == io::ErrorKind::TimedOut {
-            count(&shared.counters.stalled);
-        }
-        tracing::debug!(%from, connection, %error, "HTTP connection ended");
-    }
-    drop(slot_permit);
 }
 
 /// Serves a connection after its greeting, until it ends.
@@ -156,14 +122,8 @@ enum Accepted {
     Greeted(Box<RpcConnection>),
     /// With HTTP.
     Http(HttpConnection),
-}
-
-/// A connection with an HTTP request.
-struct HttpConnection {
-    stream: Stream,
-    head: BytesMut,
-    /// `None`: the node is full, and answers only this probe.
-    slot_permit: Option<OwnedSemaphorePermit>,
+    /// With the Redis protocol.
+    Resp(RespConnection),
 }
 
 /// A connection that was accepted.
@@ -178,6 +138,7 @@ struct RpcConnection {
 /// Reads the greeting, and accepts the connection if it is valid, the caller is authorised, and
 /// there is a free slot.
 async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) -> Option<Accepted> {
+    let local = local_address(&stream);
     let handshake = tokio::select! {
         handshake = receive(shared, stream) => handshake,
         () = shared.stop.cancelled() => return None,
@@ -216,24 +177,42 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
                 }
             }
         }
+        Ok((Some(mut stream), HandshakeResult::Resp(head))) => {
+            match reserve_slot(shared, Plane::Client) {
+                Ok(slot_permit) => {
+                    return Some(Accepted::Resp(RespConnection {
+                        stream,
+                        head,
+                        local,
+                        slot_permit,
+                    }));
+                }
+                Err(refusal) => {
+                    greeting::refuse_busy(&mut stream, &resp::refuse_busy(&refusal)).await;
+                    refusal
+                }
+            }
+        }
         Ok((_, HandshakeResult::Refused(refusal))) => refusal,
         Ok((_, HandshakeResult::Foreign(protocol))) => {
             Refusal::new("foreign", format!("it uses {protocol:?}"))
         }
-        Ok((_, HandshakeResult::Gone | HandshakeResult::Hail(..) | HandshakeResult::Http(_))) => {
-            return None;
-        }
+        Ok((None, _) | (_, HandshakeResult::Gone)) => return None,
         Err(_) => {
-            count(&shared.counters.silent);
-            if shared.log_throttle.now("silent") {
-                let limit = shared.limits.greet;
-                tracing::info!(%from, "clients do not greet within {limit:?} (GREET_TIMEOUT_MS)");
-            }
+            note_silence(shared, from);
             return None;
         }
     };
     note_refusal(&shared.counters, &shared.log_throttle, from, &refused);
     None
+}
+
+fn note_silence<N, P>(shared: &Shared<N, P>, from: SocketAddr) {
+    count(&shared.counters.silent);
+    if shared.log_throttle.now("silent") {
+        let limit = shared.limits.greet;
+        tracing::info!(%from, "clients do not greet within {limit:?} (GREET_TIMEOUT_MS)");
+    }
 }
 
 /// Does the TLS handshake if the cluster is closed, then reads the greeting. Each step has its own
@@ -242,7 +221,7 @@ async fn receive<N, P>(
     shared: &Shared<N, P>,
     mut stream: Stream,
 ) -> Result<(Option<Stream>, HandshakeResult), Elapsed> {
-    let limit = shared.limits.greet;
+    let (limit, mut head) = (shared.limits.greet, BytesMut::new());
     if let Some(lock) = &shared.lock {
         let Some(head) = timeout(limit, greeting::first_bytes(&mut stream)).await? else {
             return Ok((None, HandshakeResult::Gone));
@@ -252,8 +231,12 @@ async fn receive<N, P>(
             Ok(stream) => stream,
             Err(handshake) => return Ok((None, handshake)),
         };
+    } else if shared.limits.resp && shared.identity.role == Role::Cache {
+        // Some Redis clients say nothing until their first command, and take a closed connection for a failure.
+        head = greeting::first_bytes(&mut stream).await.unwrap_or_default();
     }
-    let handshake = timeout(limit, greeting::receive(&mut stream, &shared.identity.node)).await?;
+    let node = (shared.identity.node.as_str(), shared.limits.resp);
+    let handshake = timeout(limit, greeting::receive(&mut stream, head, node)).await?;
     Ok((Some(stream), handshake))
 }
 

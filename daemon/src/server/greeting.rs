@@ -9,10 +9,13 @@ use dsync::preamble::{ClientHello, Greeting, Malformed, PROTO, Refusal};
 use dsync::protocol_sniff::{self, HttpHead, Protocol};
 use dsync::secure::{Acceptor, TlsError};
 use dsync_core::node::{ClusterId, Role};
+use dsync_core::resp::info;
+use dsync_core::resp::table::is_redis;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
 use crate::gateways::http::HEAD_MAX;
+use crate::gateways::resp;
 
 /// The identity of the node.
 #[derive(Debug, Clone)]
@@ -25,6 +28,8 @@ pub struct Identity {
     pub address: String,
     /// `TLS_NAMES`: more names by which HTTP clients know it.
     pub names: Vec<String>,
+    /// `RESP_PUBLIC_ADDRESS`: where Redis clients from other networks reach it.
+    pub public_address: Option<String>,
     /// Version of the program.
     pub version: String,
     /// The cluster that it belongs to, if any.
@@ -57,6 +62,8 @@ pub(super) enum HandshakeResult {
     Hail(ClientHello, BytesMut),
     /// The head of an HTTP request, and what was read after it.
     Http(BytesMut),
+    /// The beginning of a Redis command, and what was read after it.
+    Resp(BytesMut),
     /// Another protocol. The client got an answer.
     Foreign(Protocol),
     /// A greeting that this node refuses. The client got an answer.
@@ -96,7 +103,12 @@ pub(super) async fn unlock(
         return Err(HandshakeResult::Refused(refusal));
     }
     let protocol = protocol_sniff::client_protocol(&head);
-    say_and_close(&mut stream, &protocol_sniff::answer(protocol, "")).await;
+    let answer = if protocol != Protocol::Http && is_redis(&head) == Some(true) {
+        resp::refuse(info::CLOSED)
+    } else {
+        protocol_sniff::answer(protocol, "")
+    };
+    say_and_close(&mut stream, &answer).await;
     Err(HandshakeResult::Foreign(protocol))
 }
 
@@ -118,24 +130,56 @@ async fn is_http(stream: &mut Stream, buffer: &mut BytesMut) -> std::io::Result<
     }
 }
 
-/// Reads the greeting or the head of an HTTP request, and answers anything else.
+/// Reads on while this may be a Redis command; false: it is none.
+async fn is_resp(stream: &mut Stream, buffer: &mut BytesMut) -> std::io::Result<bool> {
+    loop {
+        match is_redis(buffer) {
+            Some(is_redis) => return Ok(is_redis),
+            None if buffer.len() > HEAD_MAX || stream.read_buf(buffer).await? == 0 => {
+                return Ok(false);
+            }
+            None => {}
+        }
+    }
+}
+
+/// Tells HTTP from the Redis protocol, and answers anything else.
+async fn other_protocol(
+    stream: &mut Stream,
+    mut buffer: BytesMut,
+    (node, answers_resp): (&str, bool),
+) -> std::io::Result<HandshakeResult> {
+    if is_http(stream, &mut buffer).await? {
+        return Ok(HandshakeResult::Http(buffer));
+    }
+    let mut protocol = protocol_sniff::client_protocol(&buffer);
+    if protocol != Protocol::Http && is_resp(stream, &mut buffer).await? {
+        if answers_resp {
+            return Ok(HandshakeResult::Resp(buffer));
+        }
+        protocol = Protocol::Redis;
+    }
+    say_and_close(stream, &protocol_sniff::answer(protocol, node)).await;
+    Ok(HandshakeResult::Foreign(protocol))
+}
+
+/// Reads on after `buffer`: the greeting, or the beginning of another protocol.
 ///
 /// # Cancel safety
 /// Drop the stream too.
-pub(super) async fn receive(stream: &mut Stream, node: &str) -> HandshakeResult {
-    let mut buffer = BytesMut::with_capacity(1_024);
+pub(super) async fn receive(
+    stream: &mut Stream,
+    mut buffer: BytesMut,
+    (node, answers_resp): (&str, bool),
+) -> HandshakeResult {
+    buffer.reserve(1_024);
     match read_line(stream, &mut buffer).await {
         Err(_) => HandshakeResult::Gone,
         Ok(Line::Closed) if buffer.is_empty() => HandshakeResult::Gone,
-        Ok(Line::Closed | Line::Foreign) => match is_http(stream, &mut buffer).await {
-            Ok(true) => HandshakeResult::Http(buffer),
-            Ok(false) => {
-                let protocol = protocol_sniff::client_protocol(&buffer);
-                say_and_close(stream, &protocol_sniff::answer(protocol, node)).await;
-                HandshakeResult::Foreign(protocol)
-            }
-            Err(_) => HandshakeResult::Gone,
-        },
+        Ok(Line::Closed | Line::Foreign) => {
+            let told = other_protocol(stream, buffer, (node, answers_resp)).await;
+            told.unwrap_or(HandshakeResult::Gone)
+        }
         Ok(Line::Ours(line)) => match ClientHello::parse(&line) {
             Ok(hello) => HandshakeResult::Hail(hello, buffer),
             Err(error) => {

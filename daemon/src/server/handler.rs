@@ -22,6 +22,7 @@ use dsync_core::Fault;
 use dsync_core::node::Hello;
 use tokio::time::Instant;
 
+use crate::roles::cache::Hit;
 use crate::security::Admission;
 
 /// The other side of a connection, as far as it identified itself.
@@ -94,6 +95,19 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         head: RequestHeader,
         request: CacheRequest,
     ) -> impl Future<Output = Answer<CacheReply>> + Send;
+
+    /// Reads a key of the cache, if this node has a current copy. That is not counted as a request.
+    fn hit(&self, _key: &str) -> Option<Hit> {
+        None
+    }
+
+    /// Counts reads that [`hit`](Self::hit) has answered.
+    fn count_hits(&self, _hits: u64) {}
+
+    /// Whether this is a cache node that has no lease, or stops.
+    fn is_out_of_cache(&self) -> bool {
+        false
+    }
 }
 
 /// Answers requests of nodes. The rules of [`NodeHandler`] apply here too.

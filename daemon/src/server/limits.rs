@@ -49,6 +49,8 @@ pub struct Limits {
     pub arriving: usize,
     /// HTTP is answered.
     pub http: bool,
+    /// The Redis protocol is answered.
+    pub resp: bool,
     /// How long requests may take to finish when the server stops.
     pub drain: Duration,
 }
@@ -72,6 +74,7 @@ impl Limits {
             in_flight_peer: IN_FLIGHT_PEER,
             arriving: config.arriving_bytes,
             http: config.http,
+            resp: config.resp,
             drain: Duration::from_secs(5),
         }
     }

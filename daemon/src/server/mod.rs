@@ -9,9 +9,10 @@
 //! - S1 A connection that has not greeted yet occupies a handshake slot for at most
 //!   `greet` per step. If all are taken, the connection that has been silent for the longest time
 //!   is closed. So silent connections, however many, never keep out a client that greets.
+//!   At an open cache node the first bytes may take any time, because Redis clients connect in advance.
 //! - S2 After a failed `accept` (too many open files) the server pauses and continues. It neither
 //!   spins nor exits.
-//! - S3 HTTP requests are answered by `gateways::http`, within the same limits. Clients of
+//! - S3 HTTP and the Redis protocol are answered by `gateways`, within the same limits. Clients of
 //!   other protocols get an answer in their own protocol if possible.
 //! - S4 The handlers of a connection run in the connection's task, and are dropped when it ends. A
 //!   handler may be dropped at any await, so it only sends messages to the task that owns the
@@ -36,6 +37,7 @@ mod limits;
 mod log_throttle;
 mod serve;
 mod turns;
+mod visitors;
 
 pub(crate) use accept::MessageBudget;
 pub use accept::Server;

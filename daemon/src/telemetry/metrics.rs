@@ -281,6 +281,12 @@ impl Metrics {
         self.latency.get_or_create(&ByKind { kind }).observe(took.as_secs_f64());
     }
 
+    /// Counts successful requests that take less time than measuring it would.
+    pub fn untimed_requests(&self, kind: RequestKind, count: u64) {
+        let labels = ByOutcome { kind: Kind(kind), outcome: Outcome(Ok(())) };
+        self.requests.get_or_create(&labels).inc_by(count);
+    }
+
     /// Counts one flush of the log with its duration.
     pub fn fsync(&self, took: Duration) {
         self.fsync.observe(took.as_secs_f64());

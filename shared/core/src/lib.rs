@@ -34,6 +34,8 @@ mod rank_map;
 #[cfg_attr(promised, doc(hidden))]
 pub mod redis;
 #[cfg_attr(promised, doc(hidden))]
+pub mod resp;
+#[cfg_attr(promised, doc(hidden))]
 pub mod spec;
 #[cfg_attr(promised, doc(hidden))]
 pub mod text;

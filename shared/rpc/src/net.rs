@@ -17,6 +17,8 @@ pub(crate) mod absolute;
 pub(crate) mod resolver;
 mod tcp;
 
+#[doc(hidden)]
+pub use tcp::local_address;
 pub use tcp::{TcpNetwork, split_address};
 
 /// A connection of any kind of network.

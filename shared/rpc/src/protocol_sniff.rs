@@ -132,7 +132,8 @@ pub fn answer(protocol: Protocol, node: &str) -> Vec<u8> {
             .into_bytes()
         }
         Protocol::Redis => {
-            format!("-ERR {what}, not Redis; use dsctl, or check the port\r\n").into_bytes()
+            format!("-ERR {what}, not Redis; it answers Redis clients only with RESP=true\r\n")
+                .into_bytes()
         }
         // A fatal alert: protocol_version.
         Protocol::Tls => vec![0x15, 0x03, 0x01, 0x00, 0x02, 0x02, 0x46],

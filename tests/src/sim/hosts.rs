@@ -163,6 +163,7 @@ impl Hosts {
             host: "0.0.0.0".to_owned(),
             port: PORT,
             advertise: address(at),
+            resp_public_address: None,
             peers: (0..self.nodes).filter(|n| *n != at).map(address).collect(),
             cluster: Vec::new(),
             absolute_names: Vec::new(),

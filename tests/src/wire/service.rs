@@ -247,6 +247,7 @@ impl TestServer {
             role: Role::Lock,
             address: address.clone(),
             names: Vec::new(),
+            public_address: None,
             version: "0.1.0".to_owned(),
             cluster: receiver,
         };

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dsync::api::{CacheReply, CacheRequest, Changed, KEYS_MAX};
 use dsync_core::cache::op::{
-    Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_MAX_MS, VALUE_MAX, Value, tags_of,
+    Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_STORED_MAX_MS, VALUE_MAX, Value, tags_of,
 };
 use dsync_core::name::{NAME_MAX, Name};
 use dsync_core::node::Role;
@@ -40,7 +40,7 @@ async fn bad_requests_are_refused_and_nothing_is_done(on_redis: bool) {
         (set_with(VALUE_MAX + 1, 0, None), Code::LimitReached),
         (set_with(1, TAGS_MAX + 1, None), Code::InvalidArgument),
         (set_with(1, 0, Some(0)), Code::InvalidArgument),
-        (set_with(1, 0, Some(TTL_MAX_MS + 1)), Code::InvalidArgument),
+        (set_with(1, 0, Some(TTL_STORED_MAX_MS + 1)), Code::InvalidArgument),
     ] {
         none_done(&client.act("k", action).await.unwrap_err(), code);
     }
@@ -66,7 +66,7 @@ async fn bad_requests_are_refused_and_nothing_is_done(on_redis: bool) {
 }
 
 async fn what_is_just_possible(client: &CacheTestClient) {
-    let largest = set_with(VALUE_MAX, TAGS_MAX, Some(TTL_MAX_MS));
+    let largest = set_with(VALUE_MAX, TAGS_MAX, Some(TTL_STORED_MAX_MS));
     assert_eq!(client.act("large", largest).await.unwrap().outcome, Outcome::Set);
     let got = client.got("large", None).await.unwrap().value.unwrap();
     assert_eq!((got.bytes.as_slice().len(), got.tags.len()), (VALUE_MAX, TAGS_MAX));

@@ -444,6 +444,7 @@ fn server_identity(service: &NodeService) -> ServerIdentity {
         role: me.config.role,
         address: me.config.advertise.clone(),
         names: me.config.security.names.clone(),
+        public_address: me.config.resp_public_address.clone(),
         version: crate::version::get().to_owned(),
         cluster: service.parts().raft.cluster(),
     }

@@ -15,8 +15,8 @@ use dsync_ops::{Backend, Call, Error, Result, Served};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::node::scope::NameScope;
-use super::node::{ANSWER_TIMEOUT, Dispatch, Node};
+use crate::gateways::node::scope::NameScope;
+use crate::gateways::node::{ANSWER_TIMEOUT, Dispatch, Node};
 
 /// The backend of one HTTP request.
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 //! The verbs are those of `dsync_ops`; this module only translates. Rules:
 //! - Whichever node a request reaches answers it, within 10 s plus its `wait`.
 //! - What a caller was given is taken back if it disconnects before the response: [`rollback`].
-//! - A token with a prefix neither changes nor learns anything outside it: [`node`].
+//! - A token with a prefix neither changes nor learns anything outside it: [`super::node`].
 //! - Web pages of other sites cannot use a node through a browser: [`origin`].
 //!
 //! ```text
@@ -16,7 +16,6 @@ mod cluster;
 mod context;
 mod index;
 mod lock;
-mod node;
 mod openapi;
 mod origin;
 mod probes;

@@ -6,10 +6,10 @@ use dsync_ops::{Error, Result, Route};
 use http::{HeaderMap, Method, Uri};
 use tokio::time::Instant;
 
-use super::node::ANSWER_TIMEOUT;
 use super::reply::Reply;
 use super::route::{self, Endpoint, Handler};
 use super::{HttpState, request};
+use crate::gateways::node::ANSWER_TIMEOUT;
 
 /// The path of the readiness probe.
 pub(super) const READY: &str = "/readyz";

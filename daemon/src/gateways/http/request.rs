@@ -20,7 +20,6 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::backend::NodeBackend;
 use super::context::Context;
-use super::node::Node;
 use super::origin::{self, OriginError};
 use super::problem::{Problem, Result};
 use super::reply::{Body, Outgoing, failed};
@@ -28,6 +27,7 @@ use super::route::{self, Endpoint, Handler};
 use super::slow_client::Progress;
 use super::used_keys::KeyUsage;
 use super::{HttpState, abandoned};
+use crate::gateways::node::Node;
 use crate::server::NodeAccess;
 
 /// Maximum size of a body.

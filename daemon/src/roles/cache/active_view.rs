@@ -7,7 +7,7 @@ use std::sync::Arc;
 use dsync_core::cache::item::Session;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::session::NodeLease;
-use dsync_core::cache::view::{Homes, Member, View, partition_of};
+use dsync_core::cache::view::{Homes, Member, View, partition_of, partition_of_text};
 use dsync_core::name::Name;
 
 /// Maximum number of ended sessions that are remembered for reads that accept stale copies.
@@ -51,15 +51,11 @@ impl ActiveView {
     }
 
     /// The session for reading and writing a key now.
-    pub(super) fn session(&self, key: &Key, now: u64) -> Option<Session> {
+    pub(super) fn session(&self, key: impl AsRef<str>, now: u64) -> Option<Session> {
         if now >= self.until || self.closing {
             return None;
         }
-        self.lease(key, now)
-    }
-
-    fn lease(&self, key: &Key, now: u64) -> Option<Session> {
-        let number = self.homes.get(partition_of(key))?;
+        let number = self.homes.get(partition_of_text(key.as_ref()))?;
         self.leases.get(number)?.as_ref()?.session(now)
     }
 

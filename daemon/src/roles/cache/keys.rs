@@ -22,7 +22,7 @@ use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
 
 use super::remote_calls::{Cache, count};
-use super::table::{Ctx, ReadResult, WaiterReply, Waiting};
+use super::table::{KeyLine, ReadResult, WaiterReply, Waiting};
 use crate::roles::leader::stopping;
 
 /// How long the home node of an earlier view has to report the result of a change: it may have just
@@ -48,12 +48,20 @@ enum Attempt<T> {
 impl Cache {
     /// Reads a key, if this node can do so alone.
     pub(super) fn hit(&self, key: &Key) -> Option<GetResult> {
-        let (item, state, until) = {
-            let active = self.shared.active.read();
-            let (now, policy) = (self.now(), self.shared.config.write);
-            self.shared.table.hit(key, Ctx { now, active: &active, policy, gives_up: false })?
-        };
+        let (item, state, until) = self.hit_with(key.as_str(), |item, line| {
+            (item.clone(), line.state(), line.kept().and_then(|(_, _, _, until)| until))
+        })?;
         Some(self.got(item, from(state), until))
+    }
+
+    /// The same, for a caller that needs less.
+    pub(super) fn hit_with<T>(
+        &self,
+        key: &str,
+        take: impl FnOnce(&Item<Value>, &KeyLine) -> T,
+    ) -> Option<T> {
+        let active = self.shared.active.read();
+        self.shared.table.hit(key, (&active, self.now()), take)
     }
 
     /// Reads a key.

@@ -48,6 +48,7 @@ use dsync::api::{
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
 use dsync_core::cache::membership::Membership;
+use dsync_core::cache::op::Bytes;
 use dsync_core::cache::view::Member;
 use dsync_core::config::CacheConfig;
 use dsync_core::{Code, Effect, Fault};
@@ -88,6 +89,10 @@ pub struct CacheRole {
     members: Members,
     forwarder: Arc<Forwarder>,
 }
+
+/// The current value of a key; `None`: it does not exist.
+#[derive(Debug)]
+pub struct Hit(pub Option<Bytes>);
 
 /// What the role needs.
 #[derive(Debug)]
@@ -162,6 +167,16 @@ impl CacheRole {
     /// Whether the node is part of the cache: the backing store answers, and it is in the view.
     pub fn has_lease(&self) -> bool {
         self.cache.now() < self.cache.shared.active.read().until
+    }
+
+    /// Whether the node has a lease, and does not stop.
+    pub fn is_serving(&self) -> bool {
+        self.has_lease() && !self.cache.is_leaving()
+    }
+
+    /// The value of a key, or that it has none, if this node can tell alone.
+    pub fn hit(&self, key: &str) -> Option<Hit> {
+        self.cache.hit_with(key, |item, _| Hit(item.value.as_ref().map(|it| it.bytes.clone())))
     }
 
     /// Why this node serves no keys at the moment, although the backing store answers.

@@ -12,7 +12,7 @@ use dsync_core::cache::command::{
 };
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
-use dsync_core::cache::op::{Action, Key, Op, check};
+use dsync_core::cache::op::{Action, Key, Op, check_stored};
 use dsync_core::format::Format;
 use dsync_core::{Code, Fault};
 use futures::StreamExt as _;
@@ -256,7 +256,7 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
     let count = match request {
         KeyRequest::Get { keys, .. } => keys.len(),
         KeyRequest::Do { changes } => {
-            changes.iter().try_for_each(|(_, action)| check(action))?;
+            changes.iter().try_for_each(|(_, action)| check_stored(action))?;
             changes.len()
         }
         KeyRequest::Load { lease_ms: 0, .. } => {

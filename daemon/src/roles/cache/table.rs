@@ -176,26 +176,26 @@ impl Table {
         clippy::indexing_slicing,
         reason = "a rest of a division is below the number of shards"
     )]
-    fn shard(&self, key: &Key) -> &Mutex<Lines> {
-        let hash = hash_of(self.seed ^ 0x5bd1_e995, key);
+    fn shard(&self, key: impl AsRef<str>) -> &Mutex<Lines> {
+        let hash = hash_of(self.seed ^ 0x5bd1_e995, key.as_ref());
         let count = self.shards.len();
         let at = usize::try_from(hash >> 32).unwrap_or(0) % count;
         &self.shards[at]
     }
 
-    /// The value of a key, the state of its cache line and when it expires, if it can be read here
-    /// now. A miss is not counted.
-    pub(super) fn hit(
+    /// What `take` wants of a key and its cache line, if it can be read here now. A miss is not counted.
+    pub(super) fn hit<T>(
         &self,
-        key: &Key,
-        ctx: Ctx<'_>,
-    ) -> Option<(Item<Value>, LineState, Option<u64>)> {
+        key: &str,
+        (active, now): (&ActiveView, u64),
+        take: impl FnOnce(&Item<Value>, &KeyLine) -> T,
+    ) -> Option<T> {
         let mut shard = self.shard(key).lock();
-        let session = ctx.session(key);
-        shard.store.peek(key)?.readable(ctx.now, session)?;
+        let session = active.session(key, now);
+        shard.store.peek(key)?.readable(now, session)?;
         let line = shard.store.get(key)?;
-        let (item, _) = line.readable(ctx.now, session)?;
-        Some((item.clone(), line.state(), line.kept().and_then(|(_, _, _, until)| until)))
+        let (item, _) = line.readable(now, session)?;
+        Some(take(item, line))
     }
 
     /// Reads a key here, or waits for it.

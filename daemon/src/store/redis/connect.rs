@@ -7,6 +7,7 @@ use dsync_core::Fault;
 use dsync_core::config::Redis;
 use dsync_core::format::Format;
 use dsync_core::redis::formats;
+use dsync_core::resp::info::{CLOSED, NOT_REDIS};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::io::tcp::{TcpSettings, socket2};
 use redis::{
@@ -200,10 +201,22 @@ pub(super) fn options(redis: &Redis, connect: Duration, answer: Duration) -> Asy
         .set_dns_resolver(Names::of(redis))
 }
 
+/// A node speaks the protocol of Redis, but runs none of the scripts.
+fn own_node(address: &str, said: &str) -> CannotConnect {
+    CannotConnect::Refused(format!(
+        "{address} is the port of a dsync node ({said}): set REDIS_HOST and REDIS_PORT to those of a \
+         Redis server, or STORE=raft"
+    ))
+}
+
 /// An error before any request was sent, so it had no effect.
 fn not_now(address: &str, error: &redis::RedisError) -> CannotConnect {
+    let said = error_message(error);
+    if said.contains(CLOSED) || said.contains(NOT_REDIS) {
+        return own_node(address, &said);
+    }
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
-        return CannotConnect::NotNow(denied(address, &error_message(error)));
+        return CannotConnect::NotNow(denied(address, &said));
     }
     let mut fault = classify(address, error).fault;
     let foreign = error.kind() == redis::ErrorKind::Parse;
@@ -211,7 +224,6 @@ fn not_now(address: &str, error: &redis::RedisError) -> CannotConnect {
         && fault.code == dsync_core::Code::Unavailable
         && fault.effect != dsync_core::Effect::None
     {
-        let said = error_message(error);
         let whose = if said.contains("certificate") {
             "; REDIS_TLS_CA must contain the CA that signed its certificate, and the certificate \
              must be valid for REDIS_HOST"
@@ -251,6 +263,9 @@ pub(super) async fn connect(
         (RedisConnection::Cluster(cluster.map_err(|error| not_now(&address, &error))?), address)
     };
     let server = look(&mut wire).await.map_err(|error| not_now(&address, &error))?;
+    if let Some(what) = server.as_dsync() {
+        return Err(own_node(&address, &what));
+    }
     if !server.master {
         return Err(CannotConnect::NotNow(Fault::unavailable(format!(
             "Redis at {address} is a replica: it accepts no writes"
@@ -359,6 +374,7 @@ fn weakest(servers: Vec<Server>) -> Server {
         release: if b.version < a.version { b.release } else { a.release },
         rewrite: a.rewrite.max(b.rewrite),
         file: a.file,
+        dsync_node: a.dsync_node.or(b.dsync_node),
         master: a.master && b.master,
         eviction: if a.eviction == "noeviction" { b.eviction } else { a.eviction },
         aof: a.aof && b.aof,

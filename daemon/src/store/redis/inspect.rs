@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dsync_core::config::Redis;
 use dsync_core::doctor::{RedisClass, RedisObservation, UNSYNCED};
+use dsync_core::resp::info::{CLOSED, NOT_REDIS};
 use dsync_core::vec_map::VecMap;
 use futures::future::select_ok;
 use redis::RedisError;
@@ -99,6 +100,9 @@ async fn look(
     let asked = async {
         let mut to = client.get_multiplexed_async_connection_with_config(&config).await?;
         ask(&mut to, &mut observed).await?;
+        if observed.class == RedisClass::Foreign {
+            return Ok(());
+        }
         if is_cluster {
             let mut all = Cluster::open(redis, servers).await?;
             ask_all(&mut all, &mut observed).await?;
@@ -176,7 +180,7 @@ async fn greet(mut to: TcpStream) -> Result<(), InspectError> {
         // answers PING like this.
         "+PONG" | "-NOAUTH" | "-NOPERM" | "-MISCONF" => Ok(()),
         "" => Err((RedisClass::Foreign, "it closed the connection without an answer".to_owned())),
-        _ if first.starts_with("-ERR") && first.contains("dsd") => {
+        _ if first.contains(NOT_REDIS) || first.contains(CLOSED) => {
             Err((RedisClass::Foreign, first))
         }
         _ if first.starts_with(['-', '+']) => Err((RedisClass::Other, first)),
@@ -199,6 +203,10 @@ async fn ask(
         other => other?,
     };
     let info: String = redis::cmd("INFO").query_async(to).await?;
+    if let Some(what) = Server::read(&info, &[]).as_dsync() {
+        (observed.class, observed.detail) = (RedisClass::Foreign, what);
+        return Ok(());
+    }
     read(&info, observed);
     observed.class = RedisClass::Ok;
     observed.detail = pong;

@@ -1,6 +1,7 @@
 //! Information about a Redis server, and whether it is safe for data.
 
 use dsync_core::doctor::VALKEY;
+use dsync_core::resp::info::NOT_REDIS;
 use dsync_core::vec_map::VecMap;
 use std::collections::BTreeMap;
 
@@ -50,6 +51,8 @@ pub struct Server {
     pub release: String,
     /// True if it is the master.
     pub master: bool,
+    /// The NODE_ID of a node of dsync, which is no Redis at all.
+    pub dsync_node: Option<String>,
     /// Its `maxmemory-policy`.
     pub eviction: String,
     /// True if it has an append-only file.
@@ -98,6 +101,7 @@ impl Server {
             version: version(get("redis_version")),
             release: release(&fields).unwrap_or_default(),
             master: get("role") != "slave",
+            dsync_node: fields.get("dsync_node").map(|node| (*node).to_owned()),
             eviction: get("maxmemory_policy").to_owned(),
             aof,
             flush: if aof && is("appendfsync", "no") {
@@ -123,6 +127,11 @@ impl Server {
                 .into_iter()
                 .collect(),
         }
+    }
+
+    /// What it is, if it is a node of dsync.
+    pub(super) fn as_dsync(&self) -> Option<String> {
+        self.dsync_node.as_ref().map(|node| format!("this is dsd {node}, {NOT_REDIS}"))
     }
 
     /// The same server, with its address.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::item::{Changed, Expiry, Item};
-use super::op::{Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_MAX_MS, VALUE_MAX, Value};
+use super::op::{
+    Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_MAX_MS, TTL_STORED_MAX_MS, VALUE_MAX, Value,
+};
 use crate::format::Format;
 use crate::{Code, Fault};
 
@@ -148,6 +150,18 @@ fn number(bytes: &[u8]) -> Option<i64> {
 /// # Errors
 /// `InvalidArgument` or `LimitReached`; the message has the value and the limit.
 pub fn check(action: &Action) -> Result<(), Fault> {
+    check_within(action, TTL_MAX_MS)
+}
+
+/// The same at a node, which takes times to live of up to [`TTL_STORED_MAX_MS`].
+///
+/// # Errors
+/// See [`check`].
+pub fn check_stored(action: &Action) -> Result<(), Fault> {
+    check_within(action, TTL_STORED_MAX_MS)
+}
+
+fn check_within(action: &Action, ttl_max_ms: u64) -> Result<(), Fault> {
     let bad = |text: String, hint: &str| Err(Fault::new(Code::InvalidArgument, text).hint(hint));
     if let Some(value) = action.value() {
         let (bytes, tags) = (value.bytes.as_slice().len(), value.tags.len());
@@ -175,8 +189,8 @@ pub fn check(action: &Action) -> Result<(), Fault> {
             "the time to live is 0".to_owned(),
             "it must be at least 1 ms; without one the key stays until it is deleted",
         ),
-        Expiry::After(ttl) | Expiry::AfterIfNone(ttl) if ttl > TTL_MAX_MS => bad(
-            format!("the time to live is {ttl} ms, the limit is {TTL_MAX_MS} ms"),
+        Expiry::After(ttl) | Expiry::AfterIfNone(ttl) if ttl > ttl_max_ms => bad(
+            format!("the time to live is {ttl} ms, the limit is {ttl_max_ms} ms"),
             "without one the key stays until it is deleted",
         ),
         Expiry::Kept | Expiry::Never | Expiry::After(_) | Expiry::AfterIfNone(_) => Ok(()),

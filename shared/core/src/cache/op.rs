@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use super::edit::check;
 use super::edit::{Edit, add};
+pub use super::edit::{check, check_stored};
 use super::item::{Changed, Expiry, Item, Operation};
 pub use super::key::{KEY_MAX, Key};
 use crate::name::Name;
@@ -23,6 +23,9 @@ pub const WAIT_BYTES_MAX: usize = 8 * 1024;
 pub const TAGS_MAX: usize = 16;
 /// Maximum time to live: ten years, in milliseconds.
 pub const TTL_MAX_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
+/// What a node takes: ten thousand years. A client of dsync refuses more than [`TTL_MAX_MS`] as a mistake of the unit, but
+/// programs for Redis mean such times.
+pub const TTL_STORED_MAX_MS: u64 = 1_000 * TTL_MAX_MS;
 
 /// Bytes that can be shared without copying.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

@@ -125,7 +125,12 @@ impl View {
 
 /// The partition of a key. This must never change, because nodes of two versions must agree.
 pub fn partition_of(key: &Key) -> u16 {
-    let hash = xxhash_rust::xxh3::xxh3_64(key.as_str().as_bytes());
+    partition_of_text(key.as_str())
+}
+
+/// The same for the text of a key.
+pub fn partition_of_text(key: &str) -> u16 {
+    let hash = xxhash_rust::xxh3::xxh3_64(key.as_bytes());
     u16::try_from(hash % u64::from(PARTITIONS)).unwrap_or(0)
 }
 

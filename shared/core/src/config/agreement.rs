@@ -28,6 +28,7 @@ impl Key {
             | Self::TlsCert
             | Self::TlsKey
             | Self::TlsNames
+            | Self::RespPublicAddress
             | Self::MetricsAddr => Agreement::Own,
             // Different names may lead to the same server or file, and secrets are not sent.
             Self::NodeType
@@ -75,7 +76,8 @@ impl Key {
             | Self::GreetTimeoutMs
             | Self::IdleTimeoutMs
             | Self::WriteStallMs
-            | Self::Http => Agreement::Equal,
+            | Self::Http
+            | Self::Resp => Agreement::Equal,
         }
     }
 

@@ -3,7 +3,7 @@
 use super::cache::cache;
 use super::identity::{
     NODE_ID_MAX, absolute_names, advertise, data_dir, host, is_id_letter, neighbours, node_id,
-    parse_id, port, role,
+    parse_id, port, resp_public_address, role,
 };
 use super::limits::limits;
 use super::problem::{Refused, Warning};
@@ -113,6 +113,7 @@ fn build(values: &mut Values, host_name: &str) -> NodeConfig {
         role: role.unwrap_or(Role::Lock),
         host,
         port: port.unwrap_or_default(),
+        resp_public_address: resp_public_address(values),
         advertise: advertise.as_ref().map(Address::to_string).unwrap_or_default(),
         peers: peers.iter().map(Address::to_string).collect(),
         cluster: cluster.iter().map(Address::to_string).collect(),

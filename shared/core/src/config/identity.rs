@@ -69,6 +69,21 @@ pub(super) fn port(values: &mut Values) -> Option<u16> {
     values.read(Key::NodePort, None, FIX, |text| parse_port(text).map(Some))
 }
 
+/// The address at which Redis clients reach this node from other networks, if it is given.
+pub(super) fn resp_public_address(values: &mut Values) -> Option<String> {
+    const FIX: &str =
+        "the published address of this node, such as RESP_PUBLIC_ADDRESS=127.0.0.1:7001";
+    let address = values.read(Key::RespPublicAddress, None, FIX, |text| {
+        let address = Address::parse(text)?;
+        if is_unspecified(&address.host) {
+            return Err(format!("nobody can connect to {}", shown(text)));
+        }
+        Ok(Some(address.to_string()))
+    });
+    values.settle(Key::RespPublicAddress, address.clone().unwrap_or_default());
+    address
+}
+
 /// The address that others use to reach this node. `None` only after a problem was reported.
 pub(super) fn advertise(
     values: &mut Values,

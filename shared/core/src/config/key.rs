@@ -112,6 +112,10 @@ pub enum Key {
     WriteStallMs,
     /// Answer HTTP.
     Http,
+    /// Answer the Redis protocol.
+    Resp,
+    /// The address that Redis clients from other networks are told.
+    RespPublicAddress,
     /// Format of log lines.
     LogFormat,
     /// Log level.
@@ -122,7 +126,7 @@ pub enum Key {
 
 impl Key {
     /// All keys.
-    pub const ALL: [Self; 57] = [
+    pub const ALL: [Self; 59] = [
         Self::NodeId,
         Self::NodeType,
         Self::NodeHost,
@@ -177,6 +181,8 @@ impl Key {
         Self::IdleTimeoutMs,
         Self::WriteStallMs,
         Self::Http,
+        Self::Resp,
+        Self::RespPublicAddress,
         Self::LogFormat,
         Self::LogLevel,
         Self::MetricsAddr,
@@ -239,6 +245,8 @@ impl Key {
             Self::IdleTimeoutMs => "IDLE_TIMEOUT_MS",
             Self::WriteStallMs => "WRITE_STALL_MS",
             Self::Http => "HTTP",
+            Self::Resp => "RESP",
+            Self::RespPublicAddress => "RESP_PUBLIC_ADDRESS",
             Self::LogFormat => "LOG_FORMAT",
             Self::LogLevel => "LOG_LEVEL",
             Self::MetricsAddr => "METRICS_ADDR",

@@ -31,6 +31,8 @@ pub struct LimitsConfig {
     pub write_stall_ms: u64,
     /// `HTTP`: the node answers HTTP.
     pub http: bool,
+    /// `RESP`: the node answers the Redis protocol.
+    pub resp: bool,
 }
 
 impl Default for LimitsConfig {
@@ -47,6 +49,7 @@ impl Default for LimitsConfig {
             idle_ms: 300_000,
             write_stall_ms: 10_000,
             http: true,
+            resp: true,
         }
     }
 }
@@ -88,14 +91,16 @@ pub(super) fn limits(values: &mut Values, peers: usize) -> LimitsConfig {
         greet_ms: milliseconds(values, Key::GreetTimeoutMs, default.greet_ms, 100, 60_000),
         idle_ms: milliseconds(values, Key::IdleTimeoutMs, default.idle_ms, 1_000, DAY_MS),
         write_stall_ms: milliseconds(values, Key::WriteStallMs, stall, 100, DAY_MS),
-        http: http(values, default.http),
+        http: switch(values, Key::Http, default.http),
+        resp: switch(values, Key::Resp, default.resp),
     }
 }
 
-fn http(values: &mut Values, default: bool) -> bool {
-    let http = values.read(Key::Http, default, "HTTP=true or HTTP=false", parse_bool);
-    values.settle(Key::Http, http.to_string());
-    http
+fn switch(values: &mut Values, key: Key, default: bool) -> bool {
+    let name = key.name();
+    let is_on = values.read(key, default, &format!("{name}=true or {name}=false"), parse_bool);
+    values.settle(key, is_on.to_string());
+    is_on
 }
 
 fn count(values: &mut Values, key: Key, default: usize, range: RangeInclusive<usize>) -> usize {

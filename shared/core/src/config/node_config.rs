@@ -141,6 +141,8 @@ pub struct NodeConfig {
     pub port: u16,
     /// NODE_ADVERTISE: the address that others use to reach this node, `host:port`.
     pub advertise: String,
+    /// `RESP_PUBLIC_ADDRESS`: where Redis clients from other networks reach it.
+    pub resp_public_address: Option<String>,
     /// PEER_ADDRESSES: the other nodes of this role, `host:port` each.
     pub peers: Vec<String>,
     /// CLUSTER_ADDRESSES: some nodes of other roles.

@@ -18,11 +18,11 @@ use super::waiting::{Lease, Wait, wait};
 use super::{caller, refusal, repeated};
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::{Context, WAIT_MAX};
-use crate::gateways::http::node::ANSWER_TIMEOUT;
 use crate::gateways::http::openapi::Responses;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::rollback::Rollback;
 use crate::gateways::http::route::{Endpoint, OwnEndpoint};
+use crate::gateways::node::ANSWER_TIMEOUT;
 
 /// Maximum lease of a ticket that was not asked for. The first Python client retries a poll for 15 s, and
 /// fails if its ticket has expired.

@@ -7,7 +7,7 @@ use dsync_core::name::Name;
 
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::Context;
-use crate::gateways::http::node::BY_HTTP;
+use crate::gateways::node::BY_HTTP;
 
 /// Headers that proxies add.
 const FORWARDED: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];

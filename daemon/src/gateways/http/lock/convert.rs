@@ -14,10 +14,10 @@ use super::refusal;
 use super::waiting::{Lease, Wait, wait};
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::{Context, WAIT_MAX};
-use crate::gateways::http::node::ANSWER_TIMEOUT;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::rollback::Rollback;
 use crate::gateways::http::route::{Endpoint, OwnEndpoint};
+use crate::gateways::node::ANSWER_TIMEOUT;
 
 impl OwnEndpoint for Convert {
     fn endpoint() -> Endpoint {

@@ -17,11 +17,11 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::gateways::http::context::{Context, WAIT_MAX};
-use crate::gateways::http::node::scope::NameScope;
-use crate::gateways::http::node::{ANSWER_TIMEOUT, Node};
 use crate::gateways::http::openapi::Responses;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::route::{Endpoint, OwnEndpoint};
+use crate::gateways::node::scope::NameScope;
+use crate::gateways::node::{ANSWER_TIMEOUT, Node};
 
 /// The last event that a client has seen.
 const LAST: HeaderName = HeaderName::from_static("last-event-id");

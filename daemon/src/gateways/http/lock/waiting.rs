@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::acquire::Session;
 use super::refusal;
 use crate::gateways::http::backend::NodeBackend;
-use crate::gateways::http::node::ANSWER_TIMEOUT;
+use crate::gateways::node::ANSWER_TIMEOUT;
 
 /// Maximum wait of one request to a node.
 const SLICE: Duration = Duration::from_secs(3);

@@ -6,6 +6,7 @@
 //! sees every write that was answered before it. Redis may be restarted and lose data. Then it gets
 //! no requests of the old epoch, until there is a view for its new run.
 
+mod gather;
 mod heartbeats;
 mod raft;
 mod redis;

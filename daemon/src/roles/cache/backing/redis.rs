@@ -18,11 +18,13 @@ use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::redis::{COMMANDS, READS, ROLLBACK, WENT_BACK, decode, encode, go_on};
 use dsync_core::cache::view::View;
 use dsync_core::format::Format;
+use dsync_core::redis::{Call, Reply};
 use dsync_core::unique_numbers::CountFrom;
 use dsync_core::{Code, Effect, Fault};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::gather::Writes;
 use crate::store::redis::{RedisLink, Script};
 
 /// The backing store in Redis. Cheap to clone.
@@ -32,6 +34,7 @@ pub struct RedisBacking {
     commands: Script,
     reads: Script,
     known: Arc<Mutex<LastLive>>,
+    writes: Writes,
     count_from: CountFrom,
     /// The bytes that all keys may take; 0: any.
     limit: u64,
@@ -82,6 +85,7 @@ impl RedisBacking {
             commands,
             reads,
             known: Arc::default(),
+            writes: Writes::default(),
             count_from: CountFrom::default(),
             limit: 0,
         })
@@ -226,33 +230,57 @@ impl RedisBacking {
         request: &StoreRequest,
         until: Instant,
     ) -> Result<(StoreReply, String), Fault> {
-        let script =
-            if matches!(request, StoreRequest::Look(_)) { &self.reads } else { &self.commands };
         let late = || {
             let text = format!("{} did not answer in time", self.link.name());
             Fault { code: Code::Unavailable, ..Fault::unknown(text) }
         };
-        let mut call = encode(request, self.limit);
-        if !matches!(request, StoreRequest::Look(_)) {
-            let run = self.link.current_run();
-            let known = self.known.lock();
-            let version = if run.as_ref() == Some(&known.run) { known.version } else { 0 };
-            call.args.push(version.to_string().into_bytes());
-        }
-        let (reply, run) = loop {
-            let asked = self.link.run_at(wanted, script, &call);
-            let (reply, run) =
-                tokio::time::timeout_at(until, asked).await.map_err(|_| late())??;
-            match go_on(request, &reply) {
-                Some(next) => call = encode(&next, self.limit),
-                None => break (reply, run),
-            }
-        };
+        let asked = tokio::time::timeout_at(until, self.send(wanted, request));
+        let (reply, run) = asked.await.map_err(|_| late())??;
         let result = decode(request, &run, reply).map_err(|why| {
             let text = format!("{}: {why}", self.link.name());
             Fault { effect: Effect::Unknown, ..Fault::new(Code::Internal, text) }
         })?;
         Ok((result, run))
+    }
+
+    /// The reply of a script, and the run of the server that gave it.
+    async fn send(
+        &self,
+        wanted: Option<&str>,
+        request: &StoreRequest,
+    ) -> Result<(Reply, String), Fault> {
+        let mut call = encode(request, self.limit);
+        if let (Some(run), StoreRequest::Do(Command::Write { .. })) = (wanted, request) {
+            match self.writes.send(self, run, call).await {
+                Some(told) => return told,
+                None => call = encode(request, self.limit),
+            }
+        }
+        if !matches!(request, StoreRequest::Look(_)) {
+            return Box::pin(self.call(wanted, call)).await;
+        }
+        loop {
+            let (reply, run) = Box::pin(self.link.run_at(wanted, &self.reads, &call)).await?;
+            match go_on(request, &reply) {
+                Some(next) => call = encode(&next, self.limit),
+                None => return Ok((reply, run)),
+            }
+        }
+    }
+
+    /// Calls the script of commands.
+    pub(super) async fn call(
+        &self,
+        wanted: Option<&str>,
+        mut call: Call,
+    ) -> Result<(Reply, String), Fault> {
+        let run = self.link.current_run();
+        let version = {
+            let known = self.known.lock();
+            if run.as_ref() == Some(&known.run) { known.version } else { 0 }
+        };
+        call.args.push(version.to_string().into_bytes());
+        self.link.run_at(wanted, &self.commands, &call).await
     }
 
     fn note(&self, request: &StoreRequest, result: &Result<(StoreReply, String), Fault>) {

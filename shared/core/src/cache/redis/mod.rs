@@ -18,10 +18,12 @@
 
 mod decode;
 mod encode;
+mod gather;
 mod record;
 
 pub use decode::{decode, go_on};
 pub use encode::encode;
+pub use gather::{Gathered, gathered_replies};
 
 use super::command::StoreRequest;
 use super::view::Member;

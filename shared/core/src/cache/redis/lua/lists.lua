@@ -76,8 +76,11 @@ end
 
 -- Forgets keys whose time is over, until about so many entries of lists are removed: a key is in that of each of its
 -- tags too.
+local is_swept
 local function sweep(most)
+  if is_swept then return end
   local over = call('ZRANGEBYSCORE', X, '-inf', '(' .. integer(now), 'LIMIT', 0, math.ceil(most / LISTS))
+  is_swept = #over == 0
   local keys = {}
   for _, name in ipairs(over) do
     if most <= 0 then break end
@@ -110,7 +113,22 @@ local function small()
   call('DEL', base .. '-')
 end
 
+-- What no write changes in the state, but for the version. A call reads it once.
+local state
+local function known()
+  if not state then
+    local held = call('HMGET', S, 'version', 'serving', 'policy', 'bytes')
+    state = { version = held[1] or '0', serving = held[2], policy = held[3], bytes = tonumber(held[4]) or 0 }
+  end
+  return state
+end
+
 local function next_version()
-  return integer((tonumber(call('HGET', S, 'version')) or 0) + 1)
+  return integer(known().version + 1)
+end
+
+local function set_version(version)
+  call('HSET', S, 'version', version)
+  known().version = version
 end
 

@@ -53,9 +53,9 @@ end
 -- The answer if a key that counts for `before` bytes cannot grow to `after`.
 local function lacks_room(name, before, after, limit)
   if after <= before or limit == '0' then return end
-  local policy, bytes = unpack(call('HMGET', S, 'policy', 'bytes'))
+  local policy = known().policy
   if policy ~= 'evict' and policy ~= 'refuse' then return end
-  local free = tonumber(limit) - (tonumber(bytes) or 0)
+  local free = tonumber(limit) - known().bytes
   if grown + after - before <= free then return end
   sweep(SWEEP_MANY)
   sweep_marks(name)

@@ -1,6 +1,7 @@
 -- Writes of one key.
 
 local GONE_MS = 60000
+local WRITE_ARGUMENTS = 15
 
 -- The key, the id of the write, and what the key has: its version, tags, traits and time to live, and its mark.
 local key, record, gone, id, present, tags, z, ttl, mark
@@ -11,7 +12,7 @@ local is_kept
 local function answer(outcome)
   local now_held = call('HMGET', record, 'n', 't', 'z')
   local left = now_held[1] and ttl_of(record, now_held[3])
-  if not left then return { 'a', call('HGET', S, 'version') or '0', outcome } end
+  if not left then return { 'a', known().version, outcome } end
   return { 'h', now_held[1], outcome, left, call('HGET', record, 'v'), now_held[2] }
 end
 
@@ -79,9 +80,7 @@ end
 
 -- Ends a change whose record was written; `sent`: it holds what the caller sent.
 local function changed(new, version, outcome, sent)
-  if outcome ~= 'P' or tonumber(version) > (tonumber(call('HGET', S, 'version')) or 0) then
-    call('HSET', S, 'version', version)
-  end
+  if outcome ~= 'P' or tonumber(version) > tonumber(known().version) then set_version(version) end
   list(new, version)
   save(key, mark)
   sweep(SWEEP)
@@ -109,7 +108,7 @@ end
 
 local function delete()
   remove()
-  call('HSET', S, 'version', next_version())
+  set_version(next_version())
   outlive(mark, now)
   save(key, mark)
   call('SET', gone, id .. 'D1', 'PX', GONE_MS)
@@ -153,7 +152,7 @@ local function holds(condition)
 end
 
 local function takes(epoch, fence, generation)
-  if call('HGET', S, 'serving') ~= epoch then return false end
+  if known().serving ~= epoch then return false end
   if fence == '' then return true end
   return tonumber(generation) >= (tonumber(call('HGET', base .. 'f', fence)) or 0)
 end
@@ -191,8 +190,9 @@ end
 
 -- W, key, epoch, "<partition> <node>" or nothing for a home, generation, id, and the edit. Its kinds: S set, D delete,
 -- I increment by `value`, T touch, L fill by the ticket `number`, P put with the version `number`.
-local function write()
-  key, id = ARGV[2], ARGV[6]
+-- Its arguments follow `at`.
+local function write(at)
+  key, id, is_kept = ARGV[at + 2], ARGV[at + 6], false
   record, gone = base .. 'k:' .. key, base .. 'g:' .. key
   local held = call('HMGET', record, 'n', 'i', 'o', 't', 'z')
   local last, outcome = held[2], held[3]
@@ -204,10 +204,10 @@ local function write()
     if kept then last, outcome = sub(kept, 1, 16), sub(kept, 17) end
   end
   if last == id then return answer(outcome) end
-  if not takes(ARGV[3], ARGV[4], ARGV[5]) then return { 'x' } end
+  if not takes(ARGV[at + 3], ARGV[at + 4], ARGV[at + 5]) then return { 'x' } end
   local edit = {
-    kind = ARGV[7], condition = ARGV[8], value = ARGV[9], tags = ARGV[10], expiry = ARGV[11], fence = ARGV[12],
-    number = ARGV[13], stale = ARGV[14], limit = ARGV[15]
+    kind = ARGV[at + 7], condition = ARGV[at + 8], value = ARGV[at + 9], tags = ARGV[at + 10], expiry = ARGV[at + 11],
+    fence = ARGV[at + 12], number = ARGV[at + 13], stale = ARGV[at + 14], limit = ARGV[at + 15]
   }
   -- Data of an earlier format has taken the place of the store: no mark could be kept.
   if not fenced and (edit.fence ~= '' or edit.kind == 'L') then return { 'x' } end
@@ -220,13 +220,26 @@ local function write()
   local done = execute(edit)
   if was_loading and not mark.ticket and edit.kind ~= 'L' and (done[1] == 'r' or done[1] == 'f') then
     -- There was no room, but the source has changed all the same.
-    local known = mark_of(key)
-    known.ticket = nil
-    save(key, known)
+    local stored = mark_of(key)
+    stored.ticket = nil
+    save(key, stored)
   end
   return done
 end
 
+-- Several writes, one after the other. Gives the answers of those that were executed.
+local function writes()
+  local answers = {}
+  -- A full Redis refuses only the first write of a call, so there each needs its own. This one writes nothing.
+  if is_error(pcall('SET', base .. '-', '', 'XX')) then return answers end
+  for at = 0, #ARGV - 1, WRITE_ARGUMENTS do
+    local answer = write(at)
+    if is_error(answer) then break end
+    answers[#answers + 1] = answer
+  end
+  return answers
+end
+
 -- Here, because each call makes all functions anew that stand before its end.
-if ARGV[1] == 'W' then return settle(write()) end
+if ARGV[1] == 'W' then return settle(#ARGV > WRITE_ARGUMENTS and writes() or write(0)) end
 

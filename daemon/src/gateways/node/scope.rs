@@ -7,7 +7,7 @@ use dsync_core::queue::Query;
 
 /// The names that a request reads or changes.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::gateways::http) enum NameScope<'a> {
+pub(in crate::gateways) enum NameScope<'a> {
     /// No name.
     Nothing,
     /// These names.
@@ -20,7 +20,7 @@ pub(in crate::gateways::http) enum NameScope<'a> {
 
 impl NameScope<'_> {
     /// Whether every name has one of these prefixes.
-    pub(super) fn is_within(&self, prefixes: &[String]) -> bool {
+    pub(in crate::gateways) fn is_within(&self, prefixes: &[String]) -> bool {
         let is_in = |name: &str| prefixes.iter().any(|prefix| name.starts_with(prefix));
         match self {
             Self::Nothing => true,

@@ -25,7 +25,7 @@ pub(super) type Asked<R> = Result<Served<<R as ServiceRequest>::Reply>, Fault>;
 type FindPage<Reply, T> = fn(&mut Reply) -> Option<(&mut Vec<T>, &mut bool)>;
 
 /// One request of a limited token, on its way.
-pub(in crate::gateways::http) struct Limited<'a> {
+pub(in crate::gateways) struct Limited<'a> {
     pub(super) node: &'a Node,
     pub(super) prefixes: &'a [String],
     pub(super) head: &'a RequestHeader,
@@ -33,7 +33,7 @@ pub(in crate::gateways::http) struct Limited<'a> {
 }
 
 /// How the requests of a service are kept within the prefixes of a token.
-pub(in crate::gateways::http) trait Confined: ServiceRequest {
+pub(in crate::gateways) trait Confined: ServiceRequest {
     /// The names that it reads or changes.
     fn scope(&self) -> NameScope<'_>;
 

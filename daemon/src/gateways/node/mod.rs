@@ -1,6 +1,6 @@
 //! The node, with the rights of one caller: sends requests, and retries them while that is safe.
 //!
-//! Every request of every route passes [`Node::ask`], which keeps a token with a prefix within it: [`limited`].
+//! Every request of every gateway passes [`Node::ask`], which keeps a token with a prefix within it: [`limited`].
 
 mod limited;
 mod own_sessions;

@@ -1,0 +1,141 @@
+//! What the Redis clients of one node share. All of it is bounded, and may be lost.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_core::cache::op::Key;
+use dsync_core::cache::view::partition_of;
+use dsync_core::resp::request::LoadedScripts;
+use dsync_core::resp::script::Script;
+use parking_lot::Mutex;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+/// Memory for what waits at all connections: pipelines that are read ahead, and transactions.
+const BACKLOG_BYTES: usize = 128 * 1024 * 1024;
+/// The part of it that one connection may have for each of the two.
+pub(super) const BACKLOG_EACH: usize = 32 * 1024 * 1024;
+/// Maximum number of scripts, of cursors, and of moments.
+const KEPT_MAX: usize = 4_096;
+/// How long a cursor of `SCAN` is valid.
+const CURSOR_LIFE: Duration = Duration::from_secs(600);
+/// Number of locks that contended keys share.
+const TURNS: usize = 256;
+
+/// The shared state.
+#[derive(Debug)]
+pub(crate) struct Common {
+    backlog: Arc<Semaphore>,
+    scripts: Mutex<BTreeMap<String, Script>>,
+    /// Each with its time, and the last key that it has passed; the oldest first.
+    cursors: Mutex<VecDeque<(u64, Instant, Key)>>,
+    /// By the version of a key, the moment at which a client wants it to expire. The cache knows only the time that is
+    /// left, from which that moment would come back some milliseconds off.
+    moments: Mutex<BTreeMap<u64, (Key, i64)>>,
+    turns: [tokio::sync::Mutex<()>; TURNS],
+}
+
+impl Default for Common {
+    fn default() -> Self {
+        Self {
+            backlog: Arc::new(Semaphore::new(BACKLOG_BYTES)),
+            scripts: Mutex::default(),
+            cursors: Mutex::default(),
+            moments: Mutex::default(),
+            turns: std::array::from_fn(|_| tokio::sync::Mutex::default()),
+        }
+    }
+}
+
+/// A connection's share of the backlog. It is free again when this is dropped.
+#[derive(Debug, Default)]
+pub(super) struct Backlog(Option<OwnedSemaphorePermit>);
+
+impl Backlog {
+    pub(super) fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
+    }
+
+    /// Grows to this size; false if there is no room. It never waits, so no two connections wait for each other.
+    pub(super) fn grow_to(&mut self, bytes: usize, common: &Common) -> bool {
+        let Ok(more @ 1..) = u32::try_from(bytes.saturating_sub(self.bytes())) else {
+            return bytes <= BACKLOG_EACH;
+        };
+        let taken = (bytes <= BACKLOG_EACH).then(|| Arc::clone(&common.backlog));
+        let Some(Ok(more)) = taken.map(|all| all.try_acquire_many_owned(more)) else {
+            return false;
+        };
+        match &mut self.0 {
+            Some(held) => held.merge(more),
+            None => self.0 = Some(more),
+        }
+        true
+    }
+}
+
+impl Common {
+    /// A cursor for a `SCAN` that goes on after this key.
+    pub(super) fn new_cursor(&self, after: Key) -> u64 {
+        // JavaScript counts exactly up to 2^53.
+        let cursor = rand::random_range(1_u64 << 32..1 << 53);
+        let mut cursors = self.cursors.lock();
+        if cursors.len() >= KEPT_MAX {
+            cursors.pop_front();
+        }
+        cursors.push_back((cursor, Instant::now(), after));
+        cursor
+    }
+
+    /// The key after which a cursor goes on.
+    pub(super) fn cursor(&self, cursor: u64) -> Option<Key> {
+        let cursors = self.cursors.lock();
+        let (_, since, after) = cursors.iter().rfind(|(number, ..)| *number == cursor)?;
+        (since.elapsed() < CURSOR_LIFE).then(|| after.clone())
+    }
+
+    /// Remembers when this version of a key expires.
+    pub(super) fn note_moment(&self, key: &Key, version: u64, moment: i64) {
+        let mut moments = self.moments.lock();
+        if moments.len() >= KEPT_MAX {
+            moments.pop_first();
+        }
+        moments.insert(version, (key.clone(), moment));
+    }
+
+    /// When this version of a key expires, if that was noted.
+    pub(super) fn moment(&self, key: &Key, version: u64) -> Option<i64> {
+        self.moments.lock().get(&version).filter(|(of, _)| of == key).map(|(_, moment)| *moment)
+    }
+
+    /// Waits until no other connection tries to change this key: all but one would lose the race, again and again.
+    pub(super) async fn turn(&self, key: &Key) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        Some(self.turns.get(usize::from(partition_of(key)) % TURNS)?.lock().await)
+    }
+}
+
+impl LoadedScripts for Common {
+    fn load(&self, text: &[u8], script: &Script) -> String {
+        let mut name = String::new();
+        for byte in digest(&SHA1_FOR_LEGACY_USE_ONLY, text).as_ref() {
+            write!(name, "{byte:02x}").unwrap_or_default();
+        }
+        let mut scripts = self.scripts.lock();
+        if scripts.len() >= KEPT_MAX {
+            // Its client gets NOSCRIPT, and sends it again.
+            scripts.pop_first();
+        }
+        scripts.insert(name.clone(), script.clone());
+        name
+    }
+
+    fn find(&self, digest: &str) -> Option<Script> {
+        self.scripts.lock().get(digest).cloned()
+    }
+
+    fn flush(&self) {
+        self.scripts.lock().clear();
+    }
+}

@@ -1,0 +1,267 @@
+//! One connection: reads its commands, and writes their replies in order.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use dsync::net::Stream;
+use dsync_core::resp::batch::Batch;
+use dsync_core::resp::frame::{Decoder, Frame, ProtocolError};
+use dsync_core::resp::reply::Reply;
+use dsync_core::resp::request::Request;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::WaitForCancellationFuture;
+
+use super::RespState;
+use super::session::Session;
+use super::wire::{OWN_BYTES, Wire};
+
+/// Maximum time between the first and the last byte of a command, as in dsync's own protocol.
+const WHOLE: Duration = Duration::from_secs(20);
+/// Once a client has closed its side, a command that takes longer is given up.
+const UNATTENDED: Duration = Duration::from_millis(500);
+/// How often the view is read for a client that waits for events.
+const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
+/// A batch takes no further command when its commands have this length.
+const BATCH_BYTES: usize = 1024 * 1024;
+
+/// Cancelled when the node stops.
+type Stop<'a, 'b> = Pin<&'a mut WaitForCancellationFuture<'b>>;
+
+struct Connection {
+    wire: Wire,
+    decoder: Decoder,
+    session: Session,
+    /// Commands that were read, and wait for more of their kind.
+    batch: Batch,
+    batch_bytes: usize,
+    /// When the command that is arriving must be complete.
+    due: Option<Instant>,
+    /// Hits that were not counted yet.
+    hits: u64,
+}
+
+/// Serves the commands on a connection until it ends; `head` was already read. When the node stops, the commands in
+/// progress may finish.
+///
+/// # Errors
+/// Those of the connection; `TimedOut` if the client was too slow, `InvalidData` if it broke the protocol.
+pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> io::Result<()> {
+    let wire = Wire::new((stream, head), Arc::clone(&state.common), state.limits.write_stall);
+    let stop = state.stop.clone();
+    let mut connection = Connection {
+        wire,
+        decoder: Decoder::default(),
+        session: Session::new(state),
+        batch: Batch::default(),
+        batch_bytes: 0,
+        due: None,
+        hits: 0,
+    };
+    let ended = connection.run(pin!(stop.cancelled())).await;
+    connection.count_hits();
+    // A client that does not read would be waited for a second time.
+    if ended.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::InvalidData) {
+        connection.wire.close().await;
+    }
+    ended
+}
+
+impl Connection {
+    async fn run(&mut self, mut stop: Stop<'_, '_>) -> io::Result<()> {
+        while !self.session.ends {
+            let frame = match self.decoder.decode(&self.wire.input) {
+                Ok(frame) => frame,
+                Err(error) => return Box::pin(self.refuse(error)).await,
+            };
+            if !matches!(frame, Frame::Partial(_)) {
+                self.due = None;
+            }
+            match frame {
+                Frame::Command(length) if self.answer_hit(length) => {
+                    if self.wire.output.len() >= OWN_BYTES {
+                        self.wire.send().await?;
+                    }
+                }
+                // Boxed, so that the loop of hits stays small.
+                Frame::Command(length) => Box::pin(self.command(length)).await?,
+                Frame::Skip(length) => self.wire.consume(length),
+                Frame::TooLong(length, refusal) => {
+                    self.wire.consume(length);
+                    let request = self.session.refuse(refusal);
+                    Box::pin(self.request(request, 0)).await?;
+                }
+                Frame::Partial(_) if !self.batch.is_empty() => Box::pin(self.run_batch()).await?,
+                Frame::Partial(length) => self.receive(length, stop.as_mut()).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers a `GET` from a copy at this node; false if that is not possible.
+    fn answer_hit(&mut self, length: usize) -> bool {
+        let key = self.decoder.arguments(&self.wire.input).key_of_get();
+        let Some(hit) = key.filter(|_| self.batch.is_empty()).and_then(|key| self.session.hit(key))
+        else {
+            return false;
+        };
+        Reply::value(hit.0).write(self.session.client.version, &mut self.wire.output);
+        self.wire.consume(length);
+        self.hits += 1;
+        true
+    }
+
+    fn count_hits(&mut self) {
+        if let (Some(node), 1..) = (&self.session.node, self.hits) {
+            node.access.count_hits(std::mem::take(&mut self.hits));
+        }
+    }
+
+    async fn command(&mut self, length: usize) -> io::Result<()> {
+        let words = self.decoder.arguments(&self.wire.input).to_vec();
+        // A web page can make a browser send these, followed by commands.
+        let is_web =
+            |name: &[u8]| [&b"post"[..], b"host:"].iter().any(|it| name.eq_ignore_ascii_case(it));
+        if words.first().is_some_and(|name| is_web(name)) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "it sends HTTP"));
+        }
+        let request = self.session.read(&words, length);
+        self.wire.consume(length);
+        self.request(request, length).await
+    }
+
+    async fn request(&mut self, request: Request, length: usize) -> io::Result<()> {
+        let has_room = self.batch.steps() < self.session.state.limits.in_flight_client
+            && self.batch_bytes < BATCH_BYTES;
+        if !(has_room && matches!(&request, Request::Keys(command) if self.batch.admits(command))) {
+            self.run_batch().await?;
+        }
+        if self.session.ends {
+            return Ok(());
+        }
+        if let Request::Keys(command) = request {
+            self.batch.push(command);
+            self.batch_bytes += length;
+            return Ok(());
+        }
+        let is_out = self.session.is_out_of_cache();
+        let replies = attend(&mut self.wire, is_out, self.session.execute(request)).await?;
+        self.reply(&replies).await
+    }
+
+    async fn run_batch(&mut self) -> io::Result<()> {
+        if self.batch.is_empty() {
+            return Ok(());
+        }
+        let batch = std::mem::take(&mut self.batch);
+        self.batch_bytes = 0;
+        let is_out = self.session.is_out_of_cache();
+        let replies = attend(&mut self.wire, is_out, self.session.run(batch)).await?;
+        self.reply(&replies).await
+    }
+
+    async fn reply(&mut self, replies: &[Reply]) -> io::Result<()> {
+        for reply in replies {
+            self.wire.reply(reply, self.session.client.version).await?;
+        }
+        // A long pipeline does not wait for input, where these are noticed otherwise.
+        self.session.ends |= self.session.state.stop.is_cancelled() || self.session.is_revoked();
+        Ok(())
+    }
+
+    async fn refuse(&mut self, error: ProtocolError) -> io::Result<()> {
+        self.run_batch().await?;
+        self.reply(&[error.reply()]).await?;
+        Err(io::Error::new(io::ErrorKind::InvalidData, error.0))
+    }
+
+    /// Sends the replies, and waits for more of a command that has at least this length.
+    async fn receive(&mut self, length: usize, mut stop: Stop<'_, '_>) -> io::Result<()> {
+        self.wire.send().await?;
+        self.count_hits();
+        if self.wire.input.len() >= length {
+            return Ok(());
+        }
+        if self.wire.is_closed {
+            self.session.ends = true;
+            return Ok(());
+        }
+        if self.wire.input.is_empty() && self.session.is_plain() {
+            return self.more(stop.as_mut()).await;
+        }
+        Box::pin(self.receive_in_time(length, stop)).await
+    }
+
+    /// Waits for input, for the node to stop, or for the token to be revoked.
+    async fn more(&mut self, mut stop: Stop<'_, '_>) -> io::Result<()> {
+        poll_fn(|cx| {
+            if stop.as_mut().poll(cx).is_ready() || self.session.poll_revoked(cx) {
+                self.session.ends = true;
+                return Poll::Ready(Ok(()));
+            }
+            self.wire.poll_receive(cx)
+        })
+        .await
+    }
+
+    /// The same with a timer: within a command, before `AUTH`, and for events.
+    async fn receive_in_time(&mut self, length: usize, stop: Stop<'_, '_>) -> io::Result<()> {
+        let now = Instant::now();
+        if self.wire.input.is_empty() {
+            let is_stranger = self.session.node.is_none();
+            let wait = if is_stranger { self.session.state.limits.idle } else { EVENTS_INTERVAL };
+            match tokio::time::timeout(wait, self.more(stop)).await {
+                Ok(more) => return more,
+                Err(late) if is_stranger => return Err(late.into()),
+                Err(_) => {}
+            }
+            let events = self.session.events().await;
+            return self.reply(&events).await;
+        }
+        let due = *self.due.get_or_insert(now + WHOLE);
+        let receiving = async {
+            if length > self.wire.allowance() {
+                let Some(node) = &self.session.node else {
+                    return Err("a long command before AUTH");
+                };
+                let budget = self.session.state.intake.of(node.access.caller().admission.right);
+                if !self.wire.make_room(length, &budget).await {
+                    return Err("the node has no room for more long commands now");
+                }
+            }
+            Ok(self.more(stop).await)
+        };
+        let why = match tokio::time::timeout_at(due, receiving).await {
+            Ok(Ok(more)) => return more,
+            Ok(Err(why)) => why.to_owned(),
+            Err(_) => format!("the rest of the command did not arrive within {WHOLE:?}"),
+        };
+        self.refuse(ProtocolError(why)).await
+    }
+}
+
+/// Does work for a client. One that gives up closes its connection, and goes on at another node: if its change were
+/// made when this node has recovered, that would undo later ones. But scripts close their side as soon as they have
+/// sent all, so what needs no waiting is still done. `is_out`: the node cannot serve now, and may just have been paused.
+async fn attend<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>) -> io::Result<T> {
+    let (mut work, begun) = (pin!(work), Instant::now());
+    if !is_out && let Poll::Ready(done) = futures::poll!(work.as_mut()) {
+        return Ok(done);
+    }
+    let abandoned = async {
+        wire.closed().await?;
+        if !is_out {
+            sleep_until(begun + UNATTENDED).await;
+        }
+        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the client has given up"))
+    };
+    tokio::select! {
+        biased;
+        abandoned = abandoned => abandoned,
+        done = work => Ok(done),
+    }
+}

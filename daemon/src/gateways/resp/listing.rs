@@ -1,0 +1,157 @@
+//! Commands that go through the keys of a database. The cache lists them by name, a page at a time.
+
+use std::collections::VecDeque;
+
+use dsync::api::KeyRequest;
+use dsync_core::cache::command::{PAGE_MAX, Selector};
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::op::Key;
+use dsync_core::logs::NodeEvent;
+use dsync_core::resp::reply::{Failure, Reply};
+use dsync_core::resp::request::{Listing, scanned};
+use dsync_core::resp::{glob, keys};
+use futures::StreamExt as _;
+
+use super::store::{Store, unexpected};
+use crate::gateways::node::ANSWER_TIMEOUT;
+use crate::gateways::node::scope::NameScope;
+use crate::telemetry::ADMIN;
+
+/// `SCAN` answers when it has found so many keys. Most scans end with their first answer, and need no cursor.
+const SCAN_KEYS: usize = 10_000;
+/// Or when it has read so many pages.
+const SCAN_PAGES: usize = 50;
+
+/// A walk through the keys that match a pattern, in the order of their names in the cache.
+struct Walk<'a> {
+    store: Store<'a>,
+    /// `None`: all keys of the cache.
+    db: Option<u8>,
+    pattern: &'a [u8],
+    /// The prefixes that are left; the first is being listed.
+    prefixes: VecDeque<String>,
+    /// The last name that was listed.
+    after: Option<Key>,
+}
+
+impl<'a> Walk<'a> {
+    fn new(store: Store<'a>, db: Option<u8>, pattern: &'a [u8], after: Option<Key>) -> Self {
+        let begin = glob::literal_prefix(pattern);
+        let mut prefixes = db.map_or_else(|| vec![String::new()], |db| keys::prefixes(db, &begin));
+        prefixes.retain(|prefix| {
+            let is_done =
+                |last: &Key| last.as_str() > prefix.as_str() && !last.as_str().starts_with(prefix);
+            let is_visible = |own| NameScope::Visible(prefix).is_within(own);
+            !after.as_ref().is_some_and(is_done) && store.node.prefixes().is_none_or(is_visible)
+        });
+        Self { store, db, pattern, prefixes: prefixes.into(), after }
+    }
+
+    /// The matching keys of the next page, each with its Redis key; `None`: the walk has ended.
+    async fn next(&mut self) -> Result<Option<Vec<(Key, Vec<u8>)>>, Failure> {
+        let Some(prefix) = self.prefixes.front() else { return Ok(None) };
+        let after = self.after.clone().filter(|last| last.as_str().starts_with(prefix));
+        let request =
+            KeyRequest::Keys { of: Selector::Prefix(prefix.clone()), after, limit: PAGE_MAX };
+        let reply = self.store.ask(request, ANSWER_TIMEOUT).await.map_err(Failure::of_read)?;
+        let (page, more) = reply.into_page().ok_or_else(unexpected)?;
+        if !more || page.is_empty() {
+            self.prefixes.pop_front();
+        }
+        self.after = page.last().map(|view| view.key.clone()).or_else(|| self.after.take());
+        let wanted = |name: Key| {
+            let Some(wanted) = self.db else { return Some((name, Vec::new())) };
+            let (db, key) = keys::original(name.as_str())?;
+            (db == wanted && glob::matches(self.pattern, &key)).then_some((name, key))
+        };
+        Ok(Some(page.into_iter().filter_map(|view| wanted(view.key)).collect()))
+    }
+
+    /// Goes on until it has found so many keys, or read so many pages.
+    async fn collect(&mut self, keys: usize, pages: usize) -> Result<Vec<Reply>, Failure> {
+        let mut found = Vec::new();
+        for _ in 0..pages {
+            let Some(page) = self.next().await? else { break };
+            found.extend(page.into_iter().map(|(_, key)| Reply::bulk(key)));
+            if found.len() >= keys {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    async fn count(mut self) -> Result<usize, Failure> {
+        let mut count = 0;
+        while let Some(page) = self.next().await? {
+            count += page.len();
+        }
+        Ok(count)
+    }
+
+    async fn delete(mut self) -> Result<(), Failure> {
+        let (store, mut deleted) = (self.store, 0);
+        while let Some(page) = self.next().await.map_err(|failure| failure.after(deleted))? {
+            let mut deletions = futures::stream::iter(page)
+                .map(
+                    |(key, _)| async move { store.change(&key, Edit::new(EditKind::Delete)).await },
+                )
+                .buffer_unordered(store.together);
+            while let Some(done) = deletions.next().await {
+                // Others are under way, so something may have been done.
+                done.map_err(|failure| failure.after(deleted.max(1)))?;
+                deleted += 1;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Store<'_> {
+    pub(super) async fn list(self, db: u8, listing: Listing) -> Result<Reply, Failure> {
+        let walk = |pattern| Walk::new(self, Some(db), pattern, None);
+        Ok(match &listing {
+            Listing::Keys(pattern) => {
+                Reply::Array(walk(pattern).collect(usize::MAX, usize::MAX).await?)
+            }
+            Listing::Scan(cursor, pattern) => self.scan(db, *cursor, pattern).await?,
+            Listing::Random => {
+                let mut first = walk(b"*").collect(1, usize::MAX).await?;
+                if first.is_empty() {
+                    Reply::Nil
+                } else {
+                    first.swap_remove(rand::random_range(0..first.len()))
+                }
+            }
+            Listing::Count => Reply::count(walk(b"*").count().await?),
+            Listing::Clear(pattern) => walk(pattern).delete().await.and(Ok(Reply::Nil))?,
+            Listing::Flush => self.flush(Some(db)).await?,
+            Listing::FlushAll => self.flush(None).await?,
+        })
+    }
+
+    /// A cursor stands for a name and not for a place, so deleting keys during a scan makes it skip none.
+    async fn scan(self, db: u8, cursor: u64, pattern: &[u8]) -> Result<Reply, Failure> {
+        let after = self.common.cursor(cursor);
+        if cursor != 0 && after.is_none() {
+            return Ok(Reply::error("invalid cursor"));
+        }
+        let mut walk = Walk::new(self, Some(db), pattern, after);
+        let found = walk.collect(SCAN_KEYS, SCAN_PAGES).await?;
+        let after = walk.after.filter(|_| !walk.prefixes.is_empty());
+        Ok(scanned(after.map_or(0, |after| self.common.new_cursor(after)), found))
+    }
+
+    async fn flush(self, db: Option<u8>) -> Result<Reply, Failure> {
+        let caller = self.node.access.caller();
+        tracing::info!(
+            target: ADMIN,
+            event = %NodeEvent::AdminAction,
+            who = %caller.admission.who,
+            caller = %caller.id,
+            address = %caller.address,
+            "admin action: {}",
+            db.map_or_else(|| "FLUSHALL".to_owned(), |db| format!("FLUSHDB of database {db}"))
+        );
+        Walk::new(self, db, b"*", None).delete().await.and(Ok(Reply::OK))
+    }
+}

@@ -1,0 +1,74 @@
+//! The Redis protocol, on the port that all nodes have.
+//!
+//! `dsync_core::resp` decides what commands mean; this module reads, writes and asks the cache. Rules:
+//! - A `GET` that a copy at this node answers is parsed, looked up and written in the connection's own loop.
+//! - All else passes [`super::node`], like the requests of HTTP: rights, prefixes, retries, metrics.
+//! - Commands are answered in their order. [`dsync_core::resp::batch`] says which run side by side.
+//! - A client that has gone does not have its waiting commands carried out later.
+//!
+//! ```text
+//! wire ──▶ connection ──┬─ hit ─────────────────────────────────▶ wire
+//!                       └─ session: token, transaction ──▶ store, listing, sentinel
+//! ```
+
+mod common;
+mod connection;
+mod listing;
+mod sentinel;
+mod session;
+mod store;
+mod transaction;
+mod wire;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use dsync::preamble::Refusal;
+use dsync_core::resp::reply::{Reply, Version};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::common::Common;
+pub(crate) use self::connection::serve;
+use crate::server::{Authenticator, Counters, Identity, Limits, MessageBudget};
+
+/// What the commands on one connection need.
+pub(crate) struct RespState {
+    /// Checks tokens.
+    pub(crate) authenticator: Arc<dyn Authenticator>,
+    /// The node.
+    pub(crate) node: Arc<Identity>,
+    /// Limits of connections.
+    pub(crate) limits: Limits,
+    /// What all connections share.
+    pub(crate) common: Arc<Common>,
+    /// Memory for long commands, shared with the other protocols.
+    pub(crate) intake: MessageBudget,
+    /// The counters of the server.
+    pub(crate) counters: Arc<Counters>,
+    /// Number of the connection.
+    pub(crate) connection: u64,
+    /// The client's address.
+    pub(crate) from: SocketAddr,
+    /// Where the connection has arrived.
+    pub(crate) local: Option<SocketAddr>,
+    /// Cancelled when the node stops.
+    pub(crate) stop: CancellationToken,
+}
+
+/// The answer to a client that is not served.
+pub(crate) fn refuse(why: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    Reply::error(why).write(Version::Resp2, &mut bytes);
+    bytes
+}
+
+/// The same at a node that is full or stops. Libraries take Redis' words for a reason to connect again.
+pub(crate) fn refuse_busy(refusal: &Refusal) -> Vec<u8> {
+    tracing::debug!(%refusal, "refused a Redis client");
+    refuse("max number of clients reached")
+}
+
+/// The time since 1970, in microseconds.
+fn now_us() -> i64 {
+    i64::try_from(dsync_ops::human::since_1970().as_micros()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,60 @@
+//! The node as a Sentinel: the address that it names, and its events. See `dsync_core::resp::sentinel`.
+
+use dsync::net::split_address;
+use dsync_core::resp::reply::Reply;
+use dsync_core::resp::sentinel::{Master, Question, Subscriptions, is_neighbour};
+
+use super::RespState;
+use super::store::Store;
+
+/// What a connection has asked of the Sentinel.
+#[derive(Default)]
+pub(super) struct Sentinel {
+    pub(super) subscriptions: Subscriptions,
+    /// The cache nodes when this node last served, each with the number of its run.
+    members: Vec<(String, u64)>,
+}
+
+fn master_at(address: &str) -> Master {
+    let (host, port) = split_address(address).unwrap_or((address, 0));
+    Master { host: host.to_owned(), port }
+}
+
+/// This node, as the client reaches it.
+fn me(state: &RespState) -> Master {
+    let node = &state.node;
+    let Some(local) = state.local else { return master_at(&node.address) };
+    let routes = || std::fs::read_to_string("/proc/net/route").unwrap_or_default();
+    if let Some(public) = &node.public_address
+        && !is_neighbour(state.from.ip(), local.ip(), &routes())
+    {
+        return master_at(public);
+    }
+    let ip = local.ip().to_canonical();
+    let is_in_certificate = ip.is_loopback() || node.names.contains(&ip.to_string());
+    if state.authenticator.is_open() || is_in_certificate {
+        return Master { host: ip.to_string(), port: local.port() };
+    }
+    master_at(&node.address)
+}
+
+impl Sentinel {
+    pub(super) async fn answer(state: &RespState, store: Store<'_>, question: Question) -> Reply {
+        let members = store.members().await;
+        me(state).answer(question, members.as_ref().map(Vec::len))
+    }
+
+    /// The messages for these cache nodes; `None`: this node cannot serve. It does not know which node the client uses,
+    /// so it names itself whenever one has gone.
+    pub(super) fn events(
+        &mut self,
+        state: &RespState,
+        now: Option<Vec<(String, u64)>>,
+    ) -> Vec<Reply> {
+        let Some(now) = now else { return Vec::new() };
+        let before = std::mem::replace(&mut self.members, now);
+        let gone = before.iter().find(|member| !self.members.contains(member));
+        gone.map(|(address, _)| self.subscriptions.switch(&master_at(address), &me(state)))
+            .unwrap_or_default()
+    }
+}

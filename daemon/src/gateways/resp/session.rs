@@ -1,0 +1,295 @@
+//! The state of one client: who it is, and what it has begun.
+
+use std::sync::Arc;
+use std::task::{Context, Waker};
+
+use dsync_core::resp::batch::Batch;
+use dsync_core::resp::client::{Client, Credentials};
+use dsync_core::resp::info::{self, About};
+use dsync_core::resp::keys::name_of_text;
+use dsync_core::resp::reply::{Failure, Reply, Version};
+use dsync_core::resp::request::{self, Control, Request};
+use dsync_core::resp::table::{self, Command, Kind};
+use futures::future::BoxFuture;
+
+use super::sentinel::Sentinel;
+use super::store::Store;
+use super::transaction::Transaction;
+use super::{RespState, now_us};
+use crate::gateways::node::Node;
+use crate::gateways::node::scope::NameScope;
+use crate::roles::cache::Hit;
+
+const NO_PASSWORD: &str = "AUTH <password> called without any password configured for the default \
+    user. Are you sure your configuration is correct?";
+const HELLO_WITHOUT_AUTH: &str = "NOAUTH HELLO must be called with the client already \
+    authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to \
+    authenticate the client and select the RESP protocol version at the same time";
+
+/// One client.
+pub(super) struct Session {
+    pub(super) state: RespState,
+    pub(super) client: Client,
+    /// The node with the client's rights; `None` before `AUTH` at a closed one.
+    pub(super) node: Option<Node>,
+    /// The connection ends after the replies so far.
+    pub(super) ends: bool,
+    pub(super) transaction: Transaction,
+    /// Ends when the token does. Behind a lock only so that a session can be shared.
+    revoked: parking_lot::Mutex<Option<BoxFuture<'static, ()>>>,
+    sentinel: Sentinel,
+    /// For the name of a key in the cache.
+    name: String,
+}
+
+fn not_authenticated() -> Reply {
+    Reply::Error("NOAUTH Authentication required.".to_owned())
+}
+
+impl Session {
+    pub(super) fn new(state: RespState) -> Self {
+        let mut session = Self {
+            client: Client::default(),
+            state,
+            node: None,
+            ends: false,
+            transaction: Transaction::default(),
+            revoked: parking_lot::Mutex::default(),
+            sentinel: Sentinel::default(),
+            name: String::new(),
+        };
+        session.reset();
+        session
+    }
+
+    fn reset(&mut self) {
+        self.client = Client::new(self.state.connection, self.state.from.to_string());
+        (self.transaction, self.sentinel) = Default::default();
+        let open = self.state.authenticator.admit(None).ok();
+        self.node = open.map(|access| self.node_for(access, None));
+        *self.revoked.get_mut() = None;
+    }
+
+    fn node_for(&self, access: Arc<dyn crate::server::NodeAccess>, token: Option<&str>) -> Node {
+        let (authenticator, stop) =
+            (Arc::clone(&self.state.authenticator), self.state.stop.clone());
+        Node { access, authenticator, token: token.map(Arc::from), stop }
+    }
+
+    /// Whether it may be silent for any time, and expects nothing meanwhile.
+    pub(super) fn is_plain(&self) -> bool {
+        self.node.is_some() && self.sentinel.subscriptions.is_empty()
+    }
+
+    pub(super) fn is_out_of_cache(&self) -> bool {
+        self.node.as_ref().is_some_and(|node| node.access.is_out_of_cache())
+    }
+
+    /// Whether its token is no longer valid.
+    pub(super) fn poll_revoked(&mut self, cx: &mut Context<'_>) -> bool {
+        let revoked = self.revoked.get_mut();
+        let is_over = revoked.take_if(|revoked| revoked.as_mut().poll(cx).is_ready()).is_some();
+        if is_over {
+            tracing::info!(from = %self.state.from, "disconnected: its token is no longer valid");
+            self.node = None;
+        }
+        is_over
+    }
+
+    /// The same without waiting.
+    pub(super) fn is_revoked(&mut self) -> bool {
+        self.poll_revoked(&mut Context::from_waker(Waker::noop()))
+    }
+
+    /// Reads a key, if that needs nothing but a copy at this node.
+    pub(super) fn hit(&mut self, key: &[u8]) -> Option<Hit> {
+        if self.transaction.is_open() || !self.is_plain() {
+            return None;
+        }
+        let node = self.node.as_ref()?;
+        let name = name_of_text(self.client.db, std::str::from_utf8(key).ok()?, &mut self.name);
+        let is_allowed = node.prefixes().is_none_or(|all| NameScope::All(name).is_within(all));
+        is_allowed.then(|| node.access.hit(name))?
+    }
+
+    /// What a command of this length asks for. Within a transaction, that is the reply that it was queued.
+    pub(super) fn read(&mut self, words: &[&[u8]], length: usize) -> Request {
+        let allowed = table::called(words).and_then(|command| self.allow(command).and(Ok(command)));
+        let command = match allowed {
+            Ok(command) => command,
+            Err(refusal) => return self.refuse(refusal),
+        };
+        let db = self.transaction.db().unwrap_or(self.client.db);
+        let context = request::Context { db, now_us: now_us(), scripts: &*self.state.common };
+        let request = request::parse(command, words.get(1..).unwrap_or_default(), &context);
+        if let Err(refusal) = self.permit(&request) {
+            return self.refuse(refusal);
+        }
+        if self.transaction.is_open() && !matches!(request, Request::Control(_)) {
+            return Request::Answer(self.transaction.queue(request, length, &self.state.common));
+        }
+        request
+    }
+
+    /// Refuses a command, and so the transaction that it belongs to.
+    pub(super) fn refuse(&mut self, refusal: Reply) -> Request {
+        self.transaction.spoil();
+        Request::Answer(refusal)
+    }
+
+    fn allow(&self, command: &Command) -> Result<(), Reply> {
+        let name = command.name;
+        let is_for_subscribers =
+            name.ends_with("subscribe") || ["ping", "quit", "reset"].contains(&name);
+        if self.is_subscribed_in_resp2() && !is_for_subscribers {
+            return Err(Reply::error(format!(
+                "Can't execute '{name}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET \
+                 are allowed in this context"
+            )));
+        }
+        match &self.node {
+            Some(node) => command
+                .allow(node.access.caller().admission.right)
+                .inspect_err(|_| self.state.authenticator.denied()),
+            None if command.kind == Kind::Entry => Ok(()),
+            None => Err(not_authenticated()),
+        }
+    }
+
+    /// There, messages look like replies.
+    fn is_subscribed_in_resp2(&self) -> bool {
+        self.client.version == Version::Resp2 && !self.sentinel.subscriptions.is_empty()
+    }
+
+    /// Checks all keys of a command before any is changed.
+    fn permit(&self, request: &Request) -> Result<(), Reply> {
+        let (Some(node), Request::Keys(command)) = (&self.node, request) else { return Ok(()) };
+        if node.prefixes().is_none() {
+            return Ok(());
+        }
+        let names = NameScope::Names(command.keys().map(AsRef::as_ref).collect());
+        node.permit(&names).map_err(|fault| Failure::from(fault).reply())
+    }
+
+    /// The cache, with the client's rights.
+    pub(super) fn store(&self) -> Result<Store<'_>, Failure> {
+        let node = self.node.as_ref().ok_or_else(|| Failure::Refused("no token".to_owned()))?;
+        Ok(Store { node, common: &self.state.common, together: self.state.limits.in_flight_client })
+    }
+
+    /// Carries out commands on keys.
+    pub(super) async fn run(&mut self, batch: Batch) -> Vec<Reply> {
+        let Ok(store) = self.store() else { return vec![not_authenticated()] };
+        let results = store.run(batch, false).await;
+        results.into_iter().map(|result| self.reply_for(result)).collect()
+    }
+
+    /// Libraries look for another node only when their connection ends. So it does, if this one has failed them.
+    pub(super) fn reply_for(&mut self, result: Result<Reply, Failure>) -> Reply {
+        result.unwrap_or_else(|failure| {
+            let is_cache = self.state.node.role == dsync_core::node::Role::Cache;
+            self.ends |= failure.is_outage() && (!is_cache || self.is_out_of_cache());
+            failure.reply()
+        })
+    }
+
+    /// Carries out any other command. Most have one reply.
+    pub(super) async fn execute(&mut self, request: Request) -> Vec<Reply> {
+        let Request::Control(control) = request else { return vec![self.answer(request).await] };
+        vec![match control {
+            Control::Subscribe(_) if self.transaction.is_open() => {
+                self.transaction.spoil();
+                Reply::error("Command not allowed inside a transaction")
+            }
+            Control::Subscribe(change) => return self.sentinel.subscriptions.change(change),
+            Control::Multi => self.transaction.begin(self.client.db),
+            Control::Discard => self.transaction.discard(),
+            Control::Watch(keys) => self.watch(keys).await,
+            Control::Exec => Box::pin(self.exec()).await,
+            Control::Reset => {
+                self.reset();
+                Reply::Status("RESET")
+            }
+            Control::Quit => {
+                self.ends = true;
+                Reply::OK
+            }
+        }]
+    }
+
+    /// The reply to a command that a transaction may queue, but for those on keys.
+    pub(super) async fn answer(&mut self, request: Request) -> Reply {
+        match request {
+            Request::Answer(reply) => reply,
+            Request::Client(command) => self.client.execute(command),
+            Request::Auth(credentials) => {
+                self.authenticate(&credentials).err().unwrap_or(Reply::OK)
+            }
+            Request::Hello(hello) => {
+                match hello.credentials.as_ref().map(|it| self.authenticate(it)) {
+                    Some(Err(refusal)) => refusal,
+                    None if self.node.is_none() => Reply::Error(HELLO_WITHOUT_AUTH.to_owned()),
+                    Some(Ok(())) | None => self.client.hello(hello),
+                }
+            }
+            Request::Ping(message) if self.is_subscribed_in_resp2() => {
+                Reply::Array(vec![Reply::bulk("pong"), message.unwrap_or_else(|| Reply::bulk(""))])
+            }
+            Request::Ping(message) => message.unwrap_or(Reply::Status("PONG")),
+            Request::Unwatch => self.transaction.unwatch(),
+            Request::Listing(..) | Request::Info(_) | Request::Config(_) | Request::Sentinel(_) => {
+                let result = Box::pin(self.ask(request)).await;
+                self.reply_for(result)
+            }
+            Request::Keys(_) | Request::Control(_) => Reply::error("this command is out of place"),
+        }
+    }
+
+    async fn ask(&self, request: Request) -> Result<Reply, Failure> {
+        let store = self.store()?;
+        if let Request::Listing(db, listing) = request {
+            return store.list(db, listing).await;
+        }
+        if let Request::Sentinel(question) = request {
+            return Ok(Sentinel::answer(&self.state, store, question).await);
+        }
+        if let Request::Config(patterns) = &request {
+            let usage = store.usage(info::config_needs_usage(patterns)).await;
+            return Ok(info::config(usage.as_ref(), patterns));
+        }
+        let sections = if let Request::Info(sections) = request { sections } else { Vec::new() };
+        let usage = store.usage(info::needs_usage(&sections)).await;
+        let (me, clients) = (&self.state.node, self.state.counters.read().clients);
+        let about = About { node: &me.node, version: &me.version, clients, usage: usage.as_ref() };
+        Ok(info::info(about, &sections))
+    }
+
+    /// The messages for a client that has subscribed to the events of a Sentinel.
+    pub(super) async fn events(&mut self) -> Vec<Reply> {
+        let Ok(store) = self.store() else { return Vec::new() };
+        let members = store.members().await;
+        self.sentinel.events(&self.state, members)
+    }
+
+    /// The password is the token. An open node is like a Redis without a password.
+    fn authenticate(&mut self, Credentials(user, password): &Credentials) -> Result<(), Reply> {
+        let wrong = "WRONGPASS invalid username-password pair or user is disabled.";
+        let wrong = || Reply::Error(wrong.to_owned());
+        let authenticator = Arc::clone(&self.state.authenticator);
+        if authenticator.is_open() {
+            return match user.as_deref() {
+                Some(b"default") => Ok(()),
+                Some(_) => Err(wrong()),
+                None => Err(Reply::error(NO_PASSWORD)),
+            };
+        }
+        let token = String::from_utf8_lossy(password);
+        let access = authenticator.admit(Some(token.trim())).map_err(|refusal| {
+            authenticator.turned_away(&refusal);
+            wrong()
+        })?;
+        *self.revoked.get_mut() = Some(authenticator.invalidated(access.caller()));
+        self.node = Some(self.node_for(access, Some(token.trim())));
+        Ok(())
+    }
+}

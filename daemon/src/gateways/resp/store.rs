@@ -1,0 +1,191 @@
+//! Carries out steps on keys, by requests to the cache.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use dsync::api::{CacheReply, CacheRequest, Changed, KeyRequest, RequestHeader};
+use dsync_core::cache::edit::Edit;
+use dsync_core::cache::eviction::Usage;
+use dsync_core::cache::op::{Condition, Key, Outcome};
+use dsync_core::resp::batch::{Batch, KeySteps};
+use dsync_core::resp::plan::{self, Held, Plan};
+use dsync_core::resp::reply::{Failure, Reply};
+use dsync_core::resp::step::Step;
+use futures::StreamExt as _;
+use tokio::time::Instant;
+
+use super::common::Common;
+use super::now_us;
+use crate::gateways::node::{ANSWER_TIMEOUT, Node};
+
+/// How often a key is read and changed, while others are faster.
+const ATTEMPTS_MAX: u64 = 64;
+/// Time limit of questions about the cache: clients ask them while they connect.
+const GLANCE: Duration = Duration::from_millis(500);
+
+/// The cache, with the rights of one client.
+#[derive(Clone, Copy)]
+pub(super) struct Store<'a> {
+    pub(super) node: &'a Node,
+    pub(super) common: &'a Common,
+    /// Maximum number of keys in progress.
+    pub(super) together: usize,
+}
+
+pub(super) fn unexpected() -> Failure {
+    Failure::Unknown("the cache sent an unexpected reply".to_owned())
+}
+
+impl Store<'_> {
+    pub(super) async fn ask(
+        self,
+        request: impl Into<CacheRequest>,
+        within: Duration,
+    ) -> Result<CacheReply, Failure> {
+        let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
+        Ok(self.node.ask(request.into(), &head, Instant::now() + within).await?.reply)
+    }
+
+    /// How full the backing store is, if that is `wanted` and it answers at once.
+    pub(super) async fn usage(self, wanted: bool) -> Option<Usage> {
+        let reply = self.ask(wanted.then_some(CacheRequest::Usage)?, GLANCE).await;
+        if let Ok(CacheReply::Usage(usage)) = reply { Some(usage) } else { None }
+    }
+
+    /// The addresses of the cache nodes, each with the number of its run; `None`: this node cannot serve keys.
+    pub(super) async fn members(self) -> Option<Vec<(String, u64)>> {
+        let Ok(CacheReply::View(view)) = self.ask(CacheRequest::View, GLANCE).await else {
+            return None;
+        };
+        let is_serving = view.lease_ms.is_some() && !self.node.access.is_out_of_cache();
+        let members = view.members.into_iter().map(|member| (member.address, member.incarnation));
+        is_serving.then(|| members.collect())
+    }
+
+    pub(super) async fn read(self, key: &Key) -> Result<Held, Failure> {
+        let request = KeyRequest::Get { keys: vec![key.clone()], max_stale_ms: None };
+        let reply = self.ask(request, ANSWER_TIMEOUT).await.map_err(Failure::of_read)?;
+        let CacheReply::Read(mut all) = reply else { return Err(unexpected()) };
+        let got = all.pop().ok_or_else(unexpected)?;
+        let moment = got.ttl_ms.and_then(|_| self.common.moment(key, got.version));
+        Ok(Held { value: got.value, version: got.version, ttl_ms: got.ttl_ms, moment })
+    }
+
+    pub(super) async fn change(self, key: &Key, edit: Edit) -> Result<Changed, Failure> {
+        let request = KeyRequest::Do { changes: vec![(key.clone(), edit.into())] };
+        let CacheReply::Done(mut all) = self.ask(request, ANSWER_TIMEOUT).await? else {
+            return Err(unexpected());
+        };
+        Ok(all.pop().ok_or_else(unexpected)??)
+    }
+
+    /// The replies to the steps of a plan; `None`: the key was changed since it was read.
+    async fn carry_out(self, key: &Key, mut plan: Plan) -> Result<Option<Vec<Reply>>, Failure> {
+        let Some(edit) = plan.edit.take() else { return plan.replies(None) };
+        let Changed { outcome, version } = self.change(key, edit).await?;
+        if let (Outcome::Set, Some(moment)) = (outcome, plan.moment) {
+            self.common.note_moment(key, version, moment);
+        }
+        plan.replies(Some(outcome))
+    }
+
+    /// Carries out steps as one change; `None`: the key does not meet the condition of a `WATCH`.
+    pub(super) async fn atomically(
+        self,
+        key: &Key,
+        steps: &[Step],
+        watched: Condition,
+    ) -> Result<Option<Vec<Reply>>, Failure> {
+        if watched == Condition::Always
+            && let Some(plan) = plan::without_reading(steps, now_us() / 1_000)
+        {
+            return self.carry_out(key, plan).await;
+        }
+        let mut turn = None;
+        for attempt in 0..ATTEMPTS_MAX {
+            if attempt > 0 && turn.is_none() {
+                let waiting = tokio::time::timeout(ANSWER_TIMEOUT, self.common.turn(key));
+                turn = waiting.await.map_err(|_| Failure::Contended)?;
+            } else if attempt > 2 {
+                // The rivals are at other nodes.
+                tokio::time::sleep(Duration::from_micros(rand::random_range(0..attempt * 500)))
+                    .await;
+            }
+            let held = self.read(key).await?;
+            if watched != Condition::Always && held.unchanged() != watched {
+                return Ok(None);
+            }
+            let plan = plan::after_reading(steps, held, now_us() / 1_000);
+            if let Some(replies) = self.carry_out(key, plan).await? {
+                return Ok(Some(replies));
+            }
+        }
+        Err(Failure::Contended)
+    }
+
+    /// The result of each command. `is_atomic`: all steps on a key are one change.
+    pub(super) async fn run(self, batch: Batch, is_atomic: bool) -> Vec<Result<Reply, Failure>> {
+        let mut results = vec![Ok(Reply::Nil); batch.steps()];
+        let (keys, pending) = batch.split();
+        let mut enter = |done: Vec<(usize, Result<Reply, Failure>)>| {
+            for (place, result) in done {
+                if let Some(entry) = results.get_mut(place) {
+                    *entry = result;
+                }
+            }
+        };
+        let (down, mut work) = (OnceLock::new(), Vec::new());
+        for (key, steps) in keys {
+            match self.hit(&key, &steps) {
+                Some(done) => enter(done),
+                None => work.push((key, steps)),
+            }
+        }
+        let mut work = futures::stream::iter(work)
+            .map(|(key, steps)| self.on_key(key, steps, is_atomic, &down))
+            .buffer_unordered(self.together);
+        while let Some(done) = work.next().await {
+            enter(done);
+        }
+        pending.results(results)
+    }
+
+    /// Answers the reads of an `MGET` from a copy at this node. The prefixes of the token were checked with the command.
+    fn hit(self, key: &Key, of_key: &KeySteps) -> Option<Vec<(usize, Result<Reply, Failure>)>> {
+        if !of_key.steps.iter().all(|step| *step == Step::Get) {
+            return None;
+        }
+        let reply = Reply::value(self.node.access.hit(key.as_str())?.0);
+        self.node.access.count_hits(1);
+        Some(of_key.places.iter().map(|place| (*place, Ok(reply.clone()))).collect())
+    }
+
+    /// Once the cache is found `down`, further steps fail at once: each would wait for its whole time.
+    async fn on_key(
+        self,
+        key: Key,
+        of_key: KeySteps,
+        is_atomic: bool,
+        down: &OnceLock<()>,
+    ) -> Vec<(usize, Result<Reply, Failure>)> {
+        let each = if is_atomic || of_key.are_better_together() { of_key.steps.len() } else { 1 };
+        let mut results = Vec::with_capacity(of_key.steps.len());
+        for steps in of_key.steps.chunks(each.max(1)) {
+            let done = if down.get().is_some() {
+                Err(Failure::Unavailable("the cache has just failed another key".to_owned()))
+            } else {
+                self.atomically(&key, steps, Condition::Always).await
+            };
+            match done.and_then(|replies| replies.ok_or_else(unexpected)) {
+                Ok(replies) => results.extend(replies.into_iter().map(Ok)),
+                Err(failure) => {
+                    if failure.is_outage() {
+                        down.get_or_init(|| ());
+                    }
+                    results.extend(steps.iter().map(|_| Err(failure.clone())));
+                }
+            }
+        }
+        of_key.places.into_iter().zip(results).collect()
+    }
+}

@@ -1,0 +1,215 @@
+//! `MULTI`, `EXEC` and `WATCH`.
+//!
+//! A transaction on one key is one atomic change. One on several keys is carried out in its order, each key by itself.
+
+use std::collections::BTreeSet;
+
+use dsync_core::cache::op::{Condition, Key};
+use dsync_core::resp::batch::Batch;
+use dsync_core::resp::client::ClientCommand;
+use dsync_core::resp::reply::{Failure, Reply};
+use dsync_core::resp::request::Request;
+
+use super::common::{BACKLOG_EACH, Backlog, Common};
+use super::session::Session;
+use super::wire::OWN_BYTES;
+
+/// Memory of a queued command for each of its keys, besides its bytes.
+const STEP_BYTES: usize = 256;
+const SEVERAL_WATCHED: &str =
+    "WATCH of several keys is not possible: dsync changes each key by itself";
+const OTHER_THAN_WATCHED: &str = "EXECABORT Transaction discarded: after WATCH it can use only \
+    the watched key, because dsync changes each key by itself";
+
+/// What a client has begun.
+#[derive(Default)]
+pub(super) struct Transaction {
+    queue: Option<Queue>,
+    watch: Watch,
+}
+
+#[derive(Default)]
+enum Watch {
+    #[default]
+    Nothing,
+    /// This key must still meet the condition.
+    Key(Key, Condition),
+    /// `WATCH` has failed. A client that has not looked at the reply must not go on unguarded.
+    Failed,
+}
+
+#[derive(Default)]
+struct Queue {
+    requests: Vec<Request>,
+    /// The database after the queued commands.
+    db: u8,
+    is_spoiled: bool,
+    bytes: usize,
+    backlog: Backlog,
+}
+
+impl Transaction {
+    pub(super) const fn is_open(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    /// The database of the next command that is queued.
+    pub(super) fn db(&self) -> Option<u8> {
+        self.queue.as_ref().map(|queue| queue.db)
+    }
+
+    pub(super) fn begin(&mut self, db: u8) -> Reply {
+        if self.is_open() {
+            return Reply::error("MULTI calls can not be nested");
+        }
+        self.queue = Some(Queue { db, ..Queue::default() });
+        Reply::OK
+    }
+
+    pub(super) fn discard(&mut self) -> Reply {
+        self.queue.take().map_or_else(|| Reply::error("DISCARD without MULTI"), |_| self.unwatch())
+    }
+
+    pub(super) fn unwatch(&mut self) -> Reply {
+        self.watch = Watch::Nothing;
+        Reply::OK
+    }
+
+    /// Makes `EXEC` fail, and frees the commands.
+    pub(super) fn spoil(&mut self) {
+        if let Some(queue) = &mut self.queue {
+            *queue = Queue { is_spoiled: true, ..Queue::default() };
+        }
+    }
+
+    /// Queues a command of this length.
+    pub(super) fn queue(&mut self, request: Request, length: usize, common: &Common) -> Reply {
+        let Some(queue) = self.queue.as_mut().filter(|queue| !queue.is_spoiled) else {
+            return Reply::Status("QUEUED");
+        };
+        let steps = if let Request::Keys(command) = &request { command.steps.len() } else { 1 };
+        let answer = if let Request::Answer(reply) = &request { reply.elements() } else { 0 };
+        queue.bytes += length + (steps + answer) * STEP_BYTES;
+        let shared = queue.bytes.saturating_sub(OWN_BYTES).next_multiple_of(OWN_BYTES);
+        if !queue.backlog.grow_to(shared, common) {
+            self.spoil();
+            return Reply::error(format!(
+                "the node has no room for this transaction: one takes at most {BACKLOG_EACH} bytes"
+            ));
+        }
+        if let Request::Client(ClientCommand::Select(db)) = request {
+            queue.db = db;
+        }
+        queue.requests.push(request);
+        Reply::Status("QUEUED")
+    }
+}
+
+impl Session {
+    pub(super) async fn watch(&mut self, keys: Vec<Key>) -> Reply {
+        if self.transaction.is_open() {
+            return Reply::error("WATCH inside MULTI is not allowed");
+        }
+        let mut keys: BTreeSet<Key> = keys.into_iter().collect();
+        let is_new = match &self.transaction.watch {
+            Watch::Key(watched, _) => keys.insert(watched.clone()),
+            Watch::Nothing | Watch::Failed => true,
+        };
+        let (Some(key), None) = (keys.pop_first(), keys.first()) else {
+            self.transaction.watch = Watch::Failed;
+            return Reply::error(SEVERAL_WATCHED);
+        };
+        if !is_new {
+            return Reply::OK;
+        }
+        let held = async { self.store()?.read(&key).await }.await;
+        self.transaction.watch =
+            held.as_ref().map_or(Watch::Failed, |held| Watch::Key(key, held.unchanged()));
+        self.reply_for(held.map(|_| Reply::OK))
+    }
+
+    pub(super) async fn exec(&mut self) -> Reply {
+        let Some(queue) = self.transaction.queue.take() else {
+            return Reply::error("EXEC without MULTI");
+        };
+        let (key, unchanged) = match std::mem::take(&mut self.transaction.watch) {
+            Watch::Nothing if !queue.is_spoiled => (None, Condition::Always),
+            Watch::Key(key, unchanged) if !queue.is_spoiled => (Some(key), unchanged),
+            Watch::Nothing | Watch::Key(..) | Watch::Failed => {
+                let text = "EXECABORT Transaction discarded because of previous errors.";
+                return Reply::Error(text.to_owned());
+            }
+        };
+        let (mut keys, mut lists) = (key.iter().collect::<BTreeSet<_>>(), false);
+        for request in &queue.requests {
+            lists |= matches!(request, Request::Listing(..));
+            if let Request::Keys(command) = request {
+                keys.extend(command.keys());
+            }
+        }
+        match keys.first().filter(|_| keys.len() == 1 && !lists).map(|key| (*key).clone()) {
+            Some(key) => self.exec_on_key(&key, unchanged, queue.requests).await,
+            None if key.is_some() => Reply::Error(OTHER_THAN_WATCHED.to_owned()),
+            None => self.exec_in_order(queue.requests).await,
+        }
+    }
+
+    async fn exec_on_key(&mut self, key: &Key, unchanged: Condition, all: Vec<Request>) -> Reply {
+        let (mut batch, mut others) = (Batch::default(), Vec::new());
+        for request in all {
+            others.push(if let Request::Keys(command) = request {
+                batch.push(command);
+                None
+            } else {
+                Some(request)
+            });
+        }
+        let (mut keys, pending) = batch.split();
+        let steps = keys.remove(key).unwrap_or_default().steps;
+        let of_steps = match async { self.store()?.atomically(key, &steps, unchanged).await }.await
+        {
+            Ok(Some(replies)) => replies,
+            Ok(None) => return Reply::NilArray,
+            Err(failure) => return self.reply_for(Err(failure)),
+        };
+        let mut of_keys = pending.results(of_steps.into_iter().map(Ok)).into_iter();
+        let mut replies = Vec::with_capacity(others.len());
+        for other in others {
+            replies.push(match other {
+                Some(request) => self.answer(request).await,
+                None => self.reply_for(of_keys.next().unwrap_or(Ok(Reply::Nil))),
+            });
+        }
+        Reply::Array(replies)
+    }
+
+    /// An error of `EXEC` itself would say that nothing was done, so each stands in the array.
+    async fn exec_in_order(&mut self, all: Vec<Request>) -> Reply {
+        let (mut replies, mut is_down) = (Vec::with_capacity(all.len()), false);
+        let mut all = all.into_iter().peekable();
+        while let Some(request) = all.next() {
+            if is_down && matches!(request, Request::Keys(_) | Request::Listing(..)) {
+                replies.push(Reply::error("not carried out: an earlier command has failed"));
+                continue;
+            }
+            let Request::Keys(first) = request else {
+                replies.push(self.answer(request).await);
+                continue;
+            };
+            let mut batch = Batch::default();
+            batch.push(first);
+            while let Some(Request::Keys(next)) =
+                all.next_if(|next| matches!(next, Request::Keys(it) if batch.admits_in_order(it)))
+            {
+                batch.push(next);
+            }
+            let results = match self.store() {
+                Ok(store) => store.run(batch, true).await,
+                Err(failure) => return failure.reply(),
+            };
+            is_down = results.iter().any(|result| result.as_ref().is_err_and(Failure::is_outage));
+            replies.extend(results.into_iter().map(|result| self.reply_for(result)));
+        }
+        Reply::Array(replies)
+    }
+}

@@ -1,0 +1,193 @@
+//! The bytes of one connection, within limits of memory and time.
+//!
+//! Many clients send a whole pipeline before they read a reply. If the node stopped reading because its replies are not
+//! taken, both would wait for ever. So it reads ahead, as far as the backlog has room.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use dsync::net::Stream;
+use dsync::transport::InboundBudget;
+use dsync_core::resp::reply::{Reply, Version};
+use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{sleep, timeout};
+
+use super::common::{Backlog, Common};
+
+/// What a connection may have in each direction without sharing memory with others.
+pub(super) const OWN_BYTES: usize = 64 * 1024;
+/// The size of a read.
+const READ_BYTES: usize = 16 * 1024;
+/// The step by which a connection takes shared memory.
+const GROWTH: usize = 256 * 1024;
+/// How long a client has to read the last reply.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// A connection with its buffers.
+pub(super) struct Wire {
+    stream: Stream,
+    common: Arc<Common>,
+    /// What was read, and not yet carried out.
+    pub(super) input: BytesMut,
+    /// The client has closed its side: nothing follows the input.
+    pub(super) is_closed: bool,
+    /// Replies that wait for [`send`](Self::send).
+    pub(super) output: Vec<u8>,
+    /// How much of the output was written.
+    sent: usize,
+    /// The share of `MAX_ARRIVING_BYTES` for the command that arrives.
+    arriving: Option<OwnedSemaphorePermit>,
+    backlog: Backlog,
+    write_stall: Duration,
+}
+
+impl Wire {
+    pub(super) fn new(
+        (stream, input): (Stream, BytesMut),
+        common: Arc<Common>,
+        write_stall: Duration,
+    ) -> Self {
+        let (output, backlog) = (Vec::new(), Backlog::default());
+        let (is_closed, sent, arriving) = (false, 0, None);
+        Self { stream, common, input, is_closed, output, sent, arriving, backlog, write_stall }
+    }
+
+    /// Removes a command from the input, and frees the memory that it needed.
+    pub(super) fn consume(&mut self, bytes: usize) {
+        self.input.advance(bytes);
+        if self.input.len() < OWN_BYTES && self.allowance() > OWN_BYTES {
+            self.input = BytesMut::from(&self.input[..]);
+            (self.arriving, self.backlog) = (None, Backlog::default());
+        }
+    }
+
+    /// How much input it may have.
+    pub(super) fn allowance(&self) -> usize {
+        let arriving = self.arriving.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        OWN_BYTES + arriving + self.backlog.bytes()
+    }
+
+    /// Gets the memory for a command of this length; false if there is none. Only a connection that has no shared
+    /// memory waits for some.
+    pub(super) async fn make_room(&mut self, length: usize, budget: &InboundBudget) -> bool {
+        if self.allowance() == OWN_BYTES {
+            self.arriving = budget.space(length + OWN_BYTES).await;
+        }
+        self.grow(length.saturating_sub(self.allowance()))
+    }
+
+    fn grow(&mut self, by: usize) -> bool {
+        self.backlog.grow_to(self.backlog.bytes() + by.next_multiple_of(GROWTH), &self.common)
+    }
+
+    /// Reads more, or finds the end.
+    pub(super) fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.input.capacity() - self.input.len() < READ_BYTES / 4 {
+            self.input.reserve(READ_BYTES);
+        }
+        self.is_closed = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx))? == 0;
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads what has arrived, up to this length of the input, as far as there is room.
+    fn read_ahead(&mut self, cx: &mut Context<'_>, most: usize) -> io::Result<()> {
+        while !self.is_closed
+            && self.input.len() < most
+            && (self.input.len() < self.allowance() || self.grow(1))
+            && self.poll_receive(cx)?.is_ready()
+        {}
+        Ok(())
+    }
+
+    /// Returns when the client has closed its side, unless it has sent much before.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(super) async fn closed(&mut self) -> io::Result<()> {
+        poll_fn(|cx| {
+            self.read_ahead(cx, OWN_BYTES)?;
+            if self.is_closed { Poll::Ready(Ok(())) } else { Poll::Pending }
+        })
+        .await
+    }
+
+    /// Adds a reply. A long one is sent in parts, so that it is never in memory as a whole.
+    pub(super) async fn reply(&mut self, reply: &Reply, version: Version) -> io::Result<()> {
+        let (mut level, mut outer) = (std::slice::from_ref(reply), Vec::new());
+        loop {
+            let Some((next, rest)) = level.split_first() else {
+                let Some(rest) = outer.pop() else { return Ok(()) };
+                level = rest;
+                continue;
+            };
+            level = next.write_head(version, &mut self.output);
+            if !rest.is_empty() {
+                outer.push(rest);
+            }
+            if self.output.len() >= OWN_BYTES {
+                self.send().await?;
+            }
+        }
+    }
+
+    /// Sends the output.
+    ///
+    /// # Errors
+    /// `TimedOut`: the client neither reads nor sends.
+    pub(super) async fn send(&mut self) -> io::Result<()> {
+        if self.output.is_empty() {
+            return Ok(());
+        }
+        let mut stall = None;
+        poll_fn(|cx| {
+            if self.poll_send(cx)?.is_ready() {
+                return Poll::Ready(Ok(()));
+            }
+            self.read_ahead(cx, usize::MAX)?;
+            let moved = self.sent + self.input.len();
+            stall.take_if(|(before, _)| moved >= *before + OWN_BYTES);
+            let (_, over) = stall.get_or_insert_with(|| (moved, Box::pin(sleep(self.write_stall))));
+            ready!(over.as_mut().poll(cx));
+            let why = "the client does not read its replies (WRITE_STALL_MS)";
+            Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)))
+        })
+        .await
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let Some(rest @ [_, ..]) = self.output.get(self.sent..) {
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, rest))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.sent += written,
+            }
+        }
+        ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+        self.sent = 0;
+        self.output.clear();
+        self.output.shrink_to(2 * OWN_BYTES);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Sends the output and closes. Closing with unread input would reset the connection, and lose the last reply.
+    pub(super) async fn close(mut self) {
+        if self.send().await.is_err() {
+            return;
+        }
+        self.consume(self.input.len());
+        let linger = async {
+            self.stream.shutdown().await?;
+            while !self.is_closed {
+                self.input.clear();
+                poll_fn(|cx| self.poll_receive(cx)).await?;
+            }
+            io::Result::Ok(())
+        };
+        drop(timeout(LINGER, linger).await);
+    }
+}

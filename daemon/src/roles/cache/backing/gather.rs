@@ -1,0 +1,98 @@
+//! Gathers the writes that wait for Redis at the same time into one call of the script.
+//!
+//! A call costs Redis more than a write does. No write waits for others to come: those that arrive while a call is under
+//! way form the next one.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use dsync_core::cache::redis::{Gathered, gathered_replies};
+use dsync_core::redis::{Call, Reply};
+use dsync_core::{Effect, Fault};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::redis::RedisBacking;
+use crate::task::spawn;
+
+/// Maximum number of calls under way: Redis works on one while the node prepares the next.
+const CALLS_MAX: usize = 2;
+
+/// The reply to a write and the run of the server that gave it; `None`: it was not executed, and must be sent by itself.
+type Told = Option<Result<(Reply, String), Fault>>;
+
+#[derive(Debug)]
+struct Write {
+    /// The run of the server that may get it.
+    run: String,
+    call: Call,
+    told: oneshot::Sender<Told>,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    writes: VecDeque<Write>,
+    /// Number of tasks that send them.
+    senders: usize,
+}
+
+/// The writes that wait. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Writes(Arc<Mutex<Waiting>>);
+
+impl Writes {
+    /// Sends a write with others.
+    ///
+    /// # Cancel safety
+    /// A write that has not been sent yet never is.
+    pub(super) async fn send(&self, backing: &RedisBacking, run: &str, call: Call) -> Told {
+        let (told, answer) = oneshot::channel();
+        {
+            let mut waiting = self.0.lock();
+            waiting.writes.push_back(Write { run: run.to_owned(), call, told });
+            // A sender that has not begun yet will take this one too.
+            if waiting.senders < CALLS_MAX && (waiting.writes.len() == 1 || waiting.senders == 0) {
+                waiting.senders += 1;
+                spawn(self.clone().send_all(backing.clone()));
+            }
+        }
+        answer.await.unwrap_or_else(|_| Some(Err(Fault::unknown("the node stops"))))
+    }
+
+    async fn send_all(self, backing: RedisBacking) {
+        while let Some((run, gathered, waiters)) = self.take() {
+            let count = waiters.len();
+            let replies = match backing.call(Some(&run), gathered.into_call()).await {
+                Ok((reply, run)) => gathered_replies(reply, count)
+                    .into_iter()
+                    .map(|reply| reply.map(|reply| Ok((reply, run.clone()))))
+                    .collect(),
+                // Such as a forbidden command, which may have come after other writes.
+                Err(fault) if count > 1 && !fault.retryable => {
+                    vec![Some(Err(Fault { effect: Effect::Unknown, ..fault })); count]
+                }
+                Err(fault) => vec![Some(Err(fault)); count],
+            };
+            for (waiter, reply) in waiters.into_iter().zip(replies) {
+                drop(waiter.send(reply));
+            }
+        }
+    }
+
+    /// The next call; `None`: no write waits, and this sender ends.
+    fn take(&self) -> Option<(String, Gathered, Vec<oneshot::Sender<Told>>)> {
+        let mut waiting = self.0.lock();
+        waiting.writes.retain(|write| !write.told.is_closed());
+        let Some(run) = waiting.writes.front().map(|first| first.run.clone()) else {
+            waiting.senders -= 1;
+            return None;
+        };
+        let (mut gathered, mut waiters) = (Gathered::default(), Vec::new());
+        while gathered.has_room() && waiting.writes.front().is_some_and(|next| next.run == run) {
+            let Some(Write { call, told, .. }) = waiting.writes.pop_front() else { break };
+            gathered.push(call);
+            waiters.push(told);
+        }
+        Some((run, gathered, waiters))
+    }
+}

@@ -1,0 +1,113 @@
+//! Hands the connections of other protocols to their gateways.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use bytes::BytesMut;
+use dsync::net::Stream;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::accept::Shared;
+use super::access::{Authenticator, NodeAuthenticator};
+use super::counters::{Gauge, count};
+use super::handler::NodeHandler;
+use crate::gateways::{http, resp};
+
+/// A connection with an HTTP request.
+pub(super) struct HttpConnection {
+    pub(super) stream: Stream,
+    pub(super) head: BytesMut,
+    /// `None`: the node is full, and answers only this probe.
+    pub(super) slot_permit: Option<OwnedSemaphorePermit>,
+}
+
+/// A connection with a Redis command.
+pub(super) struct RespConnection {
+    pub(super) stream: Stream,
+    pub(super) head: BytesMut,
+    /// Where it has arrived.
+    pub(super) local: Option<SocketAddr>,
+    pub(super) slot_permit: OwnedSemaphorePermit,
+}
+
+fn authenticator<N: NodeHandler, P>(
+    shared: &Shared<N, P>,
+    protocol: &'static str,
+    (address, connection): (SocketAddr, u64),
+) -> Arc<dyn Authenticator> {
+    Arc::new(NodeAuthenticator {
+        handler: shared.handlers.node.clone(),
+        protocol,
+        identity: Arc::clone(&shared.identity),
+        counters: Arc::clone(&shared.counters),
+        log_throttle: Arc::clone(&shared.log_throttle),
+        security: shared.lock.as_ref().map(|lock| Arc::clone(&lock.security)),
+        address,
+        connection,
+        open: OnceLock::new(),
+    })
+}
+
+/// Serves HTTP requests until the connection ends.
+pub(super) async fn http<N: NodeHandler, P>(
+    shared: &Shared<N, P>,
+    http_connection: HttpConnection,
+    from: SocketAddr,
+    connection: u64,
+) {
+    let HttpConnection { stream, head, slot_permit } = http_connection;
+    tracing::debug!(%from, connection, "connected by HTTP");
+    let _open = slot_permit.is_some().then(|| Gauge::up(&shared.counters.clients));
+    let state = http::HttpState {
+        authenticator: authenticator(shared, "http", (from, connection)),
+        node: Arc::clone(&shared.identity),
+        limits: shared.limits,
+        waits: Arc::clone(&shared.connection_slots.waits),
+        used_keys: Arc::clone(&shared.used_keys),
+        intake: shared.intake.clone(),
+        keep_alive: slot_permit.is_some(),
+        stop: shared.stop.clone(),
+    };
+    if let Err(error) = Box::pin(http::serve(stream, head, state)).await {
+        if error.kind() == io::ErrorKind::TimedOut {
+            count(&shared.counters.stalled);
+        }
+        tracing::debug!(%from, connection, %error, "HTTP connection ended");
+    }
+    drop(slot_permit);
+}
+
+/// Serves Redis commands until the connection ends.
+pub(super) async fn resp<N: NodeHandler, P>(
+    shared: &Shared<N, P>,
+    resp_connection: RespConnection,
+    from: SocketAddr,
+    connection: u64,
+) {
+    let RespConnection { stream, head, local, slot_permit } = resp_connection;
+    tracing::debug!(%from, connection, "connected by the Redis protocol");
+    let _open = Gauge::up(&shared.counters.clients);
+    let state = resp::RespState {
+        authenticator: authenticator(shared, "resp", (from, connection)),
+        node: Arc::clone(&shared.identity),
+        limits: shared.limits,
+        common: Arc::clone(&shared.resp),
+        intake: shared.intake.clone(),
+        counters: Arc::clone(&shared.counters),
+        connection,
+        from,
+        local,
+        // Its own, or all connections would share one lock for each wait.
+        stop: shared.stop.child_token(),
+    };
+    if let Err(error) = Box::pin(resp::serve(stream, head, state)).await {
+        if error.kind() == io::ErrorKind::TimedOut {
+            count(&shared.counters.stalled);
+        } else if error.kind() == io::ErrorKind::InvalidData {
+            count(&shared.counters.bad_frames);
+        }
+        tracing::debug!(%from, connection, %error, "the connection of a Redis client ended");
+    }
+    drop(slot_permit);
+}

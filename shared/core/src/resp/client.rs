@@ -1,0 +1,182 @@
+//! What a client has said about its connection, and the commands that change it.
+
+use super::info::REDIS_VERSION;
+use super::key_commands::is;
+use super::keys::DATABASES;
+use super::number::{integer, whole};
+use super::reply::{Reply, Version, shown};
+
+/// Maximum length of a name that a client gives itself.
+const NAME_MAX: usize = 1_024;
+
+/// The settings of a connection.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Client {
+    /// Number of the connection.
+    pub id: u64,
+    /// The client's address.
+    pub address: String,
+    /// The version of the protocol.
+    pub version: Version,
+    /// The selected database.
+    pub db: u8,
+    name: String,
+    library: (String, String),
+}
+
+/// A user name, if there is one, and a password.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Credentials(pub Option<Vec<u8>>, pub Vec<u8>);
+
+/// The arguments of `HELLO`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Hello {
+    /// Those of its `AUTH`.
+    pub credentials: Option<Credentials>,
+    version: Option<Version>,
+    name: Option<String>,
+}
+
+/// A command that needs nothing but the [`Client`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ClientCommand {
+    /// `SELECT`.
+    Select(u8),
+    /// `CLIENT ID`.
+    Id,
+    /// `CLIENT GETNAME`.
+    Name,
+    /// `CLIENT INFO` and `CLIENT LIST`.
+    Describe,
+    /// `CLIENT SETNAME`.
+    SetName(String),
+    /// `CLIENT SETINFO LIB-NAME`.
+    SetLibrary(String),
+    /// `CLIENT SETINFO LIB-VER`.
+    SetLibraryVersion(String),
+    /// An option that makes no difference here.
+    Nothing,
+}
+
+impl Client {
+    /// A new connection.
+    pub fn new(id: u64, address: String) -> Self {
+        Self { id, address, ..Self::default() }
+    }
+
+    /// Carries out a command.
+    pub fn execute(&mut self, command: ClientCommand) -> Reply {
+        match command {
+            ClientCommand::Select(db) => self.db = db,
+            ClientCommand::Id => return Reply::count(self.id),
+            ClientCommand::Name if self.name.is_empty() => return Reply::Nil,
+            ClientCommand::Name => return Reply::bulk(&self.name),
+            ClientCommand::Describe => {
+                let Self { id, address, db, name, library: (library, release), .. } = self;
+                let resp = number(self.version);
+                return Reply::Text(format!(
+                    "id={id} addr={address} name={name} age=0 idle=0 flags=N db={db} sub=0 psub=0 \
+                     multi=-1 user=default resp={resp} lib-name={library} lib-ver={release}\n"
+                ));
+            }
+            ClientCommand::SetName(name) => self.name = name,
+            ClientCommand::SetLibrary(name) => self.library.0 = name,
+            ClientCommand::SetLibraryVersion(version) => self.library.1 = version,
+            ClientCommand::Nothing => {}
+        }
+        Reply::OK
+    }
+
+    /// Answers `HELLO`, after its credentials were checked.
+    pub fn hello(&mut self, hello: Hello) -> Reply {
+        self.version = hello.version.unwrap_or(self.version);
+        if let Some(name) = hello.name {
+            self.name = name;
+        }
+        Reply::map([
+            ("server", Reply::bulk("redis")),
+            ("version", Reply::bulk(REDIS_VERSION)),
+            ("proto", Reply::Integer(number(self.version))),
+            ("id", Reply::count(self.id)),
+            ("mode", Reply::bulk("standalone")),
+            ("role", Reply::bulk("master")),
+            ("modules", Reply::Array(Vec::new())),
+        ])
+    }
+}
+
+const fn number(version: Version) -> i64 {
+    match version {
+        Version::Resp2 => 2,
+        Version::Resp3 => 3,
+    }
+}
+
+fn name(text: &[u8]) -> Result<String, Reply> {
+    if text.len() > NAME_MAX || !text.iter().all(u8::is_ascii_graphic) {
+        let text = "Client names cannot contain spaces, newlines or special characters.";
+        return Err(Reply::error(text));
+    }
+    Ok(String::from_utf8_lossy(text).into_owned())
+}
+
+pub(super) fn select(index: &[u8]) -> Result<ClientCommand, Reply> {
+    let db = u8::try_from(integer(index)?).ok().filter(|db| *db < DATABASES);
+    db.map(ClientCommand::Select).ok_or_else(|| Reply::error("DB index is out of range"))
+}
+
+pub(super) fn hello(arguments: &[&[u8]]) -> Result<Hello, Reply> {
+    let Some((version, mut options)) = arguments.split_first() else { return Ok(Hello::default()) };
+    let version = match whole(version) {
+        Some(2) => Version::Resp2,
+        Some(3) => Version::Resp3,
+        Some(_) => return Err(Reply::Error("NOPROTO unsupported protocol version".to_owned())),
+        None => return Err(Reply::error("Protocol version is not an integer or out of range")),
+    };
+    let mut hello = Hello { version: Some(version), ..Hello::default() };
+    loop {
+        options = match options {
+            [] => return Ok(hello),
+            [option, user, password, rest @ ..] if is(option, "auth") => {
+                hello.credentials = Some(Credentials(Some(user.to_vec()), password.to_vec()));
+                rest
+            }
+            [option, text, rest @ ..] if is(option, "setname") => {
+                hello.name = Some(name(text)?);
+                rest
+            }
+            [option, ..] => {
+                let text = format!("Syntax error in HELLO option '{}'", shown(option));
+                return Err(Reply::error(text));
+            }
+        };
+    }
+}
+
+/// The arguments of `CLIENT`.
+pub(super) fn command(subcommand: &[u8], arguments: &[&[u8]]) -> Result<ClientCommand, Reply> {
+    let word = shown(subcommand).to_ascii_lowercase();
+    Ok(match (word.as_str(), arguments) {
+        ("id", []) => ClientCommand::Id,
+        ("getname", []) => ClientCommand::Name,
+        ("info", []) | ("list", _) => ClientCommand::Describe,
+        ("setname", [text]) => ClientCommand::SetName(name(text)?),
+        ("setinfo", [of, text]) if is(of, "lib-name") => ClientCommand::SetLibrary(name(text)?),
+        ("setinfo", [of, text]) if is(of, "lib-ver") => {
+            ClientCommand::SetLibraryVersion(name(text)?)
+        }
+        ("no-evict" | "no-touch", [state]) if is(state, "on") || is(state, "off") => {
+            ClientCommand::Nothing
+        }
+        ("reply", [state]) if is(state, "on") => ClientCommand::Nothing,
+        ("reply", [_]) => return Err(Reply::error("dsync answers every command")),
+        ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) => return Err(Reply::syntax()),
+        (
+            "id" | "getname" | "info" | "setname" | "setinfo" | "no-evict" | "no-touch" | "reply",
+            _,
+        ) => {
+            return Err(Reply::arity(&format!("client|{word}")));
+        }
+        _ => return Err(Reply::unknown_subcommand("CLIENT", subcommand)),
+    })
+}

@@ -1,0 +1,262 @@
+//! Finds commands in a stream of bytes: arrays of bulk strings, or inline lines.
+//!
+//! The decoder copies nothing but inline commands, and looks at no argument twice, however the bytes are split.
+
+use std::ops::Range;
+
+use super::number::whole;
+use super::reply::Reply;
+
+/// Maximum number of arguments of a command.
+pub const ARGUMENTS_MAX: usize = 65_536;
+/// Maximum length of an argument.
+pub const ARGUMENT_MAX: usize = 1024 * 1024;
+/// Maximum length of a command.
+pub const COMMAND_MAX: usize = 8 * 1024 * 1024;
+/// Maximum length of an inline command.
+pub const INLINE_MAX: usize = 64 * 1024;
+/// Redis itself takes no longer argument, so no client means one.
+const BULK_MAX: usize = 512 * 1024 * 1024;
+/// Maximum length of a line with a number.
+const HEADER_MAX: usize = 32;
+/// Between commands, the decoder keeps room for so many arguments.
+const SPANS_KEPT: usize = 256;
+
+/// What the bytes begin with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Frame {
+    /// A command of this length: see [`Decoder::arguments`].
+    Command(usize),
+    /// So many bytes without a meaning.
+    Skip(usize),
+    /// So many bytes of a command that is too long, and its answer. The rest of it will be skipped.
+    TooLong(usize, Reply),
+    /// A part of a command that has at least this length.
+    Partial(usize),
+}
+
+/// Bytes after which the stream cannot be followed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProtocolError(pub String);
+
+impl ProtocolError {
+    /// What the client is told.
+    pub fn reply(&self) -> Reply {
+        Reply::error(format!("Protocol error: {}", self.0))
+    }
+}
+
+fn broken<T>(why: &str) -> Result<T, ProtocolError> {
+    Err(ProtocolError(why.to_owned()))
+}
+
+/// The name and the arguments of a command.
+#[derive(Debug, Clone, Copy)]
+pub struct Arguments<'a> {
+    bytes: &'a [u8],
+    spans: &'a [Range<usize>],
+}
+
+impl<'a> Arguments<'a> {
+    /// The key, if this is a `GET`.
+    pub fn key_of_get(self) -> Option<&'a [u8]> {
+        let [name, key] = self.spans else { return None };
+        let is_get = self.bytes.get(name.clone())?.eq_ignore_ascii_case(b"get");
+        self.bytes.get(key.clone()).filter(|_| is_get)
+    }
+
+    /// All of them, beginning with the name.
+    pub fn to_vec(self) -> Vec<&'a [u8]> {
+        self.spans.iter().filter_map(|span| self.bytes.get(span.clone())).collect()
+    }
+}
+
+/// The state of one connection.
+#[derive(Debug, Default)]
+pub struct Decoder {
+    spans: Vec<Range<usize>>,
+    /// The unescaped words of an inline command.
+    words: Option<Vec<u8>>,
+    /// Arguments of the current command that are still to come.
+    left: usize,
+    /// How much of the current command was read.
+    at: usize,
+    /// Bytes that remain of an argument of a command that is skipped.
+    skipping: Option<usize>,
+}
+
+impl Decoder {
+    /// Reads on. The caller removes the bytes of each frame but a partial one, and calls again with the rest.
+    ///
+    /// # Errors
+    /// The bytes are no command.
+    pub fn decode(&mut self, bytes: &[u8]) -> Result<Frame, ProtocolError> {
+        if let Some(rest) = self.skipping {
+            return self.skip(rest, bytes);
+        }
+        if self.left == 0 {
+            self.spans.clear();
+            self.spans.shrink_to(SPANS_KEPT);
+            self.words = None;
+            if !bytes.starts_with(b"*") {
+                return self.inline(bytes);
+            }
+            let Some((count, length)) = header(bytes, "invalid multibulk length")? else {
+                return Ok(Frame::Partial(bytes.len() + 1));
+            };
+            self.left = argument_count(count)?;
+            if self.left == 0 {
+                return Ok(Frame::Skip(length));
+            }
+            self.at = length;
+        }
+        self.bulks(bytes)
+    }
+
+    /// The command that [`decode`](Self::decode) has just found in these bytes.
+    pub fn arguments<'a>(&'a self, bytes: &'a [u8]) -> Arguments<'a> {
+        Arguments { bytes: self.words.as_deref().unwrap_or(bytes), spans: &self.spans }
+    }
+
+    fn bulks(&mut self, bytes: &[u8]) -> Result<Frame, ProtocolError> {
+        while self.left > 0 {
+            let Some((size, length)) = bulk_header(bytes.get(self.at..).unwrap_or_default())?
+            else {
+                return Ok(Frame::Partial(bytes.len() + 1));
+            };
+            let begin = self.at + length;
+            let end = begin + size + 2;
+            if size > ARGUMENT_MAX || end > COMMAND_MAX {
+                (self.left, self.at, self.skipping) = (self.left - 1, 0, Some(size + 2));
+                return Ok(Frame::TooLong(begin, too_long(size)));
+            }
+            match bytes.get(end - 2..end) {
+                None => return Ok(Frame::Partial(end)),
+                Some(b"\r\n") => {}
+                Some(_) => return broken("an argument is longer than its stated length"),
+            }
+            self.spans.push(begin..begin + size);
+            (self.left, self.at) = (self.left - 1, end);
+        }
+        Ok(Frame::Command(std::mem::take(&mut self.at)))
+    }
+
+    fn skip(&mut self, rest: usize, bytes: &[u8]) -> Result<Frame, ProtocolError> {
+        if rest == 0 {
+            let Some((size, length)) = bulk_header(bytes)? else {
+                return Ok(Frame::Partial(bytes.len() + 1));
+            };
+            (self.left, self.skipping) = (self.left - 1, Some(size + 2));
+            return Ok(Frame::Skip(length));
+        }
+        let now = rest.min(bytes.len());
+        self.skipping = (rest > now || self.left > 0).then_some(rest - now);
+        Ok(if now == 0 { Frame::Partial(1) } else { Frame::Skip(now) })
+    }
+
+    fn inline(&mut self, bytes: &[u8]) -> Result<Frame, ProtocolError> {
+        let unseen = bytes.iter().enumerate().take(INLINE_MAX).skip(self.at);
+        let Some((end, _)) = unseen.into_iter().find(|(_, byte)| **byte == b'\n') else {
+            if bytes.len() >= INLINE_MAX {
+                return broken("too big inline request");
+            }
+            self.at = bytes.len();
+            return Ok(Frame::Partial(bytes.len() + 1));
+        };
+        self.at = 0;
+        let (mut words, mut rest) = (Vec::new(), bytes.get(..end).unwrap_or_default().trim_ascii());
+        while !rest.is_empty() {
+            let begin = words.len();
+            let Some(after) = word(rest, &mut words) else {
+                return broken("unbalanced quotes in request");
+            };
+            self.spans.push(begin..words.len());
+            rest = after.trim_ascii_start();
+        }
+        self.words = Some(words);
+        Ok(if self.spans.is_empty() { Frame::Skip(end + 1) } else { Frame::Command(end + 1) })
+    }
+}
+
+/// The number after the first byte, and the length of its line; `None`: the line is not complete.
+fn header(bytes: &[u8], invalid: &str) -> Result<Option<(i64, usize)>, ProtocolError> {
+    let Some(end) = bytes.iter().take(HEADER_MAX).position(|byte| *byte == b'\n') else {
+        return if bytes.len() < HEADER_MAX { Ok(None) } else { broken(invalid) };
+    };
+    let number = bytes.get(1..end).and_then(|line| line.strip_suffix(b"\r")).and_then(whole);
+    number.map_or_else(|| broken(invalid), |number| Ok(Some((number, end + 1))))
+}
+
+fn argument_count(count: i64) -> Result<usize, ProtocolError> {
+    if count > i64::from(i32::MAX) {
+        return broken("invalid multibulk length");
+    }
+    match usize::try_from(count).unwrap_or(0) {
+        count if count > ARGUMENTS_MAX => broken(&format!(
+            "invalid multibulk length: {count} arguments, at most {ARGUMENTS_MAX} are possible"
+        )),
+        count => Ok(count),
+    }
+}
+
+fn bulk_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, ProtocolError> {
+    const INVALID: &str = "invalid bulk length";
+    match bytes.first() {
+        None => return Ok(None),
+        Some(b'$') => {}
+        Some(other) => return broken(&format!("expected '$', got '{}'", other.escape_ascii())),
+    }
+    let Some((size, length)) = header(bytes, INVALID)? else { return Ok(None) };
+    let size = usize::try_from(size).ok().filter(|size| *size <= BULK_MAX);
+    size.map_or_else(|| broken(INVALID), |size| Ok(Some((size, length))))
+}
+
+fn too_long(size: usize) -> Reply {
+    if size > ARGUMENT_MAX {
+        return Reply::value_too_long(size);
+    }
+    Reply::error(format!("the command is too long: at most {COMMAND_MAX} bytes are possible"))
+}
+
+/// Appends the first word of a line, and returns the rest; `None`: a quote does not end the word.
+fn word<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
+    let mut quote = None;
+    loop {
+        let (byte, rest) = match (quote, line) {
+            (None, []) => return Some(line),
+            (Some(_), []) => return None,
+            (None, [space, ..]) if space.is_ascii_whitespace() => return Some(line),
+            (None, [open @ (b'"' | b'\''), rest @ ..]) => {
+                (quote, line) = (Some(*open), rest);
+                continue;
+            }
+            (Some(open), [close, rest @ ..]) if *close == open => {
+                return rest.first().is_none_or(u8::is_ascii_whitespace).then_some(rest);
+            }
+            (Some(b'"'), [b'\\', letter, rest @ ..]) => unescaped(*letter, rest),
+            (Some(b'\''), [b'\\', b'\'', rest @ ..]) => (b'\'', rest),
+            (_, [byte, rest @ ..]) => (*byte, rest),
+        };
+        word.push(byte);
+        line = rest;
+    }
+}
+
+/// The byte that a backslash and this letter stand for, and what follows.
+fn unescaped(letter: u8, rest: &[u8]) -> (u8, &[u8]) {
+    let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
+    if let (b'x', [high, low, after @ ..]) = (letter, rest)
+        && let (Some(high), Some(low)) = (digit(high), digit(low))
+    {
+        return (high * 16 + low, after);
+    }
+    let byte = match letter {
+        b'n' => b'\n',
+        b'r' => b'\r',
+        b't' => b'\t',
+        b'b' => 8,
+        b'a' => 7,
+        other => other,
+    };
+    (byte, rest)
+}

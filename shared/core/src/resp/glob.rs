@@ -1,0 +1,60 @@
+//! The patterns of `KEYS` and `SCAN`: `*`, `?`, `[a-z]`, `[^a]` and `\`.
+
+/// The bytes that all matching keys begin with.
+pub fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
+    let mut prefix = Vec::new();
+    loop {
+        match pattern {
+            [] | [b'*' | b'?' | b'[', ..] => return prefix,
+            [b'\\', byte, rest @ ..] | [byte, rest @ ..] => {
+                prefix.push(*byte);
+                pattern = rest;
+            }
+        }
+    }
+}
+
+/// Whether a text matches. Only the last star is ever tried again, so no pattern takes exponential time.
+pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+    let mut star: Option<(&[u8], &[u8])> = None;
+    loop {
+        if let [b'*', rest @ ..] = pattern {
+            (pattern, star) = (rest, Some((rest, text)));
+            continue;
+        }
+        let Some((byte, after)) = text.split_first() else { return pattern.is_empty() };
+        if let Some(rest) = one(pattern, *byte) {
+            (pattern, text) = (rest, after);
+        } else if let Some((rest, [_, later @ ..])) = star {
+            (pattern, text, star) = (rest, later, Some((rest, later)));
+        } else {
+            return false;
+        }
+    }
+}
+
+/// The rest of the pattern, if its first element matches the byte.
+fn one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+    match pattern {
+        [] => None,
+        [b'?', rest @ ..] => Some(rest),
+        [b'[', b'^', set @ ..] => class(set, byte, false),
+        [b'[', set @ ..] => class(set, byte, true),
+        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte).then_some(rest),
+    }
+}
+
+fn class(mut set: &[u8], byte: u8, wanted: bool) -> Option<&[u8]> {
+    let mut is_in = false;
+    loop {
+        let (from, to, rest) = match set {
+            [] => return (is_in == wanted).then_some(set),
+            [b']', rest @ ..] => return (is_in == wanted).then_some(rest),
+            [b'\\', literal, rest @ ..] => (literal, literal, rest),
+            [from, b'-', to, rest @ ..] => (from.min(to), from.max(to), rest),
+            [literal, rest @ ..] => (literal, literal, rest),
+        };
+        is_in |= (*from..=*to).contains(&byte);
+        set = rest;
+    }
+}

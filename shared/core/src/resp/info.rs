@@ -1,0 +1,96 @@
+//! What a node says of itself to `INFO` and `CONFIG GET`.
+
+use super::glob;
+use super::key_commands::is;
+use super::keys::DATABASES;
+use super::reply::Reply;
+use crate::cache::eviction::{Policy, Usage};
+
+/// Libraries choose their commands by it: from 7.0 on `EXPIRE … NX`, and from 7.4 on `CLIENT TRACKING`.
+pub const REDIS_VERSION: &str = "7.2.4";
+/// Part of what a node with `RESP=false` says to a Redis client.
+pub const NOT_REDIS: &str = "a dsync node, not Redis";
+/// What a node with a secret says to a client without TLS.
+pub const CLOSED: &str =
+    "this cluster is closed: connect by TLS (rediss://), with a token as password";
+
+/// A node.
+#[derive(Debug, Clone, Copy)]
+pub struct About<'a> {
+    /// NODE_ID.
+    pub node: &'a str,
+    /// The version of its program.
+    pub version: &'a str,
+    /// Number of its clients.
+    pub clients: u64,
+    /// The backing store, if it has answered.
+    pub usage: Option<&'a Usage>,
+}
+
+/// The nearest of Redis' policies.
+const fn policy(usage: &Usage) -> &'static str {
+    match usage.policy {
+        Policy::Evict => "allkeys-lfu",
+        Policy::Refuse | Policy::Legacy => "noeviction",
+    }
+}
+
+fn is_wanted(section: &str, wanted: &[Vec<u8>]) -> bool {
+    let names =
+        |word: &Vec<u8>| [section, "all", "default", "everything"].iter().any(|it| is(word, it));
+    wanted.is_empty() || wanted.iter().any(names)
+}
+
+/// Whether the reply to `INFO` for these sections has figures of the backing store.
+pub fn needs_usage(wanted: &[Vec<u8>]) -> bool {
+    is_wanted("memory", wanted) || is_wanted("keyspace", wanted)
+}
+
+/// The reply to `INFO`.
+pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
+    let About { node, version, clients, usage } = about;
+    let server = format!(
+        "redis_version:{REDIS_VERSION}\nredis_mode:standalone\nserver_name:dsync\n\
+         dsync_version:{version}\ndsync_node:{node}\n"
+    );
+    let memory = usage.map(|usage| {
+        let (used, most, policy) = (usage.size.bytes, usage.size.limit, policy(usage));
+        format!("used_memory:{used}\nmaxmemory:{most}\nmaxmemory_policy:{policy}\n")
+    });
+    let keys = usage.map(|usage| usage.size.keys).filter(|keys| *keys > 0);
+    let sections = [
+        ("Server", server),
+        ("Clients", format!("connected_clients:{clients}\nblocked_clients:0\n")),
+        ("Memory", memory.unwrap_or_default()),
+        ("Persistence", "loading:0\n".to_owned()),
+        ("Replication", "role:master\nconnected_slaves:0\n".to_owned()),
+        ("Cluster", "cluster_enabled:0\n".to_owned()),
+        ("Keyspace", keys.map(|keys| format!("db0:keys={keys}\n")).unwrap_or_default()),
+    ];
+    let sections = sections.iter().filter(|(name, _)| is_wanted(name, wanted));
+    let texts: Vec<_> = sections.map(|(name, lines)| format!("# {name}\n{lines}")).collect();
+    Reply::Text(texts.join("\n").replace('\n', "\r\n"))
+}
+
+fn is_named(name: &str, patterns: &[Vec<u8>]) -> bool {
+    patterns.iter().any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+}
+
+/// Whether the reply to `CONFIG GET` for these patterns has figures of the backing store.
+pub fn config_needs_usage(patterns: &[Vec<u8>]) -> bool {
+    is_named("maxmemory", patterns) || is_named("maxmemory-policy", patterns)
+}
+
+/// The reply to `CONFIG GET`.
+pub fn config(usage: Option<&Usage>, patterns: &[Vec<u8>]) -> Reply {
+    let settings = [
+        ("save", Some(String::new())),
+        ("appendonly", Some("no".to_owned())),
+        ("databases", Some(DATABASES.to_string())),
+        ("maxmemory", usage.map(|usage| usage.size.limit.to_string())),
+        ("maxmemory-policy", usage.map(|usage| policy(usage).to_owned())),
+        ("timeout", Some("0".to_owned())),
+    ];
+    let named = settings.into_iter().filter(|(name, _)| is_named(name, patterns));
+    Reply::map(named.filter_map(|(name, value)| Some((name, Reply::bulk(value?)))))
+}

@@ -1,0 +1,206 @@
+//! Reads the arguments of commands on keys.
+
+use super::batch::{Gather, KeyCommand};
+use super::keys::stored;
+use super::number::{float, integer};
+use super::reply::{Reply, shown};
+use super::step::{End, IfTtl, SetReply, Step, When};
+use crate::cache::op::{Bytes, VALUE_MAX};
+
+const SECONDS: i64 = 1_000;
+const MILLISECONDS: i64 = 1;
+
+/// A command with keys as its arguments. `now_ms`: the time since 1970.
+pub(super) fn key_command(
+    name: &str,
+    arguments: &[&[u8]],
+    (db, now_ms): (u8, i64),
+) -> Result<KeyCommand, Reply> {
+    let each = |step: Step, gather| {
+        let steps = arguments.iter().map(|key| Ok((stored(db, key)?, step.clone())));
+        Ok(KeyCommand { steps: steps.collect::<Result<_, Reply>>()?, gather })
+    };
+    let pairs = |step: fn(Bytes) -> Step, gather| {
+        let steps = arguments.chunks(2).map(|pair| match pair {
+            [key, bytes] => Ok((stored(db, key)?, step(value(bytes)?))),
+            _ => Err(Reply::arity(name)),
+        });
+        Ok(KeyCommand { steps: steps.collect::<Result<_, Reply>>()?, gather })
+    };
+    match (name, arguments) {
+        ("mget", _) => each(Step::Get, Gather::List),
+        ("exists" | "touch", _) => each(Step::Exists, Gather::Sum),
+        ("del" | "unlink", _) => each(Step::Delete(When::Always), Gather::Sum),
+        ("mset", _) => pairs(
+            |value| Step::Set(value, When::Always, End::Never, SetReply::Status),
+            Gather::Status,
+        ),
+        ("msetnx", [_, _, _, ..]) => pairs(|_| Step::Exists, Gather::NoneSet),
+        (_, [key, rest @ ..]) => {
+            let step = step(name, rest, now_ms)?;
+            Ok(KeyCommand { steps: vec![(stored(db, key)?, step)], gather: Gather::Only })
+        }
+        (_, []) => Err(Reply::arity(name)),
+    }
+}
+
+/// A command on one key, from the arguments after the key.
+pub(super) fn step(name: &str, arguments: &[&[u8]], now_ms: i64) -> Result<Step, Reply> {
+    let clock = Clock { name, now_ms };
+    let set = |bytes, when, end, reply| Ok(Step::Set(value(bytes)?, when, end, reply));
+    Ok(match (name, arguments) {
+        ("get", []) => Step::Get,
+        ("set", [bytes, options @ ..]) => return set_with(bytes, options, clock),
+        ("setex" | "psetex", [time, bytes]) => {
+            let option: &[u8] = if name == "setex" { b"ex" } else { b"px" };
+            return set(bytes, When::Always, clock.positive(option, time)?, SetReply::Status);
+        }
+        ("setnx" | "msetnx", [bytes]) => {
+            return set(bytes, When::Absent, End::Never, SetReply::Number);
+        }
+        ("getset", [bytes]) => return set(bytes, When::Always, End::Never, SetReply::Previous),
+        ("getdel", []) => Step::Take,
+        ("getex", []) => Step::GetAndExpire(End::Kept),
+        ("getex", [option]) if is(option, "persist") => Step::GetAndExpire(End::Never),
+        ("getex", [option, time]) => Step::GetAndExpire(clock.positive(option, time)?),
+        ("del" | "unlink" | "delex", []) => Step::Delete(When::Always),
+        ("delex", [option, bytes]) => {
+            Step::Delete(comparison(option, bytes).ok_or_else(Reply::syntax)?)
+        }
+        ("incr", []) => Step::Add(1),
+        ("decr", []) => Step::Add(-1),
+        ("incrby", [by]) => Step::Add(integer(by)?),
+        ("decrby", [by]) => {
+            let by = integer(by)?.checked_neg();
+            Step::Add(by.ok_or_else(|| Reply::error("decrement would overflow"))?)
+        }
+        ("incrbyfloat", [by]) => Step::AddFloat(float(by)?),
+        ("append", [bytes]) => Step::Append(value(bytes)?),
+        ("strlen", []) => Step::Length,
+        ("getrange" | "substr", [from, to]) => Step::Range(integer(from)?, integer(to)?),
+        ("setrange", [at, bytes]) => {
+            let at = usize::try_from(integer(at)?);
+            Step::Overwrite(at.map_err(|_| Reply::error("offset is out of range"))?, value(bytes)?)
+        }
+        ("expire" | "pexpire" | "expireat" | "pexpireat", [time, options @ ..]) => {
+            let unit = if name.starts_with('p') { MILLISECONDS } else { SECONDS };
+            let conditions = conditions(options)?;
+            Step::Expire(clock.end(integer(time)?, unit, name.ends_with("at"))?, conditions)
+        }
+        ("ttl", []) => Step::TimeLeft(SECONDS),
+        ("pttl", []) => Step::TimeLeft(MILLISECONDS),
+        ("expiretime", []) => Step::EndTime(SECONDS),
+        ("pexpiretime", []) => Step::EndTime(MILLISECONDS),
+        ("persist", []) => Step::Persist,
+        ("type", []) => Step::Type,
+        _ => return Err(Reply::syntax()),
+    })
+}
+
+/// Whether an argument is this word, in any case.
+pub(super) fn is(argument: &[u8], word: &str) -> bool {
+    argument.eq_ignore_ascii_case(word.as_bytes())
+}
+
+fn value(bytes: &[u8]) -> Result<Bytes, Reply> {
+    if bytes.len() > VALUE_MAX { Err(Reply::value_too_long(bytes.len())) } else { Ok(bytes.into()) }
+}
+
+fn comparison(option: &[u8], bytes: &[u8]) -> Option<When> {
+    let equal = is(option, "ifeq").then(|| When::Equal(bytes.into()));
+    equal.or_else(|| is(option, "ifne").then(|| When::Different(bytes.into())))
+}
+
+/// Reads the times in a command.
+#[derive(Clone, Copy)]
+struct Clock<'a> {
+    name: &'a str,
+    now_ms: i64,
+}
+
+impl Clock<'_> {
+    /// The unit of an option such as `EX`, and whether it names a moment.
+    fn option(option: &[u8]) -> Option<(i64, bool)> {
+        let all = [
+            ("ex", SECONDS, false),
+            ("px", MILLISECONDS, false),
+            ("exat", SECONDS, true),
+            ("pxat", MILLISECONDS, true),
+        ];
+        all.into_iter().find(|(word, ..)| is(option, word)).map(|(_, unit, at)| (unit, at))
+    }
+
+    fn invalid(self) -> Reply {
+        Reply::error(format!("invalid expire time in '{}' command", self.name))
+    }
+
+    fn end(self, time: i64, unit: i64, is_moment: bool) -> Result<End, Reply> {
+        let ms = time.checked_mul(unit).ok_or_else(|| self.invalid())?;
+        if is_moment {
+            return Ok(End::At(ms));
+        }
+        ms.checked_add(self.now_ms).map(|_| End::In(ms)).ok_or_else(|| self.invalid())
+    }
+
+    fn positive(self, option: &[u8], time: &[u8]) -> Result<End, Reply> {
+        let (unit, is_moment) = Self::option(option).ok_or_else(Reply::syntax)?;
+        match integer(time)? {
+            ..=0 => Err(self.invalid()),
+            time => self.end(time, unit, is_moment),
+        }
+    }
+}
+
+fn set_with(bytes: &[u8], mut options: &[&[u8]], clock: Clock<'_>) -> Result<Step, Reply> {
+    let (mut when, mut reply) = (When::Always, SetReply::Status);
+    let (mut keeps, mut time) = (false, None::<(&[u8], &[u8])>);
+    while let [option, rest @ ..] = options {
+        options = rest;
+        // An option may be repeated, but not contradicted.
+        if is(option, "nx") && matches!(when, When::Always | When::Absent) {
+            when = When::Absent;
+        } else if is(option, "xx") && matches!(when, When::Always | When::Present) {
+            when = When::Present;
+        } else if is(option, "get") {
+            reply = SetReply::Previous;
+        } else if is(option, "keepttl") && time.is_none() {
+            keeps = true;
+        } else {
+            let [argument, rest @ ..] = options else { return Err(Reply::syntax()) };
+            options = rest;
+            let is_free = !keeps && time.is_none_or(|(it, _)| it.eq_ignore_ascii_case(option));
+            match comparison(option, argument) {
+                Some(comparison) if when == When::Always => when = comparison,
+                None if is_free && Clock::option(option).is_some() => {
+                    time = Some((option, argument))
+                }
+                _ => return Err(Reply::syntax()),
+            }
+        }
+    }
+    let without = if keeps { End::Kept } else { End::Never };
+    let end = time.map_or(Ok(without), |(option, time)| clock.positive(option, time))?;
+    Ok(Step::Set(value(bytes)?, when, end, reply))
+}
+
+fn conditions(options: &[&[u8]]) -> Result<Vec<IfTtl>, Reply> {
+    let words =
+        [("nx", IfTtl::None), ("xx", IfTtl::Some), ("gt", IfTtl::Shorter), ("lt", IfTtl::Longer)];
+    let mut all = Vec::new();
+    for option in options {
+        let Some((_, condition)) = words.iter().find(|(word, _)| is(option, word)) else {
+            return Err(Reply::error(format!("Unsupported option {}", shown(option))));
+        };
+        if !all.contains(condition) {
+            all.push(*condition);
+        }
+    }
+    let clash = if all.contains(&IfTtl::None) && all.len() > 1 {
+        "NX and XX, GT or LT"
+    } else if all.contains(&IfTtl::Shorter) && all.contains(&IfTtl::Longer) {
+        "GT and LT"
+    } else {
+        return Ok(all);
+    };
+    Err(Reply::error(format!("{clash} options at the same time are not compatible")))
+}

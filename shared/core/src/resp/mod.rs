@@ -1,0 +1,32 @@
+//! The Redis protocol (RESP2 and RESP3): what its commands mean for the cache.
+//!
+//! ```text
+//! bytes ── frame ──▶ arguments ── request ──▶ steps on keys ── plan ──▶ one read, one edit, or both ──▶ reply
+//! ```
+//! All that a command, a transaction or a script does to one key is a list of [`step::Step`]s. [`plan`] turns the
+//! list into one change of the cache, on condition of the version that was read. So it is atomic.
+//!
+//! - [`frame`]: commands in the stream of bytes; [`reply`]: replies, and the errors for faults.
+//! - [`table`]: the commands; [`request`], `key_commands`, [`client`]: their arguments.
+//! - [`keys`]: Redis keys as keys of the cache; [`glob`]: patterns.
+//! - [`step`], [`plan`]: one key; [`batch`]: which keys are changed side by side.
+//! - [`script`]: the scripts that are known; [`sentinel`], [`info`]: what a node says of itself.
+
+pub mod batch;
+pub mod client;
+pub mod frame;
+pub mod glob;
+pub mod info;
+mod key_commands;
+pub mod keys;
+mod number;
+pub mod plan;
+pub mod reply;
+pub mod request;
+pub mod script;
+pub mod sentinel;
+pub mod step;
+pub mod table;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,47 @@
+//! Numbers, as Redis reads and writes them.
+
+use super::reply::Reply;
+
+/// Redis writes no more decimals than these.
+const DECIMALS_MAX: usize = 17;
+
+/// A decimal number without a plus sign, spaces or leading zeros.
+pub(super) fn whole(text: &[u8]) -> Option<i64> {
+    let (sign, digits) = text.strip_prefix(b"-").map_or((1, text), |digits| (-1, digits));
+    if digits.is_empty() || (digits.starts_with(b"0") && text.len() > 1) {
+        return None;
+    }
+    digits.iter().try_fold(0_i64, |sum, byte| {
+        let digit = byte.is_ascii_digit().then(|| i64::from(byte - b'0'))?;
+        sum.checked_mul(10)?.checked_add(sign * digit)
+    })
+}
+
+/// The same as an argument.
+pub(super) fn integer(text: &[u8]) -> Result<i64, Reply> {
+    whole(text).ok_or_else(Reply::not_an_integer)
+}
+
+pub(super) fn float(text: &[u8]) -> Result<f64, Reply> {
+    let number = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
+    number.filter(|it| !it.is_nan()).ok_or_else(|| Reply::error("value is not a valid float"))
+}
+
+/// The sum as text. Redis adds with 80 bits, so its 0.1 + 0.2 is 0.3: here the sum is rounded to the decimals of
+/// its parts.
+pub(super) fn sum(one: f64, other: f64) -> Result<String, Reply> {
+    let sum = one + other;
+    if !sum.is_finite() {
+        return Err(Reply::error("increment would produce NaN or Infinity"));
+    }
+    let decimals = |it: f64| it.to_string().split_once('.').map_or(0, |(_, rest)| rest.len());
+    let decimals = decimals(one).max(decimals(other)).min(DECIMALS_MAX);
+    let rounded: f64 = format!("{sum:.decimals$}").parse().unwrap_or(sum);
+    // Adding zero turns -0 into 0.
+    Ok((rounded + 0.0).to_string())
+}
+
+/// A length or a count in a reply.
+pub(super) fn count(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}

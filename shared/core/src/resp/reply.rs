@@ -1,0 +1,247 @@
+//! Replies, and their bytes in both versions of the protocol.
+
+use super::number::count;
+use crate::cache::op::{Bytes, VALUE_MAX};
+use crate::{Code, Effect, Fault};
+
+/// The version of the protocol on a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Version {
+    /// Until the client says `HELLO 3`.
+    #[default]
+    Resp2,
+    /// It has nulls, maps, sets and pushes of their own.
+    Resp3,
+}
+
+/// The answer to a command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reply {
+    /// A status, such as `OK`.
+    Status(&'static str),
+    /// An error, beginning with its code.
+    Error(String),
+    /// A number.
+    Integer(i64),
+    /// Any bytes.
+    Bulk(Bytes),
+    /// Text for people.
+    Text(String),
+    /// No value.
+    Nil,
+    /// No list.
+    NilArray,
+    /// A list.
+    Array(Vec<Self>),
+    /// Names and values in turns.
+    Map(Vec<Self>),
+    /// A list without an order.
+    Set(Vec<Self>),
+    /// A message for a subscriber.
+    Push(Vec<Self>),
+}
+
+impl Reply {
+    /// Done.
+    pub const OK: Self = Self::Status("OK");
+
+    /// An error with the general code.
+    pub fn error(text: impl AsRef<str>) -> Self {
+        Self::Error(format!("ERR {}", text.as_ref()))
+    }
+
+    /// A bulk string.
+    pub fn bulk(bytes: impl AsRef<[u8]>) -> Self {
+        Self::Bulk(bytes.as_ref().into())
+    }
+
+    /// A length or a count.
+    pub fn count(number: impl TryInto<i64>) -> Self {
+        Self::Integer(count(number))
+    }
+
+    /// A value, or nil.
+    pub fn value(value: Option<Bytes>) -> Self {
+        value.map_or(Self::Nil, Self::Bulk)
+    }
+
+    /// A map whose names are texts.
+    pub fn map<'a>(pairs: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
+        Self::Map(pairs.into_iter().flat_map(|(name, value)| [Self::bulk(name), value]).collect())
+    }
+
+    pub(super) fn syntax() -> Self {
+        Self::error("syntax error")
+    }
+
+    pub(super) fn not_an_integer() -> Self {
+        Self::error("value is not an integer or out of range")
+    }
+
+    pub(super) fn overflow() -> Self {
+        Self::error("increment or decrement would overflow")
+    }
+
+    pub(super) fn arity(command: &str) -> Self {
+        Self::error(format!("wrong number of arguments for '{command}' command"))
+    }
+
+    pub(super) fn unknown_subcommand(command: &str, given: &[u8]) -> Self {
+        Self::error(format!("unknown subcommand '{}'. Try {command} HELP.", shown(given)))
+    }
+
+    pub(super) fn value_too_long(bytes: usize) -> Self {
+        Self::error(format!("value is {bytes} bytes long: at most {VALUE_MAX} are possible"))
+    }
+
+    /// Appends it, but for the elements of a list, which it returns: the caller may send a long one in parts.
+    pub fn write_head(&self, version: Version, out: &mut Vec<u8>) -> &[Self] {
+        let is_new = version == Version::Resp3;
+        match self {
+            Self::Status(text) => line(b'+', text, out),
+            Self::Error(text) => line(b'-', text, out),
+            Self::Integer(number) => header(b':', *number, out),
+            Self::Bulk(bytes) => string(b'$', bytes.as_slice(), out),
+            Self::Text(text) if is_new => string(b'=', format!("txt:{text}").as_bytes(), out),
+            Self::Text(text) => string(b'$', text.as_bytes(), out),
+            Self::Nil | Self::NilArray if is_new => out.extend_from_slice(b"_\r\n"),
+            Self::Nil => header(b'$', -1, out),
+            Self::NilArray => header(b'*', -1, out),
+            Self::Map(all) if is_new => return list(b'%', all.len() / 2, all, out),
+            Self::Set(all) if is_new => return list(b'~', all.len(), all, out),
+            Self::Push(all) if is_new => return list(b'>', all.len(), all, out),
+            Self::Array(all) | Self::Map(all) | Self::Set(all) | Self::Push(all) => {
+                return list(b'*', all.len(), all, out);
+            }
+        }
+        &[]
+    }
+
+    /// Number of the replies within it, at any depth.
+    pub fn elements(&self) -> usize {
+        let (Self::Array(all) | Self::Map(all) | Self::Set(all) | Self::Push(all)) = self else {
+            return 0;
+        };
+        all.iter().map(|element| 1 + element.elements()).sum()
+    }
+
+    /// Appends all of it.
+    pub fn write(&self, version: Version, out: &mut Vec<u8>) {
+        for element in self.write_head(version, out) {
+            element.write(version, out);
+        }
+    }
+}
+
+/// The beginning of a client's word, for an error.
+pub(super) fn shown(word: &[u8]) -> String {
+    String::from_utf8_lossy(word.get(..128).unwrap_or(word)).into_owned()
+}
+
+/// What a client has sent may stand in an error, and must not end the line.
+fn line(kind: u8, text: &str, out: &mut Vec<u8>) {
+    out.push(kind);
+    out.extend(text.bytes().map(|byte| if b"\r\n".contains(&byte) { b' ' } else { byte }));
+    out.extend_from_slice(b"\r\n");
+}
+
+fn header(kind: u8, number: i64, out: &mut Vec<u8>) {
+    out.push(kind);
+    if number < 0 {
+        out.push(b'-');
+    }
+    let (begin, mut rest) = (out.len(), number.unsigned_abs());
+    loop {
+        out.push(b'0' + u8::try_from(rest % 10).unwrap_or(0));
+        rest /= 10;
+        if rest == 0 {
+            break;
+        }
+    }
+    out.split_at_mut(begin).1.reverse();
+    out.extend_from_slice(b"\r\n");
+}
+
+fn string(kind: u8, bytes: &[u8], out: &mut Vec<u8>) {
+    header(kind, count(bytes.len()), out);
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
+}
+
+fn list<'a>(kind: u8, length: usize, all: &'a [Reply], out: &mut Vec<u8>) -> &'a [Reply] {
+    header(kind, count(length), out);
+    all
+}
+
+/// Why the cache did not carry out a step. Libraries decide by the code of an error whether to try again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Failure {
+    /// Nothing was done, and another try may succeed.
+    Unavailable(String),
+    /// Nothing was done, because others kept changing the key.
+    Contended,
+    /// It may have been done.
+    Unknown(String),
+    /// Nothing was done: the store has no room.
+    Full,
+    /// Nothing was done: the token is not for this key.
+    Denied(String),
+    /// Nothing was done, for a reason that lasts.
+    Refused(String),
+}
+
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Self {
+        if fault.effect != Effect::None {
+            Self::Unknown(fault.message)
+        } else if fault.code == Code::Denied {
+            Self::Denied(fault.message)
+        } else if fault.code == Code::LimitReached {
+            Self::Full
+        } else if fault.retryable || fault.code == Code::Unavailable {
+            Self::Unavailable(fault.message)
+        } else {
+            let hint = fault.hint.map(|hint| format!(" ({hint})")).unwrap_or_default();
+            Self::Refused(format!("{}{hint}", fault.message))
+        }
+    }
+}
+
+impl Failure {
+    /// The error for the client.
+    pub fn reply(&self) -> Reply {
+        Reply::Error(self.text())
+    }
+
+    /// The same failure, of a command that has changed other keys.
+    #[must_use]
+    pub fn after(self, changed: usize) -> Self {
+        if changed == 0 {
+            return self;
+        }
+        let why = if let Self::Unknown(why) = self { why } else { self.text() };
+        Self::Unknown(format!("done for {changed} of the keys, but not for all: {why}"))
+    }
+
+    /// The same failure, of a request that changes nothing.
+    #[must_use]
+    pub fn of_read(self) -> Self {
+        if let Self::Unknown(why) = self { Self::Unavailable(why) } else { self }
+    }
+
+    /// Whether the cache does not answer, so that further steps would wait in vain.
+    pub const fn is_outage(&self) -> bool {
+        matches!(self, Self::Unavailable(_) | Self::Unknown(_))
+    }
+
+    fn text(&self) -> String {
+        match self {
+            Self::Unavailable(why) => format!("MASTERDOWN {why}"),
+            Self::Contended => "TRYAGAIN others keep changing the key: nothing was done".to_owned(),
+            Self::Unknown(why) => format!("ERR outcome unknown: {why}"),
+            Self::Full => "OOM command not allowed when used memory > 'maxmemory'.".to_owned(),
+            Self::Denied(why) => format!("NOPERM {why}"),
+            Self::Refused(why) => format!("ERR {why}"),
+        }
+    }
+}

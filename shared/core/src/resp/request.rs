@@ -1,0 +1,309 @@
+//! Reads the arguments of a command. The result needs no further checks but those of rights.
+
+use super::batch::{Gather, KeyCommand};
+use super::client::{self, ClientCommand, Credentials, Hello};
+use super::key_commands::{is, key_command};
+use super::keys::stored;
+use super::number::integer;
+use super::reply::{Reply, shown};
+use super::script::{Script, ScriptCall, by_digest, recognise};
+use super::sentinel::{self, Question, Subscribe};
+use super::step::Step;
+use super::table::{self, COMMANDS, Command};
+use crate::cache::op::Key;
+
+/// Maximum length of a pattern: matching takes this times the length of a key.
+const PATTERN_MAX: usize = 4_096;
+
+/// What a command asks for.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Request {
+    /// Nothing but this reply, which may be an error.
+    Answer(Reply),
+    /// Steps on keys.
+    Keys(KeyCommand),
+    /// Something about all keys of a database.
+    Listing(u8, Listing),
+    /// A setting of the connection.
+    Client(ClientCommand),
+    /// `AUTH`.
+    Auth(Credentials),
+    /// `HELLO`.
+    Hello(Hello),
+    /// `PING`, with its message.
+    Ping(Option<Reply>),
+    /// `INFO`, with its sections.
+    Info(Vec<Vec<u8>>),
+    /// `CONFIG GET`, with its patterns.
+    Config(Vec<Vec<u8>>),
+    /// `SENTINEL`.
+    Sentinel(Question),
+    /// `UNWATCH`.
+    Unwatch,
+    /// A command that is never queued in a transaction.
+    Control(Control),
+}
+
+/// A command that takes effect at once, even after `MULTI`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Control {
+    /// `MULTI`.
+    Multi,
+    /// `EXEC`.
+    Exec,
+    /// `DISCARD`.
+    Discard,
+    /// `WATCH`.
+    Watch(Vec<Key>),
+    /// `SUBSCRIBE` and the like.
+    Subscribe(Subscribe),
+    /// `RESET`.
+    Reset,
+    /// `QUIT`.
+    Quit,
+}
+
+/// A command that goes through the keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Listing {
+    /// `KEYS`, with its pattern.
+    Keys(Vec<u8>),
+    /// `SCAN`, with its cursor and its pattern.
+    Scan(u64, Vec<u8>),
+    /// `RANDOMKEY`.
+    Random,
+    /// `DBSIZE`.
+    Count,
+    /// `FLUSHDB`.
+    Flush,
+    /// `FLUSHALL`.
+    FlushAll,
+    /// A script that deletes the keys of a pattern.
+    Clear(Vec<u8>),
+}
+
+/// The scripts that clients have sent to a node, by their SHA-1 in lower case.
+pub trait LoadedScripts {
+    /// Remembers a script, and returns its digest.
+    fn load(&self, text: &[u8], script: &Script) -> String;
+    /// The script with this digest.
+    fn find(&self, digest: &str) -> Option<Script>;
+    /// Forgets all of them.
+    fn flush(&self);
+}
+
+/// What the meaning of a command depends on.
+#[derive(Debug)]
+pub struct Context<'a, S> {
+    /// The selected database.
+    pub db: u8,
+    /// The time, in microseconds since 1970.
+    pub now_us: i64,
+    /// The scripts of the node.
+    pub scripts: &'a S,
+}
+
+/// Reads the arguments of a command, whose number was [checked](table::called).
+pub fn parse<S: LoadedScripts>(
+    command: &Command,
+    arguments: &[&[u8]],
+    context: &Context<'_, S>,
+) -> Request {
+    read(command.name, arguments, context).unwrap_or_else(Request::Answer)
+}
+
+fn read<S: LoadedScripts>(
+    name: &'static str,
+    arguments: &[&[u8]],
+    context: &Context<'_, S>,
+) -> Result<Request, Reply> {
+    let (db, now_us) = (context.db, context.now_us);
+    let owned = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect();
+    let control = |control| Ok(Request::Control(control));
+    match (name, arguments) {
+        ("multi", _) => control(Control::Multi),
+        ("exec", _) => control(Control::Exec),
+        ("discard", _) => control(Control::Discard),
+        ("reset", _) => control(Control::Reset),
+        ("quit", _) => control(Control::Quit),
+        ("watch", keys) => {
+            control(Control::Watch(keys.iter().map(|it| stored(db, it)).collect::<Result<_, _>>()?))
+        }
+        ("subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe", names) => {
+            control(Control::Subscribe(Subscribe { command: name, names: owned(names) }))
+        }
+        ("unwatch", _) => Ok(Request::Unwatch),
+        ("keys" | "scan" | "randomkey" | "dbsize" | "flushdb" | "flushall", _) => {
+            listing(name, arguments).map(|listing| Request::Listing(db, listing))
+        }
+        ("eval" | "evalsha", [source, keys, rest @ ..]) => {
+            let keys = integer(keys)?;
+            let script =
+                if name == "eval" { load(source, context)?.0 } else { find(source, context)? };
+            call(script, keys, rest, db)
+        }
+        ("script", [subcommand, rest @ ..]) => {
+            script(subcommand, rest, context).map(Request::Answer)
+        }
+        ("auth", [password]) => Ok(Request::Auth(Credentials(None, password.to_vec()))),
+        ("auth", [user, password]) => {
+            Ok(Request::Auth(Credentials(Some(user.to_vec()), password.to_vec())))
+        }
+        ("auth", _) => Err(Reply::syntax()),
+        ("hello", _) => client::hello(arguments).map(Request::Hello),
+        ("select", [index]) => client::select(index).map(Request::Client),
+        ("client", [subcommand, rest @ ..]) => {
+            client::command(subcommand, rest).map(Request::Client)
+        }
+        ("ping", [] | [_]) => Ok(Request::Ping(arguments.first().map(Reply::bulk))),
+        ("info", sections) => Ok(Request::Info(owned(sections))),
+        ("config", [get, patterns @ ..]) if is(get, "get") && !patterns.is_empty() => {
+            patterns.iter().map(|it| pattern(it)).collect::<Result<_, _>>().map(Request::Config)
+        }
+        ("sentinel", [subcommand, rest @ ..]) => {
+            sentinel::question(subcommand, rest).map(Request::Sentinel)
+        }
+        _ => match fixed_reply(name, arguments, now_us) {
+            Some(reply) => Ok(Request::Answer(reply)),
+            None => key_command(name, arguments, (db, now_us / 1_000)).map(Request::Keys),
+        },
+    }
+}
+
+/// The reply to a command that needs neither the connection nor the cache.
+fn fixed_reply(name: &str, arguments: &[&[u8]], now_us: i64) -> Option<Reply> {
+    let number = |number: i64| Reply::bulk(number.to_string());
+    Some(match (name, arguments) {
+        ("ping", _) => Reply::arity(name),
+        ("echo", [message]) => Reply::bulk(message),
+        ("time", _) => Reply::Array(vec![number(now_us / 1_000_000), number(now_us % 1_000_000)]),
+        ("wait", [replicas, time]) => {
+            integer(replicas).and(integer(time)).err().unwrap_or(Reply::Integer(0))
+        }
+        ("role", _) => {
+            Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())])
+        }
+        ("cluster" | "readonly" | "readwrite", _) => {
+            Reply::error("This instance has cluster support disabled")
+        }
+        ("config", [get]) if is(get, "get") => Reply::arity("config|get"),
+        ("config", [set, ..]) if is(set, "set") => {
+            Reply::error("dsync is configured by its .env file")
+        }
+        ("function", [flush, ..]) if is(flush, "flush") => Reply::OK,
+        ("command", []) => Reply::Array(COMMANDS.iter().map(Command::description).collect()),
+        ("command", [count]) if is(count, "count") => Reply::count(COMMANDS.len()),
+        ("command", [list]) if is(list, "list") => {
+            Reply::Array(COMMANDS.iter().map(|command| Reply::bulk(command.name)).collect())
+        }
+        ("command", [info]) if is(info, "info") => return fixed_reply(name, &[], now_us),
+        ("command", [info, names @ ..]) if is(info, "info") => {
+            let of = |name: &&[u8]| table::find(name).map_or(Reply::Nil, Command::description);
+            Reply::Array(names.iter().map(of).collect())
+        }
+        ("config" | "function" | "command", [subcommand, ..]) => {
+            Reply::unknown_subcommand(&name.to_ascii_uppercase(), subcommand)
+        }
+        _ => return None,
+    })
+}
+
+fn pattern(text: &[u8]) -> Result<Vec<u8>, Reply> {
+    if text.len() > PATTERN_MAX {
+        let length = text.len();
+        let text = format!("pattern is {length} bytes long: at most {PATTERN_MAX} are possible");
+        return Err(Reply::error(text));
+    }
+    Ok(text.to_vec())
+}
+
+fn listing(name: &str, arguments: &[&[u8]]) -> Result<Listing, Reply> {
+    let is_flush_mode = match arguments {
+        [mode] => is(mode, "sync") || is(mode, "async"),
+        _ => arguments.is_empty(),
+    };
+    match (name, arguments) {
+        ("keys", [text]) => pattern(text).map(Listing::Keys),
+        ("scan", [cursor, options @ ..]) => scan(cursor, options),
+        ("randomkey", _) => Ok(Listing::Random),
+        ("dbsize", _) => Ok(Listing::Count),
+        ("flushdb", _) if is_flush_mode => Ok(Listing::Flush),
+        ("flushall", _) if is_flush_mode => Ok(Listing::FlushAll),
+        _ => Err(Reply::syntax()),
+    }
+}
+
+/// The reply to `SCAN`.
+pub fn scanned(cursor: u64, keys: Vec<Reply>) -> Reply {
+    Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(keys)])
+}
+
+/// The error is also the answer if no key can match.
+fn scan(cursor: &[u8], options: &[&[u8]]) -> Result<Listing, Reply> {
+    let cursor = shown(cursor).parse().map_err(|_| Reply::error("invalid cursor"))?;
+    let (mut wanted, mut is_for_strings) = (b"*".to_vec(), true);
+    for option in options.chunks(2) {
+        match option {
+            [name, text] if is(name, "match") => wanted = pattern(text)?,
+            [name, count] if is(name, "count") && integer(count)? > 0 => {}
+            [name, kind] if is(name, "type") => is_for_strings = is(kind, "string"),
+            _ => return Err(Reply::syntax()),
+        }
+    }
+    if is_for_strings { Ok(Listing::Scan(cursor, wanted)) } else { Err(scanned(0, Vec::new())) }
+}
+
+fn load<S: LoadedScripts>(
+    text: &[u8],
+    context: &Context<'_, S>,
+) -> Result<(Script, String), Reply> {
+    let refusal =
+        "dsync runs no scripts but those of well-known locks and caches: see docs/redis.md";
+    let script = recognise(text).ok_or_else(|| Reply::error(refusal))?;
+    let digest = context.scripts.load(text, &script);
+    Ok((script, digest))
+}
+
+fn find<S: LoadedScripts>(digest: &[u8], context: &Context<'_, S>) -> Result<Script, Reply> {
+    let digest = shown(digest).to_ascii_lowercase();
+    let script = by_digest(&digest).or_else(|| context.scripts.find(&digest));
+    script.ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned()))
+}
+
+fn script<S: LoadedScripts>(
+    subcommand: &[u8],
+    arguments: &[&[u8]],
+    context: &Context<'_, S>,
+) -> Result<Reply, Reply> {
+    let word = shown(subcommand).to_ascii_lowercase();
+    match (word.as_str(), arguments) {
+        ("load", [text]) => Ok(Reply::bulk(load(text, context)?.1)),
+        ("exists", [_, ..]) => {
+            let exists = |digest: &&[u8]| Reply::count(find(digest, context).is_ok());
+            Ok(Reply::Array(arguments.iter().map(exists).collect()))
+        }
+        ("flush", [] | [_]) => {
+            context.scripts.flush();
+            Ok(Reply::OK)
+        }
+        ("load" | "exists" | "flush", _) => Err(Reply::arity(&format!("script|{word}"))),
+        _ => Err(Reply::unknown_subcommand("SCRIPT", subcommand)),
+    }
+}
+
+fn call(script: Script, keys: i64, words: &[&[u8]], db: u8) -> Result<Request, Reply> {
+    let count = usize::try_from(keys).map_err(|_| Reply::error("Number of keys can't be negative"));
+    let too_many = || Reply::error("Number of keys can't be greater than number of args");
+    match (script, words.split_at_checked(count?).ok_or_else(too_many)?) {
+        (Script::Clear(text), _) => Ok(Request::Listing(db, Listing::Clear(pattern(&text)?))),
+        (Script::OnKey(meaning), ([key], arguments)) => {
+            let arguments = arguments.iter().map(|argument| (*argument).into()).collect();
+            let step = Step::Script(ScriptCall { meaning, arguments });
+            let steps = vec![(stored(db, key)?, step)];
+            Ok(Request::Keys(KeyCommand { steps, gather: Gather::Only }))
+        }
+        (Script::OnKey(_), _) => {
+            Err(Reply::error("this script needs exactly one key: dsync changes each key by itself"))
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The scripts of well-known locks and caches. No Lua is run: a script is recognised, and what it says is done to
+//! its key in one atomic change. Any other script is refused.
+
+mod known;
+mod words;
+
+pub use self::known::{by_digest, recognise};
+use super::key_commands::step;
+use super::number::{count, integer};
+use super::reply::Reply;
+use super::step::Slot;
+use crate::cache::op::Bytes;
+
+/// What a known script does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Script {
+    /// Something to its one key.
+    OnKey(Meaning),
+    /// It deletes the keys that match this pattern.
+    Clear(Vec<u8>),
+}
+
+/// What a script does to its key. The key is *owned* if it holds the first argument.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Meaning {
+    /// If the key is owned, the reply to this command, with the second argument if it takes one; otherwise 0.
+    IfOwned(&'static str),
+    /// The same, which answers `OK` or nil.
+    StatusIfOwned(&'static str),
+    /// Deletes an owned key; -1 if it is missing, 0 if it is another's.
+    ReleaseOrMissing,
+    /// Renews an owned key, unless the time is not positive.
+    RenewIfPositive,
+    /// Renews an owned key for so many seconds, or for ever if they are not positive.
+    RenewOrPersist,
+    /// Renews an owned key, or takes a missing one.
+    RenewOrTake,
+    /// Adds to the time to live of an owned key, or replaces it. True: unless the new one is not positive.
+    Extend(bool),
+    /// The milliseconds that an owned key has left, or 0. True: nil if it is not owned.
+    TimeLeft(bool),
+    /// Takes a missing key for so many milliseconds; 1 or 0.
+    Take,
+    /// Takes a key that is missing, or that begins with the same token of the given length; `OK` or nil.
+    TakeOrReenter,
+    /// Sets a missing key with this option for its time; `OK` or nil.
+    Add(&'static str),
+    /// Sets the first argument if the key holds the second, perhaps with a time; `OK` or 0.
+    Swap,
+    /// `INCRBY`. True: nil if the key is missing.
+    Increment(bool),
+}
+
+/// A known script, with its arguments.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScriptCall {
+    pub(super) meaning: Meaning,
+    pub(super) arguments: Vec<Bytes>,
+}
+
+/// The key and the arguments of a running script.
+struct Run<'a> {
+    slot: &'a mut Slot,
+    arguments: &'a [Bytes],
+}
+
+impl ScriptCall {
+    pub(super) fn run(&self, slot: &mut Slot) -> Result<Reply, Reply> {
+        Run { slot, arguments: &self.arguments }.run(self.meaning)
+    }
+}
+
+impl<'a> Run<'a> {
+    fn run(mut self, meaning: Meaning) -> Result<Reply, Reply> {
+        let (zero, one) = (Reply::Integer(0), Reply::Integer(1));
+        let first = self.argument(1)?;
+        let is_missing = self.slot.value.is_none();
+        let is_owned = !is_missing && self.slot.bytes() == first;
+        Ok(match meaning {
+            Meaning::IfOwned(name) if is_owned => self.with_time(name)?,
+            Meaning::StatusIfOwned(name) if is_owned => self.with_time(name).and(Ok(Reply::OK))?,
+            Meaning::ReleaseOrMissing if is_owned => self.call("del", &[])?,
+            Meaning::ReleaseOrMissing if is_missing => Reply::Integer(-1),
+            Meaning::RenewIfPositive if is_owned && !self.has_time()? => one,
+            Meaning::RenewIfPositive | Meaning::RenewOrTake if is_owned => {
+                self.with_time("pexpire")?
+            }
+            Meaning::RenewOrPersist if is_owned && self.has_time()? => self.with_time("expire")?,
+            Meaning::RenewOrPersist if is_owned => self.call("persist", &[]).and(Ok(one))?,
+            Meaning::RenewOrTake | Meaning::Take if is_missing => {
+                self.call("set", &[first, b"px", self.argument(2)?]).and(Ok(one))?
+            }
+            Meaning::Extend(if_positive) if is_owned => self.extend(if_positive)?,
+            Meaning::TimeLeft(_) if is_owned => Reply::count(self.slot.ttl_ms.unwrap_or(0)),
+            Meaning::TakeOrReenter => self.take_or_reenter(first)?,
+            Meaning::Add(unit) if is_missing => {
+                self.call("set", &[first, unit.as_bytes(), self.argument(2)?])?
+            }
+            Meaning::Swap if !is_missing && self.slot.bytes() == self.argument(2)? => {
+                match self.arguments {
+                    [_, _, unit, time] => {
+                        self.call("set", &[first, unit.as_slice(), time.as_slice()])?
+                    }
+                    _ => self.call("set", &[first])?,
+                }
+            }
+            Meaning::Increment(true) if is_missing => Reply::Nil,
+            Meaning::Increment(_) => self.call("incrby", &[first])?,
+            Meaning::StatusIfOwned(_) | Meaning::TimeLeft(true) | Meaning::Add(_) => Reply::Nil,
+            Meaning::IfOwned(_)
+            | Meaning::ReleaseOrMissing
+            | Meaning::RenewIfPositive
+            | Meaning::RenewOrPersist
+            | Meaning::RenewOrTake
+            | Meaning::Extend(_)
+            | Meaning::TimeLeft(false)
+            | Meaning::Take
+            | Meaning::Swap => zero,
+        })
+    }
+
+    /// Arguments count from 1, as in the script.
+    fn argument(&self, number: usize) -> Result<&'a [u8], Reply> {
+        let missing = || Reply::error(format!("the script needs ARGV[{number}]"));
+        self.arguments.get(number - 1).map(Bytes::as_slice).ok_or_else(missing)
+    }
+
+    fn has_time(&self) -> Result<bool, Reply> {
+        Ok(integer(self.argument(2)?)? > 0)
+    }
+
+    fn call(&mut self, name: &str, arguments: &[&[u8]]) -> Result<Reply, Reply> {
+        self.slot.apply(&step(name, arguments, self.slot.now_ms)?)
+    }
+
+    fn with_time(&mut self, name: &str) -> Result<Reply, Reply> {
+        if name.ends_with("expire") {
+            return self.call(name, &[self.argument(2)?]);
+        }
+        self.call(name, &[])
+    }
+
+    fn extend(&mut self, if_positive: bool) -> Result<Reply, Reply> {
+        let Some(left) = self.slot.ttl_ms else { return Ok(Reply::Integer(0)) };
+        let adds = self.argument(3).is_ok_and(|replaces| replaces == b"0");
+        let ms = integer(self.argument(2)?)?.saturating_add(if adds { count(left) } else { 0 });
+        if if_positive && ms <= 0 {
+            return Ok(Reply::Integer(1));
+        }
+        self.call("pexpire", &[ms.to_string().as_bytes()])
+    }
+
+    fn take_or_reenter(&mut self, value: &[u8]) -> Result<Reply, Reply> {
+        let length = usize::try_from(integer(self.argument(2)?)?).unwrap_or(0);
+        let is_same = self.slot.bytes().iter().take(length).eq(value.iter().take(length));
+        if self.slot.value.is_some() && !(is_same && length > 0) {
+            return Ok(Reply::Nil);
+        }
+        self.call("set", &[value])?;
+        self.call("pexpire", &[self.argument(3)?]).and(Ok(Reply::OK))
+    }
+}

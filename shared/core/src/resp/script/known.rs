@@ -1,0 +1,94 @@
+//! Recognises scripts by their [words](super::words).
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Meaning, Script, words};
+
+/// No known script is longer, with all its comments.
+const SCRIPT_MAX: usize = 8 * 1024;
+
+/// The scripts of libraries, by the XXH3 of their words.
+const OF_LIBRARIES: [(u64, Meaning); 22] = [
+    (0xd90a_f8bd_7b52_5ba9, Meaning::IfOwned("del")), // redis-py, and so django-redis and dogpile: release
+    (0x9219_0d51_ba23_64a0, Meaning::IfOwned("pexpire")), // redis-py 5: reacquire
+    (0x7c6c_6e7e_c383_a8a2, Meaning::Extend(false)),  // redis-py 5: extend
+    (0xdf4d_a842_7a2c_8318, Meaning::RenewIfPositive), // redis-py 8: reacquire
+    (0x9148_7772_0de6_4288, Meaning::Extend(true)),   // redis-py 8: extend
+    (0x17b8_7a10_190d_4a89, Meaning::TimeLeft(false)), // pottery: locked
+    (0x9792_9d96_353a_7b57, Meaning::Increment(true)), // django-redis: incr
+    (0xb2db_ac02_0a02_c423, Meaning::Increment(false)), // django-redis: incr with ignore_key_check
+    (0xe0d6_f4f5_9aeb_b28a, Meaning::Swap),           // aiocache: OptimisticLock
+    (0x12bc_3825_c800_6f9d, Meaning::Add("ex")),      // Laravel: add
+    (0xe3e1_66be_7d90_175b, Meaning::Add("px")),      // the same in milliseconds
+    (0x957a_8103_4259_aa84, Meaning::RenewOrPersist), // Laravel: refresh
+    (0x1e70_469e_aef6_448c, Meaning::RenewOrPersist), // the same without an else
+    (0x4227_0eb6_f1ce_efc8, Meaning::ReleaseOrMissing), // redsync: Unlock
+    (0x9f17_9fed_918b_8eb8, Meaning::RenewOrTake),    // redsync: Extend
+    (0x5563_e3e8_2a55_62dd, Meaning::Take),           // node-redlock 5: acquire
+    (0xe65e_dae4_e12c_4c73, Meaning::IfOwned("pexpire")), // node-redlock 5: extend
+    (0xdc4e_e96f_159d_9d48, Meaning::IfOwned("del")), // node-redlock 5: release
+    (0xf4ab_cd41_0103_7faa, Meaning::TakeOrReenter),  // bsm/redislock: Obtain
+    (0x2a40_0681_3dce_9f0e, Meaning::TimeLeft(true)), // bsm/redislock: TTL
+    (0x07f7_ba18_e020_a2f8, Meaning::StatusIfOwned("pexpire")), // bsm/redislock: Refresh
+    (0xbca1_9a50_d93e_7db6, Meaning::StatusIfOwned("del")), // bsm/redislock: Release
+];
+/// Likewise, `clear` of fastapi-cache.
+const CLEAR: u64 = 0x940c_fc5b_5366_b880;
+
+/// The SHA-1s by which redis-py, pottery and redsync call their scripts. They load one if it is missing, but behind a
+/// load balancer perhaps into another node.
+const DIGESTS: [(&str, Meaning); 10] = [
+    ("c3f8721cbb97f72bc19e972846bd7aaf91901658", Meaning::IfOwned("del")),
+    ("1cac51482acf5858da00f6d685d68f886cd6b6b2", Meaning::IfOwned("pexpire")),
+    ("a4e8783852e6b949f9ef3a97212805108459a890", Meaning::Extend(false)),
+    ("86adac77e1e4eac7090cbbe12386ad98a2b4124c", Meaning::RenewIfPositive),
+    ("f335028e570b0f7f958d558097d9857b8dd9b09b", Meaning::Extend(true)),
+    ("f5f7bd3a3aa4a63c507c1155c5ea1219b350d992", Meaning::TimeLeft(false)),
+    ("ba015a80261b616e7a62d35df0b8e3edbe6c9414", Meaning::IfOwned("pexpire")),
+    ("a4aada0b36710970eedaaaeec4a6b7d8c78c4f80", Meaning::IfOwned("del")),
+    ("e950836ed1e694540c503ef9972b8de518044d3b", Meaning::ReleaseOrMissing),
+    ("b6b55c439e02c6f52ffb8be7ec8c0d0ac816ea79", Meaning::RenewOrTake),
+];
+
+/// The script that Redis' manual suggests is written anew in many programs: the words before and after its command.
+const IF_OWNED: [(&str, &str); 5] = [
+    ("if redis.call('get',KEYS[1])==ARGV[1]then return redis.call(", ")else return 0 end"),
+    ("if redis.call('get',KEYS[1])==ARGV[1]then return redis.call(", ")end return 0"),
+    ("if(redis.call('get',KEYS[1])==ARGV[1])then return redis.call(", ")else return 0 end"),
+    ("if(redis.call('get',KEYS[1])==ARGV[1])then return redis.call(", ")end return 0"),
+    ("if redis.call('get',KEYS[1])~=ARGV[1]then return 0 end return redis.call(", ")"),
+];
+/// Its commands, with their arguments.
+const COMMANDS: [(&str, &str); 6] = [
+    ("del", "KEYS[1]"),
+    ("unlink", "KEYS[1]"),
+    ("persist", "KEYS[1]"),
+    ("pttl", "KEYS[1]"),
+    ("expire", "KEYS[1],ARGV[2]"),
+    ("pexpire", "KEYS[1],ARGV[2]"),
+];
+
+/// What a script does, if it is known.
+pub fn recognise(script: &[u8]) -> Option<Script> {
+    if script.len() > SCRIPT_MAX {
+        return None;
+    }
+    let words = words::of(script)?;
+    let hash = xxh3_64(words.text.as_bytes());
+    if hash == CLEAR {
+        return words.pattern.map(|pattern| Script::Clear(pattern.into_bytes()));
+    }
+    let of_library = OF_LIBRARIES.iter().find(|(known, _)| *known == hash);
+    of_library.map(|(_, meaning)| *meaning).or_else(|| if_owned(&words.text)).map(Script::OnKey)
+}
+
+fn if_owned(words: &str) -> Option<Meaning> {
+    let within = |(before, after): &(&str, &str)| words.strip_prefix(before)?.strip_suffix(after);
+    let call = IF_OWNED.iter().find_map(within)?.strip_prefix('\'')?.split_once("',")?;
+    COMMANDS.iter().find(|known| **known == call).map(|(name, _)| Meaning::IfOwned(name))
+}
+
+/// The script of a library with this SHA-1, in lower case.
+pub fn by_digest(digest: &str) -> Option<Script> {
+    DIGESTS.iter().find(|(known, _)| *known == digest).map(|(_, meaning)| Script::OnKey(*meaning))
+}

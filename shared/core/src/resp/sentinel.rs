@@ -1,0 +1,176 @@
+//! Answers clients that look for a master as they would at a Sentinel.
+//!
+//! Every node serves every key, so each names itself, for as long as it can serve. A client that has reached it as a
+//! Sentinel can reach it as the master, which no node knows of another. When it dies, the client asks the next one.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use super::glob;
+use super::reply::{Reply, shown};
+
+/// The name of the master.
+pub const MASTER: &str = "dsync";
+/// The channel on which a Sentinel announces a new master.
+const SWITCH: &str = "+switch-master";
+/// Maximum number of subscriptions of a connection, and maximum length of their names.
+const SUBSCRIPTIONS_MAX: usize = 64;
+
+/// A question to a Sentinel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Question {
+    /// `GET-MASTER-ADDR-BY-NAME`.
+    Address,
+    /// `MASTER`.
+    Master,
+    /// `MASTERS`.
+    Masters,
+}
+
+/// The arguments of `SENTINEL`. The error is also the answer to what needs no node.
+pub(super) fn question(subcommand: &[u8], arguments: &[&[u8]]) -> Result<Question, Reply> {
+    let word = shown(subcommand).to_ascii_lowercase();
+    let is_ours = arguments == [MASTER.as_bytes()];
+    match (word.as_str(), arguments) {
+        ("masters", []) => Ok(Question::Masters),
+        ("get-master-addr-by-name", _) if is_ours => Ok(Question::Address),
+        ("get-master-addr-by-name", [_]) => Err(Reply::NilArray),
+        ("master", _) if is_ours => Ok(Question::Master),
+        // A client would add other nodes to its list, at addresses that it may not reach.
+        ("sentinels" | "replicas" | "slaves", _) if is_ours => Err(Reply::Array(Vec::new())),
+        ("master" | "sentinels" | "replicas" | "slaves", [_]) => {
+            Err(Reply::error(format!("No such master with that name: it is called {MASTER}")))
+        }
+        (
+            "masters" | "get-master-addr-by-name" | "master" | "sentinels" | "replicas" | "slaves",
+            _,
+        ) => Err(Reply::arity(&format!("sentinel|{word}"))),
+        _ => Err(Reply::unknown_subcommand("SENTINEL", subcommand)),
+    }
+}
+
+/// A node, as a caller reaches it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Master {
+    /// Its name or IP address, without brackets.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+}
+
+impl Master {
+    /// The answer of a node that sees so many cache nodes; `None`: it cannot serve.
+    pub fn answer(&self, question: Question, nodes: Option<usize>) -> Reply {
+        let port = self.port.to_string();
+        let others = nodes.unwrap_or(0).saturating_sub(1).to_string();
+        let state = [
+            ("name", MASTER),
+            ("ip", &self.host),
+            ("port", &port),
+            ("runid", ""),
+            ("flags", if nodes.is_some() { "master" } else { "s_down,master" }),
+            ("role-reported", "master"),
+            ("num-slaves", "0"),
+            ("num-other-sentinels", &others),
+            ("quorum", "1"),
+        ];
+        let state = Reply::map(state.map(|(name, value)| (name, Reply::bulk(value))));
+        match question {
+            Question::Address if nodes.is_none() => {
+                Reply::Error("MASTERDOWN this node serves no keys now: ask another one".to_owned())
+            }
+            Question::Address => Reply::Array(vec![Reply::bulk(&self.host), Reply::bulk(port)]),
+            Question::Master => state,
+            Question::Masters => Reply::Array(vec![state]),
+        }
+    }
+}
+
+/// Whether a caller connects directly, and not through a published port: it is on this machine, or on a network of
+/// this machine without being its gateway. `routes` is the text of Linux's `/proc/net/route`.
+pub fn is_neighbour(caller: IpAddr, local: IpAddr, routes: &str) -> bool {
+    let IpAddr::V4(address) = caller.to_canonical() else { return caller.is_loopback() };
+    let field =
+        |text: &str| u32::from_str_radix(text, 16).ok().map(|it| Ipv4Addr::from(it.to_ne_bytes()));
+    let route = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [_, network, gateway, _, _, _, _, mask, ..] => {
+            Some((field(network)?, field(gateway)?, field(mask)?))
+        }
+        _ => None,
+    };
+    let routes: Vec<_> = routes.lines().filter_map(route).collect();
+    let is_on_link = routes
+        .iter()
+        .any(|(network, gateway, mask)| gateway.is_unspecified() && address & mask == *network);
+    // Some engines pass connections on from within the container.
+    let is_relay = routes.iter().any(|(_, gateway, _)| *gateway == address) || caller == local;
+    address.is_loopback() || (is_on_link && !is_relay)
+}
+
+/// `SUBSCRIBE`, `UNSUBSCRIBE` and their forms for patterns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Subscribe {
+    pub(super) command: &'static str,
+    pub(super) names: Vec<Vec<u8>>,
+}
+
+/// The events that a connection waits for. Some clients ask a Sentinel only once, and then rely on them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Subscriptions(BTreeSet<(bool, Vec<u8>)>);
+
+impl Subscriptions {
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Carries out a command, which has a reply for each channel.
+    pub fn change(&mut self, Subscribe { command, mut names }: Subscribe) -> Vec<Reply> {
+        let (is_pattern, ends) = (command.starts_with('p'), command.contains("unsub"));
+        let is_event = |name: &Vec<u8>| {
+            let is_signed = matches!(name.first(), Some(b'+' | b'-' | b'[' | b'*'));
+            name.len() <= SUBSCRIPTIONS_MAX && (is_signed || name == b"switch-master")
+        };
+        if !ends && (!names.iter().all(is_event) || self.0.len() + names.len() > SUBSCRIPTIONS_MAX)
+        {
+            let text = "dsync has no pub/sub: only the events of a Sentinel can be subscribed to";
+            return vec![Reply::error(text)];
+        }
+        if names.is_empty() {
+            let of_kind = self.0.iter().filter(|(kind, _)| *kind == is_pattern);
+            names = of_kind.map(|(_, name)| name.clone()).collect();
+        }
+        let reply =
+            |name, count| Reply::Push(vec![Reply::bulk(command), name, Reply::count(count)]);
+        if names.is_empty() {
+            return vec![reply(Reply::Nil, self.0.len())];
+        }
+        let change = |name: Vec<u8>| {
+            let (shown, entry) = (Reply::bulk(&name), (is_pattern, name));
+            if ends {
+                self.0.remove(&entry)
+            } else {
+                self.0.insert(entry)
+            };
+            reply(shown, self.0.len())
+        };
+        names.into_iter().map(change).collect()
+    }
+
+    /// The messages that tell the client to use this node, because another one is gone.
+    pub fn switch(&self, gone: &Master, me: &Master) -> Vec<Reply> {
+        let text = format!("{MASTER} {} {} {} {}", gone.host, gone.port, me.host, me.port);
+        let message = |(is_pattern, name): &(bool, Vec<u8>)| {
+            let mut all = match is_pattern {
+                true if glob::matches(name, SWITCH.as_bytes()) => {
+                    vec![Reply::bulk("pmessage"), Reply::bulk(name)]
+                }
+                false if name == SWITCH.as_bytes() => vec![Reply::bulk("message")],
+                _ => return None,
+            };
+            all.extend([Reply::bulk(SWITCH), Reply::bulk(&text)]);
+            Some(Reply::Push(all))
+        };
+        self.0.iter().filter_map(message).collect()
+    }
+}

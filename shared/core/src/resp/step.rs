@@ -1,0 +1,304 @@
+//! What commands do to one key.
+
+use super::number::{self, count};
+use super::reply::Reply;
+use super::script::ScriptCall;
+use crate::cache::op::{Bytes, TTL_STORED_MAX_MS, VALUE_MAX};
+
+/// When a key expires after a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    /// As before.
+    Kept,
+    /// Never.
+    Never,
+    /// After so many milliseconds.
+    In(i64),
+    /// At this time, in milliseconds since 1970.
+    At(i64),
+}
+
+impl End {
+    /// The time to live that it names, which is 0 if it has passed.
+    pub(super) fn ttl_ms(self, now_ms: i64) -> Option<u64> {
+        let ms = match self {
+            Self::Kept | Self::Never => return None,
+            Self::In(ms) => ms,
+            Self::At(at) => at.saturating_sub(now_ms),
+        };
+        Some(u64::try_from(ms).unwrap_or(0).min(TTL_STORED_MAX_MS))
+    }
+
+    /// The moment, if the client has named one.
+    pub(super) const fn moment(self) -> Option<i64> {
+        if let Self::At(at) = self { Some(at) } else { None }
+    }
+}
+
+/// A condition on the value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum When {
+    /// None.
+    Always,
+    /// `NX`.
+    Absent,
+    /// `XX`.
+    Present,
+    /// `IFEQ`.
+    Equal(Bytes),
+    /// `IFNE`.
+    Different(Bytes),
+}
+
+/// What a command that sets a value answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SetReply {
+    /// `OK`, or nil.
+    Status,
+    /// 1, or 0.
+    Number,
+    /// The value that the key had.
+    Previous,
+}
+
+/// A condition on the time to live. A key without one lives longest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IfTtl {
+    /// `NX`.
+    None,
+    /// `XX`.
+    Some,
+    /// `GT`.
+    Shorter,
+    /// `LT`.
+    Longer,
+}
+
+/// One command, as far as it concerns one key.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Step {
+    /// `GET`.
+    Get,
+    /// `EXISTS`.
+    Exists,
+    /// `STRLEN`.
+    Length,
+    /// `TYPE`.
+    Type,
+    /// `GETRANGE`.
+    Range(i64, i64),
+    /// `TTL` and `PTTL`, in units of so many milliseconds.
+    TimeLeft(i64),
+    /// `EXPIRETIME` and `PEXPIRETIME`, likewise.
+    EndTime(i64),
+    /// `SET` and its older forms.
+    Set(Bytes, When, End, SetReply),
+    /// `DEL` and `DELEX`.
+    Delete(When),
+    /// `GETDEL`.
+    Take,
+    /// `GETEX`.
+    GetAndExpire(End),
+    /// `INCRBY`.
+    Add(i64),
+    /// `INCRBYFLOAT`.
+    AddFloat(f64),
+    /// `APPEND`.
+    Append(Bytes),
+    /// `SETRANGE`.
+    Overwrite(usize, Bytes),
+    /// `EXPIRE`.
+    Expire(End, Vec<IfTtl>),
+    /// `PERSIST`.
+    Persist,
+    /// `EVAL`.
+    Script(ScriptCall),
+}
+
+/// What steps have done to a key so far; a later variant includes the earlier ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) enum Written {
+    #[default]
+    Nothing,
+    /// The value was changed, and keeps its tags.
+    Edited,
+    /// It was set or deleted.
+    Replaced,
+}
+
+/// A key, while steps work on it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Slot {
+    pub(super) value: Option<Bytes>,
+    pub(super) ttl_ms: Option<u64>,
+    /// When it expires, if a client has named that moment.
+    pub(super) moment: Option<i64>,
+    /// The time, in milliseconds since 1970.
+    pub(super) now_ms: i64,
+    pub(super) written: Written,
+    pub(super) has_new_end: bool,
+}
+
+impl SetReply {
+    pub(super) fn of(self, is_set: bool, previous: Option<Bytes>) -> Reply {
+        match self {
+            Self::Status if is_set => Reply::OK,
+            Self::Status => Reply::Nil,
+            Self::Number => Reply::count(is_set),
+            Self::Previous => Reply::value(previous),
+        }
+    }
+}
+
+impl Slot {
+    /// Carries out a step. One that fails changes nothing.
+    pub(super) fn apply(&mut self, step: &Step) -> Result<Reply, Reply> {
+        let previous = self.value.clone();
+        Ok(match step {
+            Step::Get => Reply::value(previous),
+            Step::Exists => Reply::count(previous.is_some()),
+            Step::Length => Reply::count(self.bytes().len()),
+            Step::Type => Reply::Status(if previous.is_some() { "string" } else { "none" }),
+            Step::Range(from, to) => Reply::bulk(range(self.bytes(), *from, *to)),
+            Step::TimeLeft(unit) => self.time(*unit, self.ttl_ms.map(count)),
+            Step::EndTime(unit) => {
+                let end = |ttl| self.moment.unwrap_or(self.now_ms.saturating_add(count(ttl)));
+                self.time(*unit, self.ttl_ms.map(end))
+            }
+            Step::Set(value, when, end, reply) => {
+                let is_set = self.holds(when);
+                if is_set {
+                    (self.value, self.written) = (Some(value.clone()), Written::Replaced);
+                    self.expire(*end);
+                }
+                reply.of(is_set, previous)
+            }
+            Step::Delete(when) => Reply::count(self.holds(when) && self.delete()),
+            Step::Take => {
+                self.delete();
+                Reply::value(previous)
+            }
+            Step::GetAndExpire(end) => {
+                self.expire(*end);
+                Reply::value(previous)
+            }
+            Step::Add(by) => {
+                let now = previous.map_or(Ok(0), |value| number::integer(value.as_slice()))?;
+                let sum = now.checked_add(*by).ok_or_else(Reply::overflow)?;
+                self.edit(sum.to_string().into_bytes())?;
+                Reply::Integer(sum)
+            }
+            Step::AddFloat(by) => {
+                let now = previous.map_or(Ok(0.0), |value| number::float(value.as_slice()))?;
+                self.edit(number::sum(now, *by)?.into_bytes())?;
+                Reply::value(self.value.clone())
+            }
+            Step::Append(more) => self.edit([self.bytes(), more.as_slice()].concat())?,
+            Step::Overwrite(at, part) => self.overwrite(*at, part.as_slice())?,
+            Step::Expire(end, conditions) => {
+                let ttl_ms = end.ttl_ms(self.now_ms).unwrap_or(u64::MAX);
+                let holds = conditions.iter().all(|condition| self.has(*condition, ttl_ms));
+                Reply::count(holds && self.expire(*end))
+            }
+            Step::Persist => Reply::count(self.ttl_ms.is_some() && self.expire(End::Never)),
+            Step::Script(call) => {
+                let mut trial = self.clone();
+                let reply = call.run(&mut trial)?;
+                *self = trial;
+                reply
+            }
+        })
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        self.value.as_ref().map_or(&[], Bytes::as_slice)
+    }
+
+    fn holds(&self, when: &When) -> bool {
+        match when {
+            When::Always => true,
+            When::Absent => self.value.is_none(),
+            When::Present => self.value.is_some(),
+            When::Equal(value) => self.value.as_ref() == Some(value),
+            When::Different(value) => self.value.as_ref() != Some(value),
+        }
+    }
+
+    fn has(&self, condition: IfTtl, new_ms: u64) -> bool {
+        match condition {
+            IfTtl::None => self.ttl_ms.is_none(),
+            IfTtl::Some => self.ttl_ms.is_some(),
+            IfTtl::Shorter => self.ttl_ms.is_some_and(|ttl| ttl < new_ms),
+            IfTtl::Longer => self.ttl_ms.is_none_or(|ttl| ttl > new_ms),
+        }
+    }
+
+    fn time(&self, unit: i64, ms: Option<i64>) -> Reply {
+        let without = if self.value.is_some() { -1 } else { -2 };
+        Reply::Integer(ms.map_or(without, |ms| ms.saturating_add(unit / 2) / unit))
+    }
+
+    /// Returns whether the key existed.
+    fn delete(&mut self) -> bool {
+        let existed = self.value.take().is_some();
+        if existed {
+            (self.ttl_ms, self.moment) = (None, None);
+            (self.written, self.has_new_end) = (Written::Replaced, true);
+        }
+        existed
+    }
+
+    /// Returns whether the key existed.
+    fn expire(&mut self, end: End) -> bool {
+        let ttl_ms = end.ttl_ms(self.now_ms);
+        if self.value.is_none() || ttl_ms == Some(0) {
+            return self.delete();
+        }
+        if end != End::Kept && (ttl_ms.is_some() || self.ttl_ms.is_some()) {
+            (self.ttl_ms, self.moment, self.has_new_end) = (ttl_ms, end.moment(), true);
+        }
+        true
+    }
+
+    /// Returns the new length.
+    fn edit(&mut self, value: Vec<u8>) -> Result<Reply, Reply> {
+        let length = value.len();
+        if length > VALUE_MAX {
+            return Err(too_long(length));
+        }
+        (self.value, self.written) = (Some(value.into()), self.written.max(Written::Edited));
+        Ok(Reply::count(length))
+    }
+
+    fn overwrite(&mut self, at: usize, part: &[u8]) -> Result<Reply, Reply> {
+        if part.is_empty() {
+            return Ok(Reply::count(self.bytes().len()));
+        }
+        let end = at.saturating_add(part.len());
+        if end > VALUE_MAX {
+            return Err(too_long(end));
+        }
+        let mut value = self.bytes().to_vec();
+        value.resize(value.len().max(end), 0);
+        value.splice(at..end, part.iter().copied());
+        self.edit(value)
+    }
+}
+
+fn too_long(bytes: usize) -> Reply {
+    Reply::error(format!(
+        "string exceeds maximum allowed size: {bytes} bytes, at most {VALUE_MAX} are possible"
+    ))
+}
+
+/// Both ends are included, and a negative one counts from the last byte.
+fn range(bytes: &[u8], from: i64, to: i64) -> &[u8] {
+    if to < from && from < 0 {
+        return &[];
+    }
+    let place = |at: i64| {
+        let at = if at < 0 { at.saturating_add(count(bytes.len())) } else { at };
+        usize::try_from(at).unwrap_or(0)
+    };
+    bytes.get(place(from)..bytes.len().min(place(to).saturating_add(1))).unwrap_or_default()
+}

@@ -1,0 +1,146 @@
+//! The commands, as `COMMAND` lists them.
+
+use super::reply::{Reply, shown};
+use crate::access::Right;
+
+/// What a command does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// It is possible before `AUTH`.
+    Entry,
+    /// It is about the connection or the node.
+    Other,
+    /// It reads keys.
+    Read,
+    /// It changes keys.
+    Write,
+    /// It deletes all keys.
+    Flush,
+}
+
+/// A command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Command {
+    /// Its name, in lower case.
+    pub name: &'static str,
+    /// Number of its words; if it is negative, at least so many.
+    arity: i8,
+    /// What it does.
+    pub kind: Kind,
+    /// The places of the first and the last key, and the step between keys.
+    keys: [i8; 3],
+}
+
+const NONE: [i8; 3] = [0, 0, 0];
+const ONE: [i8; 3] = [1, 1, 1];
+const ALL: [i8; 3] = [1, -1, 1];
+const PAIRS: [i8; 3] = [1, -1, 2];
+
+macro_rules! commands {
+    ($($kind:ident $keys:ident: $($name:literal $arity:literal),+;)+) => {
+        &[$($(Command { name: $name, arity: $arity, kind: Kind::$kind, keys: $keys },)+)+]
+    };
+}
+
+/// All commands; the most frequent ones come first.
+pub const COMMANDS: &[Command] = commands! {
+    Read ONE: "get" 2;
+    Write ONE: "set" -3, "setex" 4, "psetex" 4, "setnx" 3, "getset" 3, "getdel" 2, "getex" -2,
+        "delex" -2, "incr" 2, "decr" 2, "incrby" 3, "decrby" 3, "incrbyfloat" 3, "append" 3,
+        "setrange" 4, "expire" -3, "pexpire" -3, "expireat" -3, "pexpireat" -3, "persist" 2;
+    Read ALL: "mget" -2, "exists" -2, "touch" -2;
+    Write ALL: "del" -2, "unlink" -2;
+    Write PAIRS: "mset" -3, "msetnx" -3;
+    Read ONE: "strlen" 2, "getrange" 4, "substr" 4, "ttl" 2, "pttl" 2, "expiretime" 2,
+        "pexpiretime" 2, "type" 2;
+    Write NONE: "eval" -3, "evalsha" -3;
+    Read NONE: "keys" 2, "scan" -2, "randomkey" 1, "dbsize" 1;
+    Flush NONE: "flushdb" -1, "flushall" -1;
+    Other ALL: "watch" -2;
+    Other NONE: "multi" 1, "exec" 1, "discard" 1, "unwatch" 1, "script" -2, "function" -2,
+        "ping" -1, "echo" 2, "time" 1, "wait" 3, "select" 2, "client" -2, "info" -1, "config" -2,
+        "command" -1, "role" 1, "cluster" -2, "readonly" 1, "readwrite" 1, "sentinel" -2,
+        "subscribe" -2, "psubscribe" -2, "unsubscribe" -1, "punsubscribe" -1;
+    Entry NONE: "auth" -2, "hello" -1, "quit" -1, "reset" 1;
+};
+
+/// The command of this name, in any case.
+pub fn find(name: &[u8]) -> Option<&'static Command> {
+    COMMANDS.iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(name))
+}
+
+/// Whether a connection that begins with these bytes speaks the Redis protocol; `None`: more bytes must tell.
+pub fn is_redis(bytes: &[u8]) -> Option<bool> {
+    let bytes = bytes.trim_ascii_start();
+    if bytes.starts_with(b"*") {
+        return Some(true);
+    }
+    if let Some(end) = bytes.iter().position(u8::is_ascii_whitespace) {
+        return Some(bytes.get(..end).and_then(find).is_some());
+    }
+    let begins = |command: &Command| {
+        let begin = command.name.as_bytes().get(..bytes.len());
+        begin.is_some_and(|begin| begin.eq_ignore_ascii_case(bytes))
+    };
+    (!COMMANDS.iter().any(begins)).then_some(false)
+}
+
+/// The command that these words call.
+///
+/// # Errors
+/// There is none, or it takes another number of arguments.
+pub fn called(words: &[&[u8]]) -> Result<&'static Command, Reply> {
+    let (name, arguments) = words.split_first().map_or((&[][..], &[][..]), |(a, b)| (*a, b));
+    let Some(command) = find(name) else {
+        let mut first = String::new();
+        for argument in arguments {
+            if first.len() >= 128 {
+                break;
+            }
+            first = format!("{first}'{}' ", shown(argument));
+        }
+        let text = format!("unknown command '{}', with args beginning with: {first}", shown(name));
+        return Err(Reply::error(text));
+    };
+    let least = usize::from(command.arity.unsigned_abs());
+    if words.len() < least || (command.arity > 0 && words.len() > least) {
+        return Err(Reply::arity(command.name));
+    }
+    Ok(command)
+}
+
+impl Command {
+    /// Checks that a caller with this right may call it.
+    ///
+    /// # Errors
+    /// It needs a higher one.
+    pub fn allow(&self, has: Right) -> Result<(), Reply> {
+        let needs = match self.kind {
+            Kind::Entry | Kind::Other | Kind::Read => Right::Reader,
+            Kind::Write => Right::Writer,
+            Kind::Flush => Right::Admin,
+        };
+        if has >= needs {
+            return Ok(());
+        }
+        let name = self.name;
+        Err(Reply::Error(format!(
+            "NOPERM this user has no permissions to run the '{name}' command"
+        )))
+    }
+
+    /// Its entry in the reply to `COMMAND`.
+    pub(super) fn description(&self) -> Reply {
+        let flags = match self.kind {
+            Kind::Entry => vec![Reply::Status("no_auth")],
+            Kind::Other => Vec::new(),
+            Kind::Read => vec![Reply::Status("readonly")],
+            Kind::Write | Kind::Flush => vec![Reply::Status("write")],
+        };
+        let mut all = vec![Reply::bulk(self.name), Reply::count(self.arity), Reply::Set(flags)];
+        all.extend(self.keys.map(Reply::count));
+        // Categories, tips, specifications of keys, subcommands.
+        all.extend(std::iter::repeat_n(Reply::Set(Vec::new()), 4));
+        Reply::Array(all)
+    }
+}
