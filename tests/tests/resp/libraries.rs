@@ -1,0 +1,175 @@
+//! Client libraries, unchanged and with their default settings. Their programs are in
+//! `tests/redis_clients`.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::source::root;
+use redis::{Commands, Value};
+
+/// Each Python program, after the name under which `tests/servers` has its libraries.
+const PROGRAMS: [(&str, &str); 8] = [
+    ("redis-clients", "with_redis_py.py"),
+    ("redis-py5", "with_redis_py.py"),
+    ("redis-clients", "with_django.py"),
+    ("redis-clients", "with_flask.py"),
+    ("redis-clients", "with_aiocache.py"),
+    ("redis-clients", "with_dogpile.py"),
+    ("redis-clients", "with_redlocks.py"),
+    ("redis-clients", "with_fastapi.py"),
+];
+
+/// Without the tester's environment, which could name other libraries.
+fn interpreted(interpreter: &Path, program: &str) -> Command {
+    let mut command = Command::new(interpreter);
+    command.arg(root().join("tests/redis_clients").join(program));
+    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+    command
+}
+
+fn python(libraries: &str, program: &str) -> Command {
+    let installed = Command::new(root().join("tests/servers")).arg(libraries).output().unwrap();
+    let why = String::from_utf8_lossy(&installed.stderr);
+    assert!(installed.status.success(), "`tests/servers {libraries}` failed: {why}");
+    let bin = String::from_utf8(installed.stdout).unwrap();
+    let bin = Path::new(bin.trim_end()).canonicalize().unwrap();
+    let mut command = interpreted(&bin.join("python"), program);
+    command.env("PYTHONDONTWRITEBYTECODE", "1");
+    command
+}
+
+fn node_js(program: &str) -> Command {
+    let found = Command::new("node").arg("--version").output();
+    assert!(found.is_ok(), "node is missing: apt-get install nodejs node-redis");
+    let mut command = interpreted(Path::new("node"), program);
+    // Only Debian's own node looks there by itself.
+    command.env("NODE_PATH", "/usr/share/nodejs");
+    command
+}
+
+async fn every_library_works(on_redis: bool) {
+    let programs = PROGRAMS.map(|(libraries, program)| python(libraries, program));
+    let programs = programs.into_iter().chain([node_js("with_node_redis.js")]);
+    let nodes = Nodes::start(on_redis, false, "").await;
+    let mut failures = Vec::new();
+    // One after the other, as each empties the cache.
+    for (mut program, node) in programs.zip(nodes.cluster.nodes.iter().cycle()) {
+        let output = program.arg(format!("redis://{}", node.listen)).output().unwrap();
+        if !output.status.success() {
+            failures.push(format!("{program:?}\n{}", String::from_utf8_lossy(&output.stderr)));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[tokio::test]
+async fn the_libraries_of_python_and_node_work_on_raft() {
+    every_library_works(false).await;
+}
+
+#[tokio::test]
+async fn the_libraries_of_python_and_node_work_on_redis() {
+    every_library_works(true).await;
+}
+
+#[tokio::test]
+async fn the_redis_crate_works_with_both_versions_of_the_protocol() {
+    let nodes = Nodes::start(false, false, "").await;
+    for (database, protocol) in ["resp2", "resp3"].into_iter().enumerate() {
+        let [mut one, mut other] = [0, 1].map(|at| {
+            let listen = &nodes.cluster.nodes[at].listen;
+            let url = format!("redis://{listen}/{database}?protocol={protocol}");
+            redis::Client::open(url).unwrap().get_connection().unwrap()
+        });
+        let hello: Value = redis::cmd("HELLO").query(&mut one).unwrap();
+        assert_eq!(matches!(hello, Value::Map(_)), protocol == "resp3", "{hello:?}");
+
+        assert_eq!(other.get("count"), Ok(None::<i64>));
+        assert_eq!(one.set_ex("count", 40, 600), Ok(()));
+        assert_eq!(other.incr("count", 2), Ok(42));
+        assert_eq!(one.mget(&["count", "nothing"]), Ok((42, None::<i64>)));
+        let left: i64 = other.ttl("count").unwrap();
+        assert!((450..=600).contains(&left), "{left}");
+
+        let bytes = b"\x00\xff\r\n";
+        let mut batch = redis::pipe();
+        batch.atomic().set(bytes, bytes).ignore().get(bytes).get("count");
+        assert_eq!(batch.query(&mut one), Ok((bytes.to_vec(), 42)));
+
+        let mut tries = 0;
+        let doubled = redis::transaction(&mut one, &["count"], |one, pipe| {
+            let count: i64 = one.get("count")?;
+            tries += 1;
+            if tries == 1 {
+                other.set::<_, _, ()>("count", 5)?;
+            }
+            pipe.set("count", count * 2).ignore().get("count").query(one)
+        });
+        assert_eq!((doubled, tries), (Ok((10,)), 2));
+
+        let found: Result<Vec<String>, _> = other.scan_match("c*").unwrap().collect();
+        assert_eq!(found.unwrap(), ["count"]);
+        assert_eq!(one.del(&["count", "nothing"]), Ok(1));
+        assert_eq!(other.exists("count"), Ok(false));
+    }
+}
+
+/// The Django project of `django_by_sentinel.py`, which writes and reads all the time.
+struct Project {
+    process: Child,
+    reports: BufReader<ChildStdout>,
+}
+
+impl Project {
+    fn start(mut program: Command, nodes: &Nodes) -> Self {
+        program.args(nodes.cluster.nodes.iter().map(|node| &node.listen));
+        let mut process = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let reports = BufReader::new(process.stdout.take().unwrap());
+        Self { process, reports }
+    }
+
+    /// Waits until it has written and read all its keys anew.
+    #[expect(clippy::print_stdout, reason = "a busy machine allows no assertion on these times")]
+    fn works(&mut self, when: &str) {
+        let mut gaps = String::new();
+        let asked = self.process.stdin.as_mut().unwrap().write_all(b"\n");
+        let answered = asked.and_then(|()| self.reports.read_line(&mut gaps));
+        assert!(answered.is_ok_and(|bytes| bytes > 0), "the project failed {when}: see above");
+        println!("longest gaps {when}: {}", gaps.trim_end());
+    }
+}
+
+impl Drop for Project {
+    fn drop(&mut self) {
+        // It may have ended by itself.
+        drop(self.process.kill());
+        drop(self.process.wait());
+    }
+}
+
+async fn django_outlives_each_node(on_redis: bool) {
+    let program = python("redis-clients", "django_by_sentinel.py");
+    let mut nodes = Nodes::start(on_redis, false, "").await;
+    let mut project = Project::start(program, &nodes);
+    project.works("at the start");
+    for at in 0..3 {
+        nodes.cluster.node(at).kill();
+        project.works(&format!("after the kill of node {}", at + 1));
+        nodes.cluster.node(at).spawn();
+        nodes.all_serve(3).await;
+        project.works(&format!("after the return of node {}", at + 1));
+    }
+}
+
+#[tokio::test]
+async fn django_by_sentinel_is_never_stale_while_each_node_is_killed_on_raft() {
+    django_outlives_each_node(false).await;
+}
+
+#[tokio::test]
+async fn django_by_sentinel_is_never_stale_while_each_node_is_killed_on_redis() {
+    django_outlives_each_node(true).await;
+}
