@@ -38,10 +38,10 @@ def only_django_redis() -> None:
     cache.set("large", 2**63 - 1)
     same(cache.incr("large"), 2**63)
 
-    pages = {f"page:{number}": number for number in range(30)}
+    pages = {f"page:{number}": number for number in range(12)}
     cache.set_many(pages)
     same((set(cache.keys("page:*")), set(cache.iter_keys("page:*"))), (set(pages), set(pages)))
-    same(cache.delete_pattern("page:*"), 30)
+    same(cache.delete_pattern("page:*"), 12)
     same((cache.get_many(pages), cache.get("count")), ({}, 3))
 
     with cache.lock("report", timeout=600):

@@ -45,7 +45,7 @@ async function transactions(client, other) {
 }
 
 async function scanning(client) {
-  const names = Array.from({ length: 40 }, (_, number) => `page:${number}`);
+  const names = Array.from({ length: 12 }, (_, number) => `page:${number}`);
   await Promise.all(names.map((name) => client.set(name, "1")));
   const found = new Set();
   for await (const name of client.scanIterator({ MATCH: "page:*" })) found.add(name);

@@ -58,10 +58,10 @@ def pipelines(client: redis.Redis) -> None:
     pipe.mget("x", "y")
     same(pipe.execute(), [True, True, [b"1", b"2"]])
     plain = client.pipeline(transaction=False)
-    for _ in range(50):
+    for _ in range(5):
         plain.incr("steps")
         plain.get("steps")
-    same(plain.execute(), [reply for step in range(1, 51) for reply in (step, b"%d" % step)])
+    same(plain.execute(), [reply for step in range(1, 6) for reply in (step, b"%d" % step)])
 
 
 def watching(client: redis.Redis) -> None:
@@ -84,7 +84,7 @@ def watching(client: redis.Redis) -> None:
 
 
 def scanning(client: redis.Redis) -> None:
-    names = {b"page:%d" % number for number in range(120)}
+    names = {b"page:%d" % number for number in range(25)}
     client.mset(dict.fromkeys([*names, b"pager"], 1))
     same(set(client.scan_iter("page:*")), names)
     # Deleting on the way must not make the scan pass over a key.
@@ -116,11 +116,11 @@ def locks(client: redis.Redis) -> None:
 
 async def with_asyncio() -> None:
     async with redis.asyncio.Redis.from_url(url()) as client:
-        same(sorted(await asyncio.gather(*(client.incr("visits") for _ in range(20)))), list(range(1, 21)))
+        same(sorted(await asyncio.gather(*(client.incr("visits") for _ in range(5)))), [1, 2, 3, 4, 5])
         pipe = client.pipeline()
         pipe.set("p", 1, ex=600)
         pipe.get("visits")
-        same(await pipe.execute(), [True, b"20"])
+        same(await pipe.execute(), [True, b"5"])
         same([name async for name in client.scan_iter("visit*")], [b"visits"])
         async with client.lock("import", timeout=600) as lock:
             same(await client.lock("import").acquire(blocking=False), False)

@@ -1,6 +1,6 @@
 //! Client libraries, unchanged and with their default settings. Their programs are in
 //! `tests/redis_clients`.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
