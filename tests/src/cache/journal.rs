@@ -7,11 +7,15 @@
 //! each version has one value, which somebody wrote no later than it was read, and a key that is not
 //! there was deleted since its last value, or that value's time was over. A counter's sums rise with
 //! its versions, each by one write.
+//!
+//! Answers by the Redis protocol name no version. A key that has some is also checked by its values and
+//! by real time, in `unversioned.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
 mod expiry;
+mod unversioned;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -42,6 +46,25 @@ pub enum Observed {
     Counted(i64, u64),
     /// Whether one was added is not known.
     PerhapsCounted,
+    /// A read, or a condition that did not hold, without a version.
+    Found(Content),
+    /// A write of that value without a version, and what it replaced if the answer tells.
+    Stored(String, Option<Content>),
+    /// The key was there and was deleted, without a version.
+    Removed,
+    /// One was added: the sum, without a version.
+    Summed(i64),
+}
+
+/// What an answer without a version says that a key held.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Content {
+    /// There was no such key.
+    Nothing,
+    /// Some value.
+    Something,
+    /// That value.
+    Value(String),
 }
 
 impl Observed {
@@ -58,8 +81,46 @@ impl Observed {
             | Self::Ends(..)
             | Self::Refused(_)
             | Self::PerhapsDeleted
-            | Self::PerhapsCounted => None,
+            | Self::PerhapsCounted
+            | Self::Found(_)
+            | Self::Stored(..)
+            | Self::Removed
+            | Self::Summed(_) => None,
         }
+    }
+
+    /// The value that it found.
+    fn found(&self) -> Option<&str> {
+        match self {
+            Self::Read(_, value)
+            | Self::Found(Content::Value(value))
+            | Self::Stored(_, Some(Content::Value(value))) => Some(value),
+            _ => None,
+        }
+    }
+
+    /// The value that it certainly wrote.
+    fn written(&self) -> Option<&str> {
+        match self {
+            Self::Wrote(value, _) | Self::Stored(value, _) => Some(value),
+            _ => None,
+        }
+    }
+
+    /// The sum that it made by adding one.
+    fn sum(&self) -> Option<i64> {
+        match self {
+            Self::Counted(sum, _) | Self::Summed(sum) => Some(*sum),
+            _ => None,
+        }
+    }
+
+    fn counts(&self) -> bool {
+        matches!(self, Self::Counted(..) | Self::Summed(_) | Self::PerhapsCounted)
+    }
+
+    fn lacks_version(&self) -> bool {
+        matches!(self, Self::Found(_) | Self::Stored(..) | Self::Removed | Self::Summed(_))
     }
 
     fn changes(&self) -> bool {
@@ -151,11 +212,24 @@ impl Journal {
 
     /// How much was seen.
     pub fn summary(&self) -> Summary {
+        self.summary_of(|_| true)
+    }
+
+    /// The same, by those clients.
+    pub fn summary_of(&self, of: impl Fn(&str) -> bool) -> Summary {
         let mut sum = Summary::default();
-        for entry in self.keys.lock().values().flatten() {
+        for entry in self.keys.lock().values().flatten().filter(|entry| of(&entry.client)) {
             match entry.seen {
-                Observed::Read(..) | Observed::Absent(_) | Observed::Had(_) => sum.reads += 1,
-                Observed::Wrote(..) | Observed::Deleted(_) | Observed::Counted(..) => {
+                Observed::Read(..)
+                | Observed::Absent(_)
+                | Observed::Had(_)
+                | Observed::Found(_) => sum.reads += 1,
+                Observed::Wrote(..)
+                | Observed::Deleted(_)
+                | Observed::Counted(..)
+                | Observed::Stored(..)
+                | Observed::Removed
+                | Observed::Summed(_) => {
                     sum.writes += 1;
                 }
                 Observed::Perhaps(_) | Observed::PerhapsDeleted | Observed::PerhapsCounted => {
@@ -182,9 +256,8 @@ impl Journal {
 }
 
 fn violations(key: &str, entries: &[Entry]) -> Vec<String> {
-    let counted =
-        |entry: &Entry| matches!(entry.seen, Observed::Counted(..) | Observed::PerhapsCounted);
-    let mut found = if entries.iter().any(counted) {
+    let is_counter = entries.iter().any(|entry| entry.seen.counts());
+    let mut found = if is_counter {
         sums(key, entries)
     } else {
         let mut found = values(key, entries);
@@ -193,6 +266,10 @@ fn violations(key: &str, entries: &[Entry]) -> Vec<String> {
         found
     };
     found.extend(order(key, entries));
+    if entries.iter().any(|entry| entry.seen.lacks_version()) {
+        let check = if is_counter { unversioned::counter } else { unversioned::register };
+        found.extend(check(entries).into_iter().map(|what| format!("{key}: {what}")));
+    }
     found
 }
 
@@ -202,24 +279,19 @@ fn values(key: &str, entries: &[Entry]) -> Vec<String> {
     let written: HashMap<&str, &Entry> = entries
         .iter()
         .filter_map(|entry| match &entry.seen {
-            Observed::Wrote(value, _) | Observed::Perhaps(value) | Observed::Refused(value) => {
-                Some((value.as_str(), entry))
-            }
-            _ => None,
+            Observed::Perhaps(value) | Observed::Refused(value) => Some((value.as_str(), entry)),
+            other => Some((other.written()?, entry)),
         })
         .collect();
     let mut values: BTreeMap<u64, &str> = BTreeMap::new();
     for entry in entries {
-        let (version, value) = match &entry.seen {
-            Observed::Wrote(value, version) | Observed::Read(version, value) => {
-                (*version, value.as_str())
+        if let Observed::Wrote(value, version) | Observed::Read(version, value) = &entry.seen {
+            let first = *values.entry(*version).or_insert(value);
+            if first != value {
+                found.push(format!("{key}: version {version} is {first} and {value}"));
             }
-            _ => continue,
-        };
-        let first = *values.entry(version).or_insert(value);
-        if first != value {
-            found.push(format!("{key}: version {version} is {first} and {value}"));
         }
+        let Some(value) = entry.seen.found() else { continue };
         match written.get(value) {
             None => found.push(format!("{key}: nobody wrote {value}: {entry}")),
             Some(write) if matches!(write.seen, Observed::Refused(_)) => {
@@ -241,14 +313,14 @@ fn sums(key: &str, entries: &[Entry]) -> Vec<String> {
     let (mut told, mut perhaps) = (0, 0);
     let mut counted = BTreeSet::new();
     for entry in entries {
-        let (version, sum) = match &entry.seen {
-            Observed::Counted(sum, version) => {
-                told += 1;
-                if !counted.insert(*sum) {
-                    found.push(format!("{key}: the sum {sum} is told twice: {entry}"));
-                }
-                (*version, *sum)
+        if let Some(sum) = entry.seen.sum() {
+            told += 1;
+            if !counted.insert(sum) {
+                found.push(format!("{key}: the sum {sum} is told twice: {entry}"));
             }
+        }
+        let (version, sum) = match &entry.seen {
+            Observed::Counted(sum, version) => (*version, *sum),
             Observed::Read(version, text) => (*version, text.parse().unwrap_or(i64::MIN)),
             Observed::PerhapsCounted => {
                 perhaps += 1;
@@ -270,6 +342,8 @@ fn sums(key: &str, entries: &[Entry]) -> Vec<String> {
         }
     }
     let last = by_version.last_key_value().map_or(0, |(_, sum)| *sum);
+    // The last change may have had no version.
+    let last = counted.last().map_or(last, |highest| last.max(*highest));
     if last < told || last > told + perhaps {
         found.push(format!("{key}: {last} after {told} and perhaps {perhaps} more"));
     }

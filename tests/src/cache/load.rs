@@ -34,7 +34,7 @@ pub struct Mix {
 }
 
 impl Mix {
-    fn name(&self, which: u32) -> String {
+    pub(super) fn name(&self, which: u32) -> String {
         if which < self.keys { format!("key-{which}") } else { format!("counter-{which}") }
     }
 }

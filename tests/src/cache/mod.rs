@@ -5,6 +5,7 @@ pub mod journal;
 pub mod load;
 pub mod nodes;
 pub mod random;
+pub mod resp_load;
 pub mod test_client;
 
 pub use differential::Differential;

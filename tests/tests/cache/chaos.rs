@@ -1,5 +1,5 @@
-//! Eight clients, fifty keys, a minute: nodes are killed, stand still, and are cut off from each other;
-//! whatever a client is told must be linearizable for each key.
+//! Twelve clients, four of them by the Redis protocol, fifty keys, a minute: nodes are killed, stand still,
+//! and are cut off from each other; whatever a client is told must be linearizable for each key.
 #![expect(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
@@ -11,6 +11,8 @@ use dsync::cache::Set;
 use dsync_tests::cache::CacheTestClient;
 use dsync_tests::cache::load::{Mix, Work, work};
 use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::cache::resp_load::{self, RespClient};
+use dsync_tests::process::Node;
 use dsync_tests::process::cluster::client_of;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -18,6 +20,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 const CLIENTS: u32 = 8;
+const RESP_CLIENTS: u32 = 4;
 const LASTS: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_millis(2_500);
 
@@ -90,12 +93,17 @@ async fn what_clients_see_is_linearizable(on_redis: bool, evicts: bool, seed: u6
     let shared = Arc::new(Work::default());
     let mix =
         Mix { keys: 49, counters: 1, pause_ms: 4, reads: 70, deletes: true, ttl_ms: 3_000, evicts };
-    let workers: Vec<_> = (0..CLIENTS)
+    let mut workers: Vec<_> = (0..CLIENTS)
         .map(|number| {
             let hands = hands(&nodes, &format!("client-{number}"));
             tokio::spawn(work(number, seed, mix, hands, Arc::clone(&shared)))
         })
         .collect();
+    workers.extend((0..RESP_CLIENTS).map(|number| {
+        let at = |node: &Node| RespClient::new(&node.listen, 2 + number % 2, PATIENCE);
+        let hands = nodes.cluster.nodes.iter().map(at).collect();
+        tokio::spawn(resp_load::work(number, seed, mix, hands, Arc::clone(&shared)))
+    }));
     let done = disturb(&mut nodes, seed, Instant::now() + lasts).await;
     nodes.all_serve(3).await;
     sleep(Duration::from_secs(1)).await;
@@ -103,13 +111,16 @@ async fn what_clients_see_is_linearizable(on_redis: bool, evicts: bool, seed: u6
     for worker in workers {
         worker.await.expect("a worker ends");
     }
-    let summary = shared.journal.summary();
+    let summary = shared.journal.summary_of(|client| !client.starts_with(resp_load::NAME));
+    let by_resp = shared.journal.summary_of(|client| client.starts_with(resp_load::NAME));
     let local = shared.local.load(Ordering::Relaxed);
     println!("seed {seed}, {done:?} kills, stops and cuts: {summary:?}, {local} local reads");
+    println!("by the Redis protocol: {by_resp:?}");
     let violations = shared.journal.violations();
     assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
     // Enough to see a violation; how much more there is depends on the machine.
     assert!(summary.reads > 1_000 && summary.writes > 300, "the cluster served: {summary:?}");
+    assert!(by_resp.reads > 500 && by_resp.writes > 75, "the gateway served: {by_resp:?}");
     assert!(done.iter().all(|count| *count > 0), "each kind of fault came: {done:?}");
     let kept = nodes.client(1).get_many(&locks).await.expect("they are read");
     assert!(kept.iter().all(|lock| lock.value.is_some()), "a lock was evicted");

@@ -23,10 +23,15 @@ fn ends(entries: &[Entry]) -> HashMap<&str, (Duration, Duration)> {
     ends.collect()
 }
 
+/// The time before which a value does not go by itself, of those that do.
+pub(super) fn earliest_ends(entries: &[Entry]) -> HashMap<&str, Duration> {
+    ends(entries).into_iter().map(|(value, (begun, ttl))| (value, begun + soonest(ttl))).collect()
+}
+
 /// Who found no key after a value of it, must have had somebody delete it, or its time was over.
 pub(super) fn gone(key: &str, entries: &[Entry]) -> Vec<String> {
-    let ends = ends(entries);
-    let end = |value: &str| ends.get(value).map(|(begun, ttl)| *begun + soonest(*ttl));
+    let ends = earliest_ends(entries);
+    let end = |value: &str| ends.get(value).copied();
     let has = |entry: &Entry| match &entry.seen {
         Observed::Wrote(value, version) | Observed::Read(version, value) => {
             Some((*version, Some(value.clone())))
@@ -35,10 +40,10 @@ pub(super) fn gone(key: &str, entries: &[Entry]) -> Vec<String> {
         _ => None,
     };
     let known: BTreeMap<u64, Option<String>> = entries.iter().filter_map(has).collect();
-    // What nobody ever saw may have come between.
+    // What nobody ever saw, or has no version, may have come between.
     let perhaps = entries.iter().filter_map(|entry| match &entry.seen {
-        Observed::PerhapsDeleted => Some(entry.begun),
-        Observed::Perhaps(value) => end(value),
+        Observed::PerhapsDeleted | Observed::Removed => Some(entry.begun),
+        Observed::Perhaps(value) | Observed::Stored(value, _) => end(value),
         _ => None,
     });
     let perhaps = perhaps.min();
@@ -60,18 +65,15 @@ pub(super) fn stays(key: &str, entries: &[Entry]) -> Vec<String> {
     // It was there when somebody first was told so, at the latest.
     let mut there: HashMap<&str, Duration> = HashMap::new();
     for entry in entries {
-        if let Observed::Wrote(value, _) | Observed::Read(_, value) = &entry.seen {
+        for value in [entry.seen.written(), entry.seen.found()].into_iter().flatten() {
             let first = there.entry(value).or_insert(entry.ended);
             *first = entry.ended.min(*first);
         }
     }
     let mut found = Vec::new();
     for entry in entries {
-        let Observed::Read(_, value) = &entry.seen else { continue };
-        let (Some((_, ttl)), Some(there)) = (ends.get(value.as_str()), there.get(value.as_str()))
-        else {
-            continue;
-        };
+        let Some(value) = entry.seen.found() else { continue };
+        let (Some((_, ttl)), Some(there)) = (ends.get(value), there.get(value)) else { continue };
         if entry.begun > *there + *ttl * 11 / 10 + LATE {
             found.push(format!("{key}: the time of {value} was over: {entry}"));
         }

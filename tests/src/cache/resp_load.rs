@@ -1,0 +1,224 @@
+//! Clients of the Redis protocol, at work on the keys of [`super::load`].
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use redis::aio::{ConnectionLike as _, MultiplexedConnection};
+use redis::{AsyncConnectionConfig, FromRedisValue, Value};
+use tokio::time::sleep;
+
+use super::journal::{Content, Observed};
+use super::load::{Mix, Work};
+
+/// How their names begin in the journal.
+pub const NAME: &str = "resp";
+
+/// Why a command has no result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Failure {
+    NotDone,
+    Unknown,
+}
+
+/// A client of one node. It repeats nothing, and connects anew after a failure.
+#[derive(Debug)]
+pub struct RespClient {
+    client: redis::Client,
+    patience: Duration,
+    connection: Option<MultiplexedConnection>,
+}
+
+impl RespClient {
+    /// It speaks that version of the protocol, and waits so long for each answer.
+    pub fn new(address: &str, protocol: u32, patience: Duration) -> Self {
+        let client = redis::Client::open(format!("redis://{address}/?protocol=resp{protocol}"));
+        Self { client: client.expect("the address is good"), patience, connection: None }
+    }
+
+    /// Sends commands at once, and gives the reply to the last. Their words have no spaces.
+    async fn send<T: FromRedisValue>(&mut self, commands: &[&str]) -> Result<T, Failure> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.connect().await?,
+        };
+        let mut pipeline = redis::pipe();
+        for command in commands {
+            pipeline.add_command(redis::Cmd::new()).arg(command.split(' ').collect::<Vec<_>>());
+        }
+        let replies = connection.req_packed_commands(&pipeline, 0, commands.len()).await;
+        let mut replies = replies.map_err(|error| {
+            assert!(error.is_io_error(), "{commands:?}: {error}");
+            Failure::Unknown
+        })?;
+        let reply = replies.pop().expect("each command has a reply");
+        failure(&reply).map_or(Ok(()), Err)?;
+        self.connection = Some(connection);
+        Ok(redis::from_redis_value(reply).unwrap_or_else(|error| panic!("{commands:?}: {error}")))
+    }
+
+    async fn connect(&self) -> Result<MultiplexedConnection, Failure> {
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(Some(self.patience))
+            .set_response_timeout(Some(self.patience));
+        let connection = self.client.get_multiplexed_async_connection_with_config(&config).await;
+        connection.map_err(|_| Failure::NotDone)
+    }
+}
+
+/// What an error says of the outcome. A transaction on one key fails as a whole.
+fn failure(reply: &Value) -> Option<Failure> {
+    if let Value::Array(items) = reply {
+        return items.iter().find_map(failure);
+    }
+    let Value::ServerError(error) = reply else { return None };
+    match (error.code(), error.details().unwrap_or_default()) {
+        ("MASTERDOWN" | "TRYAGAIN" | "OOM", _) => Some(Failure::NotDone),
+        ("ERR", text) if text.starts_with("outcome unknown") => Some(Failure::Unknown),
+        _ => panic!("no fault explains {error:?}"),
+    }
+}
+
+/// Works until it is told to stop, as [`super::load::work`] does.
+pub async fn work(number: u32, seed: u64, mix: Mix, mut hands: Vec<RespClient>, work: Arc<Work>) {
+    let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 16);
+    let client = format!("{NAME}-{number}");
+    let mut pinned = Vec::new();
+    for serial in (0_u64..).take_while(|_| !work.stop.load(Ordering::Relaxed)) {
+        let at = rng.random_range(0..hands.len());
+        let user = hands.get_mut(at).expect("below the length");
+        let [which, second, third] = [(); 3].map(|()| rng.random_range(0..mix.keys + mix.counters));
+        let (name, begun) = (mix.name(which), work.journal.now());
+        let note = |name: &str, seen| work.journal.note(&client, name, begun, seen);
+        if rng.random_range(0..100) < mix.reads {
+            let several = [name, mix.name(second), mix.name(third)];
+            let names = several.get(..rng.random_range(1..=3)).expect("there are three");
+            for (name, value) in names.iter().zip(read(user, names).await) {
+                note(name, Observed::Found(content(value)));
+            }
+        } else if which < mix.keys {
+            let value = format!("{client}:{serial}");
+            let ttl_ms = (mix.ttl_ms > 0).then(|| rng.random_range(1..=mix.ttl_ms));
+            let change = Change::choose(&mut rng, ttl_ms, mix.deletes);
+            change.make(user, &name, value).await.into_iter().for_each(|seen| note(&name, seen));
+        } else if !mix.evicts || pinned.contains(&which) {
+            count(user, &name, rng.random()).await.into_iter().for_each(|seen| note(&name, seen));
+        } else if user.send::<Value>(&[&format!("SET {name} 0 NX EX 3600")]).await.is_ok() {
+            // It is a lock now, and is not evicted.
+            pinned.push(which);
+        }
+        let pause = rng.random_range(0..mix.pause_ms);
+        sleep(Duration::from_millis(pause)).await;
+    }
+}
+
+fn content(value: Option<String>) -> Content {
+    value.map_or(Content::Nothing, Content::Value)
+}
+
+/// The values of these keys; none if the read fails.
+async fn read(user: &mut RespClient, names: &[String]) -> Vec<Option<String>> {
+    let values = match names {
+        [name] => user.send(&[&format!("GET {name}")]).await.map(|value| vec![value]),
+        _ => user.send(&[&format!("MGET {}", names.join(" "))]).await,
+    };
+    values.inspect(|values| assert_eq!(values.len(), names.len())).unwrap_or_default()
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Change {
+    /// With the time to live in milliseconds.
+    Set(Only, Option<u64>),
+    GetSet,
+    Transaction,
+    Delete,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Only {
+    Always,
+    IfAbsent,
+    IfPresent,
+}
+
+impl Change {
+    fn choose(rng: &mut StdRng, ttl_ms: Option<u64>, deletes: bool) -> Self {
+        let ttl_ms = ttl_ms.filter(|_| rng.random_ratio(1, 3));
+        match rng.random_range(0..10) {
+            0 | 1 => Self::Set(Only::IfAbsent, ttl_ms),
+            2 => Self::Set(Only::IfPresent, ttl_ms),
+            3 => Self::GetSet,
+            4 => Self::Transaction,
+            5 | 6 if deletes => Self::Delete,
+            _ => Self::Set(Only::Always, ttl_ms),
+        }
+    }
+
+    async fn make(self, user: &mut RespClient, name: &str, value: String) -> Vec<Observed> {
+        let (mut seen, refused) = (Vec::new(), Observed::Refused(value.clone()));
+        let stored = |before| vec![Observed::Stored(value.clone(), before)];
+        let result = match self {
+            Self::Set(only, ttl_ms) => {
+                let ends = |ttl_ms| Observed::Ends(value.clone(), Duration::from_millis(ttl_ms));
+                seen.extend(ttl_ms.map(ends));
+                let (flag, if_met, if_not) = match only {
+                    Only::Always => ("", None, None),
+                    Only::IfAbsent => (" NX", Some(Content::Nothing), Some(Content::Something)),
+                    Only::IfPresent => (" XX", Some(Content::Something), Some(Content::Nothing)),
+                };
+                let ttl = ttl_ms.map(|ttl_ms| format!(" PX {ttl_ms}")).unwrap_or_default();
+                user.send(&[&format!("SET {name} {value}{flag}{ttl}")]).await.map(|is_met| {
+                    let unmet = || Observed::Found(if_not.expect("it had a condition"));
+                    if is_met { stored(if_met) } else { vec![refused.clone(), unmet()] }
+                })
+            }
+            Self::GetSet => {
+                let old = user.send(&[&format!("GETSET {name} {value}")]).await;
+                old.map(|old| stored(Some(content(old))))
+            }
+            Self::Transaction => {
+                let (get, set) = (format!("GET {name}"), format!("SET {name} {value}"));
+                let replies = user.send(&["MULTI", &get, &set, &get, "EXEC"]).await;
+                replies.map(|(old, (), new): (_, _, String)| {
+                    assert_eq!(new, value, "a transaction on {name} reads what it has written");
+                    stored(Some(content(old)))
+                })
+            }
+            Self::Delete => return delete(user, name).await.into_iter().collect(),
+        };
+        seen.extend(result.unwrap_or_else(|failure| match failure {
+            Failure::NotDone => vec![refused],
+            Failure::Unknown => vec![Observed::Perhaps(value)],
+        }));
+        seen
+    }
+}
+
+async fn delete(user: &mut RespClient, name: &str) -> Option<Observed> {
+    match user.send(&[&format!("DEL {name}")]).await {
+        Ok(true) => Some(Observed::Removed),
+        Ok(false) => Some(Observed::Found(Content::Nothing)),
+        Err(Failure::NotDone) => None,
+        Err(Failure::Unknown) => Some(Observed::PerhapsDeleted),
+    }
+}
+
+/// Adds one, or does so twice in a transaction.
+async fn count(user: &mut RespClient, name: &str, twice: bool) -> Vec<Observed> {
+    let add = format!("INCR {name}");
+    let sums = if twice {
+        user.send(&["MULTI", &add, &add, "EXEC"]).await.map(|(first, second): (i64, i64)| {
+            assert_eq!(first + 1, second, "nothing comes between in a transaction on {name}");
+            vec![first, second]
+        })
+    } else {
+        user.send(&[&add]).await.map(|sum| vec![sum])
+    };
+    match sums {
+        Ok(sums) => sums.into_iter().map(Observed::Summed).collect(),
+        Err(Failure::NotDone) => Vec::new(),
+        Err(Failure::Unknown) => vec![Observed::PerhapsCounted; 1 + usize::from(twice)],
+    }
+}
