@@ -50,6 +50,8 @@ pub(crate) struct Options {
     pub(crate) timeout: Option<u32>,
     /// The address that it knows first.
     pub(crate) first: usize,
+    /// It knows no other address.
+    pub(crate) alone: bool,
 }
 
 /// Fails with every client that has broken the rule.
@@ -57,7 +59,7 @@ pub(crate) async fn play(scenario: &Scenario, network: &Namespace) {
     let remote = network.remote(scenario.way == Way::Addresses).await;
     let world = Mutex::new((World::start(scenario).await, 0));
     let clients: Vec<Client> =
-        Client::ALL.into_iter().filter(|client| client.exemption(scenario).is_none()).collect();
+        Client::ALL.into_iter().filter(|client| client.plays(scenario)).collect();
     let stage = &Stage { world, asked: RefCell::new(vec![0; clients.len()]), remote };
     let cells = clients.into_iter().enumerate().map(|(place, client)| async move {
         let cell = Cell::new(scenario, stage, place, client).await;
@@ -101,6 +103,9 @@ impl<'a> Cell<'a> {
         let (program, first_argument) = self.client.driver();
         let mut endpoints = self.endpoints.clone();
         endpoints.rotate_left(options.first % self.endpoints.len());
+        if options.alone {
+            endpoints.truncate(1);
+        }
         let python = std::env::var_os("DSYNC_TEST_PYTHON").map(PathBuf::from);
         // Dozens of drivers that start at once must not starve the nodes, which then serve nobody.
         let mut command = self.stage.remote.command("nice");
@@ -116,7 +121,12 @@ impl<'a> Cell<'a> {
             .env("TMPDIR", self.folder.path());
         command.env("NODES", endpoints.join(",")).env("OWNER", self.name);
         command.envs(options.timeout.map(|seconds| ("TIMEOUT", seconds.to_string())));
-        Driver::start(command, format!("[{}]", step[..2].join(" ")), &self.transcript).await
+        Driver::start(
+            command,
+            format!("[{}]", step[..step.len().min(2)].join(" ")),
+            &self.transcript,
+        )
+        .await
     }
 
     /// Starts a driver, which sends its request.

@@ -2,7 +2,10 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::process::Command;
+use std::sync::LazyLock;
 
+use dsync_core::node::Role;
 use dsync_tests::source::root;
 
 use crate::scenario::Scenario;
@@ -13,6 +16,8 @@ pub(crate) enum Client {
     Dsctl,
     Curl,
     Python,
+    /// redis-py.
+    Redis,
 }
 
 /// What a scenario needs, and not every client has.
@@ -33,7 +38,8 @@ pub(crate) enum Feature {
 }
 
 impl Client {
-    pub(crate) const ALL: [Self; 4] = [Self::Rust, Self::Dsctl, Self::Curl, Self::Python];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Rust, Self::Dsctl, Self::Curl, Self::Python, Self::Redis];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -41,10 +47,11 @@ impl Client {
             Self::Dsctl => "dsctl",
             Self::Curl => "curl",
             Self::Python => "Python",
+            Self::Redis => "Redis",
         }
     }
 
-    /// The others speak dsync's own protocol, and pass a load balancer in TCP mode.
+    /// The others speak dsync's own protocol or that of Redis, and pass a load balancer in TCP mode.
     pub(crate) const fn speaks_http(self) -> bool {
         matches!(self, Self::Curl | Self::Python)
     }
@@ -57,6 +64,26 @@ impl Client {
             Self::Dsctl => ("bash".into(), file("dsctl.sh")),
             Self::Curl => ("bash".into(), file("curl.sh")),
             Self::Python => ("python3".into(), file("python.py")),
+            Self::Redis => (PYTHON_WITH_REDIS.clone().into(), file("redis_py.py")),
+        }
+    }
+
+    /// The scenarios on cache nodes are those of the Redis protocol, which has no others.
+    fn is_meant_by(self, scenario: &Scenario) -> bool {
+        (self == Self::Redis) == (scenario.role == Role::Cache)
+    }
+
+    pub(crate) fn plays(self, scenario: &Scenario) -> bool {
+        self.is_meant_by(scenario) && self.exemption(scenario).is_none()
+    }
+
+    /// Why a whole rule cannot apply to it.
+    pub(crate) const fn exemption_from(self, rule: u8) -> Option<&'static str> {
+        match (self, rule) {
+            (Self::Redis, 1) => Some("its commands have no identity"),
+            (Self::Redis, 7) => Some("its waiters only ask again, and have no lease"),
+            (Self::Redis, 10..=13) => Some("it has no jobs"),
+            _ => None,
         }
     }
 
@@ -74,3 +101,10 @@ impl Client {
         }
     }
 }
+
+/// It is installed at its first use, which needs the machine's own network.
+pub(crate) static PYTHON_WITH_REDIS: LazyLock<PathBuf> = LazyLock::new(|| {
+    let output = Command::new(root().join("tests/servers")).arg("redis-clients").output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    PathBuf::from(String::from_utf8(output.stdout).unwrap().trim_end()).join("python")
+});

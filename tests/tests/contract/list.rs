@@ -1,10 +1,10 @@
 //! All scenarios.
 
-use dsync_core::node::Role::{Lock, Queue};
+use dsync_core::node::Role::{Cache, Lock, Queue};
 
 use crate::client::Feature;
-use crate::rules::{failover, grants, jobs, requests, waits};
-use crate::scenario::Fault::{CutOff, Frozen, Killed, Stopped};
+use crate::rules::{failover, grants, jobs, redis, requests, waits};
+use crate::scenario::Fault::{CutOff, Deaf, Frozen, Killed, Stopped};
 use crate::scenario::Moment::{AfterTicket, Late};
 use crate::scenario::Scenario;
 use crate::scenario::Victim::{Follower, Leader};
@@ -18,7 +18,7 @@ macro_rules! rule {
 }
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    [of_requests(), of_failover(), of_locks(), of_jobs()].concat()
+    [of_requests(), of_failover(), of_locks(), of_jobs(), of_redis()].concat()
 }
 
 fn of_requests() -> Vec<Scenario> {
@@ -126,6 +126,39 @@ fn of_jobs() -> Vec<Scenario> {
         rule!(13, Queue, jobs::another_consumer_holds_jobs_back),
     ];
     all.extend(on_both_stores.into_iter().flat_map(and_on_redis));
+    all
+}
+
+fn of_redis() -> Vec<Scenario> {
+    let mut all = vec![
+        rule!(2, Cache, redis::changes_are_in_doubt).with(Leader, Deaf),
+        rule!(4, Cache, redis::all_nodes_refuse).sample(),
+        rule!(4, Cache, redis::the_caller_sets_the_time_limit),
+        rule!(5, Cache, redis::a_lock_outlasts_cuts).by(CuttingHaproxy),
+        rule!(6, Cache, redis::keys_have_odd_names).by(Haproxy),
+        rule!(9, Cache, redis::a_lock_is_taken_away).sample(),
+        rule!(9, Cache, redis::a_holder_is_paused),
+        rule!(9, Cache, redis::the_node_of_a_holder_is_cut_off).with(Follower, CutOff),
+        rule!(9, Cache, redis::the_node_of_a_holder_is_cut_off).with(Leader, CutOff),
+    ];
+    let on_both_stores = [
+        rule!(2, Cache, redis::changes_are_in_doubt).with(Follower, Deaf).sample(),
+        rule!(3, Cache, redis::the_cache_is_full).sample(),
+        rule!(6, Cache, redis::keys_have_odd_names).sample(),
+        rule!(8, Cache, redis::a_release_comes_late).sample(),
+    ];
+    all.extend(on_both_stores.into_iter().flat_map(and_on_redis));
+    for fault in [Stopped, Killed, Frozen, CutOff] {
+        let fails = |victim| rule!(5, Cache, redis::a_node_fails).with(victim, fault);
+        // A node that still reaches Redis stays the home of its keys.
+        all.extend((fault != CutOff).then(|| fails(Follower).on_redis()));
+        for victim in [Leader, Follower] {
+            for way in [Addresses, Haproxy] {
+                let in_sample = (victim, fault, way) == (Leader, Killed, Addresses);
+                all.push(fails(victim).by(way).sample_if(in_sample));
+            }
+        }
+    }
     all
 }
 

@@ -1,7 +1,8 @@
 //! Holds every client to the rules of docs/promises.md, with real nodes, faults and load balancers.
 //!
 //! `list.rs` has the scenarios, and `rules` what happens in them. All clients play a scenario side by
-//! side on one cluster. A new client needs a file in `drivers`, and a variant in `client.rs`.
+//! side on one cluster; those on cache nodes are for the Redis protocol alone. A new client needs a
+//! file in `drivers`, and a variant in `client.rs`.
 //!
 //! | variable | effect |
 //! |---|---|
@@ -31,6 +32,9 @@ mod scenario;
 mod table;
 mod world;
 
+use std::sync::LazyLock;
+
+use client::Client;
 use dsync_tests::process::namespace::Namespace;
 use scenario::Scenario;
 
@@ -65,6 +69,9 @@ fn main() {
 }
 
 fn run(scenario: &Scenario) {
+    if Client::Redis.plays(scenario) {
+        LazyLock::force(&client::PYTHON_WITH_REDIS);
+    }
     if let Some(network) = Namespace::enter(&scenario.title()) {
         runtime().block_on(cell::play(scenario, &network));
     }

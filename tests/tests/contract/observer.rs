@@ -25,7 +25,8 @@ impl Observer {
     /// Sends a request, such as `POST lock/renew`, until a node serves it.
     pub(crate) async fn ask(&self, verb: &str, name: &str, query: &str, body: &str) -> Answer {
         let (method, path) = verb.split_once(' ').unwrap();
-        let line = format!("{method} /v1/{path}/{}?{query}", encoded(name));
+        let name = if name.is_empty() { String::new() } else { format!("/{}", encoded(name)) };
+        let line = format!("{method} /v1/{path}{name}?{query}");
         let key = rand::random::<u128>().to_string();
         let headers = if method == "GET" { vec![] } else { vec![("Idempotency-Key", &*key)] };
         let deadline = Instant::now() + PATIENCE;
@@ -99,6 +100,30 @@ impl Observer {
         until(&what, async || self.waiters(lock).await, |waiters| waiters == owners).await;
     }
 
+    /// Waits until its node serves, in a cache of three nodes.
+    pub(crate) async fn await_whole_cache(&self) {
+        let view = async || self.ask("GET cache/view", "", "", "").await.json();
+        let is_whole = |view: &Value| view["serving"] == true && view["items"][2].is_object();
+        until("all nodes to form the cache", view, is_whole).await;
+    }
+
+    /// The value of a key in the cache.
+    pub(crate) async fn value(&self, key: &str) -> Option<String> {
+        let answer = self.ask("GET cache/key", key, "", "").await;
+        assert!(matches!(answer.status, 200 | 404), "{}", answer.text());
+        (answer.status == 200).then(|| answer.text())
+    }
+
+    pub(crate) async fn set(&self, key: &str, value: &str) {
+        let answer = self.ask("PUT cache/key", key, "ttl=10m", value).await;
+        assert!(answer.status < 300, "{}", answer.text());
+    }
+
+    pub(crate) async fn delete(&self, key: &str) {
+        let answer = self.ask("DELETE cache/key", key, "", "").await;
+        assert!(answer.status < 300, "{}", answer.text());
+    }
+
     /// Pushes a job that has one attempt, so that a counted failure shows as a dead letter.
     pub(crate) async fn push(&self, queue: &str, payload: &str) {
         self.push_with(queue, payload, "max_attempts=1").await;
@@ -157,8 +182,8 @@ pub(crate) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-fn encoded(name: &str) -> String {
-    name.bytes().fold(String::new(), |mut all, byte| {
+pub(crate) fn encoded(name: impl AsRef<[u8]>) -> String {
+    name.as_ref().iter().fold(String::new(), |mut all, byte| {
         write!(all, "%{byte:02X}").unwrap();
         all
     })

@@ -33,6 +33,8 @@ pub(crate) enum Fault {
     Frozen,
     /// From the other nodes. Clients still reach it, which misleads them more than silence.
     CutOff,
+    /// What it sends reaches the other nodes, and nothing of theirs comes back.
+    Deaf,
 }
 
 /// The node to which it happens.
@@ -103,7 +105,7 @@ impl Scenario {
     }
 
     pub(crate) const fn with(self, victim: Victim, fault: Fault) -> Self {
-        let proxied = self.proxied || matches!(fault, Fault::CutOff);
+        let proxied = self.proxied || matches!(fault, Fault::CutOff | Fault::Deaf);
         Self { fault: Some((victim, fault)), proxied, ..self }
     }
 

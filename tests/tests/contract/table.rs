@@ -37,15 +37,22 @@ fn table(all: &[Scenario]) -> String {
     for rule in 1..=RULES {
         let of_rule: Vec<&Scenario> = all.iter().filter(|one| one.rule == rule).collect();
         let cells = Client::ALL.map(|client| cell(&of_rule, client, rule)).join(" | ");
-        lines.push(format!("| {rule} | {cells} | {} |", exemptions(&of_rule)));
+        lines.push(format!("| {rule} | {cells} | {} |", exemptions(&of_rule, rule)));
     }
     lines.join("\n")
 }
 
 fn cell(of_rule: &[&Scenario], client: Client, rule: u8) -> String {
     assert!(!of_rule.is_empty(), "rule {rule} has no scenario");
-    let played: Vec<_> = of_rule.iter().filter(|one| client.exemption(one).is_none()).collect();
-    if played.is_empty() {
+    let played: Vec<_> = of_rule.iter().filter(|one| client.plays(one)).collect();
+    let is_exempt = client.exemption_from(rule).is_some();
+    assert_eq!(
+        played.is_empty(),
+        is_exempt,
+        "{} needs scenarios of rule {rule}, or a reason",
+        client.name()
+    );
+    if is_exempt {
         return "–".to_owned();
     }
     let in_sample = played.iter().any(|one| one.in_sample);
@@ -53,11 +60,11 @@ fn cell(of_rule: &[&Scenario], client: Client, rule: u8) -> String {
     format!("✓ {}", played.len())
 }
 
-fn exemptions(of_rule: &[&Scenario]) -> String {
+fn exemptions(of_rule: &[&Scenario], rule: u8) -> String {
     let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for client in Client::ALL {
         let own: BTreeSet<&str> = of_rule.iter().filter_map(|one| client.exemption(one)).collect();
-        for reason in own {
+        for reason in own.into_iter().chain(client.exemption_from(rule)) {
             reasons.entry(reason).or_default().push(client.name());
         }
     }

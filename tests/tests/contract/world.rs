@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::observer::Observer;
 use crate::scenario::{Fault, Scenario, Victim, Way};
 
-/// What the fault proxy calls those who speak dsync's own protocol, and HTTP.
+/// What the fault proxy calls those who speak dsync's own protocol, and all others.
 const CLIENTS: [&str; 2] = ["client", "stranger"];
 
 #[derive(Debug)]
@@ -31,6 +31,10 @@ pub(crate) struct World {
 impl World {
     pub(crate) async fn start(scenario: &Scenario) -> Self {
         let mut lines = "DSYNC_INSECURE=true\n".to_owned();
+        if scenario.role == Role::Cache {
+            // So that a scenario can fill it.
+            lines.push_str("CACHE_MEMORY_BYTES=1MiB\n");
+        }
         let mut redis = None;
         if scenario.on_redis {
             let server =
@@ -50,7 +54,8 @@ impl World {
         for plan in balancers(scenario.way) {
             this.balancers.push(LoadBalancer::start(plan, &this.addresses()).await);
         }
-        if let Some((victim, _)) = scenario.fault {
+        // Nodes that keep their data in Redis have no leader.
+        if let Some((victim, _)) = scenario.fault.filter(|_| !scenario.on_redis) {
             let leader = this.cluster.wait_for_leader().await.at;
             this.victim = (leader + usize::from(victim == Victim::Follower)) % 3;
         }
@@ -61,11 +66,12 @@ impl World {
     pub(crate) async fn start_nodes(&mut self) {
         self.cluster.spawn_all().await;
         for node in &self.cluster.nodes {
-            let verb = format!(
-                "GET {}",
-                if node.role == Role::Lock { "lock/show" } else { "queue/stats" }
-            );
-            Observer::new(vec![node.listen.clone()], 0).ask(&verb, "any", "", "").await;
+            let observer = Observer::new(vec![node.listen.clone()], 0);
+            match node.role {
+                Role::Lock => drop(observer.lock("any").await),
+                Role::Queue => drop(observer.ask("GET queue/stats", "any", "", "").await),
+                Role::Cache => observer.await_whole_cache().await,
+            }
         }
     }
 
@@ -98,6 +104,12 @@ impl World {
             Fault::CutOff => {
                 let all: Vec<&str> = names.iter().map(String::as_str).collect();
                 self.cluster.faults.isolate(&names[self.victim], &all);
+            }
+            Fault::Deaf => {
+                let (deaf, hold) = (&names[self.victim], Rule { hold: true, ..Rule::default() });
+                for other in names.iter().filter(|name| *name != deaf) {
+                    self.cluster.faults.set(other, deaf, hold);
+                }
             }
         }
     }

@@ -35,5 +35,15 @@
 //! | `fail` | fails with a long text that is not UTF-8, if the language allows that |
 //! | `crash`, `quit` | ends in the two most abrupt ways that the language has |
 //! | anything else | succeeds |
+//!
+//! The driver of the Redis protocol has `hold`, whose token is the value of the lock's key, and whose
+//! later steps include `renew`: `valid`, or `lost`. Its other first step is `commands`. In the steps
+//! after that one, words and replies are percent-encoded, and the word `*N` stands for N bytes:
+//!
+//! | later step | events |
+//! |---|---|
+//! | a command, such as `GET KEY` | `got REPLY`; `got nil`; of an array its items |
+//! | `multi COMMAND ; COMMAND` | `got` with a reply or `failed:OUTCOME` for each |
+//! | `burst COUNT COMMAND`: at once on that many connections, each with its number for `#` | the same |
 
 pub(crate) mod rust;

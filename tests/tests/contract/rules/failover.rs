@@ -8,15 +8,15 @@ use super::{releases, waiter};
 use crate::cell::{Cell, Options};
 
 /// A lease that must be renewed after the fault, and how long the scenario goes on.
-const LEASE: &str = "20";
-const BEYOND_THE_LEASE: u64 = 21;
+pub(super) const LEASE: &str = "20";
+pub(super) const BEYOND_THE_LEASE: u64 = 21;
 
 /// Three actors, each of which begins at another node: one of them is at the victim.
-async fn each<T>(act: impl AsyncFn(usize) -> T) -> Vec<T> {
+pub(super) async fn each<T>(act: impl AsyncFn(usize) -> T) -> Vec<T> {
     join_all((0..3).map(|first| act(first))).await
 }
 
-fn from(first: usize) -> Options {
+pub(super) fn from(first: usize) -> Options {
     Options { first, ..Options::default() }
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod failover;
 pub(crate) mod grants;
 pub(crate) mod jobs;
+pub(crate) mod redis;
 pub(crate) mod requests;
 pub(crate) mod waits;
 
@@ -13,7 +14,7 @@ use crate::driver::Driver;
 const LONG: &str = "600";
 
 /// For scenarios that hold answers back until the slowest client has come as far as the others.
-const PATIENT: Options = Options { timeout: Some(30), first: 0 };
+const PATIENT: Options = Options { timeout: Some(30), first: 0, alone: false };
 
 async fn pass(seconds: u64) {
     tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;

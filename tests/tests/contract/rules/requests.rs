@@ -10,7 +10,7 @@ use crate::cell::{Cell, Options};
 use crate::scenario::Way;
 
 /// Shorter than the default time limits of the libraries and the recipes.
-const PROMPTLY: Duration = Duration::from_secs(8);
+pub(super) const PROMPTLY: Duration = Duration::from_secs(8);
 
 pub(crate) async fn the_answer_of_a_grant_is_lost(cell: &Cell<'_>) {
     let driver = cell.prepare(&["hold", cell.name, LONG, "0"], PATIENT).await;

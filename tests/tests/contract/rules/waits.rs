@@ -34,7 +34,8 @@ pub(crate) async fn a_long_wait_ends_without_the_lock(cell: &Cell<'_>) {
 }
 
 pub(crate) async fn a_wait_counts_beside_the_time_limit(cell: &Cell<'_>) {
-    let (driver, token) = waiter(cell, cell.name, Options { timeout: Some(3), first: 0 }).await;
+    let (driver, token) =
+        waiter(cell, cell.name, Options { timeout: Some(3), ..Options::default() }).await;
     pass(9).await;
     cell.observer.release(cell.name, &token).await;
     holds_and_releases(cell, &driver, cell.name).await;
