@@ -119,6 +119,7 @@ services:
       NODE_ID: node-cache-1
       NODE_PORT: 7001
       NODE_ADVERTISE: node_cache_1:7001
+      RESP_PUBLIC_ADDRESS: 127.0.0.1:7001
       CLUSTER_ADDRESSES: node_lock_1:8001,node_queue_1:9001
       CLUSTER_SECRET_FILE: /etc/dsync/cluster.secret
       CLUSTER_SECRET_PREVIOUS_FILE: /etc/dsync/previous.secret

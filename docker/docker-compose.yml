@@ -208,6 +208,8 @@ services:
       NODE_ID: node-cache-1
       NODE_PORT: 7001
       NODE_ADVERTISE: node_cache_1:7001
+      # What the node names as the master to Redis clients that come through its published port.
+      RESP_PUBLIC_ADDRESS: 127.0.0.1:7001
       PEER_ADDRESSES: node_cache_2:7002,node_cache_3:7003
       CLUSTER_ADDRESSES: node_lock_1:8001,node_queue_1:9001
     ports: ["127.0.0.1:7001:7001"]
@@ -222,6 +224,7 @@ services:
       NODE_ID: node-cache-2
       NODE_PORT: 7002
       NODE_ADVERTISE: node_cache_2:7002
+      RESP_PUBLIC_ADDRESS: 127.0.0.1:7002
       PEER_ADDRESSES: node_cache_1:7001,node_cache_3:7003
       CLUSTER_ADDRESSES: node_lock_2:8002,node_queue_2:9002
     ports: ["127.0.0.1:7002:7002"]
@@ -236,6 +239,7 @@ services:
       NODE_ID: node-cache-3
       NODE_PORT: 7003
       NODE_ADVERTISE: node_cache_3:7003
+      RESP_PUBLIC_ADDRESS: 127.0.0.1:7003
       PEER_ADDRESSES: node_cache_1:7001,node_cache_2:7002
       CLUSTER_ADDRESSES: node_lock_3:8003,node_queue_3:9003
     ports: ["127.0.0.1:7003:7003"]

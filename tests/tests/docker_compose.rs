@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use dsync_tests::process::compose::{Compose, IMAGE, docker};
 use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::dsctl;
+use dsync_tests::process::resp::Resp;
+use dsync_tests::process::{access, dsctl};
 use dsync_tests::source::root;
 use tokio::time::{Instant, sleep};
 
@@ -62,6 +63,7 @@ async fn up_and_down_and_up_again() {
         dsctl::run(&at, &["cache", "set", &key, "v"]).await.expect(0);
         assert_eq!(ok(&["cache", "get", &key]).await["value"], "v");
     }
+    redis_clients_are_told_an_address_that_they_reach(&compose).await;
     Diagnosis::of(ANY).await.expect_healthy();
     let mut command = dsctl::command(ANY, &["doctor", "docker", "-o", "json"]);
     command.current_dir(root());
@@ -97,6 +99,22 @@ async fn up_and_down_and_up_again() {
     compose.enter();
     dsctl::run(ANY, &["lock", "show", "kept"]).await.expect(66);
     dsctl::run(ANY, &["cache", "get", "k7002"]).await.expect(66);
+}
+
+/// From this machine that is the published port, and from a container the name of the service.
+async fn redis_clients_are_told_an_address_that_they_reach(compose: &Compose) {
+    let token = access::used().expect("it was entered").token;
+    let mut outside = Resp::open("127.0.0.1:7002").await;
+    assert_eq!(outside.call(["AUTH", token.expose()]).await, "+OK");
+    let address = ("SENTINEL get-master-addr-by-name dsync", "*2 $9 127.0.0.1 $4 7002");
+    outside.expect(&[address, ("GET k7001", "$1 v")]).await;
+    let authority = dsctl::run(ANY, &["ca"]).await.expect(0).stdout.clone();
+    let script = format!(
+        "echo \"$0\" >/tmp/ca.pem; REDISCLI_AUTH=$(cat /etc/dsync/reader.token) \
+         redis-cli --tls --cacert /tmp/ca.pem -h node_cache_2 -p 7002 {}",
+        address.0
+    );
+    assert_eq!(compose.exec("redis", &["sh", "-c", &script, &authority]), "node_cache_2\n7002\n");
 }
 
 /// The leader's container is killed, and another one is cut off from the network: locks stay, the

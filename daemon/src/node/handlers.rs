@@ -111,7 +111,12 @@ impl NodeHandler for NodeService {
 
     fn count_hits(&self, hits: u64) {
         let get = CacheRequest::Get { keys: Vec::new(), max_stale_ms: None };
-        self.parts.telemetry.metrics.untimed_requests(get.spec().kind, hits);
+        self.parts.telemetry.metrics.untimed_requests(get.spec().kind, Outcome(Ok(())), hits);
+    }
+
+    fn count_refusal(&self) {
+        let kind = CacheRequest::Do { changes: Vec::new() }.spec().kind;
+        self.parts.telemetry.metrics.untimed_requests(kind, Outcome(Err(Code::InvalidArgument)), 1);
     }
 
     fn is_out_of_cache(&self) -> bool {

@@ -80,11 +80,12 @@ pub(super) fn admit(
         // Nodes also connect as clients, to check whether another node is up. They only get read
         // access.
         (Plane::Client, Some(member)) => Ok(Admission::of_node(Right::Reader, member)),
-        // A session can hold locks of many names, and only the HTTP gateway checks them all.
+        // A session can hold locks of many names, and only the gateways check them all.
         (Plane::Client, None) => match of_client(token) {
-            Ok(client) if client.prefixes.is_some() => {
-                denied("this token is limited to some names: use it with HTTP".to_owned())
-            }
+            Ok(client) if client.prefixes.is_some() => denied(
+                "this token is limited to some names: use it with HTTP, or with a Redis client"
+                    .to_owned(),
+            ),
             admitted => admitted,
         },
         (Plane::Peer | Plane::Bulk | Plane::Forward, Some(member)) if member.node == id => {

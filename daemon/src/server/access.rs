@@ -64,6 +64,9 @@ pub(crate) trait NodeAccess: Send + Sync {
     /// See [`NodeHandler::count_hits`].
     fn count_hits(&self, hits: u64);
 
+    /// See [`NodeHandler::count_refusal`].
+    fn count_refusal(&self);
+
     /// See [`NodeHandler::is_out_of_cache`].
     fn is_out_of_cache(&self) -> bool;
 }
@@ -124,6 +127,10 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     fn count_hits(&self, hits: u64) {
         self.scope.counters.requests.fetch_add(hits, Ordering::Relaxed);
         self.handler.count_hits(hits);
+    }
+
+    fn count_refusal(&self) {
+        self.handler.count_refusal();
     }
 
     fn is_out_of_cache(&self) -> bool {

@@ -104,6 +104,9 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
     /// Counts reads that [`hit`](Self::hit) has answered.
     fn count_hits(&self, _hits: u64) {}
 
+    /// Counts a command for the cache that a gateway has refused as invalid.
+    fn count_refusal(&self) {}
+
     /// Whether this is a cache node that has no lease, or stops.
     fn is_out_of_cache(&self) -> bool {
         false

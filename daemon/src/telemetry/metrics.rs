@@ -281,9 +281,9 @@ impl Metrics {
         self.latency.get_or_create(&ByKind { kind }).observe(took.as_secs_f64());
     }
 
-    /// Counts successful requests that take less time than measuring it would.
-    pub fn untimed_requests(&self, kind: RequestKind, count: u64) {
-        let labels = ByOutcome { kind: Kind(kind), outcome: Outcome(Ok(())) };
+    /// Counts requests that take less time than measuring it would.
+    pub fn untimed_requests(&self, kind: RequestKind, outcome: Outcome, count: u64) {
+        let labels = ByOutcome { kind: Kind(kind), outcome };
         self.requests.get_or_create(&labels).inc_by(count);
     }
 

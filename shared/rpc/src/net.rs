@@ -17,9 +17,7 @@ pub(crate) mod absolute;
 pub(crate) mod resolver;
 mod tcp;
 
-#[doc(hidden)]
-pub use tcp::local_address;
-pub use tcp::{TcpNetwork, split_address};
+pub use tcp::{TcpNetwork, local_address, split_address};
 
 /// A connection of any kind of network.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + Any {}

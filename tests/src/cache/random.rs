@@ -140,7 +140,8 @@ impl Random {
             }
             _ => {
                 let kind = match self.below(5) {
-                    0 | 1 => EditKind::Set(self.value()),
+                    0 => EditKind::Set(self.value()),
+                    1 => EditKind::Store(self.value()),
                     2 => EditKind::Delete,
                     3 => EditKind::Increment(self.one(&ADDED)),
                     _ => EditKind::Touch,

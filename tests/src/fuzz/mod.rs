@@ -6,6 +6,7 @@
 
 mod disk;
 mod machines;
+mod resp;
 mod texts;
 mod wire;
 
@@ -13,6 +14,7 @@ use std::path::PathBuf;
 
 pub use disk::{log_segments, snapshots};
 pub use machines::{backups, commands, state_after};
+pub use resp::redis_commands;
 pub use texts::{compose_files, credentials, dockerfiles, env_files};
 pub use wire::{first_bytes, frames, greetings, peer_requests, requests};
 
@@ -33,7 +35,7 @@ macro_rules! targets {
 /// All readers.
 pub const TARGETS: &[Target] = targets![
     greetings first_bytes frames requests peer_requests commands backups log_segments snapshots
-    env_files credentials dockerfiles compose_files
+    env_files credentials dockerfiles compose_files redis_commands
 ];
 
 /// The folder of inputs that are worth trying again, one folder for each reader.

@@ -19,6 +19,7 @@ pub mod process_tree;
 pub mod proxy;
 pub mod redis;
 pub mod redis_sets;
+pub mod resp;
 pub mod rules;
 pub mod shape;
 pub mod stats;

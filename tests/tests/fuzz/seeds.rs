@@ -134,6 +134,17 @@ fn texts() -> Vec<Seed> {
         ),
         text("greetings", "ok", "DSYNC/1 OK id=n role=lock cluster=00ab proto=1..1 ver=0.1.0\r\n"),
         text("greetings", "err", "DSYNC/1 ERR busy come back later\r\n"),
+        text(
+            "redis_commands",
+            "array",
+            "\0*4\r\n$5\r\nSETEX\r\n$1\r\n~\r\n$1\r\n5\r\n$0\r\n\r\n*0\r\n",
+        ),
+        text(
+            "redis_commands",
+            "inline",
+            "\x02set 'a b' \"\\xff\" nx px 5 get\nkeys a[^b-c]*\r\nsetrange a 3 x\n",
+        ),
+        text("redis_commands", "long", "\x07*3\r\n$3\r\nSET\r\n$2000000\r\nabc"),
         text("first_bytes", "http", "GET / HTTP/1.1\r\nHost: a\r\n\r\n"),
         text("first_bytes", "redis", "*1\r\n$4\r\nPING\r\n"),
         text("first_bytes", "ssh", "SSH-2.0-OpenSSH_9.6\r\n"),

@@ -1,4 +1,20 @@
 //! The Redis protocol on real nodes.
 #![recursion_limit = "256"]
 
+mod abuse;
+mod atomic;
+mod closed;
+mod keys;
 mod libraries;
+mod like_redis;
+mod neighbours;
+mod sentinel;
+
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::resp::Resp;
+
+/// A connection to one of the nodes.
+async fn at(nodes: &Nodes, node: usize) -> Resp {
+    let address = nodes.cluster.nodes.get(node).map(|node| node.listen.as_str());
+    Resp::open(address.unwrap_or_default()).await
+}

@@ -245,7 +245,7 @@ async fn a_duplicate_id_and_a_cancel_of_nothing_are_harmless() {
 /// Strays are answered in their own words.
 #[tokio::test]
 async fn strays_get_a_readable_answer() {
-    let server = TestServer::start().await;
+    let server = TestServer::with(Limits { resp: false, ..Limits::default() }).await;
     let cases: [(&[u8], &str); 7] = [
         (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "HTTP/1.1 400 Bad Request\r\n"),
         (b"*1\r\n$4\r\nPING\r\n", "-ERR this is dsd node-1, a dsync node, not Redis"),

@@ -104,6 +104,7 @@ fn key_requests() -> Vec<KeyRequest> {
         KeyRequest::Load { key: key(), lease_ms: 300, wait_ms: 400, stale_ms: 500 },
         KeyRequest::RenewLoad { key: key(), ticket: 300, lease_ms: 400 },
         KeyRequest::ClearFence { key: key() },
+        KeyRequest::InvalidateExcept { prefix: "~".to_owned() },
     ]
 }
 
@@ -115,17 +116,18 @@ fn what_format_3_adds() {
         EditKind::Increment(-2),
         EditKind::Touch,
         EditKind::Fill { value: value(), ticket: 300, stale_ms: 400 },
+        EditKind::Store(value()),
     ];
     let expiries = [Expiry::Kept, Expiry::Never, Expiry::After(300), Expiry::AfterIfNone(300)];
     let turns = [LoadTurn::Value(got()), LoadTurn::Yours(300), LoadTurn::Busy];
     let text = [
-        golden(&kinds, variants!(EditKind: Set Delete Increment Touch Fill)),
+        golden(&kinds, variants!(EditKind: Set Delete Increment Touch Fill Store)),
         golden(&expiries, variants!(Expiry: Kept Never After AfterIfNone)),
         golden(&Policy::ALL, variants!(Policy: Legacy Evict Refuse)),
         golden(&turns, variants!(LoadTurn: Value Yours Busy)),
         golden(
             &key_requests(),
-            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence),
+            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence InvalidateExcept),
         ),
     ];
     insta::assert_snapshot!(text.concat());

@@ -32,7 +32,7 @@ impl NameScope<'_> {
 }
 
 /// The prefixes of the names that begin with `wanted` and with one of `prefixes`: sorted, and without overlap.
-pub(super) fn narrowed<'a>(wanted: &'a str, prefixes: &'a [String]) -> Vec<&'a str> {
+pub(in crate::gateways) fn narrowed<'a>(wanted: &'a str, prefixes: &'a [String]) -> Vec<&'a str> {
     let both = |own: &'a String| {
         let own = own.as_str();
         if own.starts_with(wanted) { Some(own) } else { wanted.starts_with(own).then_some(wanted) }
@@ -106,7 +106,9 @@ fn of_keys(request: &KeyRequest) -> NameScope<'_> {
             NameScope::Names(changes.iter().map(|(key, _)| key.as_str()).collect())
         }
         KeyRequest::Keys { of: Selector::Prefix(prefix), .. } => NameScope::Visible(prefix),
-        KeyRequest::Keys { of: Selector::Tag(_), .. } => NameScope::All(""),
+        KeyRequest::Keys { of: Selector::Tag(_), .. } | KeyRequest::InvalidateExcept { .. } => {
+            NameScope::All("")
+        }
         KeyRequest::Inspect { key }
         | KeyRequest::Line { key }
         | KeyRequest::Load { key, .. }

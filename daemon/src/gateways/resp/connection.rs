@@ -84,7 +84,7 @@ impl Connection {
             match frame {
                 Frame::Command(length) if self.answer_hit(length) => {
                     if self.wire.output.len() >= OWN_BYTES {
-                        self.wire.send().await?;
+                        self.send().await?;
                     }
                 }
                 // Boxed, so that the loop of hits stays small.
@@ -113,6 +113,21 @@ impl Connection {
         self.wire.consume(length);
         self.hits += 1;
         true
+    }
+
+    /// Sends the replies. A client that reads slowly may be waited for, and always have further commands.
+    async fn send(&mut self) -> io::Result<()> {
+        self.wire.send().await?;
+        self.count_hits();
+        if !self.wire.input.is_empty() {
+            self.look_up();
+        }
+        Ok(())
+    }
+
+    /// Notices what ends a connection, which otherwise happens only while it waits for input.
+    fn look_up(&mut self) {
+        self.session.ends |= self.session.is_revoked() || self.session.state.stop.is_cancelled();
     }
 
     fn count_hits(&mut self) {
@@ -168,8 +183,7 @@ impl Connection {
         for reply in replies {
             self.wire.reply(reply, self.session.client.version).await?;
         }
-        // A long pipeline does not wait for input, where these are noticed otherwise.
-        self.session.ends |= self.session.state.stop.is_cancelled() || self.session.is_revoked();
+        self.look_up();
         Ok(())
     }
 
@@ -181,9 +195,8 @@ impl Connection {
 
     /// Sends the replies, and waits for more of a command that has at least this length.
     async fn receive(&mut self, length: usize, mut stop: Stop<'_, '_>) -> io::Result<()> {
-        self.wire.send().await?;
-        self.count_hits();
-        if self.wire.input.len() >= length {
+        self.send().await?;
+        if self.wire.input.len() >= length || self.session.ends {
             return Ok(());
         }
         if self.wire.is_closed {

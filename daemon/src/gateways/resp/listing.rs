@@ -6,7 +6,6 @@ use dsync::api::KeyRequest;
 use dsync_core::cache::command::{PAGE_MAX, Selector};
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::op::Key;
-use dsync_core::logs::NodeEvent;
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::{Listing, scanned};
 use dsync_core::resp::{glob, keys};
@@ -15,18 +14,18 @@ use futures::StreamExt as _;
 use super::store::{Store, unexpected};
 use crate::gateways::node::ANSWER_TIMEOUT;
 use crate::gateways::node::scope::NameScope;
-use crate::telemetry::ADMIN;
 
 /// `SCAN` answers when it has found so many keys. Most scans end with their first answer, and need no cursor.
 const SCAN_KEYS: usize = 10_000;
 /// Or when it has read so many pages.
 const SCAN_PAGES: usize = 50;
+/// Matching may take the length of the pattern times that of the key. After so much, other tasks get their turn.
+const WORK_AT_ONCE: usize = 1 << 18;
 
 /// A walk through the keys that match a pattern, in the order of their names in the cache.
-struct Walk<'a> {
+pub(super) struct Walk<'a> {
     store: Store<'a>,
-    /// `None`: all keys of the cache.
-    db: Option<u8>,
+    db: u8,
     pattern: &'a [u8],
     /// The prefixes that are left; the first is being listed.
     prefixes: VecDeque<String>,
@@ -35,9 +34,9 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    fn new(store: Store<'a>, db: Option<u8>, pattern: &'a [u8], after: Option<Key>) -> Self {
+    pub(super) fn new(store: Store<'a>, db: u8, pattern: &'a [u8], after: Option<Key>) -> Self {
         let begin = glob::literal_prefix(pattern);
-        let mut prefixes = db.map_or_else(|| vec![String::new()], |db| keys::prefixes(db, &begin));
+        let mut prefixes = keys::prefixes(db, &begin);
         prefixes.retain(|prefix| {
             let is_done =
                 |last: &Key| last.as_str() > prefix.as_str() && !last.as_str().starts_with(prefix);
@@ -59,12 +58,20 @@ impl<'a> Walk<'a> {
             self.prefixes.pop_front();
         }
         self.after = page.last().map(|view| view.key.clone()).or_else(|| self.after.take());
-        let wanted = |name: Key| {
-            let Some(wanted) = self.db else { return Some((name, Vec::new())) };
-            let (db, key) = keys::original(name.as_str())?;
-            (db == wanted && glob::matches(self.pattern, &key)).then_some((name, key))
-        };
-        Ok(Some(page.into_iter().filter_map(|view| wanted(view.key)).collect()))
+        let (mut found, mut work) = (Vec::new(), 0);
+        for view in page {
+            let of_db = keys::original(view.key.as_str()).filter(|(db, _)| *db == self.db);
+            let Some((_, key)) = of_db else { continue };
+            work += self.pattern.len() * key.len();
+            if work > WORK_AT_ONCE {
+                work = 0;
+                tokio::task::yield_now().await;
+            }
+            if glob::matches(self.pattern, &key) {
+                found.push((view.key, key));
+            }
+        }
+        Ok(Some(found))
     }
 
     /// Goes on until it has found so many keys, or read so many pages.
@@ -88,18 +95,16 @@ impl<'a> Walk<'a> {
         Ok(count)
     }
 
-    async fn delete(mut self) -> Result<(), Failure> {
-        let (store, mut deleted) = (self.store, 0);
-        while let Some(page) = self.next().await.map_err(|failure| failure.after(deleted))? {
+    pub(super) async fn delete(mut self) -> Result<(), Failure> {
+        let store = self.store;
+        while let Some(page) = self.next().await.map_err(Failure::in_part)? {
             let mut deletions = futures::stream::iter(page)
                 .map(
                     |(key, _)| async move { store.change(&key, Edit::new(EditKind::Delete)).await },
                 )
                 .buffer_unordered(store.together);
             while let Some(done) = deletions.next().await {
-                // Others are under way, so something may have been done.
-                done.map_err(|failure| failure.after(deleted.max(1)))?;
-                deleted += 1;
+                done.map_err(Failure::in_part)?;
             }
         }
         Ok(())
@@ -108,7 +113,7 @@ impl<'a> Walk<'a> {
 
 impl Store<'_> {
     pub(super) async fn list(self, db: u8, listing: Listing) -> Result<Reply, Failure> {
-        let walk = |pattern| Walk::new(self, Some(db), pattern, None);
+        let walk = |pattern| Walk::new(self, db, pattern, None);
         Ok(match &listing {
             Listing::Keys(pattern) => {
                 Reply::Array(walk(pattern).collect(usize::MAX, usize::MAX).await?)
@@ -123,9 +128,9 @@ impl Store<'_> {
                 }
             }
             Listing::Count => Reply::count(walk(b"*").count().await?),
-            Listing::Clear(pattern) => walk(pattern).delete().await.and(Ok(Reply::Nil))?,
-            Listing::Flush => self.flush(Some(db)).await?,
-            Listing::FlushAll => self.flush(None).await?,
+            Listing::Clear(pattern) => self.clear(db, pattern).await.and(Ok(Reply::Nil))?,
+            Listing::Flush => self.flush(Some(db)).await.and(Ok(Reply::OK))?,
+            Listing::FlushAll => self.flush(None).await.and(Ok(Reply::OK))?,
         })
     }
 
@@ -135,23 +140,9 @@ impl Store<'_> {
         if cursor != 0 && after.is_none() {
             return Ok(Reply::error("invalid cursor"));
         }
-        let mut walk = Walk::new(self, Some(db), pattern, after);
+        let mut walk = Walk::new(self, db, pattern, after);
         let found = walk.collect(SCAN_KEYS, SCAN_PAGES).await?;
         let after = walk.after.filter(|_| !walk.prefixes.is_empty());
         Ok(scanned(after.map_or(0, |after| self.common.new_cursor(after)), found))
-    }
-
-    async fn flush(self, db: Option<u8>) -> Result<Reply, Failure> {
-        let caller = self.node.access.caller();
-        tracing::info!(
-            target: ADMIN,
-            event = %NodeEvent::AdminAction,
-            who = %caller.admission.who,
-            caller = %caller.id,
-            address = %caller.address,
-            "admin action: {}",
-            db.map_or_else(|| "FLUSHALL".to_owned(), |db| format!("FLUSHDB of database {db}"))
-        );
-        Walk::new(self, db, b"*", None).delete().await.and(Ok(Reply::OK))
     }
 }

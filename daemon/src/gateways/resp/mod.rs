@@ -13,7 +13,9 @@
 
 mod common;
 mod connection;
+mod flush;
 mod listing;
+mod overwrites;
 mod sentinel;
 mod session;
 mod store;
@@ -62,10 +64,9 @@ pub(crate) fn refuse(why: &str) -> Vec<u8> {
     bytes
 }
 
-/// The same at a node that is full or stops. Libraries take Redis' words for a reason to connect again.
+/// The same at a node that is full or stops. Libraries take Redis' words for the first as a reason to connect again.
 pub(crate) fn refuse_busy(refusal: &Refusal) -> Vec<u8> {
-    tracing::debug!(%refusal, "refused a Redis client");
-    refuse("max number of clients reached")
+    refuse(if refusal.code == "busy" { "max number of clients reached" } else { &refusal.text })
 }
 
 /// The time since 1970, in microseconds.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
+use dsync_core::Fault;
 use dsync_core::resp::batch::Batch;
 use dsync_core::resp::client::{Client, Credentials};
 use dsync_core::resp::info::{self, About};
@@ -125,6 +126,9 @@ impl Session {
         if let Err(refusal) = self.permit(&request) {
             return self.refuse(refusal);
         }
+        if let (Kind::Read | Kind::Write, Request::Answer(reply)) = (command.kind, &request) {
+            self.count_refusal(reply);
+        }
         if self.transaction.is_open() && !matches!(request, Request::Control(_)) {
             return Request::Answer(self.transaction.queue(request, length, &self.state.common));
         }
@@ -134,7 +138,17 @@ impl Session {
     /// Refuses a command, and so the transaction that it belongs to.
     pub(super) fn refuse(&mut self, refusal: Reply) -> Request {
         self.transaction.spoil();
+        self.count_refusal(&refusal);
         Request::Answer(refusal)
+    }
+
+    /// Many programs ignore the errors of their cache, so an operator must be able to see them.
+    fn count_refusal(&self, reply: &Reply) {
+        if let (Some(node), Reply::Error(text)) = (&self.node, reply)
+            && text.starts_with("ERR")
+        {
+            node.access.count_refusal();
+        }
     }
 
     fn allow(&self, command: &Command) -> Result<(), Reply> {
@@ -167,8 +181,11 @@ impl Session {
         if node.prefixes().is_none() {
             return Ok(());
         }
-        let names = NameScope::Names(command.keys().map(AsRef::as_ref).collect());
-        node.permit(&names).map_err(|fault| Failure::from(fault).reply())
+        command.keys().try_for_each(|key| {
+            let denied =
+                |fault: Fault| Failure::Denied(format!("{}, not for {key}", fault.message));
+            node.permit(&NameScope::All(key.as_str())).map_err(|fault| denied(fault).reply())
+        })
     }
 
     /// The cache, with the client's rights.
@@ -259,8 +276,15 @@ impl Session {
         }
         let sections = if let Request::Info(sections) = request { sections } else { Vec::new() };
         let usage = store.usage(info::needs_usage(&sections)).await;
-        let (me, clients) = (&self.state.node, self.state.counters.read().clients);
-        let about = About { node: &me.node, version: &me.version, clients, usage: usage.as_ref() };
+        let (me, counted) = (&self.state.node, self.state.counters.read());
+        let about = About {
+            node: &me.node,
+            version: &me.version,
+            clients: counted.clients,
+            connections: counted.accepted,
+            requests: counted.requests,
+            usage: usage.as_ref(),
+        };
         Ok(info::info(about, &sections))
     }
 

@@ -20,6 +20,8 @@ use crate::gateways::node::{ANSWER_TIMEOUT, Node};
 
 /// How often a key is read and changed, while others are faster.
 const ATTEMPTS_MAX: u64 = 64;
+/// A write that took longer has moved the moment at which its key expires by too much.
+const LATE: Duration = Duration::from_millis(100);
 /// Time limit of questions about the cache: clients ask them while they connect.
 const GLANCE: Duration = Duration::from_millis(500);
 
@@ -79,14 +81,34 @@ impl Store<'_> {
         Ok(all.pop().ok_or_else(unexpected)??)
     }
 
-    /// The replies to the steps of a plan; `None`: the key was changed since it was read.
+    /// The replies to the steps of a plan; `None`: nothing was done, and the key must be read.
     async fn carry_out(self, key: &Key, mut plan: Plan) -> Result<Option<Vec<Reply>>, Failure> {
         let Some(edit) = plan.edit.take() else { return plan.replies(None) };
-        let Changed { outcome, version } = self.change(key, edit).await?;
+        let begun = Instant::now();
+        let changed = if plan::overwrites(&edit) {
+            let is_made =
+                |it: &Result<Changed, _>| matches!(it, Ok(it) if it.outcome == Outcome::Set);
+            self.common.overwrites.set(key, Box::pin(self.change(key, edit)), is_made).await
+        } else {
+            Some(Box::pin(self.change(key, edit)).await)
+        };
+        let Some(Changed { outcome, mut version }) = changed.transpose()? else {
+            return plan.replies(Some(Outcome::Set));
+        };
         if let (Outcome::Set, Some(moment)) = (outcome, plan.moment) {
+            if begun.elapsed() > LATE {
+                version = Box::pin(self.expire_at(key, version, moment)).await.unwrap_or(version);
+            }
             self.common.note_moment(key, version, moment);
         }
         plan.replies(Some(outcome))
+    }
+
+    /// A time to live counts from the write. If that had to wait, this takes the wait off; returns the new version.
+    async fn expire_at(self, key: &Key, version: u64, moment: i64) -> Option<u64> {
+        let edit = plan::ending_at(moment, Condition::Version(version), now_us() / 1_000);
+        let changed = self.change(key, edit).await.ok()?;
+        (changed.outcome == Outcome::Set).then_some(changed.version)
     }
 
     /// Carries out steps as one change; `None`: the key does not meet the condition of a `WATCH`.
@@ -98,8 +120,9 @@ impl Store<'_> {
     ) -> Result<Option<Vec<Reply>>, Failure> {
         if watched == Condition::Always
             && let Some(plan) = plan::without_reading(steps, now_us() / 1_000)
+            && let Some(replies) = self.carry_out(key, plan).await?
         {
-            return self.carry_out(key, plan).await;
+            return Ok(Some(replies));
         }
         let mut turn = None;
         for attempt in 0..ATTEMPTS_MAX {

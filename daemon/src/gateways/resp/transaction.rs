@@ -1,6 +1,7 @@
 //! `MULTI`, `EXEC` and `WATCH`.
 //!
 //! A transaction on one key is one atomic change. One on several keys is carried out in its order, each key by itself.
+//! Libraries also send every pipeline as a transaction, so a long one runs like a pipeline, but for its last command.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +17,8 @@ use super::wire::OWN_BYTES;
 
 /// Memory of a queued command for each of its keys, besides its bytes.
 const STEP_BYTES: usize = 256;
+/// A transaction with more commands is a bulk load: in its order, it would outlast the timeouts of clients.
+const IN_ORDER_MAX: usize = 100;
 const SEVERAL_WATCHED: &str =
     "WATCH of several keys is not possible: dsync changes each key by itself";
 const OTHER_THAN_WATCHED: &str = "EXECABORT Transaction discarded: after WATCH it can use only \
@@ -88,8 +91,8 @@ impl Transaction {
             return Reply::Status("QUEUED");
         };
         let steps = if let Request::Keys(command) = &request { command.steps.len() } else { 1 };
-        let answer = if let Request::Answer(reply) = &request { reply.elements() } else { 0 };
-        queue.bytes += length + (steps + answer) * STEP_BYTES;
+        let answer = if let Request::Answer(reply) = &request { reply.bytes() } else { 0 };
+        queue.bytes += length + steps * STEP_BYTES + answer;
         let shared = queue.bytes.saturating_sub(OWN_BYTES).next_multiple_of(OWN_BYTES);
         if !queue.backlog.grow_to(shared, common) {
             self.spoil();
@@ -106,11 +109,17 @@ impl Transaction {
 }
 
 impl Session {
-    pub(super) async fn watch(&mut self, keys: Vec<Key>) -> Reply {
+    pub(super) async fn watch(&mut self, keys: Result<Vec<Key>, Reply>) -> Reply {
         if self.transaction.is_open() {
             return Reply::error("WATCH inside MULTI is not allowed");
         }
-        let mut keys: BTreeSet<Key> = keys.into_iter().collect();
+        let mut keys: BTreeSet<Key> = match keys {
+            Ok(keys) => keys.into_iter().collect(),
+            Err(refusal) => {
+                self.transaction.watch = Watch::Failed;
+                return refusal;
+            }
+        };
         let is_new = match &self.transaction.watch {
             Watch::Key(watched, _) => keys.insert(watched.clone()),
             Watch::Nothing | Watch::Failed => true,
@@ -186,10 +195,21 @@ impl Session {
     /// An error of `EXEC` itself would say that nothing was done, so each stands in the array.
     async fn exec_in_order(&mut self, all: Vec<Request>) -> Reply {
         let (mut replies, mut is_down) = (Vec::with_capacity(all.len()), false);
+        let (is_bulk, together) = (all.len() > IN_ORDER_MAX, self.state.limits.in_flight_client);
+        let (mut held, mut counted) = (0, 0);
         let mut all = all.into_iter().peekable();
         while let Some(request) = all.next() {
-            if is_down && matches!(request, Request::Keys(_) | Request::Listing(..)) {
-                replies.push(Reply::error("not carried out: an earlier command has failed"));
+            held += replies.iter().skip(counted).map(Reply::bytes).sum::<usize>();
+            counted = replies.len();
+            if (is_down || held > BACKLOG_EACH)
+                && matches!(request, Request::Keys(_) | Request::Listing(..))
+            {
+                let why = if is_down {
+                    "an earlier command has failed"
+                } else {
+                    "the replies are too long"
+                };
+                replies.push(Reply::error(format!("not carried out: {why}")));
                 continue;
             }
             let Request::Keys(first) = request else {
@@ -198,9 +218,10 @@ impl Session {
             };
             let mut batch = Batch::default();
             batch.push(first);
-            while let Some(Request::Keys(next)) =
-                all.next_if(|next| matches!(next, Request::Keys(it) if batch.admits_in_order(it)))
-            {
+            loop {
+                let may_overtake = is_bulk && all.len() > 1 && batch.steps() < together;
+                let joins = |next: &Request| matches!(next, Request::Keys(it) if batch.admits_in_order(it) || (may_overtake && batch.admits(it)));
+                let Some(Request::Keys(next)) = all.next_if(joins) else { break };
                 batch.push(next);
             }
             let results = match self.store() {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf as _, BytesMut};
+use bytes::{Buf as _, BufMut as _, BytesMut};
 use dsync::net::Stream;
 use dsync::transport::InboundBudget;
 use dsync_core::resp::reply::{Reply, Version};
@@ -86,12 +86,14 @@ impl Wire {
         self.backlog.grow_to(self.backlog.bytes() + by.next_multiple_of(GROWTH), &self.common)
     }
 
-    /// Reads more, or finds the end.
+    /// Reads more within its allowance, or finds the end.
     pub(super) fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.input.capacity() - self.input.len() < READ_BYTES / 4 {
             self.input.reserve(READ_BYTES);
         }
-        self.is_closed = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx))? == 0;
+        let most = self.allowance().saturating_sub(self.input.len()).max(1);
+        let mut room = (&mut self.input).limit(most);
+        self.is_closed = ready!(pin!(self.stream.read_buf(&mut room)).poll(cx))? == 0;
         Poll::Ready(Ok(()))
     }
 

@@ -124,7 +124,7 @@ impl CacheRole {
                 let (role, of, deleted_now) = (self.clone(), of.clone(), Arc::clone(&deleted));
                 // It continues even if nobody waits any more.
                 let deleting = async move {
-                    let result = role.invalidate(of, &deleted_now, until).await;
+                    let result = role.invalidate((of, None), &deleted_now, until).await;
                     sender.send_replace(Some((Instant::now(), result)));
                 };
                 spawn(deleting);
@@ -139,9 +139,19 @@ impl CacheRole {
         both
     }
 
+    /// Deletes all keys that do not have this prefix.
+    pub(super) async fn invalidate_except(
+        &self,
+        prefix: &str,
+        until: Instant,
+    ) -> Result<u64, Fault> {
+        let all = Selector::Prefix(String::new());
+        Box::pin(self.invalidate((all, Some(prefix)), &AtomicU64::new(0), until)).await
+    }
+
     async fn invalidate(
         &self,
-        of: Selector,
+        (of, except): (Selector, Option<&str>),
         deleted: &AtomicU64,
         until: Instant,
     ) -> Result<u64, Fault> {
@@ -165,8 +175,9 @@ impl CacheRole {
                 Query::Keys { of: of.clone(), after, limit: PAGE_MAX }
             };
             let listed = self.page(query, until).await;
-            let (page, more) = listed.map_err(|fault| unfinished(deleted, fault))?;
+            let (mut page, more) = listed.map_err(|fault| unfinished(deleted, fault))?;
             after = page.last().map(|view| view.key.clone());
+            page.retain(|view| except.is_none_or(|prefix| !view.key.as_str().starts_with(prefix)));
             let deletions = page.into_iter().map(|view| self.delete(&of, view, until));
             let mut deletions = futures::stream::iter(deletions).buffer_unordered(TOGETHER);
             while let Some(done) = deletions.next().await {

@@ -3,6 +3,7 @@
 //! - If this node has no write access to a key, the key's home node executes the change, with one
 //!   message and one write. So a key that many nodes write does not move between them. With
 //!   write-back, the node gets write access first, and changes the key by itself.
+//! - If that access is revoked before it arrives, the home node executes the change: it serves all in turn.
 //! - If a read gets no cache line, because the home node is down or does not serve yet, and all
 //!   members use write-through, the read is answered from the backing store. It never returns "does
 //!   not exist" then, because a value that has expired there may still be readable at a node with
@@ -35,12 +36,15 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 const LINE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Timeout of a read from the backing store.
 const PAST: Duration = Duration::from_millis(500);
+const CONTENDED: &str = "other nodes keep taking the key";
 
 /// The result of an attempt.
 enum Attempt<T> {
     Done(T),
     /// Nothing was done, for this reason.
     Again(String),
+    /// Nothing was done, because other nodes take the key away as soon as this one gets it.
+    Contended,
     /// It may have been done.
     Unknown(String),
 }
@@ -87,6 +91,7 @@ impl Cache {
                 ReadResult::Waits(waiting) => match self.fetched(key, waiting, until).await {
                     Attempt::Done(got) => return Ok(got),
                     Attempt::Again(why) | Attempt::Unknown(why) => why,
+                    Attempt::Contended => CONTENDED.to_owned(),
                 },
             };
             if let Some(got) = self.past_all_lines(key, first, until).await {
@@ -146,6 +151,7 @@ impl Cache {
             WaitError::NoGrant => {
                 Attempt::Again("the key's home node did not grant access".to_owned())
             }
+            WaitError::Contended => Attempt::Contended,
             WaitError::Fenced => Attempt::Again("the backing store rejected the change".to_owned()),
             WaitError::Unknown => {
                 Attempt::Unknown("the backing store did not confirm the change".to_owned())
@@ -215,12 +221,12 @@ impl Cache {
         }
         count(&self.shared.counters.writes);
         self.will_write(key, &op);
-        let mut pause = PAUSE;
+        let (mut pause, mut is_contended) = (PAUSE, false);
         loop {
             let table = &self.shared.table;
             let has = self.with(false, |ctx| (table.right(key, ctx), Vec::new())).is_some();
             let here = has || self.shared.config.write == WritePolicy::Back;
-            let attempt = if here {
+            let attempt = if here && !is_contended {
                 self.change_here(key, op.clone(), until).await
             } else {
                 self.change_at_home(key, op.clone(), until).await
@@ -234,6 +240,11 @@ impl Cache {
                     "the cache is full, and other writes took the room that was made".to_owned()
                 }
                 Attempt::Done(changed) => return Ok(changed),
+                Attempt::Contended if Instant::now() + PAUSE_MAX < until => {
+                    is_contended = true;
+                    continue;
+                }
+                Attempt::Contended => CONTENDED.to_owned(),
                 Attempt::Again(why) => why,
                 Attempt::Unknown(why) => return Err(unknown(key, &why)),
             };

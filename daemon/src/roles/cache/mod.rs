@@ -255,7 +255,11 @@ impl CacheRole {
         request: CacheRequest,
         within: Duration,
     ) -> Answer<CacheReply> {
-        let many = matches!(request, CacheRequest::Invalidate { .. });
+        let many = matches!(
+            request,
+            CacheRequest::Invalidate { .. }
+                | CacheRequest::Key(KeyRequest::InvalidateExcept { .. })
+        );
         let budget = if many { INVALIDATE } else { BUDGET + request.wait().min(WAIT_MAX) };
         let until = answer_by(Instant::now() + within.min(budget));
         if let Err(fault) = admit(&request) {

@@ -115,6 +115,9 @@ impl CacheRole {
             KeyRequest::RenewLoad { key, ticket, lease_ms } => {
                 Command::RenewLoad { key, ticket, lease_ms }
             }
+            KeyRequest::InvalidateExcept { prefix } => {
+                return self.invalidate_except(&prefix, until).await.map(CacheReply::Invalidated);
+            }
             KeyRequest::ClearFence { key } => Command::ClearFence(key),
         };
         Ok(CacheReply::Found(self.cache.run(command, until).await? == CommandResult::Is(true)))
@@ -273,7 +276,8 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
         | KeyRequest::Keys { .. }
         | KeyRequest::Load { .. }
         | KeyRequest::RenewLoad { .. }
-        | KeyRequest::ClearFence { .. } => 1,
+        | KeyRequest::ClearFence { .. }
+        | KeyRequest::InvalidateExcept { .. } => 1,
     };
     if count == 0 || count > KEYS_MAX {
         let text = format!("a request with {count} keys: allowed are 1 to {KEYS_MAX}");

@@ -192,8 +192,7 @@ impl Table {
     ) -> Option<T> {
         let mut shard = self.shard(key).lock();
         let session = active.session(key, now);
-        shard.store.peek(key)?.readable(now, session)?;
-        let line = shard.store.get(key)?;
+        let line = shard.store.hit_if(key, |line| line.readable(now, session).is_some())?;
         let (item, _) = line.readable(now, session)?;
         Some(take(item, line))
     }

@@ -7,7 +7,6 @@ use dsync_core::Fault;
 use dsync_core::config::Redis;
 use dsync_core::format::Format;
 use dsync_core::redis::formats;
-use dsync_core::resp::info::{CLOSED, NOT_REDIS};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::io::tcp::{TcpSettings, socket2};
 use redis::{
@@ -202,7 +201,7 @@ pub(super) fn options(redis: &Redis, connect: Duration, answer: Duration) -> Asy
 }
 
 /// A node speaks the protocol of Redis, but runs none of the scripts.
-fn own_node(address: &str, said: &str) -> CannotConnect {
+pub(super) fn own_node(address: &str, said: &str) -> CannotConnect {
     CannotConnect::Refused(format!(
         "{address} is the port of a dsync node ({said}): set REDIS_HOST and REDIS_PORT to those of a \
          Redis server, or STORE=raft"
@@ -211,12 +210,8 @@ fn own_node(address: &str, said: &str) -> CannotConnect {
 
 /// An error before any request was sent, so it had no effect.
 fn not_now(address: &str, error: &redis::RedisError) -> CannotConnect {
-    let said = error_message(error);
-    if said.contains(CLOSED) || said.contains(NOT_REDIS) {
-        return own_node(address, &said);
-    }
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
-        return CannotConnect::NotNow(denied(address, &said));
+        return CannotConnect::NotNow(denied(address, &error_message(error)));
     }
     let mut fault = classify(address, error).fault;
     let foreign = error.kind() == redis::ErrorKind::Parse;
@@ -224,6 +219,7 @@ fn not_now(address: &str, error: &redis::RedisError) -> CannotConnect {
         && fault.code == dsync_core::Code::Unavailable
         && fault.effect != dsync_core::Effect::None
     {
+        let said = error_message(error);
         let whose = if said.contains("certificate") {
             "; REDIS_TLS_CA must contain the CA that signed its certificate, and the certificate \
              must be valid for REDIS_HOST"

@@ -157,17 +157,36 @@ async fn connect(redis: &Redis, host: &str, port: u16) -> Result<TcpStream, Insp
     })
 }
 
+/// The address and the words of a node of dsync that stands in the place of Redis. The client library drops the error
+/// with which such a node closes the connection, or takes it for a wrong password.
+pub(super) async fn dsync_node(redis: &Redis) -> Option<(String, String)> {
+    let asking = async {
+        let first = redis.cluster.first().or(redis.sentinels.first());
+        let (host, port) =
+            first.map_or_else(|| Some((redis.host.clone(), redis.port)), |it| split(it))?;
+        let said =
+            exchange(connect(redis, &host, port).await.ok()?, b"INFO server\r\n").await.ok()?;
+        let refusal = said.contains(NOT_REDIS) || said.contains(CLOSED);
+        let refusal = refusal.then(|| said.trim_start_matches("-ERR").trim().to_owned());
+        Some((format!("{host}:{port}"), refusal.or_else(|| Server::read(&said, &[]).as_dsync())?))
+    };
+    timeout(Duration::from_millis(500), asking).await.ok()?
+}
+
+/// The beginning of the answer to a command.
+async fn exchange(mut to: TcpStream, command: &[u8]) -> std::io::Result<String> {
+    to.write_all(command).await?;
+    let mut answer = vec![0; 512];
+    let read = to.read(&mut answer).await?;
+    answer.truncate(read);
+    Ok(String::from_utf8_lossy(&answer).into_owned())
+}
+
 /// Sends PING, and checks by the first line of the answer whether it is an accessible Redis. The
 /// client library would treat any answer as one of Redis.
-async fn greet(mut to: TcpStream) -> Result<(), InspectError> {
-    let exchange = async {
-        to.write_all(b"*1\r\n$4\r\nPING\r\n").await?;
-        let mut line = vec![0; 512];
-        let read = to.read(&mut line).await?;
-        line.truncate(read);
-        std::io::Result::Ok(String::from_utf8_lossy(&line).into_owned())
-    };
-    let answer = exchange.await.map_err(|error| (RedisClass::Other, error.to_string()))?;
+async fn greet(to: TcpStream) -> Result<(), InspectError> {
+    let answer = exchange(to, b"*1\r\n$4\r\nPING\r\n").await;
+    let answer = answer.map_err(|error| (RedisClass::Other, error.to_string()))?;
     let first = answer.lines().next().unwrap_or_default().to_owned();
     match first.split(' ').next().unwrap_or_default() {
         // The rest of this long message is advice, which the doctor replaces.

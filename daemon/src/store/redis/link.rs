@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::connect::{self, CannotConnect, CheckedConnection, LastKnownStore, RedisConnection};
 use super::failover::Failovers;
 use super::fault::{ErrorClass, classify, out_of_memory};
+use super::inspect;
 use super::reply::reply;
 use super::script::Script;
 use super::sentinel;
@@ -129,6 +130,11 @@ impl RedisLink {
         };
         let servers = last_used.as_ref().map(|last| last.servers(&place)).unwrap_or_default();
         let first = connect::connect(&redis, seed, known, &servers).await;
+        if matches!(first, Err(CannotConnect::NotNow(_)))
+            && let Some((address, said)) = inspect::dsync_node(&redis).await
+        {
+            return Err(connect::own_node(&address, &said));
+        }
         if let Err(refused @ CannotConnect::Refused(_)) = first {
             return Err(refused);
         }

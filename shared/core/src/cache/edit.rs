@@ -47,13 +47,15 @@ pub enum EditKind {
         /// How long the value is kept after it has expired, for readers who wait for the next load.
         stale_ms: u64,
     },
+    /// Sets it. Unlike `Set`, it does not make a lock of a key that must be absent: the condition only guards a read.
+    Store(Value),
 }
 
 impl Edit {
     /// An edit without a condition or a fence. A new value does not expire; otherwise the time to live is kept.
     pub const fn new(kind: EditKind) -> Self {
         let expiry = match kind {
-            EditKind::Set(_) | EditKind::Fill { .. } => Expiry::Never,
+            EditKind::Set(_) | EditKind::Store(_) | EditKind::Fill { .. } => Expiry::Never,
             EditKind::Delete | EditKind::Increment(_) | EditKind::Touch => Expiry::Kept,
         };
         Self { kind, condition: Condition::Always, expiry, fence: None }
@@ -65,7 +67,7 @@ impl Edit {
             return (Changed::Not, Outcome::Unmet(item.value.is_some().then_some(item.version)));
         }
         match (&self.kind, &item.value) {
-            (EditKind::Set(value) | EditKind::Fill { value, .. }, _)
+            (EditKind::Set(value) | EditKind::Store(value) | EditKind::Fill { value, .. }, _)
             | (EditKind::Touch, Some(value)) => (Changed::To(value.clone()), Outcome::Set),
             (EditKind::Touch, None) => (Changed::Not, Outcome::Unmet(None)),
             (EditKind::Delete, None) => (Changed::Not, Outcome::Deleted(false)),
@@ -100,7 +102,9 @@ impl Action {
             Self::Set { value, .. } => Some(value),
             Self::Delete { .. } | Self::Increment { .. } => None,
             Self::Edit(edit) => match &edit.kind {
-                EditKind::Set(value) | EditKind::Fill { value, .. } => Some(value),
+                EditKind::Set(value) | EditKind::Store(value) | EditKind::Fill { value, .. } => {
+                    Some(value)
+                }
                 EditKind::Delete | EditKind::Increment(_) | EditKind::Touch => None,
             },
         }

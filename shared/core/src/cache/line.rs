@@ -26,33 +26,10 @@ use std::collections::VecDeque;
 
 use super::backing::SKIP;
 use super::item::{GrantId, Item, Operation, RevokeKind, Right, Session};
+pub use super::line_events::Env;
 use super::line_events::{
-    Change, DirtyJournal, Effect, Grant, LineState, Revocation, WaitError, Waiter, WritePolicy,
-    WriteResult,
+    Change, Effect, Grant, LineState, Revocation, WaitError, Waiter, WritePolicy, WriteResult,
 };
-
-/// Inputs for each step of a line.
-#[derive(Debug)]
-pub struct Env<'a> {
-    /// The node's clock, in milliseconds.
-    pub now: u64,
-    /// The node's session with the key's home, if the lease of the session and the node's own
-    /// lease are valid.
-    pub session: Option<Session>,
-    /// Generator of ids for requests and writes, unique for this run of the node.
-    pub ids: &'a mut u64,
-    /// When changes are written to the backing store.
-    pub policy: WritePolicy,
-    /// The journal of dirty keys.
-    pub noting: &'a mut dyn DirtyJournal,
-}
-
-impl Env<'_> {
-    fn id(&mut self) -> u64 {
-        *self.ids += 1;
-        *self.ids
-    }
-}
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Cached<V> {
@@ -162,6 +139,10 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
             for waiter in miss.late {
                 self.join(env, waiter, &mut out);
             }
+        }
+        // Two nodes that asked again could take the key from each other for ever.
+        if revoked && miss.right == Right::Exclusive {
+            self.fail_changes(WaitError::Contended, &mut out);
         }
         self.pump(env, &mut out);
         out

@@ -72,6 +72,8 @@ pub enum WaitError {
     NoLease,
     /// The home did not answer, or is no longer the home.
     NoGrant,
+    /// The right to write was revoked before its grant arrived: other nodes want the key too.
+    Contended,
     /// The backing store refused the write: the right to write was revoked or given up.
     Fenced,
     /// The backing store refused a repeated write: the first attempt may have been executed.
@@ -201,5 +203,28 @@ impl LineState {
             Self::Ew => "E_W",
             Self::Mf => "M_F",
         }
+    }
+}
+
+/// Inputs for each step of a line.
+#[derive(Debug)]
+pub struct Env<'a> {
+    /// The node's clock, in milliseconds.
+    pub now: u64,
+    /// The node's session with the key's home, if the lease of the session and the node's own
+    /// lease are valid.
+    pub session: Option<Session>,
+    /// Generator of ids for requests and writes, unique for this run of the node.
+    pub ids: &'a mut u64,
+    /// When changes are written to the backing store.
+    pub policy: WritePolicy,
+    /// The journal of dirty keys.
+    pub noting: &'a mut dyn DirtyJournal,
+}
+
+impl Env<'_> {
+    pub(super) fn id(&mut self) -> u64 {
+        *self.ids += 1;
+        *self.ids
     }
 }

@@ -1,9 +1,11 @@
 //! Cases of write-back lines that the model does not cover.
 
 use super::backing::SKIP;
-use super::item::{Changed, GrantId, Item, Operation, Right, Session};
+use super::item::{Changed, GrantId, Item, Operation, RevokeKind, Right, Session};
 use super::line::{Env, Line};
-use super::line_events::{Change, DirtyJournal, Effect, Grant, WritePolicy, WriteResult};
+use super::line_events::{
+    Change, DirtyJournal, Effect, Grant, Revocation, WaitError, WritePolicy, WriteResult,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Set(u8);
@@ -97,6 +99,18 @@ fn what_cannot_be_noted_is_written_through() {
         "{through:?}"
     );
     assert!(!node.line.owes());
+}
+
+#[test]
+fn a_change_does_not_ask_again_for_a_key_that_is_taken_before_it_arrives() {
+    let mut node = Node::default();
+    node.change(FIRST, 1);
+    let (upto, take) = (GrantId { epoch: 1, seq: 1 }, RevokeKind::Invalidate);
+    node.step(FIRST, |line, env| {
+        line.revoke(env, Revocation { id: 1, session: FIRST, upto, take })
+    });
+    assert_eq!(node.granted(FIRST, 3, 3), [Effect::Fail { waiter: 7, why: WaitError::Contended }]);
+    assert!(node.line.is_empty());
 }
 
 #[test]

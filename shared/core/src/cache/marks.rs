@@ -79,7 +79,9 @@ impl Mark {
             }
             // Readers that extend the life of what they read say nothing about the source.
             EditKind::Touch => {}
-            EditKind::Set(_) | EditKind::Delete | EditKind::Increment(_) => self.load = None,
+            EditKind::Set(_) | EditKind::Store(_) | EditKind::Delete | EditKind::Increment(_) => {
+                self.load = None;
+            }
         }
         if let Some(token) = edit.fence {
             self.fence = Some(Fence { token, until: None });

@@ -98,7 +98,8 @@ pub struct KeySteps {
 impl KeySteps {
     /// Whether they cost less as one change than one by one, and cannot lose a race that way.
     pub fn are_better_together(&self) -> bool {
-        self.steps.first().is_some_and(replaces)
+        let is_plain = |step: &Step| replaces(step) || matches!(step, Step::Expire(..));
+        (self.steps.first().is_some_and(replaces) && self.steps.iter().all(is_plain))
             || self.steps.iter().all(|step| Class::of(step) == Class::Read)
     }
 }
@@ -109,6 +110,7 @@ pub struct Batch {
     keys: BTreeMap<Key, KeySteps>,
     commands: Vec<(Gather, Class, usize)>,
     steps: usize,
+    has_changes: bool,
 }
 
 /// The commands of a batch, waiting for the results of their steps.
@@ -134,18 +136,18 @@ impl Batch {
     /// The same in a transaction, whose changes are made in their order. But a time to live joins the value that it
     /// is for: otherwise a fault between the two would leave a key that never expires.
     pub fn admits_in_order(&self, command: &KeyCommand) -> bool {
-        let only_reads = self.commands.iter().all(|(_, class, _)| *class == Class::Read);
         let joins = |(key, step): &(Key, Step)| {
             self.keys.contains_key(key)
                 && (self.keys.len() == 1 || matches!(step, Step::Expire(..)))
         };
         self.is_empty()
             || command.steps.iter().all(joins)
-            || (command.class() == Class::Read && only_reads)
+            || (command.class() == Class::Read && !self.has_changes)
     }
 
     /// Adds a command.
     pub fn push(&mut self, command: KeyCommand) {
+        self.has_changes |= command.class() != Class::Read;
         self.commands.push((command.gather, command.class(), command.steps.len()));
         for (key, step) in command.steps {
             let of_key = self.keys.entry(key).or_default();
@@ -190,7 +192,8 @@ fn gathered(
         }
     }
     if let Some(failure) = failed {
-        return Err(failure.after(if class == Class::Read { 0 } else { replies.len() }));
+        let is_untouched = class == Class::Read || replies.is_empty();
+        return Err(if is_untouched { failure } else { failure.in_part() });
     }
     let ones = replies.iter().filter(|reply| **reply == Reply::Integer(1)).count();
     Ok(match gather {

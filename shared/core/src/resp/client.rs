@@ -169,6 +169,9 @@ pub(super) fn command(subcommand: &[u8], arguments: &[&[u8]]) -> Result<ClientCo
             ClientCommand::Nothing
         }
         ("reply", [state]) if is(state, "on") => ClientCommand::Nothing,
+        ("tracking" | "caching", _) => {
+            return Err(Reply::error("dsync has no client-side caching"));
+        }
         ("reply", [_]) => return Err(Reply::error("dsync answers every command")),
         ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) => return Err(Reply::syntax()),
         (

@@ -23,6 +23,10 @@ pub struct About<'a> {
     pub version: &'a str,
     /// Number of its clients.
     pub clients: u64,
+    /// Connections since its start.
+    pub connections: u64,
+    /// Requests since its start.
+    pub requests: u64,
     /// The backing store, if it has answered.
     pub usage: Option<&'a Usage>,
 }
@@ -48,7 +52,7 @@ pub fn needs_usage(wanted: &[Vec<u8>]) -> bool {
 
 /// The reply to `INFO`.
 pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
-    let About { node, version, clients, usage } = about;
+    let About { node, version, clients, connections, requests, usage } = about;
     let server = format!(
         "redis_version:{REDIS_VERSION}\nredis_mode:standalone\nserver_name:dsync\n\
          dsync_version:{version}\ndsync_node:{node}\n"
@@ -63,9 +67,18 @@ pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
         ("Clients", format!("connected_clients:{clients}\nblocked_clients:0\n")),
         ("Memory", memory.unwrap_or_default()),
         ("Persistence", "loading:0\n".to_owned()),
+        (
+            "Stats",
+            format!(
+                "total_connections_received:{connections}\ntotal_commands_processed:{requests}\n"
+            ),
+        ),
         ("Replication", "role:master\nconnected_slaves:0\n".to_owned()),
         ("Cluster", "cluster_enabled:0\n".to_owned()),
-        ("Keyspace", keys.map(|keys| format!("db0:keys={keys}\n")).unwrap_or_default()),
+        (
+            "Keyspace",
+            keys.map(|keys| format!("db0:keys={keys},expires=0,avg_ttl=0\n")).unwrap_or_default(),
+        ),
     ];
     let sections = sections.iter().filter(|(name, _)| is_wanted(name, wanted));
     let texts: Vec<_> = sections.map(|(name, lines)| format!("# {name}\n{lines}")).collect();

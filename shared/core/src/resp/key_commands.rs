@@ -172,7 +172,7 @@ fn set_with(bytes: &[u8], mut options: &[&[u8]], clock: Clock<'_>) -> Result<Ste
             match comparison(option, argument) {
                 Some(comparison) if when == When::Always => when = comparison,
                 None if is_free && Clock::option(option).is_some() => {
-                    time = Some((option, argument))
+                    time = Some((option, argument));
                 }
                 _ => return Err(Reply::syntax()),
             }

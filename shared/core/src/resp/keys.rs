@@ -10,6 +10,13 @@ use crate::cache::op::{KEY_MAX, Key};
 
 /// Number of databases.
 pub const DATABASES: u8 = 16;
+/// How the names begin that are not their Redis keys.
+pub const ESCAPE: &str = "~";
+
+/// The prefixes of all such names in a database.
+pub fn escaped(db: u8) -> [String; 2] {
+    [format!("~{db}:"), format!("~{db}=")]
+}
 
 /// The name in the cache of a key that is text. It is not checked: the cache has no other.
 pub fn name_of_text<'a>(db: u8, key: &'a str, buffer: &'a mut String) -> &'a str {

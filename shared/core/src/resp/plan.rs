@@ -12,6 +12,9 @@ use crate::cache::edit::{Edit, EditKind};
 use crate::cache::item::Expiry;
 use crate::cache::op::{Condition, Outcome, Value};
 
+/// Maximum size of all values that the steps of one change compute: the node does nothing else meanwhile.
+const COMPUTED_MAX: usize = 16 * 1024 * 1024;
+
 /// A key, as it was read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Held {
@@ -48,10 +51,14 @@ enum Replies {
     Known(Vec<Reply>),
     /// The outcome of the change is the reply to the only step.
     OfOutcome(SetReply),
+    /// Those of `INCRBY` and `EXPIRE`, if the key holds a number.
+    OfCounter,
+    /// None: the steps are refused.
+    TooLarge,
 }
 
 impl Plan {
-    /// The replies to the steps, given the outcome of the change; `None`: the key was changed since it was read.
+    /// The replies to the steps, given the outcome of the change; `None`: nothing was done, and the key must be read.
     ///
     /// # Errors
     /// The store has refused the change.
@@ -60,7 +67,18 @@ impl Plan {
             (Replies::Known(all), None | Some(Outcome::Set | Outcome::Deleted(_))) => {
                 return Ok(Some(all));
             }
-            (Replies::Known(_), Some(Outcome::Unmet(_))) => return Ok(None),
+            (Replies::OfCounter, Some(Outcome::Number(sum))) => {
+                return Ok(Some(vec![Reply::Integer(sum), Reply::Integer(1)]));
+            }
+            (Replies::Known(_), Some(Outcome::Unmet(_)))
+            | (Replies::OfCounter, Some(Outcome::NotANumber | Outcome::Overflow)) => {
+                return Ok(None);
+            }
+            (Replies::TooLarge, _) => {
+                return Err(Failure::Refused(format!(
+                    "the transaction rewrites its value too often: at most {COMPUTED_MAX} bytes in all"
+                )));
+            }
             (Replies::OfOutcome(reply), Some(Outcome::Set)) => reply.of(true, None),
             (Replies::OfOutcome(reply), Some(Outcome::Unmet(_))) => reply.of(false, None),
             (_, Some(Outcome::Deleted(existed))) => Reply::count(existed),
@@ -68,7 +86,8 @@ impl Plan {
             (_, Some(Outcome::NotANumber)) => Reply::not_an_integer(),
             (_, Some(Outcome::Overflow)) => Reply::overflow(),
             (_, Some(Outcome::Full { .. } | Outcome::NoRoom(_))) => return Err(Failure::Full),
-            (_, None | Some(Outcome::StaleFence(_) | Outcome::Superseded)) => {
+            (_, None | Some(Outcome::StaleFence(_) | Outcome::Superseded))
+            | (Replies::OfCounter, Some(Outcome::Set | Outcome::Unmet(_))) => {
                 return Err(Failure::Unknown(format!("the cache has answered {outcome:?}")));
             }
         };
@@ -81,13 +100,23 @@ pub(super) fn replaces(step: &Step) -> bool {
     matches!(step, Step::Set(_, When::Always, end, SetReply::Status) if *end != End::Kept)
 }
 
+/// Whether a change leaves nothing of what the key had.
+pub fn overwrites(edit: &Edit) -> bool {
+    let is_new_end = matches!(edit.expiry, Expiry::Never | Expiry::After(_));
+    matches!(edit.kind, EditKind::Set(_)) && edit.condition == Condition::Always && is_new_end
+}
+
 /// The plan for steps that need no read. `now_ms`: the time since 1970.
 pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
     match steps {
         [first, ..] if replaces(first) => {
-            let mut plan = after_reading(steps, Held::default(), now_ms);
-            let edit = plan.edit.take().unwrap_or_else(|| Edit::new(EditKind::Delete));
-            Some(Plan { edit: Some(Edit { condition: Condition::Always, ..edit }), ..plan })
+            Some(evaluate(steps, Held::default(), (Condition::Always, now_ms)))
+        }
+        // A rate limiter: with a read, its clients would lose races all the time.
+        [Step::Add(by), expire @ Step::Expire(..)] => {
+            let plan = native(expire, now_ms).filter(|plan| plan.moment.is_none())?;
+            let edit = plan.edit.map(|edit| Edit { kind: EditKind::Increment(*by), ..edit });
+            Some(Plan { edit, moment: None, replies: Replies::OfCounter })
         }
         [only] => native(only, now_ms),
         _ => None,
@@ -129,25 +158,49 @@ fn native(step: &Step, now_ms: i64) -> Option<Plan> {
 /// The plan for steps on a key that was read. `now_ms`: the time since 1970.
 pub fn after_reading(steps: &[Step], held: Held, now_ms: i64) -> Plan {
     let condition = held.unchanged();
+    evaluate(steps, held, (condition, now_ms))
+}
+
+fn evaluate(steps: &[Step], held: Held, (condition, now_ms): (Condition, i64)) -> Plan {
     let Held { value, ttl_ms, moment, .. } = held;
     let (bytes, tags) = value.map(|value| (value.bytes, value.tags)).unzip();
     // A key that is read in its last millisecond is still there.
     let ttl_ms = ttl_ms.filter(|_| bytes.is_some()).map(|ms| ms.max(1));
     let mut slot = Slot { value: bytes, ttl_ms, moment, now_ms, ..Slot::default() };
-    let replies = steps.iter().map(|step| slot.apply(step).unwrap_or_else(|error| error)).collect();
+    let mut replies = Vec::with_capacity(steps.len());
+    for step in steps {
+        replies.push(slot.apply(step).unwrap_or_else(|error| error));
+        if slot.computed > COMPUTED_MAX {
+            return Plan { edit: None, moment: None, replies: Replies::TooLarge };
+        }
+    }
     let expiry = match slot.ttl_ms {
         None => Expiry::Never,
         Some(ms) if slot.has_new_end => Expiry::After(ms),
         Some(_) => Expiry::Kept,
     };
     let kind = match (slot.value, slot.written) {
-        (None, _) => tags.map(|_| EditKind::Delete),
+        (None, Written::Nothing) => None,
+        // Also if the key is missing: that ends its load.
+        (None, _) => Some(EditKind::Delete),
         (Some(_), Written::Nothing) => slot.has_new_end.then_some(EditKind::Touch),
         (Some(bytes), written) => {
             let tags = tags.filter(|_| written == Written::Edited).unwrap_or_default();
-            Some(EditKind::Set(Value { bytes, tags }))
+            let looks_like_a_lock = condition == Condition::Absent && expiry != Expiry::Never;
+            let kind =
+                if looks_like_a_lock && !slot.is_taken { EditKind::Store } else { EditKind::Set };
+            Some(kind(Value { bytes, tags }))
         }
     };
     let edit = kind.map(|kind| Edit { kind, condition, expiry, fence: None });
     Plan { edit, moment: slot.moment, replies: Replies::Known(replies) }
+}
+
+/// The change that makes a key expire at this moment, which may have passed. Both times are since 1970.
+pub fn ending_at(moment: i64, condition: Condition, now_ms: i64) -> Edit {
+    let edit = match End::At(moment).ttl_ms(now_ms) {
+        Some(ms @ 1..) => Edit { expiry: Expiry::After(ms), ..Edit::new(EditKind::Touch) },
+        Some(0) | None => Edit::new(EditKind::Delete),
+    };
+    Edit { condition, ..edit }
 }

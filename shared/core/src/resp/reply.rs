@@ -1,5 +1,7 @@
 //! Replies, and their bytes in both versions of the protocol.
 
+use std::ops::Range;
+
 use super::number::count;
 use crate::cache::op::{Bytes, VALUE_MAX};
 use crate::{Code, Effect, Fault};
@@ -25,6 +27,8 @@ pub enum Reply {
     Integer(i64),
     /// Any bytes.
     Bulk(Bytes),
+    /// Some of them, without a copy.
+    Part(Bytes, Range<usize>),
     /// Text for people.
     Text(String),
     /// No value.
@@ -102,6 +106,9 @@ impl Reply {
             Self::Error(text) => line(b'-', text, out),
             Self::Integer(number) => header(b':', *number, out),
             Self::Bulk(bytes) => string(b'$', bytes.as_slice(), out),
+            Self::Part(all, part) => {
+                string(b'$', all.as_slice().get(part.clone()).unwrap_or_default(), out);
+            }
             Self::Text(text) if is_new => string(b'=', format!("txt:{text}").as_bytes(), out),
             Self::Text(text) => string(b'$', text.as_bytes(), out),
             Self::Nil | Self::NilArray if is_new => out.extend_from_slice(b"_\r\n"),
@@ -117,12 +124,17 @@ impl Reply {
         &[]
     }
 
-    /// Number of the replies within it, at any depth.
-    pub fn elements(&self) -> usize {
-        let (Self::Array(all) | Self::Map(all) | Self::Set(all) | Self::Push(all)) = self else {
-            return 0;
-        };
-        all.iter().map(|element| 1 + element.elements()).sum()
+    /// About the memory that it holds.
+    pub fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Status(_) | Self::Integer(_) | Self::Nil | Self::NilArray => 0,
+                Self::Error(text) | Self::Text(text) => text.len(),
+                Self::Bulk(bytes) | Self::Part(bytes, _) => bytes.as_slice().len(),
+                Self::Array(all) | Self::Map(all) | Self::Set(all) | Self::Push(all) => {
+                    all.iter().map(Self::bytes).sum()
+                }
+            }
     }
 
     /// Appends all of it.
@@ -213,14 +225,11 @@ impl Failure {
         Reply::Error(self.text())
     }
 
-    /// The same failure, of a command that has changed other keys.
+    /// The same failure, of a command that may have changed other keys.
     #[must_use]
-    pub fn after(self, changed: usize) -> Self {
-        if changed == 0 {
-            return self;
-        }
+    pub fn in_part(self) -> Self {
         let why = if let Self::Unknown(why) = self { why } else { self.text() };
-        Self::Unknown(format!("done for {changed} of the keys, but not for all: {why}"))
+        Self::Unknown(format!("it may be done for some of the keys: {why}"))
     }
 
     /// The same failure, of a request that changes nothing.

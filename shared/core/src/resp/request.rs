@@ -14,6 +14,8 @@ use crate::cache::op::Key;
 
 /// Maximum length of a pattern: matching takes this times the length of a key.
 const PATTERN_MAX: usize = 4_096;
+/// Maximum number of patterns of `CONFIG GET`.
+const SETTINGS_MAX: usize = 64;
 
 /// What a command asks for.
 #[derive(Debug, Clone, PartialEq)]
@@ -53,8 +55,8 @@ pub enum Control {
     Exec,
     /// `DISCARD`.
     Discard,
-    /// `WATCH`.
-    Watch(Vec<Key>),
+    /// `WATCH`, with its keys or the error for one of them.
+    Watch(Result<Vec<Key>, Reply>),
     /// `SUBSCRIBE` and the like.
     Subscribe(Subscribe),
     /// `RESET`.
@@ -126,9 +128,7 @@ fn read<S: LoadedScripts>(
         ("discard", _) => control(Control::Discard),
         ("reset", _) => control(Control::Reset),
         ("quit", _) => control(Control::Quit),
-        ("watch", keys) => {
-            control(Control::Watch(keys.iter().map(|it| stored(db, it)).collect::<Result<_, _>>()?))
-        }
+        ("watch", keys) => control(Control::Watch(keys.iter().map(|it| stored(db, it)).collect())),
         ("subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe", names) => {
             control(Control::Subscribe(Subscribe { command: name, names: owned(names) }))
         }
@@ -157,7 +157,9 @@ fn read<S: LoadedScripts>(
         }
         ("ping", [] | [_]) => Ok(Request::Ping(arguments.first().map(Reply::bulk))),
         ("info", sections) => Ok(Request::Info(owned(sections))),
-        ("config", [get, patterns @ ..]) if is(get, "get") && !patterns.is_empty() => {
+        ("config", [get, patterns @ ..])
+            if is(get, "get") && (1..=SETTINGS_MAX).contains(&patterns.len()) =>
+        {
             patterns.iter().map(|it| pattern(it)).collect::<Result<_, _>>().map(Request::Config)
         }
         ("sentinel", [subcommand, rest @ ..]) => {
@@ -186,7 +188,7 @@ fn fixed_reply(name: &str, arguments: &[&[u8]], now_us: i64) -> Option<Reply> {
         ("cluster" | "readonly" | "readwrite", _) => {
             Reply::error("This instance has cluster support disabled")
         }
-        ("config", [get]) if is(get, "get") => Reply::arity("config|get"),
+        ("config", [get, ..]) if is(get, "get") => Reply::arity("config|get"),
         ("config", [set, ..]) if is(set, "set") => {
             Reply::error("dsync is configured by its .env file")
         }

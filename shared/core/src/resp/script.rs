@@ -39,6 +39,8 @@ pub enum Meaning {
     Extend(bool),
     /// The milliseconds that an owned key has left, or 0. True: nil if it is not owned.
     TimeLeft(bool),
+    /// Sets an owned key again, for so many milliseconds; 1 or 0.
+    SetAgain,
     /// Takes a missing key for so many milliseconds; 1 or 0.
     Take,
     /// Takes a key that is missing, or that begins with the same token of the given length; `OK` or nil.
@@ -87,9 +89,8 @@ impl<'a> Run<'a> {
             }
             Meaning::RenewOrPersist if is_owned && self.has_time()? => self.with_time("expire")?,
             Meaning::RenewOrPersist if is_owned => self.call("persist", &[]).and(Ok(one))?,
-            Meaning::RenewOrTake | Meaning::Take if is_missing => {
-                self.call("set", &[first, b"px", self.argument(2)?]).and(Ok(one))?
-            }
+            Meaning::SetAgain if is_owned => self.take(first)?,
+            Meaning::RenewOrTake | Meaning::Take if is_missing => self.take(first)?,
             Meaning::Extend(if_positive) if is_owned => self.extend(if_positive)?,
             Meaning::TimeLeft(_) if is_owned => Reply::count(self.slot.ttl_ms.unwrap_or(0)),
             Meaning::TakeOrReenter => self.take_or_reenter(first)?,
@@ -114,6 +115,7 @@ impl<'a> Run<'a> {
             | Meaning::RenewOrTake
             | Meaning::Extend(_)
             | Meaning::TimeLeft(false)
+            | Meaning::SetAgain
             | Meaning::Take
             | Meaning::Swap => zero,
         })
@@ -140,6 +142,12 @@ impl<'a> Run<'a> {
         self.call(name, &[])
     }
 
+    fn take(&mut self, value: &[u8]) -> Result<Reply, Reply> {
+        self.call("set", &[value, b"px", self.argument(2)?])?;
+        self.slot.is_taken = true;
+        Ok(Reply::Integer(1))
+    }
+
     fn extend(&mut self, if_positive: bool) -> Result<Reply, Reply> {
         let Some(left) = self.slot.ttl_ms else { return Ok(Reply::Integer(0)) };
         let adds = self.argument(3).is_ok_and(|replaces| replaces == b"0");
@@ -157,6 +165,7 @@ impl<'a> Run<'a> {
             return Ok(Reply::Nil);
         }
         self.call("set", &[value])?;
+        self.slot.is_taken = true;
         self.call("pexpire", &[self.argument(3)?]).and(Ok(Reply::OK))
     }
 }

@@ -1,5 +1,7 @@
 //! What commands do to one key.
 
+use std::ops::Range;
+
 use super::number::{self, count};
 use super::reply::Reply;
 use super::script::ScriptCall;
@@ -137,6 +139,10 @@ pub(super) struct Slot {
     pub(super) now_ms: i64,
     pub(super) written: Written,
     pub(super) has_new_end: bool,
+    /// It was set on condition that it is missing, as a lock is.
+    pub(super) is_taken: bool,
+    /// The bytes of all values that were computed.
+    pub(super) computed: usize,
 }
 
 impl SetReply {
@@ -159,7 +165,9 @@ impl Slot {
             Step::Exists => Reply::count(previous.is_some()),
             Step::Length => Reply::count(self.bytes().len()),
             Step::Type => Reply::Status(if previous.is_some() { "string" } else { "none" }),
-            Step::Range(from, to) => Reply::bulk(range(self.bytes(), *from, *to)),
+            Step::Range(from, to) => {
+                Reply::Part(previous.unwrap_or_default(), range(self.bytes().len(), *from, *to))
+            }
             Step::TimeLeft(unit) => self.time(*unit, self.ttl_ms.map(count)),
             Step::EndTime(unit) => {
                 let end = |ttl| self.moment.unwrap_or(self.now_ms.saturating_add(count(ttl)));
@@ -169,6 +177,7 @@ impl Slot {
                 let is_set = self.holds(when);
                 if is_set {
                     (self.value, self.written) = (Some(value.clone()), Written::Replaced);
+                    self.is_taken = *when == When::Absent;
                     self.expire(*end);
                 }
                 reply.of(is_set, previous)
@@ -241,18 +250,19 @@ impl Slot {
     /// Returns whether the key existed.
     fn delete(&mut self) -> bool {
         let existed = self.value.take().is_some();
-        if existed {
-            (self.ttl_ms, self.moment) = (None, None);
-            (self.written, self.has_new_end) = (Written::Replaced, true);
-        }
+        (self.ttl_ms, self.moment) = (None, None);
+        (self.written, self.has_new_end) = (Written::Replaced, true);
         existed
     }
 
     /// Returns whether the key existed.
     fn expire(&mut self, end: End) -> bool {
         let ttl_ms = end.ttl_ms(self.now_ms);
-        if self.value.is_none() || ttl_ms == Some(0) {
+        if ttl_ms == Some(0) {
             return self.delete();
+        }
+        if self.value.is_none() {
+            return false;
         }
         if end != End::Kept && (ttl_ms.is_some() || self.ttl_ms.is_some()) {
             (self.ttl_ms, self.moment, self.has_new_end) = (ttl_ms, end.moment(), true);
@@ -266,6 +276,7 @@ impl Slot {
         if length > VALUE_MAX {
             return Err(too_long(length));
         }
+        self.computed += length;
         (self.value, self.written) = (Some(value.into()), self.written.max(Written::Edited));
         Ok(Reply::count(length))
     }
@@ -292,13 +303,13 @@ fn too_long(bytes: usize) -> Reply {
 }
 
 /// Both ends are included, and a negative one counts from the last byte.
-fn range(bytes: &[u8], from: i64, to: i64) -> &[u8] {
+fn range(length: usize, from: i64, to: i64) -> Range<usize> {
     if to < from && from < 0 {
-        return &[];
+        return 0..0;
     }
     let place = |at: i64| {
-        let at = if at < 0 { at.saturating_add(count(bytes.len())) } else { at };
+        let at = if at < 0 { at.saturating_add(count(length)) } else { at };
         usize::try_from(at).unwrap_or(0)
     };
-    bytes.get(place(from)..bytes.len().min(place(to).saturating_add(1))).unwrap_or_default()
+    place(from)..length.min(place(to).saturating_add(1))
 }

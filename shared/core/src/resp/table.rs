@@ -53,11 +53,11 @@ pub const COMMANDS: &[Command] = commands! {
     Write PAIRS: "mset" -3, "msetnx" -3;
     Read ONE: "strlen" 2, "getrange" 4, "substr" 4, "ttl" 2, "pttl" 2, "expiretime" 2,
         "pexpiretime" 2, "type" 2;
-    Write NONE: "eval" -3, "evalsha" -3;
+    Write NONE: "eval" -3, "evalsha" -3, "script" -2;
     Read NONE: "keys" 2, "scan" -2, "randomkey" 1, "dbsize" 1;
     Flush NONE: "flushdb" -1, "flushall" -1;
     Other ALL: "watch" -2;
-    Other NONE: "multi" 1, "exec" 1, "discard" 1, "unwatch" 1, "script" -2, "function" -2,
+    Other NONE: "multi" 1, "exec" 1, "discard" 1, "unwatch" 1, "function" -2,
         "ping" -1, "echo" 2, "time" 1, "wait" 3, "select" 2, "client" -2, "info" -1, "config" -2,
         "command" -1, "role" 1, "cluster" -2, "readonly" 1, "readwrite" 1, "sentinel" -2,
         "subscribe" -2, "psubscribe" -2, "unsubscribe" -1, "punsubscribe" -1;

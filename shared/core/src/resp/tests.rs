@@ -1,1 +1,165 @@
-//! Tests.
+//! What needs no node. `tests/tests/resp` compares the commands with a Redis.
+
+use proptest::prelude::*;
+
+use super::batch::{Batch, KeyCommand};
+use super::key_commands::key_command;
+use super::plan::{Held, after_reading, ending_at, without_reading};
+use super::reply::{Failure, Reply};
+use super::script::{Meaning, Script, ScriptCall, recognise};
+use super::sentinel::is_neighbour;
+use super::step::Step;
+use super::table::is_redis;
+use super::{glob, keys, number};
+use crate::cache::edit::EditKind;
+use crate::cache::item::Expiry;
+use crate::cache::op::{Condition, Value};
+
+fn command(line: &str) -> KeyCommand {
+    let words: Vec<&str> = line.split(' ').collect();
+    let arguments: Vec<&[u8]> = words[1..].iter().map(|word| word.as_bytes()).collect();
+    key_command(words[0], &arguments, (0, 0)).unwrap()
+}
+
+fn batch(lines: &[&str]) -> Batch {
+    let mut batch = Batch::default();
+    for line in lines {
+        batch.push(command(line));
+    }
+    batch
+}
+
+#[test]
+fn a_pipeline_waits_where_the_kind_of_command_changes() {
+    assert!(batch(&["set a 1"]).admits(&command("incr b")));
+    for (first, then) in [("set lock 1 nx", "get a"), ("set a 1", "del lock"), ("get a", "set b 1")]
+    {
+        assert!(!batch(&[first]).admits(&command(then)), "{first}, {then}");
+    }
+}
+
+#[test]
+fn a_transaction_sets_a_value_and_its_time_in_one_write() {
+    assert!(!batch(&["set a 1"]).admits_in_order(&command("set b 1")));
+    assert!(!batch(&["mset a 1 b 1"]).admits_in_order(&command("set a 2")));
+    assert!(batch(&["mset a 1 b 1"]).admits_in_order(&command("expire a 5")));
+    let (mut keys, _) = batch(&["mset a 1 b 1", "expire a 5"]).split();
+    let edit = without_reading(&keys.pop_first().unwrap().1.steps, 0).unwrap().edit.unwrap();
+    assert_eq!((edit.condition, edit.expiry), (Condition::Always, Expiry::After(5_000)));
+}
+
+#[test]
+fn a_command_that_was_done_in_part_does_not_say_that_nothing_was_done() {
+    let down = || Err(Failure::Unavailable("why".to_owned()));
+    let result =
+        |line, steps: [_; 2]| batch(&[line]).split().1.results(steps).remove(0).unwrap_err();
+    assert!(matches!(result("mset a 1 b 1", [down(), Ok(Reply::OK)]), Failure::Unknown(_)));
+    assert!(matches!(result("mset a 1 b 1", [down(), down()]), Failure::Unavailable(_)));
+    assert!(matches!(result("mget a b", [Ok(Reply::Nil), down()]), Failure::Unavailable(_)));
+    let doubt = Err(Failure::Unknown("why".to_owned()));
+    assert!(matches!(result("del a b", [down(), doubt]), Failure::Unknown(_)));
+}
+
+#[test]
+fn a_script_is_known_whatever_its_layout() {
+    let release = Some(Script::OnKey(Meaning::IfOwned("del")));
+    let plain =
+        "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
+    assert_eq!(recognise(plain.as_bytes()), release);
+    let spread = plain.replace("'get'", "\"GET\"").replace(" then ", " --[[ a ]] then -- b\r\n\t");
+    assert_eq!(recognise(format!("{spread};").as_bytes()), release);
+    for (from, to) in
+        [("==", "~="), ("KEYS[1]) end", "KEYS[2]) end"), ("'del'", "'incr'"), (" end", " -- end")]
+    {
+        assert_eq!(recognise(plain.replace(from, to).as_bytes()), None, "{to}");
+    }
+}
+
+#[test]
+fn a_script_changes_only_the_key_that_it_owns() {
+    let held = || {
+        let value = Value { bytes: b"me"[..].into(), ..Value::default() };
+        Held { value: Some(value), version: 7, ttl_ms: Some(100), moment: None }
+    };
+    let edit = |meaning, owner: &str| {
+        let arguments = [owner, "50", "0"].map(|word| word.as_bytes().into()).into();
+        let step = Step::Script(ScriptCall { meaning, arguments });
+        after_reading(&[step], held(), 0).edit.map(|edit| (edit.kind, edit.condition, edit.expiry))
+    };
+    let renewed = |ms| Some((EditKind::Touch, Condition::Version(7), Expiry::After(ms)));
+    for (meaning, ms) in [
+        (Meaning::Extend(true), 150),
+        (Meaning::RenewOrTake, 50),
+        (Meaning::RenewIfPositive, 50),
+        (Meaning::RenewOrPersist, 50_000),
+        (Meaning::StatusIfOwned("pexpire"), 50),
+    ] {
+        assert_eq!((edit(meaning, "me"), edit(meaning, "you")), (renewed(ms), None), "{meaning:?}");
+    }
+    for meaning in [Meaning::Take, Meaning::TakeOrReenter, Meaning::ReleaseOrMissing, Meaning::Swap]
+    {
+        assert_eq!(edit(meaning, "you"), None, "{meaning:?}");
+    }
+}
+
+#[test]
+fn a_late_write_still_ends_at_its_moment() {
+    let at = |now| ending_at(8_000, Condition::Version(7), now);
+    assert_eq!((at(3_000).kind, at(3_000).expiry), (EditKind::Touch, Expiry::After(5_000)));
+    assert_eq!((at(9_000).kind, at(9_000).condition), (EditKind::Delete, Condition::Version(7)));
+}
+
+#[test]
+fn floats_add_up_as_decimals() {
+    for (one, other, sum) in
+        [(0.1, 0.2, "0.3"), (1.0, -1.1, "-0.1"), (5e3, 2e2, "5200"), (-0.5, 0.5, "0")]
+    {
+        assert_eq!(number::sum(one, other).unwrap(), sum);
+    }
+}
+
+#[test]
+fn a_pattern_of_many_stars_is_quick() {
+    assert!(!glob::matches(&b"a*".repeat(500), &[b'a'; 499]));
+}
+
+#[test]
+fn first_bytes_tell_a_redis_client() {
+    for (bytes, is) in [
+        ("*", Some(true)),
+        ("\r\nDel k", Some(true)),
+        ("PI", None),
+        ("PIX", Some(false)),
+        ("SSH-2.0", Some(false)),
+    ] {
+        assert_eq!(is_redis(bytes.as_bytes()), is, "{bytes}");
+    }
+}
+
+#[test]
+fn a_caller_through_a_published_port_is_no_neighbour() {
+    let hex = |address: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(address));
+    let (gateway, network, mask) =
+        (hex([172, 18, 0, 1]), hex([172, 18, 0, 0]), hex([255, 255, 0, 0]));
+    let routes = format!(
+        "Iface\tDestination\tGateway\neth0\t00000000\t{gateway}\t0003\t0\t0\t0\t00000000\t0\n\
+         eth0\t{network}\t00000000\t0001\t0\t0\t0\t{mask}\t0\n"
+    );
+    let is = |caller: &str| is_neighbour(caller.parse().unwrap(), [172, 18, 0, 5].into(), &routes);
+    assert!(["172.18.0.9", "::ffff:172.18.0.9", "127.0.0.1", "::1"].into_iter().all(is));
+    assert!(!["172.18.0.1", "172.18.0.5", "192.168.65.1"].into_iter().any(is));
+}
+
+proptest! {
+    #[test]
+    fn a_scan_finds_every_key_by_any_of_its_beginnings(
+        db in 0..keys::DATABASES,
+        key in prop_oneof![any::<Vec<u8>>(), "[~0:=aü\n]{0,6}".prop_map(String::into_bytes)],
+        cut in any::<prop::sample::Index>(),
+    ) {
+        let name = keys::stored(db, &key).unwrap();
+        let prefixes = keys::prefixes(db, &key[..cut.index(key.len() + 1)]);
+        prop_assert_eq!(prefixes.iter().filter(|it| name.as_str().starts_with(*it)).count(), 1);
+        prop_assert_eq!(keys::original(name.as_str()), Some((db, key)));
+    }
+}

@@ -236,6 +236,10 @@ const fn of_keys(request: &KeyRequest) -> Spec {
         KeyRequest::ClearFence { .. } => {
             Spec::new("cache clear-fence", Admin, Kind::Change, NotIdempotent, FIRST)
         }
+        KeyRequest::InvalidateExcept { .. } => {
+            Spec::new("cache invalidate --all", Admin, Kind::Invalidate, NotIdempotent, FIRST)
+                .slow()
+        }
     }
 }
 

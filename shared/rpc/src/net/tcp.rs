@@ -37,6 +37,7 @@ const BOOT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
 const BOOT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 
 /// The address at which a connection has arrived; `None`: it is not plain TCP.
+#[doc(hidden)]
 pub fn local_address(stream: &Stream) -> Option<SocketAddr> {
     let stream: &dyn std::any::Any = &**stream;
     stream.downcast_ref::<TcpStream>()?.local_addr().ok()

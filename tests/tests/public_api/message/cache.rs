@@ -124,7 +124,7 @@ fn value() -> Value {
     Value { bytes: any::<Bytes>(), tags: any::<Arc<[Tag]>>() }
 }
 
-fn key_request() -> [KeyRequest; 8] {
+fn key_request() -> [KeyRequest; 9] {
     let key = any::<LongKey>;
     [
         KeyRequest::Get { keys: vec![key()], max_stale_ms: any::<Option<u64>>() },
@@ -135,6 +135,7 @@ fn key_request() -> [KeyRequest; 8] {
         KeyRequest::Load { key: key(), lease_ms: 1_u64, wait_ms: 1_u64, stale_ms: 1_u64 },
         KeyRequest::RenewLoad { key: key(), ticket: any::<u64>(), lease_ms: any::<u64>() },
         KeyRequest::ClearFence { key: key() },
+        KeyRequest::InvalidateExcept { prefix: any::<String>() },
     ]
 }
 
@@ -153,7 +154,7 @@ fn since_format_3() -> ([CacheRequest; 3], [CacheReply; 4], [Outcome; 3], [LoadT
     )
 }
 
-fn edit() -> (Edit, [EditKind; 5], [Expiry; 4]) {
+fn edit() -> (Edit, [EditKind; 6], [Expiry; 4]) {
     (
         Edit { kind: any(), condition: any::<Condition>(), expiry: any(), fence: Some(1_u64) },
         [
@@ -162,6 +163,7 @@ fn edit() -> (Edit, [EditKind; 5], [Expiry; 4]) {
             EditKind::Increment(any::<i64>()),
             EditKind::Touch,
             EditKind::Fill { value: any::<Value>(), ticket: any::<u64>(), stale_ms: any::<u64>() },
+            EditKind::Store(any::<Value>()),
         ],
         [Expiry::Kept, Expiry::Never, Expiry::After(1_u64), Expiry::AfterIfNone(1_u64)],
     )

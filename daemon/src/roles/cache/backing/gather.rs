@@ -15,8 +15,10 @@ use tokio::sync::oneshot;
 use super::redis::RedisBacking;
 use crate::task::spawn;
 
-/// Maximum number of calls under way: Redis works on one while the node prepares the next.
-const CALLS_MAX: usize = 2;
+/// Maximum number of calls under way.
+const CALLS_MAX: usize = 8;
+/// Another call begins when so many writes wait for each that is under way, as they do if Redis is far away.
+const WORTH_A_CALL: usize = 32;
 
 /// The reply to a write and the run of the server that gave it; `None`: it was not executed, and must be sent by itself.
 type Told = Option<Result<(Reply, String), Fault>>;
@@ -50,8 +52,8 @@ impl Writes {
         {
             let mut waiting = self.0.lock();
             waiting.writes.push_back(Write { run: run.to_owned(), call, told });
-            // A sender that has not begun yet will take this one too.
-            if waiting.senders < CALLS_MAX && (waiting.writes.len() == 1 || waiting.senders == 0) {
+            if waiting.senders < CALLS_MAX && waiting.writes.len() > waiting.senders * WORTH_A_CALL
+            {
                 waiting.senders += 1;
                 spawn(self.clone().send_all(backing.clone()));
             }

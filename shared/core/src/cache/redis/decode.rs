@@ -110,7 +110,7 @@ fn sent(write: &WritePayload) -> Value {
         WritePayload::Apply(op) => op.action.edit().kind,
     };
     match kind {
-        EditKind::Set(value) | EditKind::Fill { value, .. } => value,
+        EditKind::Set(value) | EditKind::Store(value) | EditKind::Fill { value, .. } => value,
         EditKind::Increment(by) => {
             Value { bytes: by.to_string().into_bytes().into(), ..Value::default() }
         }

@@ -107,13 +107,14 @@ fn encode_write((key, by, id): (&Key, &Writer, WriteId), write: &WritePayload, l
     let (kind, own_number, stale_ms) = match (&edit.kind, put) {
         (_, Some(version)) => (b'P', version, 0),
         (EditKind::Set(_), None) => (b'S', 0, 0),
+        (EditKind::Store(_), None) => (b'O', 0, 0),
         (EditKind::Delete, None) => (b'D', 0, 0),
         (EditKind::Increment(_), None) => (b'I', 0, 0),
         (EditKind::Touch, None) => (b'T', 0, 0),
         (EditKind::Fill { ticket, stale_ms, .. }, None) => (b'L', *ticket, *stale_ms),
     };
     let (value, tags) = match &edit.kind {
-        EditKind::Set(value) | EditKind::Fill { value, .. } => {
+        EditKind::Set(value) | EditKind::Store(value) | EditKind::Fill { value, .. } => {
             (value.bytes.as_slice().to_vec(), tags_text(&value.tags))
         }
         EditKind::Increment(by) => (by.to_string().into_bytes(), Vec::new()),

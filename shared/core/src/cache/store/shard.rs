@@ -166,12 +166,36 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         Q: Hash + Eq + ?Sized,
     {
         let hash = self.hash(key);
-        self.sample(hash);
-        let usable = |slot: &u32| self.slab.entry(*slot).is_some_and(|entry| usable(&entry.value));
-        let Some(slot) = self.find(hash, key).filter(usable) else {
+        let Some(slot) = self.find_usable(hash, key, usable) else {
+            self.sample(hash);
             self.counters.misses += 1;
             return None;
         };
+        self.use_slot(hash, slot)
+    }
+
+    /// The same, but a miss does not count: the caller will ask again.
+    pub fn hit_if<Q>(&mut self, key: &Q, usable: impl FnOnce(&V) -> bool) -> Option<&V>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        let hash = self.hash(key);
+        let slot = self.find_usable(hash, key, usable)?;
+        self.use_slot(hash, slot)
+    }
+
+    fn find_usable<Q>(&self, hash: u64, key: &Q, usable: impl FnOnce(&V) -> bool) -> Option<u32>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        let usable = |slot: &u32| self.slab.entry(*slot).is_some_and(|entry| usable(&entry.value));
+        self.find(hash, key).filter(usable)
+    }
+
+    fn use_slot(&mut self, hash: u64, slot: u32) -> Option<&V> {
+        self.sample(hash);
         self.counters.hits += 1;
         self.touch(slot);
         self.slab.entry(slot).map(|entry| &entry.value)

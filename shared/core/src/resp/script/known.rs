@@ -25,7 +25,7 @@ const OF_LIBRARIES: [(u64, Meaning); 22] = [
     (0x4227_0eb6_f1ce_efc8, Meaning::ReleaseOrMissing), // redsync: Unlock
     (0x9f17_9fed_918b_8eb8, Meaning::RenewOrTake),    // redsync: Extend
     (0x5563_e3e8_2a55_62dd, Meaning::Take),           // node-redlock 5: acquire
-    (0xe65e_dae4_e12c_4c73, Meaning::IfOwned("pexpire")), // node-redlock 5: extend
+    (0xe65e_dae4_e12c_4c73, Meaning::SetAgain),       // node-redlock 5: extend
     (0xdc4e_e96f_159d_9d48, Meaning::IfOwned("del")), // node-redlock 5: release
     (0xf4ab_cd41_0103_7faa, Meaning::TakeOrReenter),  // bsm/redislock: Obtain
     (0x2a40_0681_3dce_9f0e, Meaning::TimeLeft(true)), // bsm/redislock: TTL

@@ -66,6 +66,11 @@ pub enum KeyRequest {
         /// The key.
         key: LongKey,
     },
+    /// Deletes all keys but those with a prefix, and ends all loads. The reply is [`CacheReply::Invalidated`].
+    InvalidateExcept {
+        /// The prefix.
+        prefix: String,
+    },
 }
 
 /// The result of [`KeyRequest::Load`].
@@ -107,7 +112,10 @@ impl KeyRequest {
                 let after = after.as_ref().map_or(Some(None), |key| key.as_name().map(Some))?;
                 CacheRequest::Keys { of: of.clone(), after, limit: *limit }
             }
-            Self::Load { .. } | Self::RenewLoad { .. } | Self::ClearFence { .. } => return None,
+            Self::Load { .. }
+            | Self::RenewLoad { .. }
+            | Self::ClearFence { .. }
+            | Self::InvalidateExcept { .. } => return None,
         })
     }
 
@@ -121,7 +129,10 @@ impl KeyRequest {
                 .any(|(key, action)| key.is_long() || matches!(action, Action::Edit(_))),
             Self::Inspect { key } | Self::Line { key } => key.is_long(),
             Self::Keys { after, .. } => after.as_ref().is_some_and(LongKey::is_long),
-            Self::Load { .. } | Self::RenewLoad { .. } | Self::ClearFence { .. } => true,
+            Self::Load { .. }
+            | Self::RenewLoad { .. }
+            | Self::ClearFence { .. }
+            | Self::InvalidateExcept { .. } => true,
         }
     }
 }

@@ -178,7 +178,7 @@ local function execute(edit)
     return put(edit, edit.number, 'P')
   end
   if not holds(edit.condition) then return unchanged(edit, 'U' .. (present or '')) end
-  if kind == 'S' or kind == 'L' then return put(edit, next_version(), 'S') end
+  if kind == 'S' or kind == 'O' or kind == 'L' then return put(edit, next_version(), 'S') end
   if kind == 'I' then
     if present then return increment(edit) end
     return put(edit, next_version(), 'N' .. edit.value)
@@ -188,8 +188,8 @@ local function execute(edit)
   return delete()
 end
 
--- W, key, epoch, "<partition> <node>" or nothing for a home, generation, id, and the edit. Its kinds: S set, D delete,
--- I increment by `value`, T touch, L fill by the ticket `number`, P put with the version `number`.
+-- W, key, epoch, "<partition> <node>" or nothing for a home, generation, id, and the edit. Its kinds: S set, O set that
+-- takes no lock, D delete, I increment by `value`, T touch, L fill by the ticket `number`, P put with the version `number`.
 -- Its arguments follow `at`.
 local function write(at)
   key, id, is_kept = ARGV[at + 2], ARGV[at + 6], false

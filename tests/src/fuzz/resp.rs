@@ -1,0 +1,95 @@
+//! What a Redis client sends.
+
+use dsync_core::cache::op::{VALUE_MAX, Value, check_stored};
+use dsync_core::resp::frame::{COMMAND_MAX, Decoder, Frame};
+use dsync_core::resp::plan::{Held, after_reading, without_reading};
+use dsync_core::resp::reply::{Reply, Version};
+use dsync_core::resp::request::{Context, LoadedScripts, Request, parse};
+use dsync_core::resp::script::Script;
+use dsync_core::resp::{glob, keys, table};
+
+struct NoScripts;
+
+impl LoadedScripts for NoScripts {
+    fn load(&self, _: &[u8], _: &Script) -> String {
+        String::new()
+    }
+
+    fn find(&self, _: &str) -> Option<Script> {
+        None
+    }
+
+    fn flush(&self) {}
+}
+
+/// The commands and the refusals in a stream that arrives in pieces of this length.
+fn commands(stream: &[u8], piece: usize) -> Vec<Result<Vec<Vec<u8>>, Reply>> {
+    let (mut decoder, mut input, mut found) = (Decoder::default(), Vec::new(), Vec::new());
+    let mut pieces = stream.chunks(piece);
+    loop {
+        let used = match decoder.decode(&input) {
+            Err(error) => return found.into_iter().chain([Err(error.reply())]).collect(),
+            Ok(Frame::Partial(length)) => {
+                assert!(input.len() < length && length <= COMMAND_MAX + 64, "it asks for {length}");
+                let Some(piece) = pieces.next() else { return found };
+                input.extend(piece);
+                continue;
+            }
+            Ok(Frame::Command(length)) => {
+                let words = decoder.arguments(&input).to_vec();
+                found.push(Ok(words.into_iter().map(<[u8]>::to_vec).collect()));
+                length
+            }
+            Ok(Frame::TooLong(length, refusal)) => {
+                found.push(Err(refusal));
+                length
+            }
+            Ok(Frame::Skip(length)) => length,
+        };
+        assert!(used > 0, "it makes no progress");
+        input.drain(..used);
+    }
+}
+
+/// A stream of commands: how it is split makes no difference, every key comes back from its name in the cache, no
+/// value grows beyond the limit, and no error has a second line. The first byte says how long a piece is.
+pub fn redis_commands(bytes: &[u8]) {
+    let Some((first, stream)) = bytes.split_first() else { return };
+    let found = commands(stream, usize::from(*first) + 1);
+    assert_eq!(found, commands(stream, usize::MAX));
+    for command in found {
+        let reply = command.and_then(|words| carry_out(&words, first % keys::DATABASES));
+        if let Err(error @ Reply::Error(_)) = reply {
+            let mut line = Vec::new();
+            error.write(Version::Resp2, &mut line);
+            assert_eq!(line.iter().position(|byte| *byte == b'\n'), Some(line.len() - 1));
+        }
+    }
+}
+
+fn carry_out(words: &[Vec<u8>], db: u8) -> Result<(), Reply> {
+    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    let last = words.last().copied().unwrap_or_default();
+    for word in &words {
+        let Ok(name) = keys::stored(db, word) else { continue };
+        assert_eq!(keys::original(name.as_str()), Some((db, word.to_vec())));
+        let prefixes = keys::prefixes(db, &glob::literal_prefix(last));
+        let is_listed = prefixes.iter().any(|prefix| name.as_str().starts_with(prefix));
+        assert!(is_listed || !glob::matches(last, word), "a scan would miss {name}");
+    }
+    let context = Context { db, now_us: 1 << 50, scripts: &NoScripts };
+    let request = parse(table::called(&words)?, words.get(1..).unwrap_or_default(), &context);
+    if let Request::Keys(command) = &request {
+        let steps: Vec<_> = command.steps.iter().map(|(_, step)| step.clone()).collect();
+        let value = Value { bytes: last.into(), ..Value::default() };
+        let held = Held { value: Some(value), ttl_ms: Some(5), ..Held::default() };
+        let plans = [held, Held::default()].map(|held| after_reading(&steps, held, 1 << 40));
+        for edit in
+            plans.into_iter().chain(without_reading(&steps, 1 << 40)).filter_map(|it| it.edit)
+        {
+            let is_valid = check_stored(&edit.into()).is_ok();
+            assert!(is_valid || last.len() > VALUE_MAX, "{steps:?}");
+        }
+    }
+    if let Request::Answer(reply) = request { Err(reply) } else { Ok(()) }
+}

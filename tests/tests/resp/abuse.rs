@@ -1,0 +1,114 @@
+//! Clients that misbehave get a clear refusal, and the others are served.
+
+use std::time::Duration;
+
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::resp::frame;
+use rustix::process::Signal;
+
+use super::at;
+
+async fn broken_frames_end_the_connection(nodes: &Nodes) {
+    let million = [&b"*1000000\r\n"[..], &b"$0\r\n\r\n".repeat(1_000_000)].concat();
+    let cases: [(&[u8], &str); 5] = [
+        (&million, "invalid multibulk length: 1000000 arguments, at most 65536 are possible"),
+        (b"*1\r\n\x00\xff", "expected '$', got '\\x00'"),
+        (b"*1\r\n$2\r\nabcdef", "an argument is longer than its stated length"),
+        (&vec![b'x'; 70_000], "too big inline request"),
+        (b"get \"k\r\n", "unbalanced quotes in request"),
+    ];
+    for (bytes, why) in cases {
+        let mut client = at(nodes, 0).await;
+        client.send(&[b"SET before 1\r\n", bytes].concat()).await;
+        assert_eq!(client.reply().await, "+OK");
+        assert_eq!(client.reply().await, format!("-ERR Protocol error: {why}"));
+        assert_eq!(client.reply().await, "");
+    }
+    let mut browser = at(nodes, 0).await;
+    browser.send(b"PING\r\nPOST / HTTP/1.1\r\nSET posted 1\r\n").await;
+    assert_eq!([browser.reply().await, browser.reply().await], ["+PONG", ""]);
+}
+
+async fn long_commands_are_refused_and_the_connection_goes_on(nodes: &Nodes) {
+    let mut client = at(nodes, 0).await;
+    for bytes in [600_000, 3_000_000] {
+        let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are possible");
+        assert_eq!(client.call(["SET", "long", &"x".repeat(bytes), "EX", "5"]).await, refusal);
+    }
+    let value = "x".repeat(500_000);
+    let mset = |pairs| ["MSET"].into_iter().chain(["long", &value].repeat(pairs));
+    assert!(client.call(mset(20)).await.starts_with("-ERR the command is too long"));
+    client.expect(&[("EXISTS long posted", ":0")]).await;
+    assert_eq!(client.call(mset(10)).await, "+OK");
+}
+
+/// Far more than the buffers of the sockets hold, in both directions.
+async fn a_pipeline_is_sent_before_anything_is_read(nodes: &Nodes) {
+    let echo = format!("ECHO {}", "x".repeat(4_000));
+    let replies = at(nodes, 0).await.pipeline(&vec![echo; 6_000]).await;
+    assert!(replies.iter().all(|reply| reply.starts_with("$4000 x")));
+}
+
+async fn a_reader_that_never_reads_is_disconnected(nodes: &Nodes) {
+    let (mut deaf, mut other) = (at(nodes, 0).await, at(nodes, 0).await);
+    let gets = frame(["GET", "long"]).repeat(50_000);
+    let flooding = async {
+        let mut sent = 0;
+        while deaf.send(&gets).await {
+            sent += gets.len();
+            // The sockets of loopback may hold tens of megabytes themselves.
+            assert!(sent < 128 << 20, "the node reads without a limit");
+        }
+    };
+    tokio::join!(flooding, other.expect(&[("SET other 1", "+OK"), ("GET other", "$1 1")]));
+}
+
+#[tokio::test]
+async fn abuse_is_refused_and_the_others_are_served() {
+    let nodes = Nodes::start(
+        false,
+        false,
+        "WRITE_STALL_MS=2000\nGREET_TIMEOUT_MS=1000\nIDLE_TIMEOUT_MS=5000",
+    )
+    .await;
+    let (mut silent, mut idle, mut half) =
+        (at(&nodes, 0).await, at(&nodes, 0).await, at(&nodes, 0).await);
+    idle.ask("PING").await;
+    half.send(b"*3\r\n$3\r\nSET\r\n$4\r\nhalf\r\n$100000\r\nabc").await;
+    broken_frames_end_the_connection(&nodes).await;
+    long_commands_are_refused_and_the_connection_goes_on(&nodes).await;
+    a_pipeline_is_sent_before_anything_is_read(&nodes).await;
+    a_reader_that_never_reads_is_disconnected(&nodes).await;
+    assert!(half.reply().await.contains("the rest of the command did not arrive"));
+    // As at a Redis, these two may be silent for any time.
+    silent.expect(&[("EXISTS half", ":0")]).await;
+    idle.expect(&[("PING", "+PONG")]).await;
+    nodes.cluster.nodes[0].assert_no_panic();
+}
+
+/// A client that has timed out writes at another node. Its first attempt must not undo that.
+#[tokio::test]
+async fn a_paused_node_drops_the_command_of_a_client_that_has_gone() {
+    let nodes = Nodes::start(false, false, "").await;
+    let (mut first, mut second) = (at(&nodes, 0).await, at(&nodes, 1).await);
+    first.ask("PING").await;
+    nodes.cluster.nodes[0].signal(Signal::STOP);
+    first.send(&frame(["SET", "k", "old"])).await;
+    first.half_close().await;
+    let without = async || {
+        nodes.at(1).view().await.ok().filter(|view| view.serving && view.members.len() == 2)
+    };
+    nodes.cluster.wait_until("a view without the node", without).await;
+    second.expect(&[("SET k new", "+OK")]).await;
+    nodes.cluster.nodes[0].signal(Signal::CONT);
+    assert_eq!(first.reply().await, "");
+    nodes.all_serve(3).await;
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    assert_eq!(nodes.at(0).get("k").await.unwrap().as_deref(), Some("new"));
+
+    // A script closes its side too, and is answered.
+    let mut script = at(&nodes, 0).await;
+    script.send(b"set k 'by script'\nget k\n").await;
+    script.half_close().await;
+    assert_eq!([script.reply().await, script.reply().await], ["+OK", "$9 by script"]);
+}

@@ -1,0 +1,139 @@
+//! What is done to one key is atomic, from any node; what cannot be is refused, or says so.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::resp::Resp;
+use futures::future::join_all;
+
+use super::at;
+
+const RELEASE: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
+const CLIENTS: usize = 6;
+const ROUNDS: usize = 8;
+
+fn number(reply: &str) -> usize {
+    reply.rsplit(' ').next().unwrap().parse().unwrap_or(0)
+}
+
+/// Adds one to three keys: by a transaction, by `WATCH`, and under a lock.
+async fn add_one(client: &mut Resp, me: &str) {
+    let done = client.pipeline(&["MULTI", "APPEND log (", "APPEND log )", "EXEC"]).await;
+    assert!(done[3].starts_with("*2 :"), "{done:?}");
+    loop {
+        let next = number(&client.pipeline(&["WATCH watched", "GET watched"]).await[1]) + 1;
+        let done = client.pipeline(&["MULTI", &format!("SET watched {next}"), "EXEC"]).await;
+        if done[2] != "*-1" {
+            assert_eq!(done[2], "*1 +OK");
+            break;
+        }
+    }
+    while client.ask(&format!("SET lock {me} NX PX 600000")).await != "+OK" {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    let next = number(&client.ask("GET guarded").await) + 1;
+    assert_eq!(client.ask(&format!("SET guarded {next}")).await, "+OK");
+    assert_eq!(client.call(["EVAL", RELEASE, "1", "lock", "another"]).await, ":0");
+    assert_eq!(client.call(["EVAL", RELEASE, "1", "lock", me]).await, ":1");
+}
+
+async fn no_change_is_lost(nodes: &Nodes) {
+    join_all((0..CLIENTS).map(async |number| {
+        let mut client = at(nodes, number % 3).await;
+        for _ in 0..ROUNDS {
+            add_one(&mut client, &number.to_string()).await;
+        }
+    }))
+    .await;
+    let (mut client, all) = (at(nodes, 0).await, CLIENTS * ROUNDS);
+    assert_eq!(client.ask("GET log").await, format!("${} {}", 2 * all, "()".repeat(all)));
+    assert_eq!(number(&client.ask("GET watched").await), all);
+    assert_eq!(number(&client.ask("GET guarded").await), all);
+}
+
+async fn several_keys_keep_their_order(nodes: &Nodes) {
+    let (mut writer, mut reader) = (at(nodes, 0).await, at(nodes, 1).await);
+    let writing = async {
+        for n in 1..=50 {
+            writer.pipeline(&["MULTI", &format!("SET z {n}"), &format!("SET a {n}"), "EXEC"]).await;
+        }
+    };
+    let reading = async {
+        let mut second = 0;
+        while second < 50 {
+            second = number(&reader.ask("GET a").await);
+            assert!(number(&reader.ask("GET z").await) >= second);
+        }
+    };
+    tokio::join!(writing, reading);
+}
+
+async fn what_cannot_be_atomic_is_refused(client: &mut Resp) {
+    let several = "-ERR WATCH of several keys is not possible: dsync changes each key by itself";
+    let spoiled = "-EXECABORT Transaction discarded because of previous errors.";
+    client.expect(&[("WATCH x", "+OK"), ("WATCH y", several), ("MULTI", "+OK")]).await;
+    client.expect(&[("SET x 1", "+QUEUED"), ("EXEC", spoiled)]).await;
+    let other = client.pipeline(&["WATCH x", "MULTI", "SET y 1", "EXEC"]).await;
+    assert!(other[3].starts_with("-EXECABORT") && other[3].contains("only the watched key"));
+    assert!(client.ask("MSETNX x 1 y 1").await.contains("each key by itself"));
+    assert!(client.call(["EVAL", RELEASE, "2", "x", "y", "v"]).await.contains("exactly one key"));
+    for script in ["return 1", &RELEASE.replace("==", "~="), &format!("{RELEASE} return 1")] {
+        assert!(client.call(["EVAL", script, "1", "x", "v"]).await.contains("docs/redis.md"));
+        assert!(client.call(["SCRIPT", "LOAD", script]).await.contains("docs/redis.md"));
+    }
+    client.expect(&[("EXISTS x y", ":0"), ("SET x 1 IFEQ 0", "$-1"), ("SET x 1", "+OK")]).await;
+    client
+        .expect(&[("SET x 2 IFEQ 1", "+OK"), ("DELEX x IFEQ 1", ":0"), ("DELEX x IFEQ 2", ":1")])
+        .await;
+}
+
+async fn changes_are_atomic(on_redis: bool) {
+    let nodes = Nodes::start(on_redis, false, "").await;
+    no_change_is_lost(&nodes).await;
+    several_keys_keep_their_order(&nodes).await;
+    what_cannot_be_atomic_is_refused(&mut at(&nodes, 2).await).await;
+}
+
+#[tokio::test]
+async fn changes_are_atomic_on_raft() {
+    changes_are_atomic(false).await;
+}
+
+#[tokio::test]
+async fn changes_are_atomic_on_redis() {
+    changes_are_atomic(true).await;
+}
+
+#[tokio::test]
+async fn writes_share_calls_of_redis_unless_it_is_full() {
+    let nodes = Nodes::start(true, false, "").await;
+    let redis = nodes.redis.as_ref().unwrap();
+    let calls = || -> usize {
+        let stats: String =
+            redis::cmd("INFO").arg("commandstats").query(&mut redis.connection()).unwrap();
+        stats
+            .split("cmdstat_evalsha:calls=")
+            .nth(1)
+            .unwrap()
+            .split(',')
+            .next()
+            .unwrap()
+            .parse()
+            .unwrap()
+    };
+    let (mut client, before) = (at(&nodes, 0).await, calls());
+    let sets: Vec<String> = (0..2_000).map(|n| format!("SET k{n} {n}")).collect();
+    assert!(client.pipeline(&sets).await.iter().all(|reply| reply == "+OK"));
+    assert!(calls() - before < 1_000, "{} calls", calls() - before);
+    let keys = (0..2_000).map(|n| format!("k{n}"));
+    let values = at(&nodes, 1).await.call(["MGET".to_owned()].into_iter().chain(keys)).await;
+    assert!(values.split(' ').skip(2).step_by(2).eq((0..2_000).map(|n| n.to_string())));
+
+    // Redis checks its memory only at the first write of a call, which a delete would pass for the sets behind it.
+    redis::cmd("CONFIG").arg(&["SET", "maxmemory", "1"]).exec(&mut redis.connection()).unwrap();
+    let deletes: Vec<String> = (0..200).map(|n| format!("DEL k{n}")).collect();
+    let sets: Vec<String> = (0..200).map(|n| format!("SET new{n} v")).collect();
+    let mut other = at(&nodes, 0).await;
+    let (deleted, set) = tokio::join!(client.pipeline(&deletes), other.pipeline(&sets));
+    assert!(deleted.iter().all(|reply| reply == ":1"), "{deleted:?}");
+    assert!(set.iter().all(|reply| reply.starts_with("-OOM")), "{set:?}");
+}

@@ -1,0 +1,99 @@
+//! Redis keys in the cache: their names, their limits, and scans.
+
+use std::collections::BTreeSet;
+
+use dsync::cache::Set;
+use dsync_core::node::Role;
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::resp::Resp;
+use dsync_tests::process::{Cluster, Plan};
+
+use super::at;
+
+/// More than one answer of `SCAN` has.
+const KEYS: usize = 11_500;
+
+#[tokio::test]
+async fn a_scan_skips_no_key_while_keys_are_deleted() {
+    let nodes = Nodes::start(true, false, "").await;
+    let mut client = at(&nodes, 0).await;
+    let all: BTreeSet<String> = (0..KEYS).map(|n| format!("k{n}")).collect();
+    let pairs = all.iter().flat_map(|key| [key.as_str(), "v"]);
+    assert_eq!(client.call(["MSET", "other", "v"].into_iter().chain(pairs)).await, "+OK");
+    assert_eq!(client.ask("DBSIZE").await, format!(":{}", KEYS + 1));
+    let first = client.ask("SCAN 0 MATCH k* COUNT 10").await;
+    let cursor = first.split(' ').nth(2).unwrap();
+    let keys =
+        |reply: &str| reply.split(' ').skip(5).step_by(2).map(str::to_owned).collect::<Vec<_>>();
+    let mut seen = keys(&first);
+    assert!(cursor != "0" && seen.len() < KEYS);
+    let some = seen.iter().take(500).map(String::as_str);
+    assert_eq!(client.call(["DEL"].into_iter().chain(some)).await, ":500");
+    let next = format!("SCAN {cursor} MATCH k*");
+    assert_eq!(at(&nodes, 1).await.ask(&next).await, "-ERR invalid cursor");
+    let last = at(&nodes, 0).await.ask(&next).await;
+    assert!(last.starts_with("*2 $1 0 "), "it has ended");
+    seen.extend(keys(&last));
+    assert_eq!((seen.len(), BTreeSet::from_iter(seen)), (KEYS, all));
+}
+
+#[tokio::test]
+async fn keys_are_those_of_the_other_clients() {
+    let nodes = Nodes::start(false, false, "").await;
+    let (mut client, native) = (at(&nodes, 0).await, nodes.at(1));
+    let tagged = Set::new("a").tag("t").unwrap();
+    nodes.client(2).set("tagged", tagged).await.unwrap();
+    client.expect(&[("APPEND tagged b", ":2"), ("SET ~x 0", "+OK"), ("SELECT 3", "+OK")]).await;
+    client.expect(&[("SET user:1 ada", "+OK"), ("KEYS *", "*1 $6 user:1")]).await;
+    assert_eq!(client.call([&b"SET"[..], b"\n\xff", b"binary"]).await, "+OK");
+    for (name, value) in
+        [("tagged", "ab"), ("~0:~x", "0"), ("~3:user:1", "ada"), ("~3=0aff", "binary")]
+    {
+        assert_eq!(native.get(name).await.unwrap().as_deref(), Some(value));
+    }
+    assert_eq!(native.inspect("tagged").await.unwrap().tags, ["t"]);
+    client
+        .expect(&[("FLUSHDB", "+OK"), ("DBSIZE", ":0"), ("SELECT 0", "+OK"), ("DBSIZE", ":2")])
+        .await;
+
+    let long = "k".repeat(1_025);
+    assert_eq!(client.call(["SET", &long[1..], "v"]).await, "+OK");
+    let refusal = "-ERR key is 1025 bytes long: at most 1024 are possible";
+    assert_eq!(client.call(["MSET", "first", "v", &long, "v"]).await, refusal);
+    assert!(client.ask("SET dsync:doctor/x v").await.contains("reserved"));
+    let moment = [("SET m v PXAT 99999999999123", "+OK"), ("PEXPIRETIME m", ":99999999999123")];
+    client.expect(&moment).await;
+    let years = native.got("m", None).await.unwrap().ttl_ms.unwrap() / (365 * 24 * 3_600_000);
+    assert!(years > 3_000, "{years}");
+    client.expect(&[("EXISTS first", ":0"), ("FLUSHALL", "+OK"), ("RANDOMKEY", "$-1")]).await;
+
+    // A node of another role passes commands on.
+    let lines = format!("CLUSTER_ADDRESSES={}", nodes.cluster.endpoints());
+    let lock =
+        Cluster::start_plan(Plan { size: 1, role: Some(Role::Lock), lines, ..Plan::default() })
+            .await;
+    let mut far = Resp::open(&lock.nodes[0].listen).await;
+    far.expect(&[("SET far 1", "+OK"), ("GETSET far 2", "$1 1"), ("KEYS f*", "*1 $3 far")]).await;
+    client.expect(&[("GET far", "$1 2"), ("GET far", "$1 2")]).await;
+}
+
+#[tokio::test]
+async fn a_node_does_not_take_another_for_its_redis() {
+    for lines in ["", "RESP=false"] {
+        let target =
+            Cluster::start_plan(Plan { size: 1, lines: lines.to_owned(), ..Plan::default() }).await;
+        let (host, port) = target.nodes[0].listen.split_once(':').unwrap();
+        let lines = format!("REDIS_HOST={host}\nREDIS_PORT={port}\nREDIS_ALLOW_UNSAFE=true");
+        for role in [Role::Cache, Role::Queue] {
+            let plan = Plan { size: 1, role: Some(role), lines: lines.clone(), ..Plan::default() };
+            let mut misled = Cluster::prepare(plan);
+            misled.spawn_all().await;
+            assert_ne!(misled.node(0).exit_code(std::time::Duration::from_secs(30)).await, 0);
+            let said = misled.nodes[0].logged();
+            assert!(
+                said.contains("is the port of a dsync node") && said.contains("node-lock-1"),
+                "{said}"
+            );
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Redis commands beside the cache's other features: loads, eviction, and the limits of a node.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use dsync::cache::Load;
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::resp::Resp;
+
+use super::at;
+
+async fn every_delete_ends_a_load(nodes: &Nodes, client: &mut Resp) {
+    client.expect(&[("SELECT 1", "+OK"), ("SET k other", "+OK"), ("SELECT 0", "+OK")]).await;
+    let deletes: [&[&str]; 5] = [
+        &["FLUSHDB"],
+        &["GETDEL k"],
+        &["EXPIRE k 0"],
+        &["WATCH k", "MULTI", "GET k", "DEL k", "EXEC"],
+        &["SELECT 1", "GET k", "SELECT 0", "FLUSHALL"],
+    ];
+    let mut replies = Vec::new();
+    for commands in deletes {
+        let loader = async || {
+            replies = client.pipeline(commands).await;
+            Ok::<_, ()>("old")
+        };
+        nodes.client(1).get_or_load("k", &Load::new(), loader).await.unwrap();
+        assert_eq!(client.ask("GET k").await, "$-1", "after {commands:?}: {replies:?}");
+    }
+    assert_eq!(replies[1], "$5 other", "FLUSHDB has left the other database alone");
+}
+
+async fn only_what_is_taken_is_a_lock(nodes: &Nodes, client: &mut Resp) {
+    let pinned = async || nodes.at(0).usage().await.unwrap().pinned_bytes;
+    let before = pinned().await;
+    client.expect(&[("SET a v EX 600 GET", "$-1")]).await;
+    let limiter = client.pipeline(&["MULTI", "INCR b", "EXPIRE b 600", "EXEC"]).await;
+    let first = client.pipeline(&["MULTI", "INCR c", "EXPIRE c 600 NX", "EXEC"]).await;
+    assert_eq!([&limiter[3], &first[3]], ["*2 :1 :1"; 2]);
+    assert_eq!(pinned().await, before);
+    client.expect(&[("SET d v NX EX 600 GET", "$-1")]).await;
+    assert!(pinned().await > before);
+    let no_number = client.pipeline(&["MULTI", "INCR a", "EXPIRE a 9000", "EXEC", "TTL a"]).await;
+    assert!(no_number[3].ends_with("out of range :1") && no_number[4].len() == 5, "{no_number:?}");
+}
+
+async fn a_transaction_is_bounded(client: &mut Resp) {
+    client.call(["SET", "big", &"x".repeat(500_000)]).await;
+    let rewrites = [vec!["MULTI"], vec!["SETRANGE big 0 y"; 100], vec!["EXEC"]].concat();
+    assert!(client.pipeline(&rewrites).await[101].contains("rewrites its value too often"));
+    client.expect(&[("GETRANGE big 0 0", "$1 x")]).await;
+    let reads = [vec!["MULTI"], ["GET big", "DEL a"].repeat(80), vec!["EXEC"]].concat();
+    assert!(client.pipeline(&reads).await[161].ends_with("the replies are too long"));
+}
+
+async fn a_long_transaction_is_done_whole(client: &mut Resp) {
+    let sets = (0..600).map(|n| format!("SET bulk{} {n}", n % 300));
+    let all: Vec<String> =
+        ["MULTI".into()].into_iter().chain(sets).chain(["EXEC".into()]).collect();
+    assert_eq!(client.pipeline(&all).await[601], format!("*600{}", " +OK".repeat(600)));
+    client.expect(&[("MGET bulk0 bulk299", "*2 $3 300 $3 599")]).await;
+}
+
+async fn features_hold(on_redis: bool) {
+    let nodes = Nodes::start(on_redis, false, "").await;
+    let mut client = at(&nodes, 0).await;
+    every_delete_ends_a_load(&nodes, &mut client).await;
+    only_what_is_taken_is_a_lock(&nodes, &mut client).await;
+    a_transaction_is_bounded(&mut client).await;
+    a_long_transaction_is_done_whole(&mut client).await;
+    client.ask("HSET h f v").await;
+    let metrics =
+        dsync_tests::process::node::http_get(&nodes.cluster.nodes[0].metrics, "/metrics").await;
+    assert!(metrics.contains("outcome=\"invalid_argument\"} 1"), "a refused command is counted");
+}
+
+#[tokio::test]
+async fn features_hold_on_raft() {
+    features_hold(false).await;
+}
+
+#[tokio::test]
+async fn features_hold_on_redis() {
+    features_hold(true).await;
+}

@@ -1,0 +1,34 @@
+//! Each node names itself as the master, for as long as it can serve.
+
+use dsync_tests::cache::nodes::Nodes;
+
+use super::at;
+
+const ADDRESS: &str = "SENTINEL get-master-addr-by-name dsync";
+
+#[tokio::test]
+async fn a_node_names_itself_while_it_can_serve() {
+    let mut nodes = Nodes::start(false, false, "RESP_PUBLIC_ADDRESS=far.example:1").await;
+    let port = nodes.cluster.nodes[0].listen.split_once(':').unwrap().1.to_owned();
+    let (mut client, mut listener) = (at(&nodes, 0).await, at(&nodes, 0).await);
+    let me = format!("*2 $9 127.0.0.1 ${} {port}", port.len());
+    client.expect(&[(ADDRESS, &me), ("SENTINEL get-master-addr-by-name mymaster", "*-1")]).await;
+    client.expect(&[("SENTINEL sentinels dsync", "*0"), ("SENTINEL replicas dsync", "*0")]).await;
+    assert!(client.ask("SENTINEL MASTERS").await.contains("flags $6 master "));
+    assert!(client.ask("SUBSCRIBE news").await.starts_with("-ERR dsync has no pub/sub"));
+    let subscribed = "*3 $9 subscribe $14 +switch-master :1";
+    listener.expect(&[("SUBSCRIBE +switch-master", subscribed), ("PING", "*2 $4 pong $0 ")]).await;
+
+    nodes.cluster.node(1).kill();
+    let message = listener.reply().await;
+    assert!(message.starts_with("*3 $7 message $14 +switch-master"), "{message}");
+    assert!(message.ends_with(&format!(" 127.0.0.1 {port}")), "{message}");
+
+    nodes.cluster.node(2).kill();
+    let is_down =
+        async || at(&nodes, 0).await.ask(ADDRESS).await.starts_with("-MASTERDOWN").then_some(());
+    nodes.cluster.wait_until("the node to say that it is down", is_down).await;
+    assert!(client.ask("SENTINEL MASTERS").await.contains("s_down"));
+    assert!(client.ask("GET k").await.starts_with("-MASTERDOWN"));
+    assert_eq!(client.reply().await, "", "so that the client looks for another node");
+}
