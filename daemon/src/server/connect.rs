@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use dsync::codec::{FRAME_MAX_CLIENT, FRAME_MAX_PEER};
-use dsync::net::{Stream, local_address};
+use dsync::net::Stream;
+use dsync::net::local::local_address;
 use dsync::preamble::{ClientHello, Plane, Refusal};
 use dsync::secure::member_of;
 use dsync::transport::StallTimeouts;

@@ -14,10 +14,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::secure::Token;
 
 pub(crate) mod absolute;
+#[doc(hidden)]
+pub mod local;
 pub(crate) mod resolver;
 mod tcp;
 
-pub use tcp::{TcpNetwork, local_address, split_address};
+pub use tcp::{TcpNetwork, split_address};
 
 /// A connection of any kind of network.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + Any {}

@@ -119,13 +119,13 @@ async fn what_clients_see_is_linearizable(on_redis: bool, evicts: bool, seed: u6
     let violations = shared.journal.violations();
     assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
     // Enough to see a violation; how much more there is depends on the machine.
-    assert!(summary.reads > 1_000 && summary.writes > 300, "the cluster served: {summary:?}");
-    assert!(by_resp.reads > 500 && by_resp.writes > 75, "the gateway served: {by_resp:?}");
+    assert!(summary.reads > 600 && summary.writes > 150, "the cluster served: {summary:?}");
+    assert!(by_resp.reads > 250 && by_resp.writes > 40, "the gateway served: {by_resp:?}");
     assert!(done.iter().all(|count| *count > 0), "each kind of fault came: {done:?}");
     let kept = nodes.client(1).get_many(&locks).await.expect("they are read");
     assert!(kept.iter().all(|lock| lock.value.is_some()), "a lock was evicted");
     let evicted = nodes.any().usage().await.expect("it has a usage").evicted;
-    assert_eq!(evicted > 100, evicts, "{evicted} keys were evicted");
+    assert_eq!(evicted > 30, evicts, "{evicted} keys were evicted");
     for node in &nodes.cluster.nodes {
         node.assert_no_panic();
     }

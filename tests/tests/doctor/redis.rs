@@ -8,6 +8,7 @@ use dsync_core::node::Role;
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::redis_sets::{Shards, replica_of};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
+use tokio::io::AsyncWriteExt as _;
 use tokio::time::sleep;
 
 fn safe() -> RedisPlan {
@@ -147,6 +148,23 @@ async fn a_node_where_redis_should_be() {
     let port: u16 =
         locks.nodes[0].listen.rsplit(':').next().and_then(|p| p.parse().ok()).expect("a port");
     let mut cluster = nodes(port);
+    cluster.spawn_all().await;
+    assert_eq!(cluster.node(0).exit_code(Duration::from_secs(30)).await, 78);
+    assert!(cluster.nodes[0].logged().contains("this is dsd node-lock-1"));
+}
+
+#[tokio::test]
+async fn another_server_where_redis_should_be() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    let mut cluster = nodes(listener.local_addr().expect("it has an address").port());
+    tokio::spawn(async move {
+        while let Ok((mut caller, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                caller.write_all(b"220 mail.example.org ESMTP\r\n").await?;
+                tokio::io::copy(&mut caller, &mut tokio::io::sink()).await
+            });
+        }
+    });
     start(&mut cluster).await;
     Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-REDIS-004", "node-queue-1");
 }

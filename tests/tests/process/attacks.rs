@@ -44,7 +44,7 @@ pub(super) fn greetings() -> Vec<Attack> {
         ("a greeting without an end", [b"DSYNC/1 ", &[b'x'; 10_000][..]].concat(), Then::Refused),
         ("an HTTP/2 request", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), Then::Refused),
         ("half an HTTP request", b"GET / HTTP/1.1\r\nHost: x\r\n".to_vec(), Then::Waits),
-        ("a Redis command", b"*1\r\n$4\r\nPING\r\n".to_vec(), Then::Refused),
+        ("a broken Redis command", b"*1\r\n+PING\r\n".to_vec(), Then::Refused),
         ("an SSH greeting", b"SSH-2.0-OpenSSH_9.2\r\n".to_vec(), Then::Refused),
         ("a greeting of TLS that is none", tls, Then::Refused),
         ("another version", b"DSYNC/9 plane=client id=x ver=9\r\n".to_vec(), Then::Refused),

@@ -220,7 +220,10 @@ impl Session {
             batch.push(first);
             loop {
                 let may_overtake = is_bulk && all.len() > 1 && batch.steps() < together;
-                let joins = |next: &Request| matches!(next, Request::Keys(it) if batch.admits_in_order(it) || (may_overtake && batch.admits(it)));
+                let joins = |next: &Request| {
+                    let Request::Keys(next) = next else { return false };
+                    batch.admits_in_order(next) || (may_overtake && batch.admits(next))
+                };
                 let Some(Request::Keys(next)) = all.next_if(joins) else { break };
                 batch.push(next);
             }

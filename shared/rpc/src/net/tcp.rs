@@ -36,13 +36,6 @@ const BOOT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const BOOT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 
-/// The address at which a connection has arrived; `None`: it is not plain TCP.
-#[doc(hidden)]
-pub fn local_address(stream: &Stream) -> Option<SocketAddr> {
-    let stream: &dyn std::any::Any = &**stream;
-    stream.downcast_ref::<TcpStream>()?.local_addr().ok()
-}
-
 /// TCP, with the socket options that a lock service needs.
 ///
 /// Small messages are sent immediately (`TCP_NODELAY`), and a dead peer is detected within 25 s
