@@ -35,7 +35,7 @@ async fn strangers_are_told_what_this_is() {
     let http = send(&address, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await;
     let http = String::from_utf8_lossy(&http).into_owned();
     assert!(http.to_lowercase().contains("dsync"), "{http:?}");
-    let redis = send(&address, b"PING\r\n").await;
+    let redis = send(&address, b"INFO server\r\n").await;
     let redis = String::from_utf8_lossy(&redis).into_owned();
     assert!(redis.to_lowercase().contains("dsync"), "{redis:?}");
 }
