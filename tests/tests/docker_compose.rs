@@ -110,11 +110,12 @@ async fn redis_clients_are_told_an_address_that_they_reach(compose: &Compose) {
     outside.expect(&[address, ("GET k7001", "$1 v")]).await;
     let authority = dsctl::run(ANY, &["ca"]).await.expect(0).stdout.clone();
     let script = format!(
-        "echo \"$0\" >/tmp/ca.pem; REDISCLI_AUTH=$(cat /etc/dsync/reader.token) \
+        "echo \"$0\" >/tmp/ca.pem; REDISCLI_AUTH=$1 \
          redis-cli --tls --cacert /tmp/ca.pem -h node_cache_2 -p 7002 {}",
         address.0
     );
-    assert_eq!(compose.exec("redis", &["sh", "-c", &script, &authority]), "node_cache_2\n7002\n");
+    let inside = compose.exec("redis", &["sh", "-c", &script, &authority, token.expose()]);
+    assert_eq!(inside, "node_cache_2\n7002\n");
 }
 
 /// The leader's container is killed, and another one is cut off from the network: locks stay, the
