@@ -32,8 +32,10 @@ pub mod queue {
     /// The former name of [`QueryResult`].
     pub use crate::queue::QueryResult as Seen;
     pub use crate::queue::{
-        Backoff, Command, Delivery, JobId, JobView, Limits, NewJob, Outcome, Overflow, Popped,
-        Pushed, Query, QueryResult, Receipt, Settled, State, Stats, Totals,
+        Backoff, Command, Delivery, Fence, History, IfExists, JobChange, JobDetails, JobEnd, JobId,
+        JobLookup, JobOptions, JobResult, JobView, Limits, NewJob, Outcome, Overflow, Popped,
+        Pushed, Query, QueryResult, QueueDetails, Rate, Receipt, ScheduleFilter, ScheduleSwap,
+        Settings, Settled, State, Stats, StoredSchedule, Submission, Totals,
     };
 }
 

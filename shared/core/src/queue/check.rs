@@ -1,17 +1,78 @@
-//! The limits of the fields of commands, for [`check`](super::check()).
+//! The limits of commands that do not depend on the state of a queue.
 
 use std::collections::BTreeSet;
 
 use super::{
-    BATCH_BYTES_MAX, BATCH_MAX, DELAY_MAX_MS, HEADERS_MAX, LEASE_MAX_MS, LEASE_MIN_MS, Limits,
-    NewJob, PAYLOAD_MAX, PRIORITY_MAX,
+    BATCH_BYTES_MAX, BATCH_MAX, Command, DELAY_MAX_MS, ERROR_MAX, ERRORS_KEPT, HEADERS_MAX,
+    INSTANT_MAX_MS, JobChange, LEASE_MAX_MS, LEASE_MIN_MS, LONG_DELAY_MAX_MS, Limits, NewJob,
+    PAYLOAD_MAX, PRIORITY_MAX, PROGRESS_MAX, RESULT_MAX, SCHEDULE_BYTES_MAX, ScheduleSwap,
+    Settings, Submission,
 };
 use crate::fault::{Code, Fault};
 
 /// Maximum size of a reason or an error message in a request.
 const TEXT_MAX: usize = 8 * 1024;
 
-pub(super) fn invalid(message: impl Into<String>, hint: &str) -> Fault {
+/// Checks a command against the limits that do not depend on the state. A node calls it before it
+/// passes the command to a store. The machine checks again, and answers `Invalid`.
+///
+/// # Errors
+/// `InvalidArgument`, or `LimitReached` if something is too large. The message contains the value.
+pub fn check(command: &Command) -> Result<(), Fault> {
+    match command {
+        Command::Push { jobs } => check_jobs(jobs.iter(), check_short_times),
+        Command::Pop { max, lease_ms, .. } => {
+            if *max == 0 {
+                return Err(invalid("a pop cannot ask for 0 jobs", "ask for 1 to 1000"));
+            }
+            check_count("jobs in one pop:", usize::try_from(*max).unwrap_or(usize::MAX))?;
+            if *lease_ms == 0 { Ok(()) } else { check_lease(*lease_ms) }
+        }
+        Command::Ack { receipts } | Command::Release { receipts } => {
+            check_count("receipts:", receipts.len())
+        }
+        Command::Nack { receipts, delay_ms, error } => {
+            check_count("receipts:", receipts.len())?;
+            check_delay("the delay", delay_ms.unwrap_or(0))?;
+            check_text("the error", error)
+        }
+        Command::Reject { receipts, error } => {
+            check_count("receipts:", receipts.len())?;
+            check_text("the error", error)
+        }
+        Command::Extend { receipts, lease_ms } => {
+            check_count("receipts:", receipts.len())?;
+            check_lease(*lease_ms)
+        }
+        Command::Pause { reason } => check_text("the reason", reason),
+        Command::Limit { limits } => check_limits(limits),
+        Command::Redrive { ids, max } | Command::PurgeDead { ids, max } => {
+            if *max == 0 {
+                return Err(invalid("the maximum number of dead letters is 0", "use at least 1"));
+            }
+            check_count("dead letters:", usize::try_from(*max).unwrap_or(usize::MAX))?;
+            check_count("ids:", ids.len())
+        }
+        Command::Resume
+        | Command::Purge
+        | Command::Delete
+        | Command::GiveBack { .. }
+        | Command::ClearFence { .. }
+        | Command::SetClock { .. } => Ok(()),
+        Command::Submit { jobs } => check_submissions(jobs),
+        Command::Complete { result, .. } => check_size("the result", result.0.len(), RESULT_MAX),
+        Command::Progress { text, .. } => check_size("the progress", text.len(), PROGRESS_MAX),
+        Command::ChangeJob { change, .. } => check_change(change),
+        Command::Configure { settings } => check_settings(settings),
+        Command::SwapSchedule(swap) => check_swap(swap),
+        Command::Once { command, .. } if matches!(**command, Command::Once { .. }) => {
+            Err(invalid("a Once command contains another one", "use only one"))
+        }
+        Command::Once { command, .. } => check(command),
+    }
+}
+
+fn invalid(message: impl Into<String>, hint: &str) -> Fault {
     Fault::new(Code::InvalidArgument, message).hint(hint)
 }
 
@@ -19,38 +80,77 @@ fn too_much(what: &str, has: usize, max: usize) -> Fault {
     Fault::new(Code::LimitReached, format!("{what} {has}, the limit is {max}"))
 }
 
-pub(super) fn check_count(what: &str, count: usize) -> Result<(), Fault> {
+fn check_count(what: &str, count: usize) -> Result<(), Fault> {
     if count > BATCH_MAX { Err(too_much(what, count, BATCH_MAX)) } else { Ok(()) }
 }
 
-pub(super) fn check_text(what: &str, text: &str) -> Result<(), Fault> {
-    if text.len() > TEXT_MAX {
-        return Err(too_much(&format!("size of {what} in bytes:"), text.len(), TEXT_MAX));
+fn check_text(what: &str, text: &str) -> Result<(), Fault> {
+    check_size(what, text.len(), TEXT_MAX)
+}
+
+fn check_size(what: &str, bytes: usize, max: usize) -> Result<(), Fault> {
+    if bytes > max {
+        return Err(too_much(&format!("size of {what} in bytes:"), bytes, max));
     }
     Ok(())
 }
 
-pub(super) fn check_lease(lease_ms: u64) -> Result<(), Fault> {
+fn check_lease(lease_ms: u64) -> Result<(), Fault> {
     if (LEASE_MIN_MS..=LEASE_MAX_MS).contains(&lease_ms) {
         return Ok(());
     }
     Err(invalid(format!("a lease cannot be {lease_ms} ms long"), "use 100 ms to 24 h"))
 }
 
-pub(super) fn check_delay(what: &str, ms: u64) -> Result<(), Fault> {
+fn check_delay(what: &str, ms: u64) -> Result<(), Fault> {
     if ms <= DELAY_MAX_MS {
         return Ok(());
     }
     Err(invalid(format!("{what} is {ms} ms"), "the limit is 30 days"))
 }
 
-pub(super) fn check_jobs(jobs: &[NewJob]) -> Result<(), Fault> {
-    check_count("jobs in one push:", jobs.len())?;
-    let mut bytes = 0;
+fn check_long_delay(what: &str, ms: u64) -> Result<(), Fault> {
+    if ms <= LONG_DELAY_MAX_MS {
+        return Ok(());
+    }
+    Err(invalid(format!("{what} is {ms} ms"), "the limit is 10 years"))
+}
+
+fn check_instant(at_ms: Option<u64>) -> Result<(), Fault> {
+    match at_ms {
+        Some(at) if at > INSTANT_MAX_MS => {
+            Err(invalid(format!("{at} ms since 1970 is after the year 9999"), "check the unit"))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// The fault of a check, with the job that it is about.
+fn of_job(job: &NewJob, checked: Result<(), Fault>) -> Result<(), Fault> {
+    checked
+        .map_err(|fault| Fault { message: format!("job {}: {}", job.id, fault.message), ..fault })
+}
+
+fn check_short_times(job: &NewJob) -> Result<(), Fault> {
+    check_delay("the delay", job.delay_ms).and(check_delay("the ttl", job.ttl_ms))
+}
+
+fn check_long_times(job: &NewJob) -> Result<(), Fault> {
+    check_long_delay("the delay", job.delay_ms).and(check_long_delay("the ttl", job.ttl_ms))
+}
+
+fn check_jobs<'a>(
+    jobs: impl ExactSizeIterator<Item = &'a NewJob>,
+    check_times: fn(&NewJob) -> Result<(), Fault>,
+) -> Result<(), Fault> {
+    let (count, mut bytes) = (jobs.len(), 0);
+    check_count("jobs in one push:", count)?;
     for job in jobs {
         bytes += check_job(job)?;
+        let backoff = check_delay("the backoff", job.backoff.base_ms.max(job.backoff.max_ms));
+        of_job(job, check_times(job).and(backoff))?;
     }
-    if bytes > BATCH_BYTES_MAX && jobs.len() > 1 {
+    if bytes > BATCH_BYTES_MAX && count > 1 {
         return Err(too_much("size of one push in bytes:", bytes, BATCH_BYTES_MAX));
     }
     Ok(())
@@ -92,17 +192,10 @@ fn check_job(job: &NewJob) -> Result<usize, Fault> {
             ));
         }
     }
-    for (what, ms) in [
-        ("the delay", job.delay_ms),
-        ("the backoff", job.backoff.base_ms.max(job.backoff.max_ms)),
-        ("the ttl", job.ttl_ms),
-    ] {
-        check_delay(&format!("job {id}: {what}"), ms)?;
-    }
     Ok(job.payload.len() + headers)
 }
 
-pub(super) fn check_limits(limits: &Limits) -> Result<(), Fault> {
+fn check_limits(limits: &Limits) -> Result<(), Fault> {
     check_delay("the dedup window", limits.dedup_ms)?;
     if limits.rate_per_s > 1_000_000 || limits.burst > 1_000_000 {
         return Err(invalid(
@@ -111,4 +204,53 @@ pub(super) fn check_limits(limits: &Limits) -> Result<(), Fault> {
         ));
     }
     Ok(())
+}
+
+fn check_submissions(jobs: &[Submission]) -> Result<(), Fault> {
+    check_jobs(jobs.iter().map(|one| &one.job), check_long_times)?;
+    jobs.iter().try_for_each(|one| of_job(&one.job, check_options(one)))
+}
+
+fn check_options(Submission { options, .. }: &Submission) -> Result<(), Fault> {
+    check_instant(options.at_ms)?;
+    check_delay("the time limit", options.timeout_ms)?;
+    check_delay("the retention", options.retention_ms.unwrap_or(0))?;
+    let Some(history) = &options.history else { return Ok(()) };
+    if history.errors.len() > ERRORS_KEPT {
+        return Err(too_much("number of errors:", history.errors.len(), ERRORS_KEPT));
+    }
+    let mut texts = history.errors.iter().chain(&history.cause);
+    texts.try_for_each(|text| check_size("an error", text.len(), ERROR_MAX))
+}
+
+fn check_change(change: &JobChange) -> Result<(), Fault> {
+    match change {
+        JobChange::Cancel => Ok(()),
+        JobChange::Reschedule { delay_ms, at_ms } => {
+            check_long_delay("the delay", *delay_ms).and(check_instant(*at_ms))
+        }
+        JobChange::ForceRelease { reason, .. } => check_text("the reason", reason),
+    }
+}
+
+fn check_settings(settings: &Settings) -> Result<(), Fault> {
+    settings.lease_ms.map_or(Ok(()), check_lease)?;
+    check_delay("the backoff", settings.backoff.map_or(0, |one| one.base_ms.max(one.max_ms)))?;
+    check_delay("the retention", settings.retention_ms.unwrap_or(0))?;
+    let Some(rate) = settings.rate else { return Ok(()) };
+    if !(1..=1_000_000).contains(&rate.jobs) || !(1..=DELAY_MAX_MS).contains(&rate.per_ms) {
+        return Err(invalid(
+            format!("a rate cannot be {} in {} ms", rate.jobs, rate.per_ms),
+            "use 1 to 1000000 jobs in 1 ms to 30 days",
+        ));
+    }
+    Ok(())
+}
+
+fn check_swap(swap: &ScheduleSwap) -> Result<(), Fault> {
+    if let Some(new) = &swap.new {
+        check_size("the schedule", new.definition.len(), SCHEDULE_BYTES_MAX)?;
+        check_instant(new.next_ms)?;
+    }
+    check_submissions(swap.job.as_slice())
 }

@@ -15,6 +15,9 @@ impl Queue {
         self.order.letters = std::mem::take(&mut order.letters);
         self.order.done = std::mem::take(&mut order.done);
         self.order.pops = std::mem::take(&mut order.pops);
+        self.order.ends = std::mem::take(&mut order.ends);
+        self.order.result_bytes = order.result_bytes;
+        self.order.alarms = std::mem::take(&mut order.alarms);
         let count = u64::try_from(jobs.len()).unwrap_or(u64::MAX);
         self.totals.purged += count;
         step.dropped.push(Self { jobs, order, ..Self::default() });
@@ -47,6 +50,7 @@ impl Queue {
                 }
                 job.state = state;
             });
+            self.join_group(*no);
         }
         step.woken |= !chosen.is_empty();
         let count = u64::try_from(chosen.len()).unwrap_or(u64::MAX);

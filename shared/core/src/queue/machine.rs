@@ -4,10 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::command::check;
+use super::check::check;
+use super::due::Clock;
+use super::execute::of_no_queue;
 use super::reply_cache::{ReplyCache, Slice};
 use super::state::{JobNo, Queue};
-use super::{Command, JobEventCounts, NewJob, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX, WITH_ONCE};
+use super::{
+    Command, JobEventCounts, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX, WITH_ONCE, WITH_OPTIONS,
+};
 use crate::format::Format;
 use crate::lock::LogPosition;
 use crate::name::Name;
@@ -57,7 +61,7 @@ impl Dropped {
     /// How many jobs or answers.
     pub fn records(&self) -> usize {
         match &self.0 {
-            Garbage::Jobs(queue) => queue.jobs.len(),
+            Garbage::Jobs(queue) => queue.jobs.len() + queue.extra.ends.len(),
             Garbage::Answers(answers) => answers.len(),
         }
     }
@@ -73,18 +77,47 @@ pub struct QueueMachine {
     /// reuse tokens.
     pub(super) token: u64,
     /// When each queue has work to do without a command.
-    pub(super) due: BTreeSet<(u64, Name)>,
-    /// The time of each queue in `due`.
-    pub(super) due_of: BTreeMap<Name, u64>,
+    pub(super) due: Deadlines,
+    /// When the first schedule of each queue needs attention, in milliseconds since 1970.
+    pub(super) alarms: Deadlines,
+    /// The queues with jobs that are due at an instant.
+    pub(super) with_instants: BTreeSet<Name>,
+    /// The time of day. Since format 3.
+    pub(super) clock: Clock,
     /// Recent answers. Since format 2.
     pub(super) answers: ReplyCache,
     /// The active format, which determines the rules.
     pub(super) format: Format,
 }
 
+/// A time for some of the queues.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Deadlines {
+    by_time: BTreeSet<(u64, Name)>,
+    by_name: BTreeMap<Name, u64>,
+}
+
+impl Deadlines {
+    fn set(&mut self, name: &Name, next: Option<u64>) {
+        let before = self.by_name.get(name).copied();
+        if before == next {
+            return;
+        }
+        if let Some(before) = before {
+            self.by_time.remove(&(before, name.clone()));
+            self.by_name.remove(name);
+        }
+        if let Some(next) = next {
+            self.by_time.insert((next, name.clone()));
+            self.by_name.insert(name.clone(), next);
+        }
+    }
+}
+
 /// The context for executing a command on a queue.
 pub(super) struct Step<'a> {
     pub(super) now_ms: u64,
+    pub(super) clock: Clock,
     pub(super) token: &'a mut u64,
     /// Set if waiting pops may get jobs.
     pub(super) woken: bool,
@@ -96,6 +129,17 @@ pub(super) struct Step<'a> {
     pub(super) outlived: u64,
     /// The active format.
     pub(super) format: Format,
+}
+
+impl<'a> Step<'a> {
+    fn new((now_ms, clock): (u64, Clock), format: Format, token: &'a mut u64) -> Self {
+        let (heads, dropped) = (Vec::new(), Vec::new());
+        Self { now_ms, clock, token, woken: false, heads, dropped, outlived: 0, format }
+    }
+
+    pub(super) const fn time(&self) -> (u64, Clock) {
+        (self.now_ms, self.clock)
+    }
 }
 
 impl QueueMachine {
@@ -142,14 +186,36 @@ impl QueueMachine {
     pub fn weight(&self) -> u64 {
         let of = |queue: &Queue| {
             let known = queue.jobs.len() * 150 + queue.done.len() * 40 + queue.pops.len() * 50;
-            queue.order.bytes().saturating_add(u64::try_from(known).unwrap_or(u64::MAX))
+            let known = known + queue.extra.ends.len() * 40 + queue.extra.schedules.len() * 300;
+            (queue.order.bytes() + queue.order.result_bytes)
+                .saturating_add(u64::try_from(known).unwrap_or(u64::MAX))
         };
         self.queues.values().map(of).fold(0, u64::saturating_add)
     }
 
     /// When an empty batch would have an effect: a lease ends, or a job is due or expires.
     pub fn next_deadline(&self) -> Option<u64> {
-        self.due.first().map(|(at, _)| *at)
+        self.due.by_time.first().map(|(at, _)| *at)
+    }
+
+    /// When the first schedule of all queues needs attention, in milliseconds since 1970.
+    pub fn next_alarm(&self) -> Option<u64> {
+        self.alarms().next().map(|(at, _)| at)
+    }
+
+    /// The same for each queue that has one, the earliest first.
+    pub fn alarms(&self) -> impl Iterator<Item = (u64, &Name)> {
+        self.alarms.by_time.iter().map(|(at, name)| (*at, name))
+    }
+
+    /// Whether jobs are due at an instant, so that the machine must know the time of day.
+    pub fn has_instants(&self) -> bool {
+        !self.with_instants.is_empty()
+    }
+
+    /// The offset of the last [`Command::SetClock`]; 0 before the first one.
+    pub fn clock_offset_ms(&self) -> i64 {
+        self.clock.offset_ms
     }
 
     /// Applies one log entry. Time never goes backwards, whatever `at` says.
@@ -177,8 +243,8 @@ impl QueueMachine {
         }
         let known = self.answers.get(self.now_ms, *key);
         let outcome = match (known, &**command) {
-            (Some(Outcome::Pushed(before)), Command::Push { jobs }) => {
-                let outcome = self.push_the_rest(queue, jobs, before.clone(), applied);
+            (Some(Outcome::Pushed(before)), Command::Push { .. } | Command::Submit { .. }) => {
+                let outcome = self.push_the_rest(queue, command, before.clone(), applied);
                 if outcome == Outcome::Pushed(before) {
                     // A stored reply expires on schedule, however often it is repeated.
                     return outcome;
@@ -196,15 +262,24 @@ impl QueueMachine {
     fn push_the_rest(
         &mut self,
         queue: &Name,
-        jobs: &[NewJob],
+        push: &Command,
         mut before: Vec<Pushed>,
         applied: &mut Applied,
     ) -> Outcome {
-        let is_left = |(_, pushed): &(&NewJob, &Pushed)| **pushed != Pushed::Created;
-        let rest = jobs.iter().zip(&before).filter(is_left).map(|(job, _)| job.clone()).collect();
-        let outcome = self.execute_command(queue, &Command::Push { jobs: rest }, applied);
+        fn left<T: Clone>(jobs: &[T], before: &[Pushed]) -> Vec<T> {
+            let left = jobs.iter().zip(before).filter(|(_, pushed)| !pushed.is_accepted());
+            left.map(|(job, _)| job.clone()).collect()
+        }
+        let rest = if let Command::Submit { jobs } = push {
+            Command::Submit { jobs: left(jobs, &before) }
+        } else if let Command::Push { jobs } = push {
+            Command::Push { jobs: left(jobs, &before) }
+        } else {
+            return Outcome::Pushed(before);
+        };
+        let outcome = self.execute_command(queue, &rest, applied);
         let Outcome::Pushed(now) = outcome else { return outcome };
-        let left = before.iter_mut().filter(|pushed| **pushed != Pushed::Created);
+        let left = before.iter_mut().filter(|pushed| !pushed.is_accepted());
         left.zip(now).for_each(|(pushed, now)| *pushed = now);
         Outcome::Pushed(before)
     }
@@ -216,7 +291,7 @@ impl QueueMachine {
         if self.format >= WITH_ONCE {
             // Each queue gets its share, even if another one has more to do than fits into an
             // entry.
-            let due = self.due.iter().take_while(|(due, _)| *due <= self.now_ms);
+            let due = self.due.by_time.iter().take_while(|(due, _)| *due <= self.now_ms);
             let names: Vec<Name> = due.take(left).map(|(_, name)| name.clone()).collect();
             let part = left / names.len().max(1);
             for name in &names {
@@ -224,7 +299,7 @@ impl QueueMachine {
             }
         }
         while left > 0 {
-            let Some((due, name)) = self.due.first().cloned() else { return };
+            let Some((due, name)) = self.due.by_time.first().cloned() else { return };
             if due > self.now_ms {
                 return;
             }
@@ -236,15 +311,7 @@ impl QueueMachine {
     fn sweep_one(&mut self, name: &Name, most: usize, applied: &mut Applied) -> usize {
         let mut done = 0;
         if let Some(queue) = self.queues.get_mut(name) {
-            let mut step = Step {
-                now_ms: self.now_ms,
-                token: &mut self.token,
-                woken: false,
-                heads: Vec::new(),
-                dropped: Vec::new(),
-                outlived: 0,
-                format: self.format,
-            };
+            let mut step = Step::new((self.now_ms, self.clock), self.format, &mut self.token);
             let before = queue.totals;
             done = queue.sweep(&mut step, most);
             applied.happened.add(JobEventCounts::between(&before, &queue.totals, step.outlived));
@@ -265,25 +332,18 @@ impl QueueMachine {
         if let Err(fault) = check(command) {
             return Outcome::Invalid(fault.message);
         }
-        if !self.queues.contains_key(name) {
-            if self.queues.len() >= QUEUES_MAX {
-                // May be remembered in the state: nodes of two versions must write the same.
-                return Outcome::LimitReached(format!("there are {QUEUES_MAX} queues already"));
-            }
-            if let Some(outcome) = of_no_queue(command) {
-                return outcome;
-            }
+        if let Command::SetClock { offset_ms } = command {
+            self.clock.offset_ms = *offset_ms;
+            self.with_instants.clone().iter().for_each(|name| self.reschedule(name));
+            return Outcome::Set;
+        }
+        if !self.queues.contains_key(name)
+            && let Some(outcome) = self.without_queue(command)
+        {
+            return outcome;
         }
         let queue = self.queues.entry(name.clone()).or_default();
-        let mut step = Step {
-            now_ms: self.now_ms,
-            token: &mut self.token,
-            woken: false,
-            heads: Vec::new(),
-            dropped: Vec::new(),
-            outlived: 0,
-            format: self.format,
-        };
+        let mut step = Step::new((self.now_ms, self.clock), self.format, &mut self.token);
         let before = queue.totals;
         queue.sweep(&mut step, SWEEP_MAX.get());
         queue.used_ms = step.now_ms;
@@ -301,27 +361,40 @@ impl QueueMachine {
         outcome
     }
 
+    /// The outcome of a command for a missing queue, if that is not to be created.
+    fn without_queue(&mut self, command: &Command) -> Option<Outcome> {
+        let outcome = of_no_queue(command);
+        let may_go_on = self.queues.len() < QUEUES_MAX
+            || self.format >= WITH_OPTIONS && (outcome.is_some() || self.forget_spare_queue());
+        // May be remembered in the state: nodes of two versions must write the same.
+        let refusal = || Outcome::LimitReached(format!("there are {QUEUES_MAX} queues already"));
+        if may_go_on { outcome } else { Some(refusal()) }
+    }
+
+    /// Removes a queue that has nothing but counters, the one that was not used for longest.
+    fn forget_spare_queue(&mut self) -> bool {
+        let spare = self.queues.iter().filter(|(_, queue)| queue.is_spare(self.now_ms));
+        let name = spare.min_by_key(|(_, queue)| queue.used_ms).map(|(name, _)| name.clone());
+        name.is_some_and(|name| self.queues.remove(&name).is_some())
+    }
+
     /// Updates when a queue has work to do next.
     fn reschedule(&mut self, name: &Name) {
-        let next = self.queues.get(name).and_then(Queue::next_due);
-        let before = self.due_of.get(name).copied();
-        if before == next {
-            return;
-        }
-        if let Some(before) = before {
-            self.due.remove(&(before, name.clone()));
-            self.due_of.remove(name);
-        }
-        if let Some(next) = next {
-            self.due.insert((next, name.clone()));
-            self.due_of.insert(name.clone(), next);
+        let queue = self.queues.get(name);
+        let of_jobs = queue.and_then(|queue| queue.next_due(self.clock));
+        let of_ends = queue.and_then(|queue| Some(queue.order.ends.first()?.0));
+        self.due.set(name, of_jobs.into_iter().chain(of_ends).min());
+        self.alarms.set(name, queue.and_then(Queue::alarm));
+        if !queue.is_some_and(Queue::has_instants) {
+            self.with_instants.remove(name);
+        } else if !self.with_instants.contains(name) {
+            self.with_instants.insert(name.clone());
         }
     }
 
     /// Restores the data that is not stored.
     pub(super) fn rebuild(&mut self) {
-        self.due.clear();
-        self.due_of.clear();
+        (self.due, self.alarms, self.with_instants) = Default::default();
         for queue in self.queues.values_mut() {
             queue.rebuild();
         }
@@ -329,90 +402,5 @@ impl QueueMachine {
         for name in &names {
             self.reschedule(name);
         }
-    }
-}
-
-/// The outcome of a command on a missing queue, if the queue need not be created.
-fn of_no_queue(command: &Command) -> Option<Outcome> {
-    match command {
-        Command::Push { .. } | Command::Pause { .. } | Command::Limit { .. } => None,
-        Command::Pop { .. } => Some(Outcome::Popped(super::Popped::default())),
-        Command::Ack { receipts }
-        | Command::Nack { receipts, .. }
-        | Command::Reject { receipts, .. }
-        | Command::Release { receipts }
-        | Command::Extend { receipts, .. } => {
-            Some(Outcome::Settled(vec![super::Settled::Stale; receipts.len()]))
-        }
-        Command::Resume => Some(Outcome::Set),
-        Command::Purge
-        | Command::Delete
-        | Command::Redrive { .. }
-        | Command::PurgeDead { .. }
-        | Command::GiveBack { .. } => Some(Outcome::Moved(0)),
-        Command::Once { command, .. } => of_no_queue(command),
-    }
-}
-
-impl Queue {
-    fn execute_command(&mut self, step: &mut Step<'_>, command: &Command) -> Outcome {
-        match command {
-            Command::Push { jobs } => Outcome::Pushed(self.push(step, jobs)),
-            Command::Pop { request, max, lease_ms, ack, consumer } => {
-                let options = super::pop::PopOptions {
-                    request: *request,
-                    max: *max,
-                    lease_ms: *lease_ms,
-                    ack: *ack,
-                    consumer,
-                };
-                Outcome::Popped(self.pop(step, &options))
-            }
-            Command::Ack { receipts } => self.settle(step, receipts, Self::ack),
-            Command::Nack { receipts, delay_ms, error } => {
-                self.settle(step, receipts, |queue, step, r| queue.nack(step, r, *delay_ms, error))
-            }
-            Command::Reject { receipts, error } => {
-                self.settle(step, receipts, |queue, step, r| queue.reject(step, r, error))
-            }
-            Command::Release { receipts } => self.settle(step, receipts, Self::release),
-            Command::Extend { receipts, lease_ms } => {
-                self.settle(step, receipts, |queue, step, r| queue.extend(step, r, *lease_ms))
-            }
-            Command::Pause { reason } => {
-                self.paused = Some(reason.clone());
-                Outcome::Set
-            }
-            Command::Resume => {
-                step.woken |= self.paused.take().is_some();
-                Outcome::Set
-            }
-            Command::Limit { limits } => {
-                step.woken = true;
-                self.limits = limits.clone();
-                Outcome::Set
-            }
-            Command::Purge => Outcome::Moved(self.purge(step)),
-            Command::Delete => {
-                let gone = std::mem::take(self);
-                let jobs = gone.jobs.len();
-                step.dropped.push(gone);
-                Outcome::Moved(u64::try_from(jobs).unwrap_or(u64::MAX))
-            }
-            Command::Redrive { ids, max } => Outcome::Moved(self.redrive(step, ids, *max)),
-            Command::PurgeDead { ids, max } => Outcome::Moved(self.purge_dead(ids, *max)),
-            Command::GiveBack { request } => Outcome::Moved(self.give_back(step, *request)),
-            Command::Once { command, .. } => self.execute_command(step, command),
-        }
-    }
-
-    /// Whether the queue is empty, and has no data that later commands need.
-    fn is_unused(&self) -> bool {
-        self.jobs.is_empty()
-            && self.done.is_empty()
-            && self.pops.is_empty()
-            && self.paused.is_none()
-            && self.limits == super::Limits::default()
-            && self.totals == super::Totals::default()
     }
 }

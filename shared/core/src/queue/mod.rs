@@ -71,13 +71,20 @@
 //! (OSDI 2006).
 
 mod audit;
+mod by_id;
 pub(crate) mod bytes;
 mod check;
 mod command;
 mod dead;
+mod due;
+mod ends;
+mod execute;
+mod extra;
+mod groups;
 mod id;
 mod jobs;
 mod limits;
+mod lookup;
 mod machine;
 mod outcome;
 mod partition;
@@ -87,12 +94,15 @@ mod query;
 pub mod redis;
 mod reply_cache;
 mod ring;
+mod schedules;
+mod settings;
 mod settle;
 mod snapshot;
 mod state;
 mod view;
 
 pub use audit::Audit;
+pub use check::check;
 pub use command::*;
 pub use id::{ID_MAX, JobId, Receipt};
 pub use limits::{DEDUP_MS, Limits, Overflow};
@@ -101,6 +111,7 @@ pub use outcome::*;
 pub use partition::{PARTITIONS, partition_of};
 pub(crate) use query::{JOBS_PAGE, QUEUES_PAGE};
 pub use ring::{Assignment, BEAT_LIFE_MS, Heartbeat};
+pub use settings::{DEFAULT_RETENTION_MS, Rate, Settings};
 pub(crate) use settle::kept_error;
 pub use snapshot::{SNAPSHOT_VERSION, Snapshot};
 pub use view::{JobEventCounts, Stats, Totals};
@@ -127,6 +138,22 @@ pub const LEASE_MAX_MS: u64 = DAY_MS;
 pub const POP_MEMORY_MS: u64 = 60_000;
 /// Maximum delay, backoff, ttl and dedup window: 30 days.
 pub const DELAY_MAX_MS: u64 = 30 * DAY_MS;
+/// Maximum delay and ttl of a [`Submission`]: ten years.
+pub const LONG_DELAY_MAX_MS: u64 = 3_653 * DAY_MS;
+/// The last instant, in milliseconds since 1970: the end of the year 9999.
+pub const INSTANT_MAX_MS: u64 = 253_402_300_799_999;
+/// Maximum size of a result.
+pub const RESULT_MAX: usize = 64 * 1024;
+/// Maximum number of ended jobs that a queue keeps; further ones replace those that expire first.
+pub const ENDS_MAX: usize = 100_000;
+/// Maximum size of a report of progress.
+pub const PROGRESS_MAX: usize = 1_024;
+/// Maximum number of names of fences in a queue.
+pub const FENCES_MAX: usize = 1_000;
+/// Maximum number of schedules of a queue.
+pub const SCHEDULES_MAX: usize = 1_000;
+/// Maximum size of the definition of a schedule.
+pub const SCHEDULE_BYTES_MAX: usize = 80 * 1024;
 /// Maximum number of jobs in one push or pop, and of receipts or ids in one command.
 pub const BATCH_MAX: usize = 1_000;
 /// Maximum size of the payloads and headers in one push or pop, so that they fit into a frame.

@@ -11,7 +11,7 @@ use crate::fault::{Code, Fault};
 /// The outcome of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Outcome of `Push`, in the order of the jobs.
+    /// Outcome of `Push` and `Submit`, in the order of the jobs.
     Pushed(Vec<Pushed>),
     /// Outcome of `Pop`.
     Popped(Popped),
@@ -25,6 +25,15 @@ pub enum Outcome {
     Invalid(String),
     /// A limit was reached; the text names it. Nothing was changed.
     LimitReached(String),
+    /// Outcome of `ChangeJob`.
+    JobChanged {
+        /// The state that the job had; `None`: it is not in the queue.
+        before: Option<State>,
+        /// False if the change is not possible in that state.
+        is_changed: bool,
+    },
+    /// Outcome of `SwapSchedule`; false: the record had another stamp, and nothing was changed.
+    Swapped(bool),
 }
 
 impl Outcome {
@@ -38,9 +47,13 @@ impl Outcome {
         match self {
             Self::Invalid(why) => Err(Fault::new(Code::InvalidArgument, why)),
             Self::LimitReached(why) => Err(Fault::new(Code::LimitReached, why)),
-            Self::Pushed(_) | Self::Popped(_) | Self::Settled(_) | Self::Set | Self::Moved(_) => {
-                Ok(self)
-            }
+            Self::Pushed(_)
+            | Self::Popped(_)
+            | Self::Settled(_)
+            | Self::Set
+            | Self::Moved(_)
+            | Self::JobChanged { .. }
+            | Self::Swapped(_) => Ok(self),
         }
     }
 
@@ -50,12 +63,11 @@ impl Outcome {
         match self {
             Self::Invalid(_) => Some(Code::InvalidArgument),
             Self::LimitReached(_) => Some(Code::LimitReached),
-            Self::Pushed(jobs) => jobs
-                .iter()
-                .any(|job| matches!(job, Pushed::Refused(_)))
-                .then_some(Code::LimitReached),
+            Self::Pushed(jobs) => jobs.iter().find_map(Pushed::refusal),
             Self::Settled(all) => all.contains(&Settled::Stale).then_some(Code::Conflict),
-            Self::Popped(_) | Self::Set | Self::Moved(_) => None,
+            Self::JobChanged { before: None, .. } => Some(Code::NotFound),
+            Self::JobChanged { is_changed, .. } => (!is_changed).then_some(Code::Conflict),
+            Self::Popped(_) | Self::Set | Self::Moved(_) | Self::Swapped(_) => None,
         }
     }
 
@@ -67,9 +79,9 @@ impl Outcome {
             Self::Pushed(jobs) => {
                 for job in jobs {
                     match job {
-                        Pushed::Created => counts.pushed += 1,
+                        Pushed::Created | Pushed::Replaced | Pushed::Follows => counts.pushed += 1,
                         Pushed::Duplicate { .. } => counts.duplicate += 1,
-                        Pushed::Refused(_) => counts.refused += 1,
+                        Pushed::Refused(_) | Pushed::StaleFence(_) => counts.refused += 1,
                     }
                 }
             }
@@ -81,7 +93,15 @@ impl Outcome {
                 }
                 counts.stale = count(Settled::Stale);
             }
-            Self::Set | Self::Moved(_) | Self::Invalid(_) | Self::LimitReached(_) => {}
+            Self::Swapped(is_swapped) => {
+                let pushes = matches!(command, Command::SwapSchedule(swap) if swap.job.is_some());
+                counts.pushed = usize::from(*is_swapped && pushes);
+            }
+            Self::Set
+            | Self::Moved(_)
+            | Self::Invalid(_)
+            | Self::LimitReached(_)
+            | Self::JobChanged { .. } => {}
         }
         counts
     }
@@ -118,6 +138,27 @@ pub enum Pushed {
     },
     /// The queue is full; the text names the limit. The job was not added.
     Refused(String),
+    /// It was added in place of a ready, delayed or dead job with its id. Only for `Submit`.
+    Replaced,
+    /// It is added when the job that has its id has ended. Only for `Submit`.
+    Follows,
+    /// The queue has seen this larger fencing token. The job was not added. Only for `Submit`.
+    StaleFence(u64),
+}
+
+impl Pushed {
+    /// Whether the queue has taken the job.
+    pub const fn is_accepted(&self) -> bool {
+        matches!(self, Self::Created | Self::Replaced | Self::Follows)
+    }
+
+    const fn refusal(&self) -> Option<Code> {
+        match self {
+            Self::Refused(_) => Some(Code::LimitReached),
+            Self::StaleFence(_) => Some(Code::Conflict),
+            Self::Created | Self::Duplicate { .. } | Self::Replaced | Self::Follows => None,
+        }
+    }
 }
 
 /// The state of a job.
@@ -125,7 +166,7 @@ pub enum Pushed {
 pub enum State {
     /// It can be delivered.
     Ready,
-    /// It is not due yet: it was pushed with a delay, or waits for a retry.
+    /// It is not due yet: it was pushed with a delay, or waits for a retry or for its group.
     Delayed,
     /// It was delivered on a lease.
     Leased,

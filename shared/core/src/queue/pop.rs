@@ -3,7 +3,10 @@
 
 use super::machine::Step;
 use super::state::{Bucket, Job, JobNo, JobState, Queue, StoredPop};
-use super::{BATCH_BYTES_MAX, Delivery, Limits, POP_MEMORY_MS, Popped, Receipt, WITH_ONCE};
+use super::{
+    BATCH_BYTES_MAX, Delivery, Limits, POP_MEMORY_MS, Popped, Rate, Receipt, SWEEP_MAX, Settings,
+    WITH_ONCE, WITH_OPTIONS,
+};
 use crate::format::Format;
 use crate::name::Name;
 
@@ -19,9 +22,6 @@ pub(super) struct PopOptions<'a> {
 /// The first format in which a pop itself checks the time to live of a job.
 const WITH_STRICT_TTL: Format = Format(3);
 
-/// Units in the token bucket for one delivery.
-const ONE: u64 = 1_000;
-
 impl Queue {
     pub(super) fn pop(&mut self, step: &mut Step<'_>, options: &PopOptions<'_>) -> Popped {
         if let Some(before) = self.pops.get_mut(&options.request) {
@@ -34,8 +34,10 @@ impl Queue {
         }
         let allowed = self.allowed(step.now_ms).min(u64::from(options.max));
         let mut popped = Popped::default();
-        let (mut taken, mut bytes) = (Vec::new(), 0);
-        while u64::try_from(taken.len()).unwrap_or(u64::MAX) < allowed {
+        let (mut taken, mut bytes, mut set_aside) = (Vec::new(), 0, 0);
+        while u64::try_from(taken.len()).unwrap_or(u64::MAX) < allowed
+            && set_aside < SWEEP_MAX.get()
+        {
             let Some((_, no)) = self.order.ready.first() else { break };
             let no = *no;
             let is_over = self.jobs.get(no).is_some_and(|job| job.expires_ms <= step.now_ms);
@@ -48,19 +50,24 @@ impl Queue {
             if !taken.is_empty() && bytes + size > BATCH_BYTES_MAX {
                 break;
             }
+            if self.gives_way(step, no) {
+                set_aside += 1;
+                continue;
+            }
             bytes += size;
             let Some((delivery, token)) = self.deliver(step, no, options) else { break };
             popped.jobs.push(delivery);
             taken.push((no, token));
         }
         if taken.is_empty() {
-            popped.next_ms = self.next_try(step.now_ms);
+            popped.next_ms =
+                if set_aside < SWEEP_MAX.get() { self.next_try(step) } else { Some(0) };
             return popped;
         }
         self.spend(u64::try_from(taken.len()).unwrap_or(0));
         if options.ack {
             for (no, token) in taken {
-                self.finish(step.now_ms, no, token);
+                self.finish(step, no, token, None);
             }
         } else {
             let most = if step.format >= WITH_ONCE { POP_MEMORY_MS } else { u64::MAX };
@@ -105,8 +112,13 @@ impl Queue {
         *step.token += 1;
         let token = *step.token;
         let until_ms = step.now_ms.saturating_add(options.lease_ms);
+        let leased_ms = (step.format >= WITH_OPTIONS).then_some(step.now_ms);
         self.change(no, |job| {
             job.state = JobState::Leased { token, until_ms };
+            job.leased_ms = leased_ms;
+            if let Some(extra) = &mut job.extra {
+                extra.progress = None;
+            }
             job.attempts = job.attempts.saturating_add(1);
             job.consumer = Some(options.consumer.clone());
         });
@@ -122,37 +134,45 @@ impl Queue {
             let leased = u64::try_from(self.order.leases.len()).unwrap_or(u64::MAX);
             allowed = u64::from(self.limits.max_in_flight).saturating_sub(leased);
         }
-        if self.limits.rate_per_s > 0 {
-            self.bucket.fill(now, &self.limits);
-            allowed = allowed.min(self.bucket.level / ONE);
+        if let Some(rate) = self.rate() {
+            self.bucket.fill(now, rate, &self.limits);
+            allowed = allowed.min(self.bucket.level / rate.per_ms.max(1));
         }
         allowed
     }
 
+    fn rate(&self) -> Option<Rate> {
+        Settings::rate(self.extra.settings.as_ref(), &self.limits)
+    }
+
     fn spend(&mut self, deliveries: u64) {
-        if self.limits.rate_per_s > 0 {
-            self.bucket.level = self.bucket.level.saturating_sub(deliveries.saturating_mul(ONE));
+        if let Some(rate) = self.rate() {
+            let cost = deliveries.saturating_mul(rate.per_ms);
+            self.bucket.level = self.bucket.level.saturating_sub(cost);
         }
     }
 
     /// When another pop may get a job without a new push.
-    fn next_try(&self, now: u64) -> Option<u64> {
+    fn next_try(&self, step: &Step<'_>) -> Option<u64> {
         // If the bucket allows a delivery, another limit holds back the jobs: wait until a lease
         // ends.
-        let missing = ONE.saturating_sub(self.bucket.level);
-        let limited = self.limits.rate_per_s > 0 && missing > 0 && !self.order.ready.is_empty();
-        let by_rate = limited.then(|| missing.div_ceil(u64::from(self.limits.rate_per_s)));
-        let by_time = self.next_due().map(|due| due.saturating_sub(now));
+        let level = self.bucket.level;
+        let rate = self.rate().filter(|rate| level < rate.per_ms && !self.order.ready.is_empty());
+        let by_rate = rate.map(|rate| (rate.per_ms - level).div_ceil(u64::from(rate.jobs.max(1))));
+        let by_time = self.next_due(step.clock).map(|due| due.saturating_sub(step.now_ms));
         [by_rate, by_time].into_iter().flatten().min()
     }
 }
 
 impl Bucket {
-    fn fill(&mut self, now: u64, limits: &Limits) {
-        let room = u64::from(limits.burst.max(1)) * ONE;
-        let came = now.saturating_sub(self.at_ms).saturating_mul(u64::from(limits.rate_per_s));
-        self.level = self.level.saturating_add(came).min(room);
-        self.at_ms = now;
+    pub(super) fn full(now: u64, rate: Rate, limits: &Limits) -> Self {
+        Self { level: u64::from(limits.burst.max(1)).saturating_mul(rate.per_ms), at_ms: now }
+    }
+
+    fn fill(&mut self, now: u64, rate: Rate, limits: &Limits) {
+        let came = now.saturating_sub(self.at_ms).saturating_mul(u64::from(rate.jobs));
+        let full = Self::full(now, rate, limits);
+        *self = Self { level: self.level.saturating_add(came).min(full.level), ..full };
     }
 }
 

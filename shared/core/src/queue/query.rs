@@ -1,19 +1,19 @@
 //! Queries: counts, jobs, and the audit.
 
 use super::audit::Audit;
+use super::due::Clock;
 use super::machine::QueueMachine;
 use super::state::{Job, JobNo, JobState, Queue};
 use super::view::fitting;
-use super::{JobView, PEEK_BYTES, Query, QueryResult, State, Stats};
+use super::{JobLookup, JobView, PEEK_BYTES, Query, QueryResult, State, Stats};
 use crate::name::Name;
-use crate::rank_map::RankMap;
 
 /// Maximum number of queues on one page.
 pub(crate) const QUEUES_PAGE: u32 = 1_000;
 /// Maximum number of jobs on one page: with the start of their payloads they fit into a frame.
 pub(crate) const JOBS_PAGE: u32 = 100;
 
-fn count(len: usize) -> u64 {
+pub(super) fn count(len: usize) -> u64 {
     u64::try_from(len).unwrap_or(u64::MAX)
 }
 
@@ -25,28 +25,39 @@ impl QueueMachine {
     /// Answers a query as of `now_ms`, which may be later than the last entry.
     pub fn query(&self, now_ms: u64, query: &Query) -> QueryResult {
         let now = now_ms.max(self.now_ms);
+        let time = (now, self.clock);
+        let found = query.queue().and_then(|queue| self.queues.get(queue));
         match query {
             Query::Queues { prefix, after, limit } => {
                 self.list(now, prefix, after.as_ref(), *limit)
             }
             Query::Stats { queue } => {
-                QueryResult::Stats(self.queues.get(queue).map(|found| found.stats(queue, now)))
+                QueryResult::Stats(found.map(|found| found.stats(queue, now)))
             }
-            Query::Peek { queue, state, skip, limit } => {
-                let (items, more) = self
-                    .queues
-                    .get(queue)
-                    .map(|found| found.peek(*state, *skip, page(*limit, JOBS_PAGE), now))
-                    .unwrap_or_default();
+            Query::Peek { state, skip, limit, .. } => {
+                let limit = page(*limit, JOBS_PAGE);
+                let peeked = found.map(|found| found.peek(*state, *skip, limit, time));
+                let (items, more) = peeked.unwrap_or_default();
                 QueryResult::Jobs { items, more }
             }
-            Query::Job { queue, id } => {
-                let job = self
-                    .queues
-                    .get(queue)
-                    .and_then(|found| Some(found.jobs.get(found.order.find(id)?)?.view(now)));
-                QueryResult::Job(job)
+            Query::Job { id, .. } => {
+                QueryResult::Job(found.and_then(|found| Some(found.job(id)?.view(time))))
             }
+            Query::Lookup { id, whole, .. } => QueryResult::Lookup(
+                found.map_or(JobLookup::Unknown, |found| found.lookup(time, id, *whole)),
+            ),
+            Query::Scan { state, cursor, whole, .. } => match found {
+                Some(found) => found.scan(time, (*state, cursor), *whole),
+                None => QueryResult::Scan { items: Vec::new(), next: None },
+            },
+            Query::Successor { id, .. } => {
+                QueryResult::Successor(found.and_then(|found| found.successor(id)))
+            }
+            Query::Details { .. } => QueryResult::Details(found.map(Queue::details)),
+            Query::Schedules { filter, .. } => match found {
+                Some(found) => found.schedules(filter),
+                None => QueryResult::Schedules { items: Vec::new(), more: false },
+            },
             Query::Audit { queue } => {
                 let mut audit = Audit::new(queue.clone());
                 loop {
@@ -105,38 +116,58 @@ impl Queue {
         oldest
     }
 
-    fn peek(&self, state: State, skip: u32, limit: usize, now: u64) -> (Vec<JobView>, bool) {
-        let skip = usize::try_from(skip).unwrap_or(usize::MAX);
+    /// The numbers of some jobs in a state, and how many are in it.
+    pub(super) fn numbers(
+        &self,
+        state: State,
+        skip: usize,
+        limit: usize,
+        clock: Clock,
+    ) -> (Vec<JobNo>, usize) {
         let order = &self.order;
-        let by_time = |all: &RankMap<(u64, JobNo), ()>| -> (Vec<JobNo>, usize) {
-            (all.ranks_from(skip).take(limit).map(|((_, no), ())| *no).collect(), all.len())
-        };
-        let (numbers, all) = match state {
+        match state {
             State::Ready => {
                 let page = order.ready.ranks_from(skip).take(limit).map(|(_, no)| *no);
                 (page.collect(), order.ready.len())
             }
-            State::Delayed => by_time(&order.delayed),
+            State::Delayed => {
+                (self.delayed_from(skip, clock).take(limit).collect(), order.delayed.len())
+            }
             State::Leased => {
                 let page = order.leases.ranks_from(skip).take(limit).map(|((.., no), ())| *no);
                 (page.collect(), order.leases.len())
             }
-            State::Dead => by_time(&order.dead),
+            State::Dead => {
+                let page = order.dead.ranks_from(skip).take(limit).map(|((_, no), ())| *no);
+                (page.collect(), order.dead.len())
+            }
             State::Done => (Vec::new(), 0),
-        };
+        }
+    }
+
+    fn peek(
+        &self,
+        state: State,
+        skip: u32,
+        limit: usize,
+        time: (u64, Clock),
+    ) -> (Vec<JobView>, bool) {
+        let skip = usize::try_from(skip).unwrap_or(usize::MAX);
+        let (numbers, all) = self.numbers(state, skip, limit, time.1);
         let more = all > skip.saturating_add(numbers.len());
-        let views = numbers.iter().filter_map(|no| self.jobs.get(*no)).map(|job| job.view(now));
+        let views = numbers.iter().filter_map(|no| self.jobs.get(*no)).map(|job| job.view(time));
         fitting(views, more)
     }
 }
 
 impl Job {
-    fn view(&self, now: u64) -> JobView {
+    pub(super) fn view(&self, (now, clock): (u64, Clock)) -> JobView {
         let (time_ms, cause) = match &self.state {
             JobState::Ready { .. } => (0, None),
-            JobState::Delayed { due_ms: until, .. } | JobState::Leased { until_ms: until, .. } => {
-                (until.saturating_sub(now), None)
+            JobState::Delayed { due_ms, .. } => {
+                (clock.due_ms(*due_ms).unwrap_or(0).saturating_sub(now), None)
             }
+            JobState::Leased { until_ms, .. } => (until_ms.saturating_sub(now), None),
             JobState::Dead { since_ms, cause } => {
                 (now.saturating_sub(*since_ms), Some(cause.clone()))
             }

@@ -45,10 +45,13 @@ impl ReplyCache {
     /// Stores an answer if the command had an effect. Otherwise executing it again does no harm.
     pub(super) fn keep(&mut self, now: u64, key: u128, outcome: &Outcome, format: Format) {
         let has_effect = match outcome {
-            Outcome::Pushed(jobs) => jobs.contains(&Pushed::Created),
+            Outcome::Pushed(jobs) => jobs.iter().any(Pushed::is_accepted),
             Outcome::Popped(popped) => !popped.jobs.is_empty(),
             Outcome::Moved(count) => *count > 0 || format >= WITH_NONE_MOVED,
-            Outcome::Settled(_) | Outcome::Set => true,
+            Outcome::Settled(_)
+            | Outcome::Set
+            | Outcome::JobChanged { .. }
+            | Outcome::Swapped(_) => true,
             Outcome::Invalid(_) | Outcome::LimitReached(_) => false,
         };
         if has_effect {

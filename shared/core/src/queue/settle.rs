@@ -1,8 +1,9 @@
 //! Receipts: ends or extends leases, and handles expired ones.
 
+use super::ends::Exit;
 use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, SettleKind};
-use super::{ERROR_MAX, ERRORS_KEPT, Outcome, Receipt, Settled, backoff_ms};
+use super::{ERROR_MAX, ERRORS_KEPT, JobResult, Outcome, Receipt, Settled, backoff_ms};
 
 impl Queue {
     pub(super) fn settle(
@@ -22,41 +23,63 @@ impl Queue {
         self.jobs.get(no)?.leased_until(receipt.token).map(|_| no)
     }
 
+    /// The same, if its consumer may go on: it was not cancelled, and is within its time limit.
+    fn renewable(&self, now: u64, receipt: &Receipt) -> Option<JobNo> {
+        let no = self.leased(receipt)?;
+        let job = self.jobs.get(no)?;
+        (!job.is_cancelled() && job.exceeded_limit(now).is_none()).then_some(no)
+    }
+
     /// The answer for a receipt without a lease: the earlier one if the same command is repeated.
     fn not_leased(&self, receipt: &Receipt, wanted: SettleKind) -> Settled {
-        let job = self.order.find(&receipt.id).and_then(|no| self.jobs.get(no));
-        let known = match job {
-            Some(job) => job.ended,
-            None => self.done.get(&receipt.id).map(|done| (done.token, SettleKind::Acked)),
-        };
-        if known != Some((receipt.token, wanted)) {
-            return Settled::Stale;
-        }
-        match job.map(|job| &job.state) {
-            Some(JobState::Dead { .. }) => Settled::Dead,
-            _ => Settled::Done,
+        match self.job(&receipt.id).filter(|job| job.ended == Some((receipt.token, wanted))) {
+            Some(job) if job.is_dead() => Settled::Dead,
+            Some(_) => Settled::Done,
+            None => Settled::Stale,
         }
     }
 
-    pub(super) fn ack(&mut self, step: &mut Step<'_>, receipt: &Receipt) -> Settled {
+    pub(super) fn ack(
+        &mut self,
+        step: &mut Step<'_>,
+        receipt: &Receipt,
+        result: Option<&JobResult>,
+    ) -> Settled {
         let Some(no) = self.leased(receipt) else {
-            return self.not_leased(receipt, SettleKind::Acked);
+            return if self.was_acked(receipt) { Settled::Done } else { Settled::Stale };
         };
-        self.finish(step.now_ms, no, receipt.token);
+        self.remember_receipt(step, receipt);
+        self.finish(step, no, receipt.token, result);
         // This frees a place in `max_in_flight`.
         step.woken |= self.limits.max_in_flight > 0;
         Settled::Done
     }
 
     /// Completes a job: removes it and remembers its id.
-    pub(super) fn finish(&mut self, now: u64, no: JobNo, token: u64) {
-        if let Some(job) = self.remove(no) {
-            self.totals.acked += 1;
-            if self.limits.dedup_ms > 0 {
-                let until = now.saturating_add(self.limits.dedup_ms);
-                self.remember_done(job.id, token, until);
-            }
+    pub(super) fn finish(
+        &mut self,
+        step: &mut Step<'_>,
+        no: JobNo,
+        token: u64,
+        result: Option<&JobResult>,
+    ) {
+        let Some(job) = self.remove(no) else { return };
+        self.totals.acked += 1;
+        if self.limits.dedup_ms > 0 {
+            let until = step.now_ms.saturating_add(self.limits.dedup_ms);
+            self.remember_done(job.id.clone(), token, until);
         }
+        self.after_exit(step, job, Exit::Done(result));
+    }
+
+    /// Removes a job whose lease ends, if it was cancelled.
+    fn ends_cancelled(&mut self, step: &mut Step<'_>, no: JobNo) -> bool {
+        let is_cancelled = self.jobs.get(no).is_some_and(Job::is_cancelled);
+        if is_cancelled {
+            step.woken |= self.limits.max_in_flight > 0;
+            self.discard(step, no, Exit::Cancelled);
+        }
+        is_cancelled
     }
 
     pub(super) fn nack(
@@ -85,6 +108,9 @@ impl Queue {
         let Some(no) = self.leased(receipt) else {
             return self.not_leased(receipt, SettleKind::Rejected);
         };
+        if self.ends_cancelled(step, no) {
+            return Settled::Done;
+        }
         self.ended(no, receipt.token, SettleKind::Rejected);
         self.totals.failed += 1;
         self.change(no, |job| job.note(error));
@@ -98,6 +124,14 @@ impl Queue {
             return self.not_leased(receipt, SettleKind::Released);
         };
         self.ended(no, receipt.token, SettleKind::Released);
+        self.give_up_lease(step, no)
+    }
+
+    /// Ends a lease without counting the delivery.
+    pub(super) fn give_up_lease(&mut self, step: &mut Step<'_>, no: JobNo) -> Settled {
+        if self.ends_cancelled(step, no) {
+            return Settled::Done;
+        }
         self.change(no, |job| job.attempts = job.attempts.saturating_sub(1));
         if self.jobs.get(no).is_some_and(|job| job.expires_ms <= step.now_ms) {
             self.outlived(step, no);
@@ -114,10 +148,16 @@ impl Queue {
         receipt: &Receipt,
         lease_ms: u64,
     ) -> Settled {
-        let Some(no) = self.leased(receipt) else { return Settled::Stale };
+        let Some(no) = self.renewable(step.now_ms, receipt) else { return Settled::Stale };
         let until_ms = step.now_ms.saturating_add(lease_ms);
         let token = receipt.token;
         self.change(no, |job| job.state = JobState::Leased { token, until_ms });
+        Settled::Done
+    }
+
+    pub(super) fn progress(&mut self, step: &Step<'_>, receipt: &Receipt, text: &str) -> Settled {
+        let Some(no) = self.renewable(step.now_ms, receipt) else { return Settled::Stale };
+        self.change(no, |job| job.extra_mut().progress = Some(text.to_owned()));
         Settled::Done
     }
 
@@ -129,6 +169,9 @@ impl Queue {
 
     /// Handles a failed delivery: a retry after a delay, or the dead letters.
     fn failed(&mut self, step: &mut Step<'_>, no: JobNo, error: &str, pause: u64) -> Settled {
+        if self.ends_cancelled(step, no) {
+            return Settled::Done;
+        }
         self.totals.failed += 1;
         step.woken |= self.limits.max_in_flight > 0;
         self.change(no, |job| job.note(error));
@@ -159,6 +202,15 @@ impl Queue {
         step.woken = true;
     }
 
+    /// A job that is due goes to the tail, or waits for its group.
+    pub(super) fn make_ready(&mut self, step: &mut Step<'_>, no: JobNo) {
+        step.woken = true;
+        if self.join_group(no) {
+            let state = self.ready_at(End::Tail);
+            self.change(no, |job| job.state = state);
+        }
+    }
+
     /// Puts jobs that returned to the head together in their original order.
     fn in_order(&mut self, step: &mut Step<'_>) {
         let heads = std::mem::take(&mut step.heads);
@@ -181,7 +233,7 @@ impl Queue {
     /// their number.
     pub(super) fn sweep(&mut self, step: &mut Step<'_>, most: usize) -> usize {
         let mut count = 0;
-        for end in [Self::end_lease, Self::end_life, Self::end_delay] {
+        for end in [Self::end_lease, Self::end_life, Self::end_delay, Self::end_retention] {
             while count < most && end(self, step) {
                 count += 1;
             }
@@ -197,10 +249,14 @@ impl Queue {
             return false;
         }
         self.totals.expired += 1;
-        let who = self.jobs.get(no).and_then(|job| job.consumer.clone());
+        let Some(job) = self.jobs.get(no) else { return false };
         // A part of the state, as the next reason is: nodes of two versions must write the same.
-        let who = who.map_or_else(String::new, |name| format!(" of {name}"));
-        self.failed(step, no, &format!("the lease{who} ran out"), 0);
+        let who = job.consumer.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
+        let error = match job.exceeded_limit(until) {
+            Some(limit) => format!("the time limit of {limit} ms was exceeded"),
+            None => format!("the lease{who} ran out"),
+        };
+        self.failed(step, no, &error, 0);
         true
     }
 
@@ -220,7 +276,7 @@ impl Queue {
     }
 
     fn end_delay(&mut self, step: &mut Step<'_>) -> bool {
-        let Some((&(due, no), ())) = self.order.delayed.first() else { return false };
+        let Some((due, no)) = self.first_delayed(step.clock) else { return false };
         if due > step.now_ms {
             return false;
         }
@@ -231,9 +287,7 @@ impl Queue {
         if head {
             self.back_to_head(step, no);
         } else {
-            let state = self.ready_at(End::Tail);
-            self.change(no, |job| job.state = state);
-            step.woken = true;
+            self.make_ready(step, no);
         }
         true
     }
@@ -255,7 +309,7 @@ pub(super) fn beginning(text: &str, most: usize) -> &str {
 
 impl Job {
     /// Stores an error message.
-    fn note(&mut self, error: &str) {
+    pub(super) fn note(&mut self, error: &str) {
         if self.errors.len() >= ERRORS_KEPT {
             self.errors.remove(0);
         }

@@ -7,18 +7,21 @@ use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::WITH_ONCE;
+use super::due::{Clock, INSTANTS};
+use super::extra::Additions;
 use super::machine::QueueMachine;
 use super::reply_cache::ReplyCache;
 use super::state::{JobState, Queue};
 use super::view::Totals;
+use super::{WITH_ONCE, WITH_OPTIONS};
 use crate::fault::{Code, Fault};
 use crate::name::Name;
 use crate::raft::moved;
 use crate::unique_numbers::Restore;
 
-/// The latest version of the format, which is written. Version 2 has recent answers.
-pub const SNAPSHOT_VERSION: u32 = 2;
+/// The latest version of the format, which is written. Version 2 has recent answers, version 3
+/// the time of day and all of `extra.rs`.
+pub const SNAPSHOT_VERSION: u32 = 3;
 /// Restoring a backup adds this to the tokens if the clock does not help, so that tokens issued
 /// after the backup are never issued again.
 const RESTORE_GAP: u64 = 1 << 32;
@@ -34,17 +37,22 @@ pub struct Snapshot {
     token: u64,
     queues: BTreeMap<Name, Queue>,
     answers: ReplyCache,
+    clock: Clock,
 }
 
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let Self { version, index, now_ms, token, queues, answers } = self;
-        let mut parts = to.serialize_tuple(if *version > 1 { 4 } else { 3 })?;
+        let Self { version, index, now_ms, token, queues, answers, clock } = self;
+        let mut parts =
+            to.serialize_tuple(3 + usize::from(*version > 1) + usize::from(*version > 2))?;
         parts.serialize_element(version)?;
         parts.serialize_element(&(index, now_ms, token))?;
         parts.serialize_element(queues)?;
         if *version > 1 {
             parts.serialize_element(answers)?;
+        }
+        if *version > 2 {
+            parts.serialize_element(&(clock.offset_ms, Additions::of(queues)))?;
         }
         parts.end()
     }
@@ -52,7 +60,7 @@ impl Serialize for Snapshot {
 
 impl<'de> Deserialize<'de> for Snapshot {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_tuple(4, Parts)
+        from.deserialize_tuple(5, Parts)
     }
 }
 
@@ -69,13 +77,20 @@ impl<'de> Visitor<'de> for Parts {
         let missing = |part| de::Error::invalid_length(part, &self);
         let version: u32 = parts.next_element()?.ok_or_else(|| missing(0))?;
         let (index, now_ms, token) = parts.next_element()?.ok_or_else(|| missing(1))?;
-        let queues = parts.next_element()?.ok_or_else(|| missing(2))?;
-        let mut answers = ReplyCache::default();
+        let mut queues: BTreeMap<Name, Queue> = parts.next_element()?.ok_or_else(|| missing(2))?;
+        let (mut answers, mut clock) = (ReplyCache::default(), Clock::default());
         // Later versions cannot be read. They are refused by their number.
-        if version == 2 {
+        if let 2 | 3 = version {
             answers = parts.next_element()?.ok_or_else(|| missing(3))?;
         }
-        Ok(Snapshot { version, index, now_ms, token, queues, answers })
+        if version == 3 {
+            let additions: BTreeMap<Name, Additions>;
+            (clock.offset_ms, additions) = parts.next_element()?.ok_or_else(|| missing(4))?;
+            for (name, additions) in additions {
+                additions.restore(queues.entry(name).or_default());
+            }
+        }
+        Ok(Snapshot { version, index, now_ms, token, queues, answers, clock })
     }
 }
 
@@ -90,6 +105,7 @@ impl QueueMachine {
             token: self.token,
             queues: queues.collect(),
             answers: self.answers.clone(),
+            clock: self.clock,
         }
     }
 
@@ -100,7 +116,7 @@ impl QueueMachine {
     }
 
     fn version(&self) -> u32 {
-        if self.format >= WITH_ONCE { SNAPSHOT_VERSION } else { 1 }
+        1 + u32::from(self.format >= WITH_ONCE) + u32::from(self.format >= WITH_OPTIONS)
     }
 
     /// Restores the machine from a snapshot.
@@ -118,8 +134,8 @@ impl QueueMachine {
                 ),
             ));
         }
-        let Snapshot { index, now_ms, token, queues, answers, .. } = snapshot;
-        let mut machine = Self { queues, now_ms, index, token, answers, ..Self::default() };
+        let Snapshot { index, now_ms, token, queues, answers, clock, .. } = snapshot;
+        let mut machine = Self { queues, now_ms, index, token, answers, clock, ..Self::default() };
         machine.rebuild();
         Ok(machine)
     }
@@ -128,8 +144,8 @@ impl QueueMachine {
     /// needs.
     #[must_use]
     pub fn outline(&self) -> Self {
-        let Self { now_ms, index, token, format, .. } = *self;
-        Self { now_ms, index, token, format, ..Self::default() }
+        let Self { now_ms, index, token, format, clock, .. } = *self;
+        Self { now_ms, index, token, format, clock, ..Self::default() }
     }
 
     /// Replaces this machine by the one in a backup. Time does not go backwards, and no token is
@@ -151,6 +167,8 @@ impl QueueMachine {
         if self.format >= WITH_ONCE {
             backup.move_to(self.now_ms);
         }
+        // An instant stays what it is, and the time of day is that of this cluster.
+        backup.clock = self.clock;
         let mut machine = Self::restore(backup)?;
         machine.check_sound()?;
         let restore = Restore { format: self.format, clock: floor, gap: RESTORE_GAP };
@@ -190,15 +208,19 @@ impl Queue {
         for job in self.jobs.values_mut() {
             job.pushed_ms = moved(job.pushed_ms);
             job.expires_ms = moved(job.expires_ms);
+            job.leased_ms = job.leased_ms.map(&moved);
             match &mut job.state {
+                JobState::Ready { .. } | JobState::Delayed { due_ms: INSTANTS.., .. } => {}
                 JobState::Delayed { due_ms: at, .. }
                 | JobState::Leased { until_ms: at, .. }
                 | JobState::Dead { since_ms: at, .. } => *at = moved(*at),
-                JobState::Ready { .. } => {}
             }
         }
         self.done.values_mut().for_each(|done| done.until_ms = moved(done.until_ms));
         self.pops.values_mut().for_each(|pop| pop.until_ms = moved(pop.until_ms));
+        for end in self.extra.ends.values_mut() {
+            (end.at_ms, end.until_ms) = (moved(end.at_ms), moved(end.until_ms));
+        }
         self.bucket.at_ms = moved(self.bucket.at_ms);
         self.used_ms = moved(self.used_ms);
     }

@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::due::Clock;
+use super::extra::{Extra, QueueExtra, StoredEnd};
+use super::groups::Groups;
 use super::id::JobId;
 use super::jobs::Jobs;
 use super::limits::Limits;
@@ -41,6 +44,11 @@ pub(super) struct Job {
     /// The token of its last lease, and the command that ended it, to recognise a repetition.
     pub(super) ended: Option<(u64, SettleKind)>,
     pub(super) state: JobState,
+    /// When its last lease began. Like the next field since format 3; a snapshot has both at its end.
+    #[serde(skip)]
+    pub(super) leased_ms: Option<u64>,
+    #[serde(skip)]
+    pub(super) extra: Option<Box<Extra>>,
 }
 
 /// The commands that end a lease.
@@ -57,7 +65,7 @@ pub(super) enum SettleKind {
 pub(super) enum JobState {
     /// Ready, at this position of its priority; smaller ones are delivered first.
     Ready { order: i64 },
-    /// Delayed until this time; `head`: then it goes to the head, as after a failure.
+    /// Delayed until this time, see `due.rs`; `head`: then it goes to the head, as after a failure.
     Delayed { due_ms: u64, head: bool },
     /// Leased with this token until this time.
     Leased { token: u64, until_ms: u64 },
@@ -81,7 +89,7 @@ pub(super) struct StoredPop {
     pub(super) claimed: bool,
 }
 
-/// Token bucket for the delivery rate, in thousandths of a delivery.
+/// Token bucket for the delivery rate, in which a delivery costs the milliseconds of the rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Bucket {
     pub(super) level: u64,
@@ -104,6 +112,9 @@ pub(super) struct Queue {
     pub(super) head: i64,
     /// When it was last changed.
     pub(super) used_ms: u64,
+    /// Since format 3; a snapshot has it at its end.
+    #[serde(skip)]
+    pub(super) extra: QueueExtra,
     #[serde(skip)]
     pub(super) order: Indexes,
 }
@@ -126,6 +137,12 @@ pub(super) struct Indexes {
     pub(super) letters: JobsById,
     pub(super) done: BTreeSet<(u64, JobId)>,
     pub(super) pops: BTreeSet<(u64, u128)>,
+    pub(super) groups: Groups,
+    /// The ends of jobs by when they are forgotten, and the bytes of their results.
+    pub(super) ends: BTreeSet<(u64, u128)>,
+    pub(super) result_bytes: u64,
+    /// The schedules by when they need attention.
+    pub(super) alarms: BTreeSet<(u64, JobId)>,
 }
 
 /// Jobs by their ids, and the bytes of their payloads.
@@ -201,6 +218,7 @@ impl Indexes {
         if job.may_expire() {
             self.expiries.insert((job.expires_ms, no));
         }
+        self.groups.enter(no, job);
     }
 
     pub(super) fn leave(&mut self, no: JobNo, job: &Job) {
@@ -221,6 +239,7 @@ impl Indexes {
         if job.may_expire() {
             self.expiries.remove(&(job.expires_ms, no));
         }
+        self.groups.leave(no, job);
     }
 }
 
@@ -240,6 +259,7 @@ impl Queue {
             pops: self.pops.clone(),
             limits: self.limits.clone(),
             paused: self.paused.clone(),
+            extra: self.extra.clone(),
             order: Indexes::default(),
             ..*self
         }
@@ -254,18 +274,31 @@ impl Queue {
         }
         order.done = self.done.iter().map(|(id, done)| (done.until_ms, id.clone())).collect();
         order.pops = self.pops.iter().map(|(id, pop)| (pop.until_ms, *id)).collect();
+        let QueueExtra { ends, schedules, .. } = &self.extra;
+        order.ends = ends.iter().map(|(bits, end)| (end.until_ms, *bits)).collect();
+        order.result_bytes = ends.values().map(StoredEnd::bytes).sum();
+        let alarms = schedules.iter().filter_map(|(name, one)| Some((one.next_ms?, name.clone())));
+        order.alarms = alarms.collect();
         self.order = order;
     }
 
-    /// Adds a new job.
-    pub(super) fn add(&mut self, now: u64, new: NewJob) {
+    /// The job with this id.
+    pub(super) fn job(&self, id: &JobId) -> Option<&Job> {
+        self.jobs.get(self.order.find(id)?)
+    }
+
+    /// Adds a new job, which is ready or [due then](Self::stored_due).
+    pub(super) fn add(
+        &mut self,
+        (now, due_ms): (u64, Option<u64>),
+        new: NewJob,
+        extra: Option<Box<Extra>>,
+    ) -> JobNo {
         let no = self.next_no;
         self.next_no += 1;
-        let due_ms = now.saturating_add(new.delay_ms);
-        let state = if new.delay_ms > 0 {
-            JobState::Delayed { due_ms, head: false }
-        } else {
-            self.ready_at(End::Tail)
+        let state = match due_ms {
+            Some(due_ms) => JobState::Delayed { due_ms, head: false },
+            None => self.ready_at(End::Tail),
         };
         let expires_ms = if new.ttl_ms == 0 { u64::MAX } else { now.saturating_add(new.ttl_ms) };
         let job = Job {
@@ -283,10 +316,13 @@ impl Queue {
             consumer: None,
             ended: None,
             state,
+            leased_ms: None,
+            extra,
         };
         self.order.live.add(no, &job);
         self.order.enter(no, &job);
         self.jobs.insert(no, job);
+        no
     }
 
     /// The next position at this end.
@@ -379,10 +415,10 @@ impl Queue {
     }
 
     /// When a lease ends, or a job is due or expires.
-    pub(super) fn next_due(&self) -> Option<u64> {
+    pub(super) fn next_due(&self, clock: Clock) -> Option<u64> {
         let order = &self.order;
         let lease = order.leases.first().map(|((at, ..), ())| *at);
-        let delayed = order.delayed.first().map(|((at, _), ())| *at);
+        let delayed = self.first_delayed(clock).map(|(at, _)| at);
         let life = order.expiries.first().map(|(at, _)| *at);
         [lease, delayed, life].into_iter().flatten().min()
     }

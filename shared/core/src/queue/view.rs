@@ -80,7 +80,7 @@ pub(super) fn fitting(jobs: impl Iterator<Item = JobView>, mut more: bool) -> (V
 
 impl JobView {
     /// Approximate size in an answer.
-    fn size(&self) -> usize {
+    pub(super) fn size(&self) -> usize {
         let texts = self.errors.iter().chain(&self.cause).map(|text| text.len() + 4);
         let headers = self.headers.iter().map(|(name, value)| name.len() + value.len() + 8);
         256 + self.payload.len() + texts.chain(headers).sum::<usize>()

@@ -50,6 +50,11 @@ impl NewJob {
     }
 
     pub(super) fn fingerprint(&self, part: &mut impl FnMut(&[u8])) {
+        self.fingerprint_at(self.delay_ms, part);
+    }
+
+    /// The same, with another number for when it is due.
+    pub(super) fn fingerprint_at(&self, due: u64, part: &mut impl FnMut(&[u8])) {
         part(self.id.as_str().as_bytes());
         part(&self.payload);
         for (name, value) in &self.headers {
@@ -57,7 +62,7 @@ impl NewJob {
             part(value.as_bytes());
         }
         let Backoff { base_ms, max_ms } = self.backoff;
-        for number in [self.delay_ms, self.ttl_ms, base_ms, max_ms] {
+        for number in [due, self.ttl_ms, base_ms, max_ms] {
             part(&number.to_be_bytes());
         }
         part(&self.max_attempts.to_be_bytes());

@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{JobDetails, JobLookup, QueueDetails, ScheduleFilter, StoredSchedule, Submission};
 use crate::access::Right;
 use crate::format::Format;
 use crate::name::Name;
-use crate::queue::{JobId, State, Stats};
+use crate::queue::{JobId, State, Stats, WITH_OPTIONS};
 use crate::spec::{Idempotency, RequestKind, Spec};
 
 /// A query.
@@ -48,6 +49,46 @@ pub enum Query {
         /// The queue.
         queue: Name,
     },
+    /// All about one job, also after it has ended.
+    Lookup {
+        /// The queue.
+        queue: Name,
+        /// Its id.
+        id: JobId,
+        /// With the whole payload, not only its start.
+        whole: bool,
+    },
+    /// All about the jobs in one state, page by page, in the order of `Peek`. A page costs the
+    /// same wherever it is. If the queue changes meanwhile, jobs may be missed or seen twice.
+    Scan {
+        /// The queue.
+        queue: Name,
+        /// The state.
+        state: State,
+        /// Where the page begins: empty, or the `next` of the page before.
+        cursor: Vec<u8>,
+        /// With the whole payloads, not only their starts.
+        whole: bool,
+    },
+    /// The job that follows when the one with this id has ended.
+    Successor {
+        /// The queue.
+        queue: Name,
+        /// The id of both.
+        id: JobId,
+    },
+    /// What a queue has besides the jobs and the limits.
+    Details {
+        /// Its name.
+        queue: Name,
+    },
+    /// One page of the records of schedules.
+    Schedules {
+        /// The queue.
+        queue: Name,
+        /// Which ones.
+        filter: ScheduleFilter,
+    },
 }
 
 impl Query {
@@ -65,6 +106,11 @@ impl Query {
             Self::Job { .. } => read("queue job", Format::FIRST),
             // It looks at every job.
             Self::Audit { .. } => read("queue audit", Format::FIRST).slow(),
+            Self::Lookup { .. } => read("queue job show", WITH_OPTIONS),
+            Self::Scan { .. } => read("queue scan", WITH_OPTIONS),
+            Self::Successor { .. } => read("queue job successor", WITH_OPTIONS),
+            Self::Details { .. } => read("queue details", WITH_OPTIONS),
+            Self::Schedules { .. } => read("queue schedules", WITH_OPTIONS),
         }
     }
 
@@ -75,7 +121,12 @@ impl Query {
             Self::Stats { queue }
             | Self::Peek { queue, .. }
             | Self::Job { queue, .. }
-            | Self::Audit { queue } => Some(queue),
+            | Self::Audit { queue }
+            | Self::Lookup { queue, .. }
+            | Self::Scan { queue, .. }
+            | Self::Successor { queue, .. }
+            | Self::Details { queue }
+            | Self::Schedules { queue, .. } => Some(queue),
         }
     }
 }
@@ -103,6 +154,26 @@ pub enum QueryResult {
     Job(Option<JobView>),
     /// Result of `Audit`: the differences as text; empty if there are none.
     Audit(Vec<String>),
+    /// Result of `Lookup`.
+    Lookup(JobLookup),
+    /// Result of `Scan`.
+    Scan {
+        /// One page. It may be empty though more follow.
+        items: Vec<JobDetails>,
+        /// The cursor of the next page; `None`: this is the last one.
+        next: Option<Vec<u8>>,
+    },
+    /// Result of `Successor`; `None`: there is none.
+    Successor(Option<Box<Submission>>),
+    /// Result of `Details`; `None`: the queue does not exist.
+    Details(Option<QueueDetails>),
+    /// Result of `Schedules`.
+    Schedules {
+        /// One page, with their names.
+        items: Vec<(JobId, StoredSchedule)>,
+        /// More follow.
+        more: bool,
+    },
 }
 
 /// The public view of a job.
@@ -120,8 +191,8 @@ pub struct JobView {
     pub max_attempts: u32,
     /// Time since the push.
     pub age_ms: u64,
-    /// Delayed: time until it is due; leased: time until the lease ends; dead: time since it moved
-    /// to the dead letters.
+    /// Delayed: time until it is due, 0 if it waits for its group; leased: time until the lease
+    /// ends; dead: time since it moved to the dead letters.
     pub time_ms: u64,
     /// The current or last consumer.
     pub consumer: Option<Name>,

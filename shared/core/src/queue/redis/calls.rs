@@ -90,6 +90,8 @@ fn without_jobs(command: &Command, count: usize) -> Command {
         Command::Once { key: *key, command: Box::new(without_jobs(command, count)) }
     } else if let Command::Push { jobs } = command {
         Command::Push { jobs: jobs.iter().skip(count).cloned().collect() }
+    } else if let Command::Submit { jobs } = command {
+        Command::Submit { jobs: jobs.iter().skip(count).cloned().collect() }
     } else if let Command::Ack { receipts } = command {
         Command::Ack { receipts: receipts.iter().skip(count).cloned().collect() }
     } else {

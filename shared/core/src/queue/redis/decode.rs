@@ -3,10 +3,12 @@
 use super::PARTITION_QUEUES_MAX;
 use super::coalesce::{Kind, Run, runs};
 use super::record::{DeliveryHistory, Record};
-use crate::queue::push::full_text;
+use crate::queue::push::{fences_text, full_text};
+use crate::queue::schedules::{NO_ROOM, too_many_text};
 use crate::queue::{
     Command, Delivery, JobEventCounts, Outcome, Popped, Pushed, Receipt, Settled, State, check,
 };
+use crate::redis::bytes::Bytes;
 use crate::redis::reply::{Read, Reply};
 
 const NO_MEMORY: &str = "Redis is out of memory";
@@ -21,6 +23,8 @@ pub struct ScriptResult {
     /// Milliseconds from `now_ms` until a lease ends or a job is due; 0: immediately, because there
     /// was more to do than fits into one call. `None`: nothing is pending.
     pub next_due_ms: Option<u64>,
+    /// When the first schedule of the queue needs attention, in milliseconds since 1970.
+    pub alarm_ms: Option<u64>,
     /// Waiting pops may get jobs.
     pub woken: bool,
     /// The time of the call.
@@ -48,7 +52,7 @@ pub(super) fn decode_piece(
     commands: &[Command],
     reply: Reply,
 ) -> Read<(ScriptResult, Option<Command>)> {
-    let [now, woken, ready, due, answers, happened] = reply.array()?;
+    let [now, woken, ready, due, answers, happened, alarm] = reply.array()?;
     let [acked, expired, died, outlived] = happened.array()?;
     let now_ms = now.count()?;
     let mut outcomes: Vec<Outcome> = commands.iter().map(refused).collect();
@@ -75,7 +79,9 @@ pub(super) fn decode_piece(
         for (run, answer) in runs.iter().zip(answers) {
             let (answer, left) = piece(run, commands, answer)?;
             let of_run = outcomes_of(run, commands, answer, now_ms)?;
-            full |= of_run.iter().any(|outcome| matches!(outcome, Outcome::LimitReached(_)));
+            full |= of_run
+                .iter()
+                .any(|one| matches!(one, Outcome::LimitReached(why) if why == NO_MEMORY));
             let mut cut = cut_at(run, commands, &of_run);
             if left.is_some() {
                 (cut, rest) = (run.places.first().map(|place| place + 1), left);
@@ -89,6 +95,7 @@ pub(super) fn decode_piece(
         outcomes,
         ready: ready.count()?,
         next_due_ms: due.count_or_none()?,
+        alarm_ms: alarm.count_or_none()?,
         woken: woken.count()? > 0,
         now_ms,
         happened: JobEventCounts {
@@ -138,13 +145,14 @@ fn outcomes_of(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read
     let in_run = run.places.iter().filter_map(|place| commands.get(*place)).map(Command::plain);
     match run.kind {
         Kind::Push => {
-            let [letters, limit] = answer.array()?;
+            let [letters, limit, larger] = answer.array()?;
+            let mut larger = larger.list()?.into_iter();
             let (letters, limit) = (letters.bytes()?, limit.text()?);
             let mut letters = letters.iter();
             in_run
                 .map(|command| {
                     let jobs: Vec<u8> = letters.by_ref().take(command.items()).copied().collect();
-                    push(command, &jobs, &limit)
+                    push(command, &jobs, &limit, &mut larger)
                 })
                 .collect()
         }
@@ -177,13 +185,34 @@ fn outcomes_of(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read
 /// The outcome of a command of [`Kind::Single`], which the script answers with a number.
 fn single(command: &Command, count: u64) -> Read<Outcome> {
     match command {
-        Command::Pause { .. } | Command::Resume | Command::Limit { .. } => Ok(Outcome::Set),
+        Command::Pause { .. }
+        | Command::Resume
+        | Command::Limit { .. }
+        | Command::Configure { .. }
+        | Command::SetClock { .. } => Ok(Outcome::Set),
+        Command::Complete { .. } | Command::Progress { .. } => {
+            Ok(Outcome::Settled(vec![if count > 0 { Settled::Done } else { Settled::Stale }]))
+        }
+        Command::ChangeJob { .. } => {
+            let states = [State::Ready, State::Delayed, State::Leased, State::Dead];
+            let before = (1..).zip(states).find(|(number, _)| *number == count / 2);
+            let before = before.map(|(_, state)| state);
+            Ok(Outcome::JobChanged { before, is_changed: count % 2 == 1 })
+        }
+        Command::SwapSchedule(_) => Ok(match count {
+            0 | 1 => Outcome::Swapped(count == 1),
+            2 => Outcome::LimitReached(NO_ROOM.to_owned()),
+            3 => Outcome::LimitReached(too_many_text()),
+            _ => Outcome::LimitReached(NO_MEMORY.to_owned()),
+        }),
         Command::Purge
         | Command::Delete
         | Command::Redrive { .. }
         | Command::PurgeDead { .. }
-        | Command::GiveBack { .. } => Ok(Outcome::Moved(count)),
+        | Command::GiveBack { .. }
+        | Command::ClearFence { .. } => Ok(Outcome::Moved(count)),
         Command::Push { .. }
+        | Command::Submit { .. }
         | Command::Pop { .. }
         | Command::Ack { .. }
         | Command::Nack { .. }
@@ -218,7 +247,12 @@ impl PartialOutcome {
             Outcome::LimitReached(why) | Outcome::Invalid(why) if !self.pushed.is_empty() => {
                 self.pushed.extend(std::iter::repeat_n(Pushed::Refused(why), rest.items()));
             }
-            Outcome::LimitReached(_) | Outcome::Invalid(_) | Outcome::Popped(_) | Outcome::Set => {
+            Outcome::LimitReached(_)
+            | Outcome::Invalid(_)
+            | Outcome::Popped(_)
+            | Outcome::Set
+            | Outcome::JobChanged { .. }
+            | Outcome::Swapped(_) => {
                 return outcome;
             }
         }
@@ -227,16 +261,29 @@ impl PartialOutcome {
 }
 
 /// A push that lacks memory is refused as a whole, unless an earlier attempt has added some of its jobs.
-fn push(command: &Command, letters: &[u8], limit: &str) -> Read<Outcome> {
-    if letters.len() == command.items() && letters.contains(&b'm') && !letters.contains(&b'c') {
+fn push(
+    command: &Command,
+    letters: &[u8],
+    limit: &str,
+    larger: &mut impl Iterator<Item = Reply>,
+) -> Read<Outcome> {
+    let all = letters.iter().map(|letter| pushed(*letter, limit, larger));
+    let all: Vec<Pushed> = all.collect::<Read<_>>()?;
+    let is_whole = letters.len() == command.items();
+    if is_whole && letters.contains(&b'm') && !all.iter().any(Pushed::is_accepted) {
         return Ok(Outcome::LimitReached(NO_MEMORY.to_owned()));
     }
-    letters.iter().map(|letter| pushed(*letter, limit)).collect::<Read<_>>().map(Outcome::Pushed)
+    Ok(Outcome::Pushed(all))
 }
 
-fn pushed(letter: u8, limit: &str) -> Read<Pushed> {
+/// `larger`: the tokens that have refused jobs.
+fn pushed(letter: u8, limit: &str, larger: &mut impl Iterator<Item = Reply>) -> Read<Pushed> {
     Ok(match letter {
         b'c' => Pushed::Created,
+        b'p' => Pushed::Replaced,
+        b'a' => Pushed::Follows,
+        b'e' => Pushed::StaleFence(Bytes(&larger.next().unwrap_or(Reply::Nil).bytes()?).number(8)?),
+        b'n' => Pushed::Refused(fences_text()),
         b'm' => Pushed::Refused(NO_MEMORY.to_owned()),
         b'f' => Pushed::Refused(full_text(limit)),
         other => Pushed::Duplicate { state: state(other)? },
@@ -264,7 +311,7 @@ fn settled(letter: u8) -> Read<Settled> {
 }
 
 fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
-    let Command::Pop { lease_ms, ack, .. } = command else {
+    let Command::Pop { ack, .. } = command else {
         return Err("the script answered a pop that was none".to_owned());
     };
     let mut parts = answer.list()?.into_iter();
@@ -276,7 +323,7 @@ fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
         "jobs" => {
             let (first, ids) = (next().count()?, next().bytes()?);
             let (records, history) = (next().list()?, next().list()?);
-            let lease_ms = if *ack { 0 } else { *lease_ms };
+            let lease_ms = if *ack { 0 } else { next().count()? };
             let jobs = ids.chunks(16).zip(records).zip(history).zip(first..);
             for (((id, record), history), token) in jobs {
                 popped.jobs.push(delivery(id, record, history, (token, lease_ms, now))?);
@@ -288,7 +335,7 @@ fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
                 let tail = rest.split_off(rest.len().min(5));
                 let [token, id, lease, record, history] = Reply::List(rest).array()?;
                 rest = tail;
-                let token = crate::redis::bytes::Bytes(&token.bytes()?).number(8)?;
+                let token = Bytes(&token.bytes()?).number(8)?;
                 popped.jobs.push(delivery(
                     &id.bytes()?,
                     record,

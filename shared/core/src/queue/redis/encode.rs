@@ -4,10 +4,15 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::coalesce::{Kind, Run, runs};
+use super::options::{encode_submission, name_bytes, schedule_bytes, settings_bytes};
 use super::{names_key, partition, queue_key};
 use crate::format::Format;
 use crate::name::Name;
-use crate::queue::{Command, JobId, Limits, NewJob, Overflow, Receipt, WITH_ONCE, kept_error};
+use crate::queue::by_id::forced_text;
+use crate::queue::{
+    Command, JobChange, JobId, Limits, NewJob, Overflow, Receipt, ScheduleSwap, WITH_ONCE,
+    kept_error,
+};
 use crate::redis::Call;
 use crate::redis::bytes::{put, put_sized};
 
@@ -15,7 +20,7 @@ use crate::redis::bytes::{put, put_sized};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Operation {
     /// Its name in the script: `run` in `lua/main.lua` dispatches on it, for most single commands
-    /// through the table at the end of `lua/set.lua`.
+    /// through the tables at the ends of `lua/set.lua` and `lua/options.lua`.
     letter: &'static str,
     /// The commands with which it can share a run.
     pub(super) kind: Kind,
@@ -28,7 +33,7 @@ pub(super) fn operation(command: &Command) -> Operation {
     let batched = |letter, kind| Operation { letter, kind, is_long: false };
     let single = |letter| batched(letter, Kind::Single);
     match command {
-        Command::Push { .. } => batched("P", Kind::Push),
+        Command::Push { .. } | Command::Submit { .. } => batched("P", Kind::Push),
         Command::Pop { .. } => batched("T", Kind::Pop),
         Command::Ack { .. } => batched("A", Kind::Ack),
         Command::Nack { .. }
@@ -41,6 +46,13 @@ pub(super) fn operation(command: &Command) -> Operation {
         Command::Delete => single("W"),
         Command::Limit { .. } => single("L"),
         Command::GiveBack { .. } => single("G"),
+        Command::Complete { .. } => single("C"),
+        Command::Progress { .. } => single("O"),
+        Command::ChangeJob { .. } => single("J"),
+        Command::Configure { .. } => single("F"),
+        Command::ClearFence { .. } => single("E"),
+        Command::SwapSchedule(_) => single("Y"),
+        Command::SetClock { .. } => single("N"),
         Command::Redrive { .. } => Operation { is_long: true, ..single("D") },
         Command::PurgeDead { .. } => Operation { is_long: true, ..single("X") },
         Command::Once { command, .. } => operation(command),
@@ -76,7 +88,9 @@ pub(super) fn encode_at(
 ) -> Call {
     let runs = runs(commands);
     // Redis refuses only these when it is full.
-    let brings = if runs.iter().any(|run| run.kind == Kind::Push) { "P" } else { "" };
+    let adds =
+        |one: &Command| Kind::of(one) == Kind::Push || matches!(one, Command::SwapSchedule(_));
+    let brings = if commands.iter().any(adds) { "P" } else { "" };
     let first = if format < WITH_ONCE { "F" } else { "" };
     let resumed = resumed.map(|jobs| jobs.to_string()).unwrap_or_default();
     let how = format!("{brings}{first}{resumed}").into_bytes();
@@ -134,10 +148,24 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
     match command {
         Command::Push { jobs } => {
             for job in jobs {
-                encode_job(args, job);
+                encode_job(args, job_head(job, &job.headers), job, &job.headers);
             }
             return jobs.len();
         }
+        Command::Submit { jobs } => {
+            jobs.iter().for_each(|one| encode_submission(args, one));
+            return jobs.len();
+        }
+        Command::Complete { receipt, result } => {
+            args.extend([result.0.clone(), number(1), receipt_bytes(receipt)]);
+        }
+        Command::Progress { receipt, text } => {
+            args.extend([receipt_bytes(receipt), text.as_str().into()]);
+        }
+        Command::ChangeJob { id, change } => encode_change(args, id, change),
+        Command::Configure { settings } => args.push(settings_bytes(settings)),
+        Command::ClearFence { name } => args.push(name_bytes(name.as_ref()).into()),
+        Command::SwapSchedule(swap) => encode_swap(args, swap),
         Command::Ack { receipts } => {
             args.extend(receipts.iter().map(receipt_bytes));
             return receipts.len();
@@ -158,7 +186,7 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
             encode_settle(args, "e", Some(*lease_ms), "", receipts);
         }
         Command::Pause { reason } => args.push(reason.as_str().into()),
-        Command::Resume | Command::Purge | Command::Delete => {}
+        Command::Resume | Command::Purge | Command::Delete | Command::SetClock { .. } => {}
         Command::Limit { limits } => args.push(limits_bytes(limits)),
         Command::Redrive { ids, max } | Command::PurgeDead { ids, max } => {
             args.extend([number(*max), number(ids.len())]);
@@ -170,18 +198,49 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
     1
 }
 
-fn encode_job(args: &mut Vec<Vec<u8>>, job: &NewJob) {
+fn encode_change(args: &mut Vec<Vec<u8>>, id: &JobId, change: &JobChange) {
+    let (kind, one, other) = match change {
+        JobChange::Cancel => ("c", Vec::new(), Vec::new()),
+        JobChange::Reschedule { delay_ms, at_ms } => ("s", number(*delay_ms), clock(*at_ms)),
+        JobChange::ForceRelease { reason, token } => {
+            ("f", kept_error(&forced_text(reason)).into(), eight_bytes(*token))
+        }
+    };
+    args.extend([id_bytes(id), kind.into(), one, other]);
+}
+
+fn encode_swap(args: &mut Vec<Vec<u8>>, ScheduleSwap { name, expected, new, job }: &ScheduleSwap) {
+    let new = new.as_ref().map(schedule_bytes).unwrap_or_default();
+    args.extend([name.as_str().into(), eight_bytes(*expected), new, number(job.is_some())]);
+    job.iter().for_each(|one| encode_submission(args, one));
+}
+
+fn eight_bytes(number: Option<u64>) -> Vec<u8> {
+    number.map(|number| number.to_be_bytes().to_vec()).unwrap_or_default()
+}
+
+/// The JOB of a job with these headers, as every format has it.
+pub(super) fn job_head(job: &NewJob, headers: &[(String, String)]) -> Vec<u8> {
     let mut head = id_bytes(&job.id);
     put(&mut head, 4, job.delay_ms);
     put(&mut head, 1, u64::from(job.priority));
     put_sized(&mut head, 4, job.payload.len());
-    put_sized(&mut head, 2, job.headers.iter().map(|(name, value)| name.len() + value.len()).sum());
+    put_sized(&mut head, 2, headers.iter().map(|(name, value)| name.len() + value.len()).sum());
     put(&mut head, 4, u64::from(job.max_attempts));
     put(&mut head, 4, job.backoff.base_ms);
     put(&mut head, 4, job.backoff.max_ms);
     put(&mut head, 4, job.ttl_ms);
+    head
+}
+
+pub(super) fn encode_job(
+    args: &mut Vec<Vec<u8>>,
+    head: Vec<u8>,
+    job: &NewJob,
+    given: &[(String, String)],
+) {
     let mut headers = Vec::new();
-    for text in job.headers.iter().flat_map(|(name, value)| [name, value]) {
+    for text in given.iter().flat_map(|(name, value)| [name, value]) {
         put_sized(&mut headers, 2, text.len());
         headers.extend(text.as_bytes());
     }
@@ -287,7 +346,15 @@ impl Command {
             | Self::Redrive { .. }
             | Self::PurgeDead { .. }
             | Self::GiveBack { .. }
-            | Self::Once { .. } => return None,
+            | Self::Once { .. }
+            | Self::Submit { .. }
+            | Self::Complete { .. }
+            | Self::Progress { .. }
+            | Self::ChangeJob { .. }
+            | Self::Configure { .. }
+            | Self::ClearFence { .. }
+            | Self::SwapSchedule(_)
+            | Self::SetClock { .. } => return None,
         })
     }
 }

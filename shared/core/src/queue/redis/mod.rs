@@ -13,7 +13,8 @@
 //!   drops many jobs takes several steps, and a sweep more than in the machine. Of the leases that
 //!   are over it ends the latest first, so that their jobs keep their order.
 //! - A partition holds [`PARTITION_QUEUES_MAX`] queues; the machine counts all queues together.
-//! - A job that outlives its time leaves its entry in a list behind. A call comes across 2 000 such entries at most:
+//! - An instant is that of the clock of Redis, and a pop gives at most 250 jobs if groups are limited.
+//! - A ready job that outlives its time, is cancelled, replaced or rescheduled leaves its entry in a list behind. A call comes across 2 000 such entries at most:
 //!   a pop that finds no other gives nothing, and says to ask again at once; one that has found some gives no more;
 //!   and a push to a full queue that drops its oldest job may be refused.
 //!
@@ -25,7 +26,9 @@ mod calls;
 mod coalesce;
 mod decode;
 mod encode;
+mod lookup;
 mod members;
+mod options;
 mod query;
 mod record;
 
@@ -58,6 +61,8 @@ pub const COMMANDS: &str = concat!(
     include_str!("lua/window.lua"),
     include_str!("lua/once.lua"),
     include_str!("lua/settle.lua"),
+    include_str!("lua/extra.lua"),
+    include_str!("lua/options.lua"),
     include_str!("lua/push.lua"),
     include_str!("lua/pop.lua"),
     include_str!("lua/set.lua"),
@@ -71,6 +76,7 @@ pub const READS: &str = concat!(
     include_str!("lua/none.lua"),
     include_str!("lua/common.lua"),
     include_str!("lua/read.lua"),
+    include_str!("lua/lookup.lua"),
 );
 
 fn partition(queue: &Name) -> u16 {
@@ -144,9 +150,24 @@ mod tests {
             format!("DEAD_MS = {DEAD_MS}\n"),
             format!("POP_MEMORY_MS = {POP_MEMORY_MS}\n"),
             format!("SLICE_MS = {}\n", crate::queue::reply_cache::SLICE_MS),
+            format!("DEFAULT_LEASE = {}\n", crate::queue::DEFAULT_LEASE_MS),
+            format!("DEFAULT_RETENTION = {}\n", crate::queue::DEFAULT_RETENTION_MS),
+            format!("RECEIPT_MS = {}\n", crate::queue::ends::RECEIPT_MS),
+            format!("ADMITTED_MAX = {}\n", crate::queue::groups::ADMITTED_MAX),
+            format!("ENDS_MAX = {}\n", crate::queue::ENDS_MAX),
+            format!("FENCES_MAX = {}\n", crate::queue::FENCES_MAX),
+            format!("SCHEDULES_MAX = {}\n", crate::queue::SCHEDULES_MAX),
         ] {
             assert!(COMMANDS.contains(&line), "{line}");
         }
-        assert!(READS.contains(&format!("PEEK_BYTES = {PEEK_BYTES}\n")));
+        for line in [
+            format!("PEEK_BYTES = {PEEK_BYTES}\n"),
+            format!("SCAN_PAGE = {}\n", crate::queue::lookup::SCAN_PAGE),
+            format!("SCAN_BYTES = {}\n", crate::queue::lookup::SCAN_BYTES),
+            format!("SCAN_BYTES = {}\n", crate::queue::schedules::SCHEDULES_PAGE_BYTES),
+            format!("SCHEDULES_PAGE = {}\n", crate::queue::schedules::SCHEDULES_PAGE),
+        ] {
+            assert!(READS.contains(&line), "{line}");
+        }
     }
 }

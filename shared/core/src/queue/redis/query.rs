@@ -2,11 +2,16 @@
 
 use super::decode::state as state_of;
 use super::encode::{clock, id_bytes, number};
-use super::record::{DeliveryHistory, Record, consumer, limits, state};
+use super::lookup::{lookup, queue_details, scan, schedules};
+use super::options::successor;
+use super::record::{DeliveryHistory, Life, Record, consumer, limits, state};
 use super::{PARTITIONS, names_key, partition, prefix, queue_key};
 use crate::name::Name;
 use crate::queue::view::fitting;
-use crate::queue::{JOBS_PAGE, JobView, QUEUES_PAGE, Query, QueryResult, State, Stats};
+use crate::queue::{
+    Backoff, INSTANT_MAX_MS, JOBS_PAGE, JobView, QUEUES_PAGE, Query, QueryResult, ScheduleFilter,
+    State, Stats,
+};
 use crate::redis::Call;
 use crate::redis::reply::{Read, Reply};
 
@@ -50,6 +55,24 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
         }
         Query::Job { queue, id } => one(queue, vec!["J".into(), id_bytes(id)]),
         Query::Audit { queue } => one(queue, vec!["C".into()]),
+        Query::Lookup { queue, id, whole } => {
+            one(queue, vec!["L".into(), id_bytes(id), number(*whole)])
+        }
+        Query::Scan { queue, state, cursor, whole } => {
+            one(queue, vec!["A".into(), cursor.clone(), letter(*state).into(), number(*whole)])
+        }
+        Query::Successor { queue, id } => one(queue, vec!["N".into(), id_bytes(id)]),
+        Query::Details { queue } => one(queue, vec!["D".into()]),
+        Query::Schedules { queue, filter } => {
+            let (how, which) = match filter {
+                ScheduleFilter::Named(name) => ("n", name.as_str().into()),
+                ScheduleFilter::After(name) => {
+                    ("a", name.as_ref().map(|name| name.as_str().into()).unwrap_or_default())
+                }
+                ScheduleFilter::DueBy(ms) => ("d", number(INSTANT_MAX_MS.min(*ms))),
+            };
+            one(queue, vec!["Y".into(), how.into(), which])
+        }
     }
 }
 
@@ -106,8 +129,19 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
             Ok(QueryResult::Stats(stats.transpose()?))
         }
         Query::Job { .. } => {
-            Ok(QueryResult::Job(answer.option().map(|answer| view(answer, now)).transpose()?))
+            let found = answer.option().map(|answer| view(answer, now)).transpose()?;
+            Ok(QueryResult::Job(found.map(|(view, ..)| view)))
         }
+        Query::Lookup { .. } => lookup(answer, now).map(QueryResult::Lookup),
+        Query::Scan { .. } => scan(answer, now),
+        Query::Successor { .. } => {
+            let found = answer.option().map(|value| successor(&value.bytes()?)).transpose()?;
+            Ok(QueryResult::Successor(found.map(Box::new)))
+        }
+        Query::Details { .. } => {
+            Ok(QueryResult::Details(answer.option().map(queue_details).transpose()?))
+        }
+        Query::Schedules { .. } => schedules(answer),
         Query::Audit { .. } | Query::Queues { .. } | Query::Peek { .. } => {
             let words = answer.list()?.into_iter().map(Reply::text);
             Ok(QueryResult::Audit(words.collect::<Read<_>>()?))
@@ -133,7 +167,7 @@ fn jobs(parts: Vec<(u64, Reply)>) -> Read<QueryResult> {
         let [is_more, views, _] = part.array()?;
         more = is_more.count()? > 0;
         for one in views.list()? {
-            all.push(view(one, now)?);
+            all.push(view(one, now)?.0);
         }
     }
     let (items, more) = fitting(all.into_iter(), more);
@@ -167,13 +201,14 @@ fn stats(queue: Name, answer: Reply) -> Read<Stats> {
     })
 }
 
-fn view(answer: Reply, now: u64) -> Read<JobView> {
+/// A job, and what else its record says.
+pub(super) fn view(answer: Reply, now: u64) -> Read<(JobView, Backoff, Life)> {
     let [id, letter, record, history, time, holder, cause] = answer.array()?;
     let state = state_of(letter.bytes()?.first().copied().unwrap_or(0))?;
     let record = Record::read(&id.bytes()?, record.bytes()?)?;
     let history = DeliveryHistory::read(history.option().map(Reply::bytes).transpose()?)?;
     let holder = holder.option().map(Reply::text).transpose()?;
-    Ok(JobView {
+    let view = JobView {
         id: record.id,
         state,
         priority: record.priority,
@@ -187,7 +222,8 @@ fn view(answer: Reply, now: u64) -> Read<JobView> {
         headers: record.headers,
         payload: record.payload,
         payload_bytes: record.payload_bytes,
-    })
+    };
+    Ok((view, record.backoff, record.life))
 }
 
 #[cfg(test)]

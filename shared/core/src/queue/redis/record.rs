@@ -1,7 +1,7 @@
 //! The format of jobs in Redis: the Rust side of RECORD and MARKS in `lua/common.lua`.
 
 use crate::name::Name;
-use crate::queue::{JobId, Limits, Overflow, Totals};
+use crate::queue::{Backoff, JobId, Limits, Overflow, Totals};
 use crate::redis::bytes::Bytes;
 use crate::redis::reply::Read;
 
@@ -12,10 +12,19 @@ pub(super) struct Record {
     pub(super) pushed_ms: u64,
     pub(super) priority: u8,
     pub(super) max_attempts: u32,
+    pub(super) backoff: Backoff,
+    pub(super) life: Life,
     pub(super) headers: Vec<(String, String)>,
     pub(super) payload: Vec<u8>,
     /// Size of the whole payload. This record may have only its start.
     pub(super) payload_bytes: u32,
+}
+
+/// A time to live, and when it is over; both 0 if there is none.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Life {
+    pub(super) ttl_ms: u64,
+    pub(super) expires_ms: u64,
 }
 
 impl Record {
@@ -23,12 +32,13 @@ impl Record {
         let mut bytes = Bytes(&record);
         bytes.take(6)?;
         let pushed_ms = bytes.number(6)?;
-        bytes.take(6)?;
+        let expires_ms = bytes.number(6)?;
         let priority = bytes.narrow(1)?;
         let payload_bytes = bytes.narrow(4)?;
         bytes.take(2)?;
         let max_attempts = bytes.narrow(4)?;
-        bytes.take(12)?;
+        let backoff = Backoff { base_ms: bytes.number(4)?, max_ms: bytes.number(4)? };
+        let life = Life { ttl_ms: bytes.number(4)?, expires_ms };
         let text = bytes.text(1)?;
         let id = if text.is_empty() {
             let bits = id16.try_into().map_err(|_| "an id in Redis has not 16 bytes".to_owned())?;
@@ -44,7 +54,17 @@ impl Record {
         let payload_at = record.len() - bytes.0.len();
         record.drain(..payload_at);
         let payload = record;
-        Ok(Self { id, pushed_ms, priority, max_attempts, headers, payload, payload_bytes })
+        Ok(Self {
+            id,
+            pushed_ms,
+            priority,
+            max_attempts,
+            backoff,
+            life,
+            headers,
+            payload,
+            payload_bytes,
+        })
     }
 }
 

@@ -30,6 +30,8 @@ pub(crate) struct Reference {
     token: u64,
     jobs: Vec<Job>,
     done: Vec<(JobId, u64, u64)>,
+    /// Receipts of acks, and until when they are known whatever the dedup window is.
+    acked: Vec<(Receipt, u64)>,
     pops: Vec<(u128, u64, Vec<Receipt>, bool)>,
     limits: Limits,
     paused: Option<String>,
@@ -94,6 +96,7 @@ impl Reference {
                 self.jobs.retain(|job| !dead.contains(&job.new.id));
                 Outcome::Moved(dead.len() as u64)
             }
+            other => panic!("`options.rs` has the properties of {other:?}"),
         })
     }
 
@@ -172,6 +175,7 @@ impl Reference {
         }
         self.in_order(head);
         self.done.retain(|(_, _, until)| *until > now);
+        self.acked.retain(|(_, until)| *until > now);
         self.pops.retain(|(_, until, ..)| *until > now);
     }
 
@@ -342,6 +346,9 @@ impl Reference {
     }
 
     fn repeated(&self, receipt: &Receipt, name: &str) -> Settled {
+        if name == "ack" && self.acked.iter().any(|(known, _)| known == receipt) {
+            return Settled::Done;
+        }
         if let Some(at) = self.find(&receipt.id) {
             return match self.jobs[at].ended {
                 Some((token, how)) if (token, how) == (receipt.token, name) => {
@@ -363,6 +370,7 @@ impl Reference {
 
     fn ack(&mut self, at: usize) -> Settled {
         let At::Leased(token, _) = self.jobs[at].at else { return Settled::Stale };
+        self.acked.push((Receipt { id: self.jobs[at].new.id.clone(), token }, self.now + 16_000));
         self.finish(at, token);
         Settled::Done
     }

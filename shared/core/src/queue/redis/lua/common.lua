@@ -6,11 +6,12 @@
 -- up to 2^53, which milliseconds and microseconds of this epoch do not reach. Ids are 16 bytes.
 --
 --   c    HASH    S, before format 3 s: the counters of STATE; p: why it is paused; l: its limits, packed, unless
---                they are the default; d: the slices of time of `t`
+--                they are the default; d: the slices of time of `t`; o: its SETTINGS; x: there, if it has ever had
+--                any of `u` to `i`; a: when the first schedule is due, there if it has any
 --   b    HASH    id -> RECORD of every job that is ready, delayed or leased
 --   r0-9 LIST    ids that are ready, by priority; entries that `g` counts are passed over. The first one stands
 --                for a job, unless UNTRIMMED says that a call had to stop before it came to one
---   z    ZSET    MEMBER -> due ms: delayed
+--   z    ZSET    MEMBER -> due ms: delayed; NEVER if it waits for its group
 --   l    ZSET    token8 id -> end of the lease ms
 --   w    HASH    id -> token8, the head of its record, consumer: leased. The fence.
 --   e    ZSET    MEMBER -> end of life ms, of jobs with a ttl that are ready or delayed
@@ -20,11 +21,23 @@
 --                the head only after it was taken from there
 --   d    HASH    id -> since6, cause (2+), marks (4+), RECORD of a dead letter
 --   x    ZSET    MEMBER -> died ms
---   tW.N HASH    id -> token8, until8: acknowledged, with `until` in the N-th slice of W ms
+--   tW.N HASH    id -> token8, until8: acknowledged, with `until` in the N-th slice of W ms; also
+--                under token8 and the second half of the id, if the id is not remembered for as long as a receipt
 --   pHEX STRING  until8 claimed1, then token8 id of each job that the pop request HEX was given
 --   aN   HASH    key16 -> what was answered to a command that is carried out once, in the N-th slice;
 --                key16 and `+` -> what a command that moves dead letters has left
 --   n    nothing: a key that is named and never there
+--   u    HASH    id -> EXTRA of a job that is ready, delayed or leased, if it has one
+--   v    HASH    id -> EXTRA of a dead letter
+--   s    HASH    id -> the job that follows when this one has ended: JOB (4+), and the rest of its RECORD
+--   k    HASH    group -> number of its admitted jobs
+--   h    ZSET    group (1+), rank1, MEMBER -> 0: waits for its group
+--   j    HASH    id -> END: ended6, kept until6, c (cancelled), d (done) or r and the result
+--   i    ZSET    id -> until when its END is kept
+--   f    HASH    name of a fence -> token8
+--   q    HASH    name -> SCHEDULE: stamp8, next?, definition
+--   o    ZSET    name of a schedule -> next ms, or NEVER
+--   y    ZSET    name of a schedule -> 0
 --
 -- `w` and `t` have a field without a name and with a long value beside: a hash with one is a table,
 -- not a list that is searched from its beginning.
@@ -33,6 +46,14 @@
 -- MARKS:  attempts4, how1 and token8 of what ended the last lease, consumer (1+), number of errors1,
 --         errors (2+ each), oldest first.
 -- MEMBER: no6 id priority1, so that equal times keep the order of pushes.
+-- JOB:    as it is pushed: id, delay4, HEAD from the priority on. Since format 3 then defaults1 (1: the attempts are
+--         the queue's, 2: the backoff), and OPTIONS if it has any.
+-- OPTIONS: if-exists1, delay6, ttl6, instant?, time limit4, retention?, group (1+), token8 and name of a fence (2+),
+--         MARKS (4+), `x` and the cause of a dead letter (2+). What is empty is missing.
+-- EXTRA:  a table in MessagePack: group; admitted, or waiting (its entry in `h`); timeout; retention; ttl, if too long
+--         for HEAD; at; moved (it was rescheduled, and goes to the tail); progress; cancelled; successor.
+-- SETTINGS: lease?, attempts?, first pause?, longest pause4, retention?, jobs of a group4, rate4, its ms4.
+-- A number with `?` has 6 bytes, and is one more than its value; 0: missing.
 
 local call, unpack = redis.call, unpack
 local pack, unpackb = struct.pack, struct.unpack
@@ -43,6 +64,8 @@ local floor, min, max = math.floor, math.min, math.max
 -- first pause, longest pause, ttl: 41 bytes. The first three are the script's, the rest the caller's.
 local HEAD = '>I6I6I6I1I4I2I4I4I4I4'
 local HEAD_BYTES = 41
+local JOB_BYTES = 43
+local NEVER = 2 ^ 52
 local STATE = '>I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8'
 -- Arguments of one call of Redis, below what Lua's stack holds; even, for pairs.
 local CHUNK = 1000

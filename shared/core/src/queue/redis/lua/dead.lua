@@ -55,6 +55,7 @@ parts.dead = function()
     end
     many('ZREM', X, members)
     many('HDEL', D, ids)
+    if extras then many('HDEL', base .. 'v', ids) end
   end
 
   -- Removes the oldest where they are too many or too old, at most two for each that came.

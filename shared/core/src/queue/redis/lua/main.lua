@@ -5,7 +5,7 @@ local NAMES_MAX = 256
 -- Something has happened in the queue, or is set: else there is no such queue.
 local function is_used()
   return paused or (packed_limits and packed_limits ~= '') or s.pushed > 0 or s.duplicates > 0
-    or s.refused > 0
+    or s.refused > 0 or packed_settings or alarm
 end
 
 local function save()
@@ -21,6 +21,7 @@ local function save()
   if fenced and not packed then call('HSET', C, 's', 'moved in format 3') end
   local after = save_state()
   if after ~= packed then call('HSET', C, COUNTERS, after) end
+  if extras and not had_extras then call('HSET', C, 'x', 1) end
   if slices_changed then
     local all = {}
     for n, set in ipairs(slices) do
@@ -66,7 +67,7 @@ local function single(letter, at)
     local rest = (letter == 'D' or letter == 'X') and (known[name .. '+'] or rest_after(count, at))
     return answer_of(count, rest), at - 1 + passed
   end
-  local count, after, rest = need('set')[letter](at)
+  local count, after, rest = (need('set')[letter] or need('options')[letter])(at)
   if once then once.keep({ name, integer(count), rest and name .. '+', rest }) end
   -- A node of an earlier version that repeats the command goes on until a piece has moved nothing.
   if once and rest and unpackb('>I4', rest, 5) == 0 then once.keep({ next_key(name), '0' }) end
@@ -83,7 +84,7 @@ local function run(letter, at)
   if letter == 'G' then return need('settle').give_back(at) end
   local part = PART[letter]
   if not part then return single(letter, at) end
-  return (part == 'settle' and need(part).settle or need(part))(at)
+  return need(part).run(at)
 end
 
 -- The queue as it is when the call is over.
@@ -91,6 +92,7 @@ local function close(answers)
   local ready = 0
   if is_used() then
     s.due, ready = next_due()
+    if extras then s.due = first_of(base .. 'i', s.due) end
   end
   save()
   local wait = s.due > 0 and max(s.due - now, 0) or -1
@@ -99,14 +101,15 @@ local function close(answers)
     max(s.acked - before.acked, 0), max(s.expired - before.expired, 0), max(s.died - before.died, 0),
     outlived
   }
-  return { now, woken and 1 or 0, ready, wait, answers, happened }
+  return { now, woken and 1 or 0, ready, wait, answers, happened, alarm and tonumber(alarm) < NEVER and tonumber(alarm) or -1 }
 end
 
 -- A call that goes on is for its commands: else they would wait for the end of a long sweep.
 if s.due > 0 and s.due <= now and not resumed then need('settle').sweep() end
 if full or #ARGV == 3 then need('once').forget() end
-if not existed and #ARGV > 3 and call('ZCARD', NAMES) >= NAMES_MAX then
-  return { now, 0, 0, -1, 'full', { 0, 0, 0, 0 } }
+if not existed and #ARGV > 3 and call('ZCARD', NAMES) >= NAMES_MAX
+  and not (fenced and need('set').forget_spare_queue()) then
+  return { now, 0, 0, -1, 'full', { 0, 0, 0, 0 }, -1 }
 end
 -- All that commands see is in order, or they are not carried out yet.
 if s.lists >= UNTRIMMED and (work >= WORK_MAX or not need('dead').trim_all()) then return close({}) end

@@ -6,10 +6,15 @@ parts.pop = function()
   local MARKS_MAX = WORK_MAX / 2
   -- However long a lease is, whoever has not heard the answer by then has given up.
   local POP_MEMORY_MS = 60000
+  local DEFAULT_LEASE = 30000
+  -- Jobs that one pop gives where they are taken one by one.
+  local GROUPED_MAX = 250
 
   -- Ready jobs taken off their lists for this run and not yet given: ids, records, marks. What is
   -- left at its end goes back.
   local pool
+  -- A pop had to stop while it was setting jobs aside.
+  local is_unfinished = false
 
   -- Ids of a list from which those are taken out that stand for no job.
   local function without_stale(priority, ids)
@@ -44,7 +49,8 @@ parts.pop = function()
 
   -- Takes up to so many jobs and bytes, one job at least.
   local function fill_pool(want, room)
-    want = min(want, records_at_once())
+    -- A job that is set aside may admit another, which comes before the rest.
+    want = limits.group > 0 and 1 or min(want, records_at_once())
     local ids, lists = {}, {}
     for priority = 9, 0, -1 do
       local mask = bit.lshift(1, priority)
@@ -82,10 +88,10 @@ parts.pop = function()
   local function allowed(most, leased)
     if limits.in_flight > 0 then most = min(most, max(limits.in_flight - leased, 0)) end
     if limits.rate > 0 then
-      local room = max(limits.burst, 1) * 1000
+      local room = max(limits.burst, 1) * limits.per
       s.level = min(s.level + max(now - s.filled, 0) * limits.rate, room)
       s.filled = now
-      most = min(most, floor(s.level / 1000))
+      most = min(most, floor(s.level / limits.per))
     end
     return most
   end
@@ -94,11 +100,12 @@ parts.pop = function()
   local function next_try()
     put_back()
     flush()
+    if is_unfinished then return 0 end
     local wait = -1
     local due, ready = next_due()
     -- With a delivery left in the bucket another limit holds: the end of a lease is waited for.
-    if limits.rate > 0 and ready > 0 and s.level < 1000 then
-      wait = math.ceil((1000 - s.level) / limits.rate)
+    if limits.rate > 0 and ready > 0 and s.level < limits.per then
+      wait = math.ceil((limits.per - s.level) / limits.rate)
     end
     if due > 0 and (wait < 0 or due - now < wait) then wait = max(due - now, 0) end
     return wait
@@ -127,25 +134,40 @@ parts.pop = function()
     return jobs
   end
 
+  -- The next job of the pool that may be delivered, if it fits into so many bytes or is the `first`: its place.
+  local function next_job(want, room, marks_room, first)
+    while not is_unfinished do
+      if pool.next > #pool.ids then
+        fill_pool(want, room + marks_room)
+        if #pool.ids == 0 then return end
+      end
+      local at = pool.next
+      local _, _, life, _, size, headers = unpackb(HEAD, pool.records[at])
+      -- The sweep has not come to it yet: the consumer is told to ask again at once.
+      if life > 0 and life <= now then return end
+      if not first and size + headers > room then return end
+      pool.next = at + 1
+      if not extras or need('extra').deliver(pool.ids[at], pool.records[at], pool.marks[at]) then
+        return at, life, size, headers
+      end
+      flush_lists('RPUSH', 'tail')
+      is_unfinished = work >= WORK_MAX
+    end
+  end
+
   -- The jobs of one pop leave the pool: on a lease, or done at once. Gives 'jobs', the first token,
-  -- ids, records and marks, and what to remember of it.
+  -- ids, records, marks and the lease, and what to remember of it.
   local function deliver(most, lease, at_once, consumer, wanted)
     local ids, records, marks, memory, bytes, given = {}, {}, {}, {}, 0, 0
     local ends = integer(now + lease)
     local token = max(s.token, now_us)
     local first, noted = token + 1, 0
-    while given < most and noted < MARKS_MAX do
-      if pool.next > #pool.ids then
-        fill_pool(max(wanted, most) - given, BATCH_BYTES_MAX - bytes + MARKS_MAX - noted)
-        if #pool.ids == 0 then break end
-      end
-      local at = pool.next
+    while given < most and noted < MARKS_MAX and (limits.group == 0 or given < GROUPED_MAX) do
+      local at, life, size, headers =
+        next_job(max(wanted, most) - given, BATCH_BYTES_MAX - bytes, MARKS_MAX - noted, given == 0)
+      if not at then break end
       local id, record = pool.ids[at], pool.records[at]
-      local _, _, life, _, size, headers = unpackb(HEAD, record)
-      -- The sweep has not come to it yet: the consumer is told to ask again at once.
-      if life > 0 and life <= now then break end
-      if given > 0 and bytes + size + headers > BATCH_BYTES_MAX then break end
-      pool.next, bytes, given, token = at + 1, bytes + size + headers, given + 1, token + 1
+      bytes, given, token = bytes + size + headers, given + 1, token + 1
       noted = noted + #(pool.marks[at] or '')
       local token8 = pack('>I8', token)
       if life > 0 then add('unlive', member_of(record, id)) end
@@ -154,6 +176,7 @@ parts.pop = function()
         add('gone', id)
         if pool.marks[at] then add('unmark', id) end
         remember_done(id, token8)
+        has_ended(id, 'done')
       else
         local receipt = token8 .. id
         memory[given] = receipt
@@ -162,11 +185,15 @@ parts.pop = function()
       end
       ids[given], records[given], marks[given] = id, record, pool.marks[at] or false
     end
+    if later.ended then
+      put_back()
+      flush()
+    end
     if given > 0 then
       s.token, s.delivered = token, s.delivered + given
-      if limits.rate > 0 then s.level = max(s.level - given * 1000, 0) end
+      if limits.rate > 0 then s.level = max(s.level - given * limits.per, 0) end
     end
-    return { 'jobs', integer(first), concat(ids), records, marks }, memory, given
+    return { 'jobs', integer(first), concat(ids), records, marks, lease }, memory, given
   end
 
   -- `count`, then for each pop its request in hexadecimal, max4 lease8 ack1, and consumer. Those for which
@@ -187,6 +214,7 @@ parts.pop = function()
       if n > 1 and work >= WORK_MAX then break end
       work = work + MOVED / 2
       local most, lease, at_once = unpackb('>I4I8I1', ARGV[at + n * 3 - 1])
+      if lease == 0 then lease = settings and settings.lease or DEFAULT_LEASE end
       local before = remembered[names[n]]
       local known = once[n] and (answered[once[n]] or need('once').known({ once[n] })[once[n]])
       if known then
@@ -221,5 +249,5 @@ parts.pop = function()
     return answers, at + 1 + count * 3
   end
 
-  return pop
+  return { run = pop }
 end

@@ -1,13 +1,20 @@
 -- Push: in, a duplicate, or refused.
 
 parts.push = function()
+  local ACCEPTED = '[cpa]'
+
   -- Where a job is whose id is in `b`.
-  local function state_of(id)
+  local function place_of(id)
     if call('HEXISTS', W, id) == 1 then return 'l' end
     if call('EXISTS', Z) == 0 then return 'r' end
     local record = call('HGET', B, id)
     work = work + HANDLED + #record
     return call('ZSCORE', Z, member_of(record, id)) and 'z' or 'r'
+  end
+
+  -- Where a job is, as far as that is written; false: nowhere.
+  local function state_of(id)
+    return (call('HEXISTS', D, id) == 1 and 'x') or (call('HEXISTS', B, id) == 1 and place_of(id))
   end
 
   -- Takes the first job off that list, which may be one of this run.
@@ -33,20 +40,49 @@ parts.push = function()
         if ends > 0 then add('unlive', member_of(record, id)) end
         local cause = 'dropped: the queue was full at ' .. integer(limits.jobs) .. ' jobs'
         add('dead', { id = id, cause = cause, marks = marks, record = record })
+        has_ended(id, 'dead')
         work = work + MOVED + #record + #marks
         return id
       end
     end
   end
 
-  local function take_in(id, head, rest)
+  -- Whether the queue, which has so many jobs, can take another after it has dropped some if it may; and how many it
+  -- has then. `here` gets the ids of those that are not yet written to the dead letters.
+  local function find_room(live, here)
+    if limits.jobs == 0 or live < limits.jobs then return true, live end
+    local has_room = false
+    -- Two for one: a limit that was lowered is reached step by step. The first format drops one.
+    for _ = 1, first_format and 1 or 2 do
+      local dropped = live >= limits.jobs and limits.drop == 1 and drop_oldest()
+      if dropped then here[dropped], live, has_room = 'x', live - 1, true end
+      if dropped and extras then
+        flush()
+        here[dropped], live = state_of(dropped), call('HLEN', B)
+      end
+    end
+    return has_room, live
+  end
+
+  -- The part of HEAD that is the caller's, with the defaults of the queue where the job leaves it to them.
+  local function filled(head)
+    local defaults = settings and byte(head, JOB_BYTES + 1)
+    if not defaults then return sub(head, 21, JOB_BYTES) end
+    return sub(head, 21, 27) .. (defaults % 2 == 1 and settings.attempts or sub(head, 28, 31))
+      .. (defaults >= 2 and settings.backoff or sub(head, 32, 39)) .. sub(head, 40, JOB_BYTES)
+  end
+
+  local function take_in(id, head, rest, options)
     local delay, priority, size, _, _, _, _, ttl = unpackb('>I4I1I4I2I4I4I4I4', head, 17)
+    if options then ttl = options.ttl end
     local ends = ttl > 0 and now + ttl or 0
     local no = s.no
-    s.no, s.pushed, s.bytes = no + 1, s.pushed + 1, s.bytes + size
-    local record = pack('>I6I6I6', no, now, ends) .. sub(head, 21) .. rest
+    s.no, s.pushed, s.bytes, woken = no + 1, s.pushed + 1, s.bytes + size, true
+    local record = pack('>I6I6I6', no, now, ends) .. filled(head) .. rest
     add('records', id, record)
+    if extras then add('fresh', id) end
     if ends > 0 then add('live', integer(ends), member_of(record, id)) end
+    if options then return need('options').place(id, record, options) end
     if delay > 0 then
       add('delay', integer(now + delay), member_of(record, id))
       return 'z'
@@ -55,12 +91,13 @@ parts.push = function()
     return 'r'
   end
 
-  -- `count`, then for each job `id delay4 HEAD-from-priority` and `id text, headers, payload`. Gives a
-  -- letter per job: created, where the duplicate is (r, z, l, x, o for done), full, no memory; and the limit. It ends
-  -- early only if the jobs that are there make much work: those that are left have no letter.
+  -- `count`, then for each job its JOB and `id text, headers, payload`. Gives a letter per job: created, p replaced,
+  -- a follows, where the duplicate is (r, z, l, x, o for done), full, no memory, e for a stale fence, n for too many
+  -- of them; the limit; and the larger token for each `e`. It ends early only if the jobs make much work: those that
+  -- are left have no letter.
   local function push(at)
     local count = tonumber(ARGV[at])
-    local ids, answers, bytes = {}, {}, 0
+    local ids, answers, larger, bytes = {}, {}, {}, 0
     for n = 1, count do ids[n] = sub(ARGV[at + n * 2 - 1], 1, 16) end
     local live = call('HLEN', B)
     local any_live, any_dead = live > 0, call('EXISTS', D) == 1
@@ -84,31 +121,30 @@ parts.push = function()
       -- What was created when the same was asked before.
       local before = answered[names[command]] or ''
       local place = skipped + n - first + (items[command] or 0) + 1
-      local id = ids[n]
-      local answer = here[id] or (any_dead and call('HEXISTS', D, id) == 1 and 'x')
-        or (any_live and call('HEXISTS', B, id) == 1 and state_of(id)) or (done[n] and 'o')
-      if before ~= '' and sub(before, place, place) == 'c' then
-        answer = 'c'
+      local id, head, rest = ids[n], ARGV[at + n * 2 - 1], ARGV[at + n * 2]
+      local has_options = #head > JOB_BYTES + 1
+      local answer = not has_options and (here[id] or (any_dead and call('HEXISTS', D, id) == 1 and 'x')
+        or (any_live and call('HEXISTS', B, id) == 1 and place_of(id)) or (done[n] and 'o'))
+      if before ~= '' and string.find(sub(before, place, place), ACCEPTED) then
+        answer = sub(before, place, place)
       elseif answer then
         -- Without memory the push may be refused for its other jobs, and come again and again.
         if not full then s.duplicates = s.duplicates + 1 end
       elseif full then
         answer = 'm'
+      elseif has_options then
+        local token8
+        answer, token8 = need('options').submit(id, head, rest)
+        larger[#larger + 1] = token8
+        here, live, any_live, any_dead = {}, call('HLEN', B), true, true
       else
-        local full = limits.jobs > 0 and live >= limits.jobs
-        -- Two for one: a limit that was lowered is reached step by step. The first format drops one.
-        for _ = 1, first_format and 1 or 2 do
-          local dropped = limits.jobs > 0 and live >= limits.jobs and limits.drop == 1 and drop_oldest()
-          if dropped then here[dropped], live, full = 'x', live - 1, false end
-        end
-        if full then
-          s.refused = s.refused + 1
-          answer = 'f'
+        local has_room
+        has_room, live = find_room(live, here)
+        if has_room then
+          here[id] = take_in(id, head, rest)
+          live, bytes, answer = live + 1, bytes + #rest, 'c'
         else
-          here[id] = take_in(id, ARGV[at + n * 2 - 1], ARGV[at + n * 2])
-          live, bytes = live + 1, bytes + #ARGV[at + n * 2]
-          woken = true
-          answer = 'c'
+          s.refused, answer = s.refused + 1, 'f'
         end
       end
       answers[n] = answer
@@ -117,7 +153,7 @@ parts.push = function()
       if names[command] and (n + 1 == first or stops) then
         local letters = sub(before .. string.rep('-', skipped), 1, skipped)
           .. concat(answers, '', first - items[command], n) .. sub(before, place + 1)
-        if letters ~= before and string.find(letters, 'c', 1, true) then
+        if letters ~= before and string.find(letters, ACCEPTED) then
           answered[names[command]] = letters
           kept[#kept + 1], kept[#kept + 2] = names[command], letters
         end
@@ -127,8 +163,8 @@ parts.push = function()
     work = work + #answers * HANDLED + bytes
     flush()
     if #kept > 0 then need('once').keep(kept) end
-    return { concat(answers), integer(limits.jobs) }, at + 1 + count * 2
+    return { concat(answers), integer(limits.jobs), larger }, at + 1 + count * 2
   end
 
-  return push
+  return { run = push, state_of = state_of, find_room = find_room, take_in = take_in }
 end

@@ -54,9 +54,12 @@ local function queues()
   return { 0, all, '' }
 end
 
--- A record with no more than the beginning of its payload.
+local is_whole = false
+
+-- A record with no more than the beginning of its payload, unless it is wanted whole.
 local function shortened(record)
   looked = looked + #record
+  if is_whole then return record end
   local at = HEAD_BYTES + 2 + byte(record, HEAD_BYTES + 1)
   return sub(record, 1, at + 1 + unpackb('>I2', record, at) + PEEK_BYTES)
 end
@@ -72,7 +75,7 @@ local function view(id, state, time)
   local holder = state == 'l' and sub(call('HGET', W, id), 9 + HEAD_BYTES)
   local record, marks = call('HGET', B, id), call('HGET', M, id)
   looked = looked + #(marks or '')
-  return { id, state, shortened(record), marks, max(time - now, 0), holder, false }
+  return { id, state, shortened(record), marks, time < NEVER and max(time - now, 0) or 0, holder, false }
 end
 
 -- Ids that are ready, of which `skip` are passed over and `limit` wanted, where each entry stands for a job.
@@ -187,14 +190,9 @@ local function audit()
   for priority = 0, 9 do entries = entries + call('LLEN', base .. 'r' .. priority) end
   same('ready jobs and entries of their lists', count_ready(), entries - s.stale)
   same('leases and holders', call('ZCARD', L), call('HLEN', W) - s.padded)
+  same('jobs that wait for their group', call('ZCARD', base .. 'h'), call('ZCOUNT', Z, integer(NEVER), '+inf'))
   same('dead letters and their order', call('HLEN', D), call('ZCARD', X))
   same('jobs pushed, and acknowledged, purged or here', s.pushed,
     s.acked + s.purged + call('HLEN', B) + call('HLEN', D))
   return found
 end
-
-local READ = {
-  S = function() return stats_of(base) end,
-  Q = queues, V = peek, J = job, C = audit
-}
-return { now, READ[ARGV[2]]() }

@@ -1,6 +1,8 @@
 -- Commands that set or move.
 
 parts.set = function()
+  local SCHEDULES_MAX = 1000
+
   -- Dead letters by id, or the oldest: ids and their values, each once, and not many more than a call may move.
   -- And what the next call goes on with: how many of the named ids are gone through, and how many letters are left
   -- to move. A letter that has died again by then is not among them.
@@ -35,7 +37,9 @@ parts.set = function()
     for n, id in ipairs(ids) do
       local _, _, marks, record = open_dead(letters[n])
       local _, _, _, priority, size, _, _, _, _, ttl = unpackb(HEAD, record)
-      local ends = ttl > 0 and now + ttl or 0
+      local is_ready, long_ttl = true, nil
+      if extras then is_ready, long_ttl = need('extra').revive(id, record) end
+      local ends = ttl > 0 and now + (long_ttl or ttl) or 0
       records[n] = record
       add('records', id, sub(record, 1, 12) .. pack('>I6', ends) .. sub(record, 19))
       -- Who had it last is all that is kept of its former life.
@@ -44,7 +48,7 @@ parts.set = function()
         add('marks', id, need('settle').write_marks(0, 0, NO_TOKEN, consumer, '\0'))
       end
       if ends > 0 then add('live', integer(ends), member_of(record, id)) end
-      enqueue('tail', priority, id)
+      if is_ready then enqueue('tail', priority, id) end
       s.bytes = s.bytes + size
     end
     need('dead').unbury(ids, records)
@@ -66,11 +70,19 @@ parts.set = function()
     return #ids, after, rest
   end
 
+  -- Unlinks the keys with these letters.
+  local function unlink(letters)
+    local keys = {}
+    for letter in string.gmatch(letters, '.') do keys[#keys + 1] = base .. letter end
+    call('UNLINK', unpack(keys))
+  end
+
   local function purge(at)
     local count = call('HLEN', B)
     local keys = { B, L, W, Z, M, E, G }
     for priority = 0, 9 do keys[#keys + 1] = base .. 'r' .. priority end
     call('UNLINK', unpack(keys))
+    if extras then unlink('uskh') end
     s.bytes, s.stale, s.lists, s.padded = 0, 0, 0, 0
     s.purged = s.purged + count
     return count, at
@@ -81,13 +93,14 @@ parts.set = function()
     local count = call('HLEN', B) + call('HLEN', D)
     purge(at)
     for _, set in ipairs(slices) do
-      for slice = set.first, set.last do
+      for slice = set.first, floor(set.ends / set.width) do
         call('UNLINK', base .. 't' .. set.width .. '.' .. integer(slice))
       end
     end
-    call('UNLINK', D, X, C)
+    unlink('dxcvjifqoy')
     for name in pairs(s) do s[name] = 0 end
     slices, slices_changed, packed, paused = {}, false, false, false
+    packed_settings, had_extras, extras, alarm = false, false, false, false
     set_limits(false)
     return count, at
   end
@@ -106,14 +119,91 @@ parts.set = function()
     return 1, at
   end
 
+  local function whole_rate(text)
+    return text and text ~= '' and unpackb('>I4', text, 14) or 0
+  end
+
   local function limit(at)
+    -- A client that knows only whole rates must be able to change the rate.
+    if packed_settings and whole_rate(ARGV[at]) ~= whole_rate(packed_limits) then
+      packed_settings = sub(packed_settings, 1, -9) .. NO_TOKEN
+      call('HSET', C, 'o', packed_settings)
+    end
     set_limits(ARGV[at])
     if ARGV[at] == '' then call('HDEL', C, 'l') else call('HSET', C, 'l', ARGV[at]) end
     woken = true
     return 1, at + 1
   end
 
+  local function configure(at)
+    local rate, before = sub(ARGV[at], -8), packed_settings and sub(packed_settings, -8)
+    packed_settings = ARGV[at]
+    call('HSET', C, 'o', packed_settings)
+    set_limits(packed_limits)
+    -- Or the first job under a rate of one a day would wait for a day.
+    if rate ~= NO_TOKEN and rate ~= before then s.level, s.filled = max(limits.burst, 1) * limits.per, now end
+    extras, woken = extras or settings.retention, true
+    return 1, at + 1
+  end
+
+  local function clear_fence(at)
+    return call('HDEL', base .. 'f', ARGV[at]), at + 1
+  end
+
+  -- `name, expected stamp, SCHEDULE`, each empty for none, and a push of one job or none. Gives 1 if it is swapped, 0
+  -- for another stamp, 2 if the job was refused, 3 for too many schedules, 4 without memory.
+  local function swap(at)
+    local name, expected, new, after = ARGV[at], ARGV[at + 1], ARGV[at + 2], at + 4 + tonumber(ARGV[at + 3]) * 2
+    local records, times, names = base .. 'q', base .. 'o', base .. 'y'
+    local old = call('HGET', records, name) or ''
+    work = work + #old + #new
+    if sub(old, 1, 8) == sub(new, 1, 8) then return 1, after end
+    if sub(old, 1, 8) ~= expected then return 0, after end
+    if old == '' and call('HLEN', records) >= SCHEDULES_MAX then return 3, after end
+    if full and (old == '' or after > at + 4) then return 4, after end
+    if after > at + 4 and string.find(need('push').run(at + 3)[1], '[fen]') then return 2, after end
+    if new == '' then
+      call('HDEL', records, name)
+      call('ZREM', times, name)
+      call('ZREM', names, name)
+    else
+      local due = unpackb('>I6', new, 9)
+      call('HSET', records, name, new)
+      call('ZADD', times, integer(due > 0 and due - 1 or NEVER), name)
+      if old == '' then call('ZADD', names, 0, name) end
+    end
+    alarm = call('ZRANGE', times, 0, 0, 'WITHSCORES')[2] or false
+    if alarm then call('HSET', C, 'a', alarm) else call('HDEL', C, 'a') end
+    return 1, after
+  end
+
+  -- Redis has a clock of its own.
+  local function set_clock(at)
+    return 1, at
+  end
+
+  -- Removes a queue of this partition that has nothing but counters, to make room for this one.
+  local function forget_spare_queue()
+    for _, name in ipairs(call('ZRANGE', NAMES, 0, -1)) do
+      local other = slot .. name .. ':'
+      local is_spare = call('EXISTS', other .. 'b', other .. 'd', other .. 'j', other .. 'f', other .. 'q') == 0
+      if is_spare then
+        local pause, limited, set, windows = unpack(call('HMGET', other .. 'c', 'p', 'l', 'o', 'd'))
+        is_spare = not (pause or limited or set)
+        for from = 1, #(windows or ''), 32 do is_spare = is_spare and unpackb('>I8', windows, from + 24) <= now end
+      end
+      if is_spare then
+        local keys = { other .. 'c', other .. 'w', other .. 'g' }
+        for priority = 0, 9 do keys[#keys + 1] = other .. 'r' .. priority end
+        call('UNLINK', unpack(keys))
+        call('ZREM', NAMES, name)
+        return true
+      end
+    end
+  end
+
   return {
-    Z = pause, R = resume, L = limit, U = purge, W = delete, D = redrive, X = purge_dead
+    Z = pause, R = resume, L = limit, U = purge, W = delete, D = redrive, X = purge_dead, F = configure,
+    E = clear_fence, Y = swap, N = set_clock, forget_spare_queue = forget_spare_queue
   }
 end

@@ -7,8 +7,8 @@ local function marks_of(ids)
 end
 
 -- ack: `count, receipts`. Gives a letter per receipt: done, stale. Once enough is freed nothing is done with those
--- that are left, which have no letter.
-local function ack(at)
+-- that are left, which have no letter. `result`: that of the only receipt.
+local function ack(at, result)
   local count = tonumber(ARGV[at])
   local ids, answers = {}, {}
   for place = 1, count do ids[place] = sub(ARGV[at + place], 9) end
@@ -27,11 +27,15 @@ local function ack(at)
       add('unlease', receipt)
       add('gone', id)
       remember_done(id, token8)
+      if limits.dedup < RECEIPT_MS then remember_receipt(id, token8) end
+      if extras then
+        has_ended(id, 'done', result)
+        -- What follows is about as much work as a failed delivery.
+        freed = freed + MOVED * FREED
+      end
       answers[place] = 'd'
-    elseif gone[id] then
-      answers[place] = (gone[id] == token8 and limits.dedup > 0) and 'd' or 's'
     else
-      stale[#stale + 1], stale_at[#stale_at + 1] = id, place
+      stale[#stale + 1], stale[#stale + 2], stale_at[#stale_at + 1] = id, token8 .. sub(id, 9), place
     end
   end
   work = work + handled * HANDLED + freed / FREED
@@ -42,7 +46,8 @@ local function ack(at)
   flush()
   local done = #stale > 0 and need('window').done_of(stale) or {}
   for n, place in ipairs(stale_at) do
-    answers[place] = done[n] == sub(ARGV[at + place], 1, 8) and 'd' or 's'
+    local token8 = sub(ARGV[at + place], 1, 8)
+    answers[place] = (done[n * 2 - 1] == token8 or done[n * 2] == token8) and 'd' or 's'
   end
   return concat(answers), at + 1 + count
 end
@@ -88,9 +93,25 @@ parts.settle = function()
     return pause - floor(pause / 4) + floor(floor(pause / 2) * part / 1000)
   end
 
+  -- Removes a job whose lease ends, if it was cancelled.
+  local function ends_cancelled(id, held)
+    if not extras or not need('extra').get(id).cancelled then return false end
+    need('extra').discard(id, sub(held, 9, 49), 'cancelled')
+    woken = woken or limits.in_flight > 0
+    return true
+  end
+
+  -- To the dead letters. Gives the answer, and the marks unless a successor takes the place of the letter.
+  local function die(id, cause, marks)
+    add('dead', { id = id, cause = cause, marks = marks })
+    has_ended(id, 'dead')
+    return 'x', not (extras and need('extra').get(id).successor) and marks
+  end
+
   -- A failed delivery of the job that was leased as `held` says: another try, or the dead letters.
   -- `pause` nil: its backoff. `how` nil: the lease ran out. Gives the answer and the marks.
   local function fail(id, held, marks, text, pause, how)
+    if ends_cancelled(id, held) then return 'd', false end
     local _, _, ends, priority, size, headers, most, first, longest = unpackb(HEAD, held, 9)
     local attempts, before, token8, errors = read_marks(marks)
     attempts = attempts + 1
@@ -108,8 +129,7 @@ parts.settle = function()
     end
     if cause then
       moving = moving + size + headers
-      add('dead', { id = id, cause = cause, marks = marks })
-      return 'x', marks
+      return die(id, cause, marks)
     end
     add('marks', id, marks)
     local member = member_of(sub(held, 9, 49), id)
@@ -124,22 +144,36 @@ parts.settle = function()
     return 'd', marks
   end
 
-  -- Not counted, and at the head again, unless its life is over. Gives the answer and the marks.
-  local function release(id, held, marks)
+  -- Not counted, and at the head again, unless its life is over. `text`: why it is taken from its consumer. Gives the
+  -- answer and the marks.
+  local function release(id, held, marks, text)
+    if ends_cancelled(id, held) then return 'd', false end
     local _, _, ends, priority, size, headers = unpackb(HEAD, held, 9)
-    local attempts, _, _, errors = read_marks(marks)
-    marks = write_marks(attempts, RELEASED, sub(held, 1, 8), sub(held, 50), errors)
+    local attempts, how, token8, errors = read_marks(marks)
+    if text then errors = note(errors, text) else how, token8 = RELEASED, sub(held, 1, 8) end
+    marks = write_marks(attempts, how, token8, sub(held, 50), errors)
     if ends > 0 and ends <= now then
       moving = moving + size + headers
-      add('dead', { id = id, cause = EXPIRED, marks = marks })
       woken = woken or limits.in_flight > 0
-      return 'x', marks
+      return die(id, EXPIRED, marks)
     end
     add('marks', id, marks)
     if ends > 0 then add('live', integer(ends), member_of(sub(held, 9, 49), id)) end
     enqueue('head', priority, id)
     woken = true
     return 'd', marks
+  end
+
+  -- Takes a leased job from its consumer; only if it has that token, unless that is empty.
+  local function force_release(id, text, wanted)
+    local held = call('HGET', W, id)
+    if wanted ~= '' and wanted ~= sub(held, 1, 8) then return false end
+    add('unlease', sub(held, 1, 8) .. id)
+    add('unhold', id)
+    release(id, held, call('HGET', M, id), text)
+    count_work(1)
+    flush()
+    return true
   end
 
   -- The answer for a receipt that holds no lease: as before if the same was done with it.
@@ -191,8 +225,10 @@ parts.settle = function()
         local mine = value and sub(value, 1, 8) == token8
         if kind ~= 'e' and marks[id] == nil then marks[id] = call('HGET', M, id) end
         if mine and kind == 'e' then
-          add('lease', integer(now + ms), receipt)
-          answer = 'd'
+          if not extras or need('extra').is_renewable(id, token8) then
+            add('lease', integer(now + ms), receipt)
+            answer = 'd'
+          end
         elseif mine then
           held[id] = false
           add('unlease', receipt)
@@ -225,6 +261,14 @@ parts.settle = function()
     return call('ZRANGE', key, '-inf', integer(now), 'BYSCORE', 'LIMIT', 0, most)
   end
 
+  -- The error of a delivery whose lease is over.
+  local function why_over(receipt, held)
+    local limit = extras and need('extra').exceeded_limit(need('extra').get(sub(receipt, 9)), receipt,
+      tonumber(call('ZSCORE', L, receipt)))
+    if limit then return 'the time limit of ' .. integer(limit) .. ' ms was exceeded' end
+    return 'the lease of ' .. sub(held, 50) .. ' ran out'
+  end
+
   -- The latest first: each goes to the head, so they stand in their order however many calls it takes.
   local function end_leases(most)
     local count = 0
@@ -233,11 +277,15 @@ parts.settle = function()
       local id = sub(receipt, 9)
       local held = call('HGET', W, id)
       s.expired, count = s.expired + 1, at
-      fail(id, held, call('HGET', M, id), 'the lease of ' .. sub(held, 50) .. ' ran out', 0, nil)
+      fail(id, held, call('HGET', M, id), why_over(receipt, held), 0, nil)
       add('unlease', receipt)
       add('unhold', id)
       count_work(1)
     end
+    -- What follows from their ends goes to the tail, so the earliest first.
+    local ended = later.ended
+    later.ended = nil
+    for at = ended and #ended or 0, 1, -1 do add('ended', ended[at]) end
     flush()
     return count
   end
@@ -259,7 +307,7 @@ parts.settle = function()
         s.stale = s.stale + 1
         touched[priority] = true
       end
-      add('dead', { id = ids[at], cause = EXPIRED, marks = marks[at] or '' })
+      die(ids[at], EXPIRED, marks[at] or '')
     end
     later.unlive = ended
     many('ZREM', Z, delayed)
@@ -269,27 +317,38 @@ parts.settle = function()
   end
 
   local function end_delays(most)
-    local ended = over(Z, most, HANDLED)
+    local ended = over(Z, most, extras and MOVED or HANDLED)
     if #ended == 0 then return end
     local marked = call('EXISTS', M) == 1
+    many('ZREM', Z, ended)
     for _, member in ipairs(ended) do
       local id = id_of(member)
       local failed = marked and call('HEXISTS', M, id) == 1
-      enqueue(failed and 'head' or 'tail', priority_of(member), id)
+      local extra, is_ready = extras and need('extra').get(id), true
+      if extra and next(extra) then
+        failed, is_ready = failed and not extra.moved, need('extra').join(member, extra)
+        need('extra').put(id, extra)
+      end
+      if is_ready then enqueue(failed and 'head' or 'tail', priority_of(member), id) end
     end
-    work = work + #ended * HANDLED
-    many('ZREM', Z, ended)
+    work = work + #ended * (extras and MOVED or HANDLED)
     in_order({})
     flush()
     woken = true
   end
 
-  -- What ends by itself by now: leases, lives, delays.
+  -- What ends by itself by now: leases, lives, delays, and the keeping of ends.
   local function sweep()
     local left = SWEEP_MAX
     left = left - end_leases(left)
-    if left > 0 then left = left - end_lives(left) end
+    -- The end of one job may admit another, whose life is over too: so one by one.
+    while left > 0 do
+      local count = end_lives(extras and 1 or left)
+      left = left - count
+      if count == 0 or not extras then break end
+    end
     if left > 0 then end_delays(left) end
+    if extras then need('extra').forget_ends(over(base .. 'i', SWEEP_MAX, MOVED)) end
   end
 
   -- `request` of a pop: what it took and nobody received goes back to the head, in its old order. The last
@@ -319,5 +378,7 @@ parts.settle = function()
     return count, at + 1
   end
 
-  return { settle = settle, sweep = sweep, write_marks = write_marks, give_back = give_back }
+  return {
+    run = settle, sweep = sweep, write_marks = write_marks, give_back = give_back, force_release = force_release
+  }
 end

@@ -2,6 +2,7 @@
 -- collected so that each is one call of Redis for many jobs.
 
 local DEFAULT_DEDUP = 120000
+local RECEIPT_MS = 16000
 -- How long what Redis shall forget by itself outlives its time, which is compared in any case.
 local SPARE_MS = 10000
 -- A hash with a value of over 64 bytes is a table, not a list that is searched from its beginning.
@@ -28,7 +29,10 @@ local STALE_MAX = 2000
 local met = 0
 local EXPIRED = 'expired: its time to live was over'
 
-local packed, paused, packed_limits, packed_slices = unpack(call('HMGET', C, COUNTERS, 'p', 'l', 'd'))
+local packed, paused, packed_limits, packed_slices, packed_settings, had_extras, alarm =
+  unpack(call('HMGET', C, COUNTERS, 'p', 'l', 'd', 'o', 'x', 'a'))
+-- Whether jobs may have an EXTRA or an END. If not, nobody looks for them.
+local extras = had_extras
 local existed = packed and true or false
 load_state(packed or string.rep('\0', 160))
 
@@ -53,23 +57,30 @@ end
 local before = { acked = s.acked, expired = s.expired, died = s.died }
 -- Of those that died in this call, how many had outlived their time.
 local outlived = 0
-local limits
+local limits, settings
 local woken = false
 -- Slices of time of the acknowledged ids, one set for each width in use: its first slice that was
 -- not unlinked, the last one that was written, and when the last of its ids is forgotten.
 local slices = {}
 local slices_changed = false
 
+-- Reads the limits and the settings. A delivery costs `per` of the level, and each millisecond adds `rate`.
 local function set_limits(text)
   packed_limits = text
-  if text and text ~= '' then
-    local jobs, drop, in_flight, rate, burst, dedup = unpackb('>I8I1I4I4I4I8', text)
-    limits = {
-      jobs = jobs, drop = drop, in_flight = in_flight, rate = rate, burst = burst, dedup = dedup
-    }
-  else
-    limits = { jobs = 0, drop = 0, in_flight = 0, rate = 0, burst = 0, dedup = DEFAULT_DEDUP }
-  end
+  local jobs, drop, in_flight, rate, burst, dedup = 0, 0, 0, 0, 0, DEFAULT_DEDUP
+  if text and text ~= '' then jobs, drop, in_flight, rate, burst, dedup = unpackb('>I8I1I4I4I4I8', text) end
+  limits = {
+    jobs = jobs, drop = drop, in_flight = in_flight, rate = rate, per = 1000, burst = burst, dedup = dedup, group = 0
+  }
+  settings = nil
+  if not packed_settings then return end
+  local lease, attempts, first, longest, retention, group, count, per = unpackb('>I6I6I6I4I6I4I4I4', packed_settings)
+  settings = {
+    lease = lease > 0 and lease - 1, retention = retention > 0 and retention - 1,
+    attempts = attempts > 0 and pack('>I4', attempts - 1), backoff = first > 0 and pack('>I4I4', first - 1, longest)
+  }
+  limits.group = group
+  if count > 0 then limits.rate, limits.per = count, per end
 end
 set_limits(packed_limits)
 
@@ -109,6 +120,11 @@ local function add(name, one, other)
   end
   list[#list + 1] = one
   if other then list[#list + 1] = other end
+end
+
+-- The job is done, dead, cancelled or replaced: what follows from that is done when it is written.
+local function has_ended(id, how, result)
+  if extras then add('ended', { id = id, how = how, result = result }) end
 end
 
 -- The job is ready, at that end of its priority: head or tail.
@@ -155,6 +171,11 @@ local function remember_done(id, token8)
   add('done', id, token8 .. pack('>I8', now + limits.dedup))
 end
 
+-- Remembers the receipt of an ack, for as long as that may be repeated.
+local function remember_receipt(id, token8)
+  add('acked', token8 .. sub(id, 9), token8 .. pack('>I8', now + RECEIPT_MS))
+end
+
 -- Cuts the ids down to those whose values in that hash fit into so many bytes, with `each` more for each of them and
 -- with their marks; one at least. Counts that as work. Sizes are asked for: the next value may be half a megabyte,
 -- however small the others were.
@@ -198,17 +219,19 @@ local function flush()
   write('ZREM', E, 'unlive')
   write('HSET', M, 'marks')
   write('HDEL', M, 'unmark')
-  local done, dead = later.done, later.dead
-  later.done, later.dead = nil, nil
-  if done then need('window').write_done(done) end
+  local done, acked, dead = later.done, later.acked, later.dead
+  later.done, later.acked, later.dead = nil, nil, nil
+  if acked then need('window').write_done(acked, RECEIPT_MS) end
+  if done then need('window').write_done(done, limits.dedup) end
   if dead then need('dead').bury(dead) end
   flush_lists('LPUSH', 'head')
   flush_lists('RPUSH', 'tail')
+  if (later.ended or later.fresh) and need('extra').flush() then flush() end
 end
 
 local function first_of(key, due)
   local at = tonumber(call('ZRANGE', key, 0, 0, 'WITHSCORES')[2])
-  return (at and (due == 0 or at < due)) and at or due
+  return (at and at < NEVER and (due == 0 or at < due)) and at or due
 end
 
 -- When the next thing happens by itself, 0 if nothing will; and how many jobs are ready.

@@ -1,10 +1,10 @@
 -- Acknowledged ids, remembered for the window in slices of time.
 
 parts.window = function()
-  -- The slices of the window that is in force: of a power of two, so that few widths are ever in use.
-  local function slices_in_force()
+  -- The slices of a window: of a power of two, so that few widths are ever in use.
+  local function slices_of(window)
     local width = 1024
-    while width * 2 < limits.dedup do width = width * 2 end
+    while width * 2 < window do width = width * 2 end
     for _, set in ipairs(slices) do
       if set.width == width then return set end
     end
@@ -13,9 +13,9 @@ parts.window = function()
     return set
   end
 
-  local function write_done(pairs_of_ids)
-    local until_ms = now + limits.dedup
-    local set = slices_in_force()
+  local function write_done(pairs_of_ids, window)
+    local until_ms = now + window
+    local set = slices_of(window)
     local slice = floor(until_ms / set.width)
     local key = base .. 't' .. set.width .. '.' .. integer(slice)
     if set.last ~= slice then call('HSET', key, '', PAD) end
@@ -41,6 +41,18 @@ parts.window = function()
     return found
   end
 
+  -- Frees the id of an acknowledged job for a new one. The ack may still be repeated.
+  local function forget_id(id)
+    local token8 = done_of({ id })[1]
+    if not token8 then return end
+    for _, set in ipairs(slices) do
+      for slice = floor(now / set.width), floor(set.ends / set.width) do
+        call('HDEL', base .. 't' .. set.width .. '.' .. integer(slice), id)
+      end
+    end
+    remember_receipt(id, token8)
+  end
+
   -- Unlinks the slices that are over: a large one that Redis expired by itself would hold it up.
   local function forget()
     local kept = {}
@@ -61,7 +73,7 @@ parts.window = function()
     slices = kept
   end
 
-  return { write_done = write_done, done_of = done_of, forget = forget }
+  return { write_done = write_done, done_of = done_of, forget_id = forget_id, forget = forget }
 end
 
 if packed_slices then

@@ -1,0 +1,79 @@
+//! Changes of one job that is named by its id.
+
+use super::ends::Exit;
+use super::extra::Place;
+use super::machine::Step;
+use super::state::{JobNo, JobState, Queue};
+use super::{JobChange, JobId, Outcome, State};
+
+impl Queue {
+    pub(super) fn change_job(
+        &mut self,
+        step: &mut Step<'_>,
+        id: &JobId,
+        change: &JobChange,
+    ) -> Outcome {
+        let found = self.order.find(id).and_then(|no| Some((no, self.jobs.get(no)?)));
+        let Some((no, job)) = found else {
+            return Outcome::JobChanged { before: None, is_changed: false };
+        };
+        let before = job.state.state();
+        let is_changed = match (change, before) {
+            (JobChange::Cancel, State::Ready | State::Delayed | State::Leased) => {
+                self.cancel(step, no, before);
+                true
+            }
+            (JobChange::Reschedule { delay_ms, at_ms }, State::Ready | State::Delayed) => {
+                self.reschedule(step, no, *delay_ms, *at_ms)
+            }
+            (JobChange::ForceRelease { reason, token }, State::Leased)
+                if token.is_none_or(|token| job.leased_until(token).is_some()) =>
+            {
+                self.force_release(step, no, reason);
+                true
+            }
+            _ => false,
+        };
+        Outcome::JobChanged { before: Some(before), is_changed }
+    }
+
+    /// A leased job keeps its lease, and its place in its group: its consumer may still be at work.
+    fn cancel(&mut self, step: &mut Step<'_>, no: JobNo, state: State) {
+        self.change(no, |job| {
+            let extra = job.extra_mut();
+            (extra.is_cancelled, extra.successor) = (true, None);
+        });
+        if state != State::Leased {
+            self.discard(step, no, Exit::Cancelled);
+        }
+    }
+
+    /// False: it shall run now, but waits for its group.
+    fn reschedule(&mut self, step: &mut Step<'_>, no: JobNo, delay: u64, at: Option<u64>) -> bool {
+        let place = self.jobs.get(no).and_then(|job| Some(job.group()?.1));
+        let is_waiting = matches!(place, Some(Place::Waiting { .. }));
+        match self.stored_due(step.time(), delay, at) {
+            None if is_waiting => return false,
+            None => self.make_ready(step, no),
+            Some(due_ms) => self.change(no, |job| {
+                job.state = JobState::Delayed { due_ms, head: false };
+                if is_waiting {
+                    job.extra_mut().place = Place::Outside;
+                }
+            }),
+        }
+        true
+    }
+
+    fn force_release(&mut self, step: &mut Step<'_>, no: JobNo, reason: &str) {
+        self.change(no, |job| job.note(&forced_text(reason)));
+        self.give_up_lease(step, no);
+        // It is the only one that returns.
+        step.heads.clear();
+    }
+}
+
+/// The error of a job that was taken from its consumer, in both stores.
+pub(super) fn forced_text(reason: &str) -> String {
+    format!("released by force: {reason}")
+}

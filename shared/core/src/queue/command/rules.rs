@@ -1,0 +1,325 @@
+//! What clients and nodes know of a command: its description, its size, and how it is repeated.
+
+use std::time::Duration;
+
+use super::{Command, JobChange, NewJob, Submission, WITH_ONCE, WITH_OPTIONS};
+use crate::access::Right;
+use crate::format::Format;
+use crate::name::Name;
+use crate::queue::reply_cache::SLICE_MS;
+use crate::queue::{DEDUP_MS, DEFAULT_LEASE_MS, JobId, POP_MEMORY_MS, Receipt};
+use crate::spec::{Idempotency, RequestKind, Spec};
+
+/// The idempotency of commands that nodes wrap in [`Command::Once`].
+const WITHIN_ONCE: Idempotency = Idempotency::for_ms(SLICE_MS);
+
+/// The description of a command that came with the options of jobs.
+const fn latest(name: &'static str, right: Right, kind: RequestKind, known: Idempotency) -> Spec {
+    Spec::new(name, right, kind, known, WITH_OPTIONS)
+}
+
+const fn all_keep(mut jobs: &[Submission]) -> bool {
+    while let [first, rest @ ..] = jobs {
+        if !matches!(first.options.if_exists, super::IfExists::Keep) {
+            return false;
+        }
+        jobs = rest;
+    }
+    true
+}
+
+impl JobChange {
+    const fn spec(&self) -> Spec {
+        let (name, right) = match self {
+            Self::Cancel => ("queue job cancel", Right::Writer),
+            Self::Reschedule { .. } => ("queue job reschedule", Right::Writer),
+            Self::ForceRelease { .. } => ("queue job force-release", Right::Admin),
+        };
+        latest(name, right, RequestKind::Manage, WITHIN_ONCE)
+    }
+}
+
+/// The jobs that a command is about.
+enum Items<'a> {
+    /// New jobs.
+    Jobs(&'a [NewJob]),
+    /// New jobs with options.
+    Submissions(&'a [Submission]),
+    /// Deliveries that end, or are extended.
+    Receipts(&'a [Receipt]),
+    /// Deliveries whose jobs go back into the queue, unless they move to the dead letters.
+    Returned(&'a [Receipt]),
+    /// At most so many jobs: those with these ids or, without ids, the next ones.
+    UpTo(u32, &'a [JobId]),
+    /// It has no list and no maximum.
+    None,
+}
+
+// A new command needs an arm in each match of this block, and in `check.rs`.
+impl Command {
+    /// The description of the command.
+    #[inline]
+    #[doc(hidden)]
+    pub const fn spec(&self) -> Spec {
+        use Idempotency::{Idempotent, NotIdempotent};
+        use RequestKind::{Manage, Pop, Push, Settle};
+        use Right::{Admin, Writer};
+        const FIRST: Format = Format::FIRST;
+        match self {
+            // Deduplicated by the ids of its jobs, unless the queue has a shorter dedup window.
+            Self::Push { .. } => {
+                Spec::new("queue push", Writer, Push, Idempotency::for_ms(DEDUP_MS), FIRST)
+                    .adds_data()
+            }
+            // With a shorter lease it is forgotten earlier, but then its jobs have returned.
+            Self::Pop { ack, lease_ms, .. } => {
+                let known = if *ack { WITHIN_ONCE } else { Idempotency::for_ms(POP_MEMORY_MS) };
+                let since = if *lease_ms == 0 { WITH_OPTIONS } else { FIRST };
+                Spec::new("queue pop", Writer, Pop, known, since)
+            }
+            // These refer to one delivery, and receipts are never reused.
+            Self::Ack { .. } => Spec::new("queue ack", Writer, Settle, Idempotent, FIRST),
+            Self::Nack { .. } => Spec::new("queue nack", Writer, Settle, Idempotent, FIRST),
+            Self::Reject { .. } => Spec::new("queue reject", Writer, Settle, Idempotent, FIRST),
+            Self::Release { .. } => Spec::new("queue release", Writer, Settle, Idempotent, FIRST),
+            Self::Extend { .. } => Spec::new("queue extend", Writer, Settle, Idempotent, FIRST),
+            Self::GiveBack { .. } => {
+                Spec::new("queue give-back", Writer, Settle, Idempotent, FIRST)
+            }
+            Self::Pause { .. } => Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, FIRST),
+            Self::Resume => Spec::new("queue resume", Admin, Manage, WITHIN_ONCE, FIRST),
+            Self::Limit { .. } => Spec::new("queue limit", Admin, Manage, WITHIN_ONCE, FIRST),
+            // These remove or move many jobs, and nodes of format 1 do not deduplicate them.
+            Self::Purge => Spec::new("queue purge", Admin, Manage, NotIdempotent, FIRST),
+            Self::Delete => Spec::new("queue delete", Admin, Manage, NotIdempotent, FIRST),
+            Self::Redrive { .. } => {
+                Spec::new("queue dlq redrive", Writer, Manage, NotIdempotent, FIRST)
+            }
+            Self::PurgeDead { .. } => {
+                Spec::new("queue dlq purge", Admin, Manage, NotIdempotent, FIRST)
+            }
+            // Refused if a client sends it.
+            Self::Once { .. } => {
+                Spec::new("queue once", Admin, Manage, WITHIN_ONCE, WITH_ONCE).unaudited()
+            }
+            Self::Submit { jobs } => {
+                // A job that replaces or follows another one is not recognised by its id.
+                let by_id = all_keep(jobs.as_slice());
+                let known = if by_id { Idempotency::for_ms(DEDUP_MS) } else { WITHIN_ONCE };
+                Spec::new("queue push", Writer, Push, known, WITH_OPTIONS).adds_data()
+            }
+            Self::Complete { .. } => latest("queue ack", Writer, Settle, Idempotent),
+            Self::Progress { .. } => latest("queue progress", Writer, Settle, Idempotent),
+            Self::ChangeJob { change, .. } => change.spec(),
+            Self::Configure { .. } => latest("queue configure", Admin, Manage, WITHIN_ONCE),
+            Self::ClearFence { .. } => latest("queue clear-fence", Admin, Manage, WITHIN_ONCE),
+            // Refused if a client sends them.
+            Self::SwapSchedule(_) => latest("queue swap", Admin, Manage, Idempotent).unaudited(),
+            Self::SetClock { .. } => latest("queue clock", Admin, Manage, Idempotent).unaudited(),
+        }
+    }
+
+    /// Whether only nodes may send it.
+    #[doc(hidden)]
+    pub const fn is_internal(&self) -> bool {
+        matches!(self, Self::Once { .. } | Self::SwapSchedule(_) | Self::SetClock { .. })
+    }
+
+    /// The same for nodes of an earlier format, whose queues have no defaults; `None`: the command
+    /// needs no other form, or has none.
+    #[doc(hidden)]
+    pub fn for_format(&self, format: Format) -> Option<Self> {
+        if format >= WITH_OPTIONS {
+            return None;
+        }
+        if let Self::Submit { jobs } = self {
+            let plain = || Self::Push { jobs: jobs.iter().map(|one| one.job.clone()).collect() };
+            return jobs.iter().all(Submission::fits_a_push).then(plain);
+        }
+        let Self::Pop { request, max, lease_ms: 0, ack, consumer } = self.clone() else {
+            return None;
+        };
+        Some(Self::Pop { request, max, lease_ms: DEFAULT_LEASE_MS, ack, consumer })
+    }
+
+    /// Whether it needs the time of day.
+    #[doc(hidden)]
+    pub fn names_an_instant(&self) -> bool {
+        matches!(self, Self::Submit { jobs } if jobs.iter().any(|one| one.options.at_ms.is_some()))
+            || matches!(
+                self,
+                Self::ChangeJob { change: JobChange::Reschedule { at_ms: Some(_), .. }, .. }
+            )
+    }
+
+    /// The jobs that it is about, and its text.
+    #[inline]
+    const fn contents(&self) -> (Items<'_>, &str) {
+        match self {
+            Self::Push { jobs } => (Items::Jobs(jobs.as_slice()), ""),
+            Self::Pop { max, .. } => (Items::UpTo(*max, &[]), ""),
+            Self::Ack { receipts } | Self::Extend { receipts, .. } => {
+                (Items::Receipts(receipts.as_slice()), "")
+            }
+            Self::Nack { receipts, error, .. } | Self::Reject { receipts, error } => {
+                (Items::Returned(receipts.as_slice()), error.as_str())
+            }
+            Self::Release { receipts } => (Items::Returned(receipts.as_slice()), ""),
+            Self::Redrive { ids, max } | Self::PurgeDead { ids, max } => {
+                (Items::UpTo(*max, ids.as_slice()), "")
+            }
+            Self::Pause { reason }
+            | Self::ChangeJob { change: JobChange::ForceRelease { reason, .. }, .. } => {
+                (Items::None, reason.as_str())
+            }
+            Self::Resume
+            | Self::Purge
+            | Self::Delete
+            | Self::Limit { .. }
+            | Self::GiveBack { .. }
+            | Self::ChangeJob {
+                change: JobChange::Cancel | JobChange::Reschedule { .. }, ..
+            }
+            | Self::Configure { .. }
+            | Self::ClearFence { .. }
+            | Self::SwapSchedule(_)
+            | Self::SetClock { .. } => (Items::None, ""),
+            Self::Submit { jobs } => (Items::Submissions(jobs.as_slice()), ""),
+            Self::Complete { receipt, .. } => (Items::Receipts(std::slice::from_ref(receipt)), ""),
+            Self::Progress { receipt, text } => {
+                (Items::Receipts(std::slice::from_ref(receipt)), text.as_str())
+            }
+            Self::Once { command, .. } => command.contents(),
+        }
+    }
+
+    /// Passes the parts that distinguish this command from others with the same request id. Returns
+    /// false if the command can be repeated without [`Command::Once`]; one that is [`WITHIN_ONCE`] or
+    /// not idempotent cannot.
+    fn fingerprint(&self, mut part: impl FnMut(&[u8])) -> bool {
+        match self {
+            Self::Push { jobs } => jobs.iter().for_each(|job| job.fingerprint(&mut part)),
+            Self::Redrive { ids, max } | Self::PurgeDead { ids, max } => {
+                part(&[u8::from(matches!(self, Self::Redrive { .. }))]);
+                part(&max.to_be_bytes());
+                for id in ids {
+                    part(id.as_str().as_bytes());
+                }
+            }
+            Self::Purge => part(b"purge"),
+            Self::Delete => part(b"delete"),
+            Self::Pop { max, ack: true, .. } => part(&max.to_be_bytes()),
+            // A late retry of these would overwrite a newer setting.
+            Self::Pause { reason } => [&b"pause"[..], reason.as_bytes()].into_iter().for_each(part),
+            Self::Resume => part(b"resume"),
+            // Clients fill in the limits that they leave as they are, so a repetition may have others.
+            Self::Limit { .. } => part(b"limit"),
+            Self::Configure { .. } => part(b"configure"),
+            Self::Submit { jobs } => jobs.iter().for_each(|job| job.fingerprint(&mut part)),
+            Self::ChangeJob { id, change } => part(format!("{id} {change:?}").as_bytes()),
+            Self::ClearFence { name } => part(format!("clear {name:?}").as_bytes()),
+            Self::Pop { .. }
+            | Self::Ack { .. }
+            | Self::Nack { .. }
+            | Self::Reject { .. }
+            | Self::Release { .. }
+            | Self::Extend { .. }
+            | Self::GiveBack { .. }
+            | Self::Complete { .. }
+            | Self::Progress { .. }
+            | Self::SwapSchedule(_)
+            | Self::SetClock { .. }
+            | Self::Once { .. } => return false,
+        }
+        true
+    }
+}
+
+impl Command {
+    /// Wraps the command in [`Command::Once`] if repeating it would have another result. `request`
+    /// is the request id, which stays the same when the request is forwarded; another command with
+    /// the same id is another request.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn once(self, queue: &Name, request: u128) -> Self {
+        let mut hash = xxhash_rust::xxh3::Xxh3::new();
+        hash.update(&request.to_be_bytes());
+        hash.update(queue.as_str().as_bytes());
+        let needs_a_name = self.fingerprint(|part| {
+            hash.update(&part.len().to_be_bytes());
+            hash.update(part);
+        });
+        if !needs_a_name {
+            return self;
+        }
+        Self::Once { key: hash.digest128(), command: Box::new(self) }
+    }
+
+    /// The command, without [`Command::Once`].
+    #[doc(hidden)]
+    pub fn plain(&self) -> &Self {
+        if let Self::Once { command, .. } = self { command } else { self }
+    }
+
+    /// How long after its execution a node can send it again without a second effect.
+    #[doc(hidden)]
+    pub const fn known_for(&self) -> Duration {
+        // Clients do not retry these, but nodes do, inside `Once`.
+        if self.may_repeat() { self.spec().idempotency.window() } else { WITHIN_ONCE.window() }
+    }
+
+    /// Whether a client may repeat it by itself after a lost answer.
+    pub const fn may_repeat(&self) -> bool {
+        !matches!(self.spec().idempotency, Idempotency::NotIdempotent)
+    }
+
+    /// The number of jobs or receipts in it; 1 for a command without a list.
+    pub const fn items(&self) -> usize {
+        match self.contents().0 {
+            Items::Jobs(jobs) => jobs.len(),
+            Items::Submissions(jobs) => jobs.len(),
+            Items::Receipts(receipts) | Items::Returned(receipts) => receipts.len(),
+            Items::UpTo(..) | Items::None => 1,
+        }
+    }
+
+    /// Maximum number of jobs that it affects.
+    pub fn touches(&self) -> usize {
+        let Items::UpTo(max, _) = self.contents().0 else { return self.items() };
+        usize::try_from(max).unwrap_or(usize::MAX)
+    }
+
+    /// Approximate size in a log entry.
+    pub fn size(&self) -> usize {
+        let (items, text) = self.contents();
+        let listed: usize = match items {
+            Items::Jobs(jobs) => jobs.iter().map(NewJob::size).sum(),
+            Items::Submissions(jobs) => jobs.iter().map(Submission::size).sum(),
+            Items::Receipts(receipts) | Items::Returned(receipts) => {
+                receipts.iter().map(|receipt| receipt.id.as_str().len() + 12).sum()
+            }
+            Items::UpTo(_, ids) => ids.iter().map(|id| id.as_str().len() + 2).sum(),
+            Items::None => 0,
+        };
+        listed + text.len() + self.plain().other_bytes() + 64
+    }
+
+    /// The size of what is neither in its list nor its text.
+    fn other_bytes(&self) -> usize {
+        if let Self::Pop { consumer, .. } = self {
+            consumer.as_str().len()
+        } else if let Self::Complete { result, .. } = self {
+            result.0.len()
+        } else if let Self::SwapSchedule(swap) = self {
+            let record = swap.new.as_ref().map_or(0, |new| new.definition.len());
+            swap.name.as_str().len() + record + swap.job.as_ref().map_or(0, Submission::size)
+        } else {
+            0
+        }
+    }
+
+    /// Whether a receipt that it settles puts the job back into the queue.
+    pub(in crate::queue) const fn returns_jobs(&self) -> bool {
+        matches!(self.contents().0, Items::Returned(_))
+    }
+}

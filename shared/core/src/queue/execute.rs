@@ -1,0 +1,142 @@
+//! Which rule of a queue executes a command.
+
+use super::machine::Step;
+use super::pop::PopOptions;
+use super::state::{Bucket, Queue};
+use super::{Command, JobOptions, Limits, Outcome, Popped, Settings, Settled};
+
+/// The outcome of a command on a missing queue, if the queue need not be created.
+pub(super) fn of_no_queue(command: &Command) -> Option<Outcome> {
+    match command {
+        Command::Push { .. }
+        | Command::Submit { .. }
+        | Command::Pause { .. }
+        | Command::Limit { .. }
+        | Command::Configure { .. }
+        | Command::SwapSchedule(_) => None,
+        Command::Pop { .. } => Some(Outcome::Popped(Popped::default())),
+        Command::Ack { .. }
+        | Command::Nack { .. }
+        | Command::Reject { .. }
+        | Command::Release { .. }
+        | Command::Extend { .. }
+        | Command::Complete { .. }
+        | Command::Progress { .. } => Some(Outcome::Settled(vec![Settled::Stale; command.items()])),
+        Command::Resume | Command::SetClock { .. } => Some(Outcome::Set),
+        Command::Purge
+        | Command::Delete
+        | Command::Redrive { .. }
+        | Command::PurgeDead { .. }
+        | Command::GiveBack { .. }
+        | Command::ClearFence { .. } => Some(Outcome::Moved(0)),
+        Command::ChangeJob { .. } => Some(Outcome::JobChanged { before: None, is_changed: false }),
+        Command::Once { command, .. } => of_no_queue(command),
+    }
+}
+
+impl Queue {
+    pub(super) fn execute_command(&mut self, step: &mut Step<'_>, command: &Command) -> Outcome {
+        match command {
+            Command::Push { jobs } => {
+                let plain = JobOptions::default();
+                Outcome::Pushed(jobs.iter().map(|job| self.push_one(step, job, &plain)).collect())
+            }
+            Command::Submit { jobs } => {
+                let pushed = jobs.iter().map(|one| self.push_one(step, &one.job, &one.options));
+                Outcome::Pushed(pushed.collect())
+            }
+            Command::Pop { request, max, lease_ms, ack, consumer } => {
+                let lease_ms = Settings::lease_ms(self.extra.settings.as_ref(), *lease_ms);
+                let options =
+                    PopOptions { request: *request, max: *max, lease_ms, ack: *ack, consumer };
+                Outcome::Popped(self.pop(step, &options))
+            }
+            Command::Ack { receipts } => {
+                self.settle(step, receipts, |queue, step, r| queue.ack(step, r, None))
+            }
+            Command::Complete { receipt, result } => {
+                Outcome::Settled(vec![self.ack(step, receipt, Some(result))])
+            }
+            Command::Nack { receipts, delay_ms, error } => {
+                self.settle(step, receipts, |queue, step, r| queue.nack(step, r, *delay_ms, error))
+            }
+            Command::Reject { receipts, error } => {
+                self.settle(step, receipts, |queue, step, r| queue.reject(step, r, error))
+            }
+            Command::Release { receipts } => self.settle(step, receipts, Self::release),
+            Command::Extend { receipts, lease_ms } => {
+                self.settle(step, receipts, |queue, step, r| queue.extend(step, r, *lease_ms))
+            }
+            Command::Progress { receipt, text } => {
+                Outcome::Settled(vec![self.progress(step, receipt, text)])
+            }
+            Command::ChangeJob { id, change } => self.change_job(step, id, change),
+            Command::Pause { reason } => {
+                self.paused = Some(reason.clone());
+                Outcome::Set
+            }
+            Command::Resume => {
+                step.woken |= self.paused.take().is_some();
+                Outcome::Set
+            }
+            Command::Limit { limits } => self.limit(step, limits),
+            Command::Configure { settings } => self.configure(step, settings),
+            Command::ClearFence { name } => {
+                Outcome::Moved(self.extra.fences.remove(name).is_some().into())
+            }
+            Command::SwapSchedule(swap) => self.swap_schedule(step, swap),
+            // The machine has taken note.
+            Command::SetClock { .. } => Outcome::Set,
+            Command::Purge => Outcome::Moved(self.purge(step)),
+            Command::Delete => {
+                let gone = std::mem::take(self);
+                let jobs = gone.jobs.len();
+                step.dropped.push(gone);
+                Outcome::Moved(u64::try_from(jobs).unwrap_or(u64::MAX))
+            }
+            Command::Redrive { ids, max } => Outcome::Moved(self.redrive(step, ids, *max)),
+            Command::PurgeDead { ids, max } => Outcome::Moved(self.purge_dead(ids, *max)),
+            Command::GiveBack { request } => Outcome::Moved(self.give_back(step, *request)),
+            Command::Once { command, .. } => self.execute_command(step, command),
+        }
+    }
+
+    fn limit(&mut self, step: &mut Step<'_>, limits: &Limits) -> Outcome {
+        // A client that knows only whole rates must be able to change the rate.
+        if let Some(settings) = &mut self.extra.settings
+            && limits.rate_per_s != self.limits.rate_per_s
+        {
+            settings.rate = None;
+        }
+        step.woken = true;
+        self.limits = limits.clone();
+        Outcome::Set
+    }
+
+    fn configure(&mut self, step: &mut Step<'_>, settings: &Settings) -> Outcome {
+        let before = self.extra.settings.replace(*settings).and_then(|old| old.rate);
+        if let Some(rate) = settings.rate.filter(|rate| before != Some(*rate)) {
+            // Or the first job under a rate of one a day would wait for a day.
+            self.bucket = Bucket::full(step.now_ms, rate, &self.limits);
+        }
+        step.woken = true;
+        Outcome::Set
+    }
+
+    /// Whether it has nothing but its counters, so that it may make room for another queue.
+    pub(super) fn is_spare(&self, now: u64) -> bool {
+        self.jobs.is_empty()
+            && self.order.done.last().is_none_or(|(until, _)| *until <= now)
+            && self.paused.is_none()
+            && self.limits == Limits::default()
+            && self.extra == super::extra::QueueExtra::default()
+    }
+
+    /// Whether the queue is empty, and has no data that later commands need.
+    pub(super) fn is_unused(&self) -> bool {
+        self.totals == super::Totals::default()
+            && self.done.is_empty()
+            && self.pops.is_empty()
+            && self.is_spare(0)
+    }
+}

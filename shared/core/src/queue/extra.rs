@@ -1,0 +1,123 @@
+//! What jobs and queues have since format 3. It is kept apart, so that the snapshots of earlier
+//! formats keep their bytes, and a job that uses none of it pays for one pointer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::state::{Job, JobNo, Queue};
+use super::{JobId, JobOptions, JobResult, Settings, StoredSchedule, Submission};
+use crate::name::Name;
+use crate::tree::Tree;
+
+/// The options of a job, and what was done to it by its id.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Extra {
+    pub(super) group: Option<Name>,
+    pub(super) place: Place,
+    pub(super) timeout_ms: u64,
+    pub(super) retention_ms: Option<u64>,
+    pub(super) progress: Option<String>,
+    /// It is removed when its lease ends.
+    pub(super) is_cancelled: bool,
+    /// It is added when this job has ended.
+    pub(super) successor: Option<Arc<Submission>>,
+}
+
+/// Where a job stands in its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) enum Place {
+    /// It has no group, was never due, or is dead.
+    #[default]
+    Outside,
+    /// It counts for the limit of its group.
+    Admitted,
+    /// It is delayed until there is room; jobs of a lower rank come first, then those pushed earlier.
+    Waiting { rank: u8 },
+}
+
+/// How a job has ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredEnd {
+    pub(super) is_cancelled: bool,
+    pub(super) result: Option<Arc<JobResult>>,
+    pub(super) at_ms: u64,
+    pub(super) until_ms: u64,
+}
+
+/// The same for a queue.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct QueueExtra {
+    pub(super) settings: Option<Settings>,
+    pub(super) fences: Tree<Option<Name>, u64>,
+    /// By the bits of their ids.
+    pub(super) ends: Tree<u128, StoredEnd>,
+    pub(super) schedules: Tree<JobId, Arc<StoredSchedule>>,
+}
+
+/// All of it for one queue, as a snapshot has it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Additions {
+    queue: QueueExtra,
+    /// With the start of its lease.
+    jobs: Vec<(JobNo, Option<u64>, Option<Box<Extra>>)>,
+}
+
+impl Extra {
+    /// `None`: the options need none.
+    pub(super) fn of(options: &JobOptions) -> Option<Box<Self>> {
+        let JobOptions { group, timeout_ms, retention_ms, .. } = options;
+        (group.is_some() || *timeout_ms > 0 || retention_ms.is_some()).then(|| {
+            let (group, timeout_ms, retention_ms) = (group.clone(), *timeout_ms, *retention_ms);
+            Box::new(Self { group, timeout_ms, retention_ms, ..Self::default() })
+        })
+    }
+}
+
+impl Job {
+    pub(super) fn extra_mut(&mut self) -> &mut Extra {
+        self.extra.get_or_insert_default()
+    }
+
+    /// Its group, and where it stands there.
+    pub(super) fn group(&self) -> Option<(&Name, Place)> {
+        let extra = self.extra.as_ref()?;
+        Some((extra.group.as_ref()?, extra.place))
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.extra.as_ref().is_some_and(|extra| extra.is_cancelled)
+    }
+
+    /// Its time limit, if its delivery has reached that by this time.
+    pub(super) fn exceeded_limit(&self, at_ms: u64) -> Option<u64> {
+        let limit = self.extra.as_ref().map(|extra| extra.timeout_ms).filter(|ms| *ms > 0)?;
+        (at_ms >= self.leased_ms?.saturating_add(limit)).then_some(limit)
+    }
+}
+
+impl Additions {
+    /// Those of all queues that have some.
+    pub(super) fn of(queues: &BTreeMap<Name, Queue>) -> BTreeMap<&Name, Self> {
+        let of_queue = |queue: &Queue| {
+            let jobs = queue.jobs.iter();
+            let jobs = jobs.filter(|(_, job)| job.leased_ms.is_some() || job.extra.is_some());
+            let jobs: Vec<_> =
+                jobs.map(|(no, job)| (*no, job.leased_ms, job.extra.clone())).collect();
+            (!jobs.is_empty() || queue.extra != QueueExtra::default())
+                .then(|| Self { queue: queue.extra.clone(), jobs })
+        };
+        queues.iter().filter_map(|(name, queue)| Some((name, of_queue(queue)?))).collect()
+    }
+
+    /// Puts them back, before the indexes are built.
+    pub(super) fn restore(self, queue: &mut Queue) {
+        queue.extra = self.queue;
+        for (no, leased_ms, extra) in self.jobs {
+            if let Some(job) = queue.jobs.get_mut(no) {
+                (job.leased_ms, job.extra) = (leased_ms, extra);
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The queries that show all about jobs.
+
+use super::due::{Clock, instant_of};
+use super::extra::{Extra, Place};
+use super::query::count;
+use super::state::{Job, JobState, Queue};
+use super::{
+    BATCH_BYTES_MAX, Fence, JobDetails, JobEnd, JobId, JobLookup, QueryResult, QueueDetails, State,
+    Submission,
+};
+
+/// Maximum number of jobs on one page of a scan.
+pub(super) const SCAN_PAGE: usize = 250;
+/// A page ends with the job that reaches this size, so that it fits into a frame.
+pub(super) const SCAN_BYTES: usize = BATCH_BYTES_MAX / 3;
+
+impl Queue {
+    pub(super) fn lookup(&self, time: (u64, Clock), id: &JobId, whole: bool) -> JobLookup {
+        let (now, _) = time;
+        if let Some(job) = self.job(id) {
+            return JobLookup::Present(Box::new(job.details(time, whole)));
+        }
+        if let Some(end) = self.extra.ends.get(&id.bits()).filter(|end| end.until_ms > now) {
+            return JobLookup::Ended(JobEnd {
+                is_cancelled: end.is_cancelled,
+                result: end.result.as_deref().cloned(),
+                ago_ms: Some(now.saturating_sub(end.at_ms)),
+                kept_ms: Some(end.until_ms - now),
+            });
+        }
+        if self.done.get(id).is_some_and(|done| done.until_ms > now) {
+            return JobLookup::Ended(JobEnd::REMEMBERED);
+        }
+        JobLookup::Unknown
+    }
+
+    /// The cursor is the number of jobs before the page.
+    pub(super) fn scan(
+        &self,
+        time: (u64, Clock),
+        (state, cursor): (State, &[u8]),
+        whole: bool,
+    ) -> QueryResult {
+        let skip = cursor.try_into().map_or(0, u64::from_be_bytes);
+        let skipped = usize::try_from(skip).unwrap_or(usize::MAX);
+        let (numbers, all) = self.numbers(state, skipped, SCAN_PAGE, time.1);
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        for job in numbers.iter().filter_map(|no| self.jobs.get(*no)) {
+            let details = job.details(time, whole);
+            bytes += details.view.size() + details.progress.as_ref().map_or(0, String::len);
+            items.push(details);
+            if bytes >= SCAN_BYTES {
+                break;
+            }
+        }
+        let seen = skip.saturating_add(count(items.len()));
+        QueryResult::Scan { items, next: (seen < count(all)).then(|| seen.to_be_bytes().to_vec()) }
+    }
+
+    pub(super) fn successor(&self, id: &JobId) -> Option<Box<Submission>> {
+        self.job(id)?.extra.as_ref()?.successor.as_deref().cloned().map(Box::new)
+    }
+
+    pub(super) fn details(&self) -> QueueDetails {
+        let fence = |(name, token): (&Option<_>, &u64)| Fence { name: name.clone(), token: *token };
+        QueueDetails {
+            settings: self.extra.settings,
+            waiting_for_group: count(self.order.groups.waiting()),
+            schedules: count(self.extra.schedules.len()),
+            fences: self.extra.fences.iter().map(fence).collect(),
+        }
+    }
+}
+
+impl JobEnd {
+    /// Of a job of which only the id is remembered.
+    pub(super) const REMEMBERED: Self =
+        Self { is_cancelled: false, result: None, ago_ms: None, kept_ms: None };
+}
+
+impl Job {
+    fn details(&self, time: (u64, Clock), whole: bool) -> JobDetails {
+        let ((now, _), mut view) = (time, self.view(time));
+        if whole {
+            view.payload.clone_from(&self.payload);
+        }
+        let (token, at_ms) = match self.state {
+            JobState::Leased { token, .. } => (Some(token), None),
+            JobState::Delayed { due_ms, .. } => (None, instant_of(due_ms)),
+            JobState::Ready { .. } | JobState::Dead { .. } => (None, None),
+        };
+        let Extra { group, place, timeout_ms, retention_ms, progress, is_cancelled, successor } =
+            self.extra.as_deref().cloned().unwrap_or_default();
+        JobDetails {
+            view,
+            token,
+            leased_for_ms: token.and(self.leased_ms).map(|since| now.saturating_sub(since)),
+            backoff: self.backoff,
+            ttl_ms: self.ttl_ms,
+            ttl_left_ms: (self.ttl_ms > 0).then(|| self.expires_ms.saturating_sub(now)),
+            at_ms,
+            group,
+            waits_for_group: matches!(place, Place::Waiting { .. }),
+            timeout_ms,
+            retention_ms,
+            progress,
+            is_cancelled,
+            has_successor: successor.is_some(),
+        }
+    }
+}

@@ -1,0 +1,177 @@
+-- A push with OPTIONS, and the changes of a job that is named by its id.
+
+parts.options = function()
+  local FENCES_MAX = 1000
+  local REPLACE, AGAIN = 2, 3
+  local extra_of = need('extra')
+
+  local function read(head)
+    local exists, delay, ttl, at, timeout, retention, group, fence, marks, cause =
+      unpackb('>I1I6I6I6I4I6I1c0I2c0I4c0I2c0', head, JOB_BYTES + 2)
+    return {
+      exists = exists, delay = delay, ttl = ttl, at = at > 0 and at - 1 or nil,
+      timeout = timeout > 0 and timeout or nil, retention = retention > 0 and retention - 1 or nil,
+      group = group ~= '' and group or nil, fence = fence ~= '' and fence or nil,
+      marks = marks ~= '' and marks or nil, cause = cause ~= '' and sub(cause, 2) or nil
+    }
+  end
+
+  -- Takes note of a fencing token; or the letter of the refusal, and the larger token. Tokens are compared in halves:
+  -- they may be too large for a number.
+  local function pass(fence)
+    local token8, name = sub(fence, 1, 8), sub(fence, 9)
+    local largest = call('HGET', base .. 'f', name)
+    if largest then
+      local high, low = unpackb('>I4I4', largest)
+      local own_high, own_low = unpackb('>I4I4', token8)
+      if high > own_high or (high == own_high and low > own_low) then return 'e', largest end
+    elseif call('HLEN', base .. 'f') >= FENCES_MAX then
+      return 'n'
+    end
+    if largest ~= token8 then call('HSET', base .. 'f', name, token8) end
+  end
+
+  -- When a job is due; nil: now. An instant that has passed does not overtake jobs that the sweep has not come to.
+  local function due_of(delay, at)
+    if not at then return delay > 0 and now + delay or nil end
+    local first = at <= now and first_of(Z, 0)
+    if not first or (first > 0 and first <= now) then return at end
+  end
+
+  -- Puts a new job, which has its record, where it belongs.
+  local function place(id, record, options)
+    local member, due = member_of(record, id), due_of(options.delay, options.at)
+    local extra = {
+      group = options.group, timeout = options.timeout, retention = options.retention, at = due and options.at,
+      ttl = options.ttl > unpackb('>I4', record, 38) and options.ttl or nil
+    }
+    if options.cause then
+      add('unlive', member)
+      add('dead', { id = id, cause = options.cause, marks = options.marks or '', record = record })
+      has_ended(id, 'dead')
+    else
+      if options.marks then add('marks', id, options.marks) end
+      -- One that waits for a retry holds its group.
+      local is_free = (due and not options.marks) or extra_of.join(member, extra)
+      if is_free and due then add('delay', integer(due), member) end
+      if is_free and not due then enqueue('tail', priority_of(member), id) end
+    end
+    if next(extra) then extra_of.put(id, extra) end
+  end
+
+  -- Removes a ready or delayed job.
+  local function remove(id, how)
+    local record = call('HGET', B, id)
+    work = work + #record
+    extra_of.take_out(id, member_of(record, id))
+    extra_of.discard(id, record, how)
+    flush()
+  end
+
+  -- The letter for one job: see `push`. All that was collected is written before, and after.
+  local function submit(id, head, rest)
+    flush()
+    extras, work = true, work + MOVED + #rest
+    local options, push = read(head), need('push')
+    if options.fence then
+      local refusal, largest = pass(options.fence)
+      if refusal then
+        s.refused = s.refused + 1
+        return refusal, largest
+      end
+    end
+    local state = push.state_of(id) or (need('window').done_of({ id })[1] and 'o')
+    local is_pending = state == 'r' or state == 'z'
+    if state and options.exists < REPLACE then
+      s.duplicates = s.duplicates + 1
+      return state
+    elseif state == 'l' or (is_pending and options.exists == AGAIN) then
+      local extra = extra_of.get(id)
+      extra.successor = true
+      extra_of.put(id, extra)
+      call('HSET', base .. 's', id, pack('>I4', #head) .. head .. rest)
+      return 'a'
+    elseif is_pending then
+      remove(id, 'replaced')
+    elseif not options.cause and not push.find_room(call('HLEN', B), {}) then
+      s.refused = s.refused + 1
+      return 'f'
+    elseif state == 'x' and call('HEXISTS', D, id) == 1 then
+      extra_of.discard_letter(id)
+    elseif state == 'o' then
+      need('window').forget_id(id)
+    end
+    push.take_in(id, head, rest, options)
+    flush()
+    return (is_pending or state == 'x') and 'p' or 'c'
+  end
+
+  -- A leased job keeps its lease, and its place in its group: its consumer may still be at work.
+  local function cancel(id, state)
+    local extra = extra_of.get(id)
+    if extra.successor then call('HDEL', base .. 's', id) end
+    extra.cancelled, extra.successor = true, nil
+    extra_of.put(id, extra)
+    if state ~= 'l' then remove(id, 'cancelled') end
+    return true
+  end
+
+  -- False: it shall run now, but waits for its group. It goes to the tail, for its old entry may still be in the list.
+  local function reschedule(id, delay, at)
+    local extra, due = extra_of.get(id), due_of(delay, at)
+    if extra.waiting and not due then return false end
+    local record = call('HGET', B, id)
+    local member = member_of(record, id)
+    work = work + #record
+    if extra.waiting then extra_of.leave(extra) end
+    extra_of.take_out(id, member)
+    extra.at, extra.moved = due and at, due and true
+    if due then
+      add('delay', integer(due), member)
+    else
+      woken = true
+      if extra_of.join(member, extra) then enqueue('tail', priority_of(member), id) end
+    end
+    extra_of.put(id, extra)
+    flush()
+    return true
+  end
+
+  local STATES = { r = 1, z = 2, l = 3, x = 4 }
+
+  -- `id, kind` and two arguments. Gives twice the number of the state that it had, and 1 more if it was changed.
+  local function change(at)
+    local id, kind, one, other = ARGV[at], ARGV[at + 1], ARGV[at + 2], ARGV[at + 3]
+    local state, is_changed = need('push').state_of(id), false
+    if not state then return 0, at + 4 end
+    extras = true
+    if kind == 'c' and state ~= 'x' then
+      is_changed = cancel(id, state)
+    elseif kind == 's' and (state == 'r' or state == 'z') then
+      is_changed = reschedule(id, tonumber(one), tonumber(other))
+    elseif kind == 'f' and state == 'l' then
+      is_changed = need('settle').force_release(id, one, other)
+    end
+    return STATES[state] * 2 + (is_changed and 1 or 0), at + 4
+  end
+
+  -- `result`, and an ack of one receipt. Gives 1 for done, 0 for stale.
+  local function complete(at)
+    extras = true
+    local letter, after = ack(at + 1, ARGV[at])
+    return letter == 'd' and 1 or 0, after
+  end
+
+  -- `receipt, text`. Gives the same.
+  local function progress(at)
+    local token8, id = sub(ARGV[at], 1, 8), sub(ARGV[at], 9)
+    local held = call('HGET', W, id)
+    if not held or sub(held, 1, 8) ~= token8 or not extra_of.is_renewable(id, token8) then return 0, at + 2 end
+    local extra = extra_of.get(id)
+    extras, extra.progress = true, ARGV[at + 1]
+    extra_of.put(id, extra)
+    return 1, at + 2
+  end
+
+  return { read = read, place = place, submit = submit, J = change, C = complete, O = progress }
+end

@@ -1,0 +1,151 @@
+//! The formats in Redis of what came with format 3: the Rust side of JOB, OPTIONS, SETTINGS and
+//! SCHEDULE in `lua/common.lua`, in both directions.
+
+use super::encode::{encode_job, job_head};
+use super::record::Record;
+use crate::name::Name;
+use crate::queue::{
+    Backoff, DELAY_MAX_MS, History, IfExists, JobOptions, NewJob, Rate, Settings, StoredSchedule,
+    Submission,
+};
+use crate::redis::bytes::{Bytes, put, put_sized};
+use crate::redis::reply::Read;
+
+const IF_EXISTS: [IfExists; 4] =
+    [IfExists::Keep, IfExists::Refuse, IfExists::Replace, IfExists::Again];
+
+/// Appends a number that may be missing: one more than it is, or 0.
+fn put_option(into: &mut Vec<u8>, number: Option<u64>) {
+    put(into, 6, number.map_or(0, |number| number.saturating_add(1)));
+}
+
+fn option(bytes: &mut Bytes<'_>) -> Read<Option<u64>> {
+    Ok(bytes.number(6)?.checked_sub(1))
+}
+
+fn put_bytes(into: &mut Vec<u8>, width: usize, bytes: &[u8]) {
+    put_sized(into, width, bytes.len());
+    into.extend(bytes);
+}
+
+pub(super) fn name_bytes(name: Option<&Name>) -> &[u8] {
+    name.map_or(&[], |name| name.as_str().as_bytes())
+}
+
+/// The name that a text is, unless it is empty.
+pub(super) fn name(text: &str) -> Read<Option<Name>> {
+    let parse = || Name::parse("name", text).map_err(|fault| fault.message);
+    (!text.is_empty()).then(parse).transpose()
+}
+
+/// Encodes a job with options. One that needs none takes the same short way through the script as
+/// that of a `Push`.
+pub(super) fn encode_submission(args: &mut Vec<Vec<u8>>, Submission { job, options }: &Submission) {
+    let is_plain = options.is_plain() && job.delay_ms.max(job.ttl_ms) <= DELAY_MAX_MS;
+    let added = (!is_plain).then(|| options.headers(&job.headers));
+    let headers = added.as_ref().unwrap_or(&job.headers);
+    let mut head = job_head(job, headers);
+    head.push(u8::from(options.default_attempts) + 2 * u8::from(options.default_backoff));
+    if !is_plain {
+        put_options(&mut head, job, options);
+    }
+    encode_job(args, head, job, headers);
+}
+
+fn put_options(head: &mut Vec<u8>, job: &NewJob, options: &JobOptions) {
+    put_sized(head, 1, IF_EXISTS.iter().position(|one| *one == options.if_exists).unwrap_or(0));
+    put(head, 6, job.delay_ms);
+    put(head, 6, job.ttl_ms);
+    put_option(head, options.at_ms);
+    put(head, 4, options.timeout_ms);
+    put_option(head, options.retention_ms);
+    put_bytes(head, 1, name_bytes(options.group.as_ref()));
+    let fence = options.fence.as_ref();
+    let fence = fence.map(|one| [&one.token.to_be_bytes(), name_bytes(one.name.as_ref())].concat());
+    put_bytes(head, 2, &fence.unwrap_or_default());
+    let history = options.history.as_deref();
+    put_bytes(head, 4, &history.and_then(marks).unwrap_or_default());
+    let cause = history.and_then(|past| past.cause.as_ref()).map(|cause| format!("x{cause}"));
+    put_bytes(head, 2, cause.unwrap_or_default().as_bytes());
+}
+
+/// The MARKS of a job that was delivered before.
+fn marks(history: &History) -> Option<Vec<u8>> {
+    let consumer = history.consumer.as_ref()?;
+    let mut marks = history.attempts.to_be_bytes().to_vec();
+    // No receipt has ended a lease.
+    marks.extend([0; 9]);
+    put_bytes(&mut marks, 1, consumer.as_str().as_bytes());
+    put_sized(&mut marks, 1, history.errors.len());
+    history.errors.iter().for_each(|error| put_bytes(&mut marks, 2, error.as_bytes()));
+    Some(marks)
+}
+
+/// Reads a job that waits for the end of another one.
+pub(super) fn successor(value: &[u8]) -> Read<Submission> {
+    let mut rest = Bytes(value);
+    let mut head = rest.sized(4)?;
+    let id = head.take(16)?;
+    head.take(4)?;
+    // A record begins with three numbers of the script.
+    let record = Record::read(id, [&[0; 18], head.take(23)?, rest.0].concat())?;
+    let defaults = head.number(1)?;
+    head.take(1)?;
+    let (delay_ms, ttl_ms) = (head.number(6)?, head.number(6)?);
+    let options = JobOptions {
+        default_attempts: defaults & 1 > 0,
+        default_backoff: defaults & 2 > 0,
+        if_exists: IfExists::Again,
+        at_ms: option(&mut head)?,
+        timeout_ms: head.number(4)?,
+        retention_ms: option(&mut head)?,
+        group: name(&head.text(1)?)?,
+        fence: None,
+        history: None,
+    };
+    let Record { id, payload, priority, max_attempts, backoff, headers, .. } = record;
+    let job = NewJob { id, payload, priority, delay_ms, max_attempts, backoff, ttl_ms, headers };
+    Ok(Submission { job, options })
+}
+
+pub(super) fn settings_bytes(settings: &Settings) -> Vec<u8> {
+    let Settings { lease_ms, max_attempts, backoff, retention_ms, max_per_group, rate } = *settings;
+    let mut bytes = Vec::new();
+    put_option(&mut bytes, lease_ms);
+    put_option(&mut bytes, max_attempts.map(u64::from));
+    put_option(&mut bytes, backoff.map(|backoff| backoff.base_ms));
+    put(&mut bytes, 4, backoff.map_or(0, |backoff| backoff.max_ms));
+    put_option(&mut bytes, retention_ms);
+    put(&mut bytes, 4, max_per_group.into());
+    put(&mut bytes, 4, rate.map_or(0, |rate| rate.jobs.into()));
+    put(&mut bytes, 4, rate.map_or(0, |rate| rate.per_ms));
+    bytes
+}
+
+pub(super) fn settings(value: &[u8]) -> Read<Settings> {
+    let mut bytes = Bytes(value);
+    let (lease_ms, attempts) = (option(&mut bytes)?, option(&mut bytes)?);
+    let (base_ms, max_ms) = (option(&mut bytes)?, bytes.number(4)?);
+    Ok(Settings {
+        lease_ms,
+        max_attempts: attempts.map(|count| u32::try_from(count).unwrap_or(u32::MAX)),
+        backoff: base_ms.map(|base_ms| Backoff { base_ms, max_ms }),
+        retention_ms: option(&mut bytes)?,
+        max_per_group: bytes.narrow(4)?,
+        rate: Some(Rate { jobs: bytes.narrow(4)?, per_ms: bytes.number(4)? })
+            .filter(|rate| rate.jobs > 0),
+    })
+}
+
+pub(super) fn schedule_bytes(schedule: &StoredSchedule) -> Vec<u8> {
+    let mut bytes = schedule.stamp.to_be_bytes().to_vec();
+    put_option(&mut bytes, schedule.next_ms);
+    bytes.extend(&schedule.definition);
+    bytes
+}
+
+pub(super) fn schedule(value: &[u8]) -> Read<StoredSchedule> {
+    let mut bytes = Bytes(value);
+    let (stamp, next_ms) = (bytes.number(8)?, option(&mut bytes)?);
+    Ok(StoredSchedule { stamp, next_ms, definition: bytes.0.to_vec() })
+}

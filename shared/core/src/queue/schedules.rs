@@ -1,0 +1,83 @@
+//! The records of schedules: compare-and-swap, together with a push.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::machine::Step;
+use super::state::Queue;
+use super::{
+    BATCH_BYTES_MAX, JobId, Outcome, Pushed, QueryResult, SCHEDULES_MAX, ScheduleFilter,
+    ScheduleSwap, StoredSchedule,
+};
+
+/// Maximum number of schedules on one page.
+pub(super) const SCHEDULES_PAGE: usize = 100;
+/// A page ends with the schedule that reaches this size.
+pub(super) const SCHEDULES_PAGE_BYTES: usize = BATCH_BYTES_MAX / 3;
+
+/// Why the job of a schedule was not pushed, in both stores.
+pub(super) const NO_ROOM: &str = "the queue is full";
+
+/// Why a schedule was not added, in both stores.
+pub(super) fn too_many_text() -> String {
+    format!("the queue has {SCHEDULES_MAX} schedules already")
+}
+
+impl Queue {
+    pub(super) fn swap_schedule(&mut self, step: &mut Step<'_>, swap: &ScheduleSwap) -> Outcome {
+        let ScheduleSwap { name, expected, new, job } = swap;
+        let stamp = self.extra.schedules.get(name).map(|stored| stored.stamp);
+        if stamp == new.as_ref().map(|new| new.stamp) {
+            return Outcome::Swapped(true);
+        }
+        if stamp != *expected {
+            return Outcome::Swapped(false);
+        }
+        if stamp.is_none() && self.extra.schedules.len() >= SCHEDULES_MAX {
+            return Outcome::LimitReached(too_many_text());
+        }
+        let pushed = job.as_ref().map(|one| self.push_one(step, &one.job, &one.options));
+        if let Some(Pushed::Refused(_) | Pushed::StaleFence(_)) = pushed {
+            return Outcome::LimitReached(NO_ROOM.to_owned());
+        }
+        if let Some(next_ms) = self.extra.schedules.remove(name).and_then(|old| old.next_ms) {
+            self.order.alarms.remove(&(next_ms, name.clone()));
+        }
+        if let Some(new) = new {
+            self.order.alarms.extend(new.next_ms.map(|next_ms| (next_ms, name.clone())));
+            self.extra.schedules.insert(name.clone(), Arc::new(new.clone()));
+        }
+        Outcome::Swapped(true)
+    }
+
+    /// When the first schedule needs attention.
+    pub(super) fn alarm(&self) -> Option<u64> {
+        self.order.alarms.first().map(|(at, _)| *at)
+    }
+
+    pub(super) fn schedules(&self, filter: &ScheduleFilter) -> QueryResult {
+        let all = &self.extra.schedules;
+        match filter {
+            ScheduleFilter::Named(name) => page(all.get_key_value(name).into_iter()),
+            ScheduleFilter::After(name) => {
+                page(all.range_from(name.as_ref().map_or(Bound::Unbounded, Bound::Excluded)))
+            }
+            ScheduleFilter::DueBy(by) => {
+                let due = self.order.alarms.iter().take_while(|(at, _)| at <= by);
+                page(due.filter_map(|(_, name)| all.get_key_value(name)))
+            }
+        }
+    }
+}
+
+fn page<'a>(all: impl Iterator<Item = (&'a JobId, &'a Arc<StoredSchedule>)>) -> QueryResult {
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    for (name, stored) in all {
+        if items.len() == SCHEDULES_PAGE || bytes >= SCHEDULES_PAGE_BYTES {
+            return QueryResult::Schedules { items, more: true };
+        }
+        bytes += stored.definition.len();
+        items.push((name.clone(), StoredSchedule::clone(stored)));
+    }
+    QueryResult::Schedules { items, more: false }
+}
