@@ -6,7 +6,8 @@ use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
-    Applied, Batch, Command, JobId, Outcome, Popped, Query, QueueMachine, Receipt, Request, State,
+    Applied, Batch, Command, JobChange, JobDetails, JobId, JobLookup, Outcome, Popped, Query,
+    QueryResult, QueueMachine, Receipt, Request, ScheduleFilter, State,
 };
 
 use super::scripts::Scripts;
@@ -114,6 +115,7 @@ impl<'a> Differential<'a> {
         same("next due", &due, &done.next_due_ms)?;
         same("ready", &self.machine.ready(&self.queue), &usize::try_from(done.ready).unwrap_or(0))?;
         same("woken", &applied.woken.contains(&self.queue), &done.woken)?;
+        same("alarm", &self.machine.next_alarm(), &done.alarm_ms)?;
         same("time", &self.now, &done.now_ms)
     }
 
@@ -136,6 +138,7 @@ impl<'a> Differential<'a> {
     }
 
     fn translated(&self, command: &Command) -> Command {
+        let of_redis = |token: &mut u64| *token = self.tokens.get(token).copied().unwrap_or(*token);
         let mut command = command.clone();
         if let Command::Ack { receipts }
         | Command::Nack { receipts, .. }
@@ -143,9 +146,17 @@ impl<'a> Differential<'a> {
         | Command::Release { receipts }
         | Command::Extend { receipts, .. } = &mut command
         {
-            for Receipt { token, .. } in receipts {
-                *token = self.tokens.get(token).copied().unwrap_or(*token);
-            }
+            receipts.iter_mut().for_each(|receipt| of_redis(&mut receipt.token));
+        } else if let Command::Complete { receipt: Receipt { token, .. }, .. }
+        | Command::Progress { receipt: Receipt { token, .. }, .. }
+        | Command::ChangeJob {
+            change: JobChange::ForceRelease { token: Some(token), .. },
+            ..
+        } = &mut command
+        {
+            of_redis(token);
+        } else if let Command::Once { command, .. } = &mut command {
+            **command = self.translated(command);
         }
         command
     }
@@ -157,15 +168,66 @@ impl<'a> Differential<'a> {
     pub fn ask(&mut self, queries: &[Query]) -> Result<(), String> {
         let seen = self.scripts.ask(queries, Some(self.now))?;
         for (query, redis) in queries.iter().zip(&seen) {
-            same(&format!("{query:?}"), &self.machine.query(self.now, query), redis)?;
+            let mut machine = self.machine.query(self.now, query);
+            if let QueryResult::Lookup(JobLookup::Present(job)) = &mut machine {
+                self.with_token_of_redis(job);
+            }
+            same(&format!("{query:?}"), &machine, redis)?;
         }
         Ok(())
+    }
+
+    fn with_token_of_redis(&self, job: &mut JobDetails) {
+        job.token = job.token.and_then(|token| self.tokens.get(&token).copied());
+    }
+
+    /// Both have the same jobs in a state, however they cut them into pages.
+    fn compare_scans(&mut self, state: State) -> Result<(), String> {
+        let mut both = [Vec::new(), Vec::new()];
+        for (jobs, is_redis) in both.iter_mut().zip([false, true]) {
+            let mut cursor = Some(Vec::new());
+            while let Some(from) = cursor {
+                let queue = self.queue.clone();
+                let query = Query::Scan { queue, state, cursor: from, whole: true };
+                let page = if is_redis {
+                    self.scripts.ask(&[query], Some(self.now))?.pop()
+                } else {
+                    Some(self.machine.query(self.now, &query))
+                };
+                let Some(QueryResult::Scan { items, next }) = page else {
+                    return Err(format!("no page of a scan: {page:?}"));
+                };
+                jobs.extend(items);
+                cursor = next;
+            }
+        }
+        let [mut machine, redis] = both;
+        machine.iter_mut().for_each(|job| self.with_token_of_redis(job));
+        same(&format!("a scan of {state:?}"), &machine, &redis)
+    }
+
+    /// All that is known under an id.
+    pub fn lookups(&self, id: JobId) -> [Query; 2] {
+        let queue = || self.queue.clone();
+        [
+            Query::Lookup { queue: queue(), id: id.clone(), whole: false },
+            Query::Successor { queue: queue(), id },
+        ]
+    }
+
+    /// Some of the schedules.
+    pub fn schedules(&self, filter: ScheduleFilter) -> Query {
+        Query::Schedules { queue: self.queue.clone(), filter }
     }
 
     /// The counts of the queue and their audit.
     pub fn counts(&self) -> Vec<Query> {
         let queue = || self.queue.clone();
-        vec![Query::Stats { queue: queue() }, Query::Audit { queue: queue() }]
+        vec![
+            Query::Stats { queue: queue() },
+            Query::Audit { queue: queue() },
+            Query::Details { queue: queue() },
+        ]
     }
 
     /// A page of jobs.
@@ -185,6 +247,8 @@ impl<'a> Differential<'a> {
     pub fn compare_all(&mut self) -> Result<(), String> {
         let mut queries = self.counts();
         queries.extend(STATES.map(|state| self.page(state, 0, 100)));
-        self.ask(&queries)
+        queries.push(self.schedules(ScheduleFilter::After(None)));
+        self.ask(&queries)?;
+        STATES.into_iter().try_for_each(|state| self.compare_scans(state))
     }
 }

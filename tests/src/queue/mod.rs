@@ -2,6 +2,7 @@
 
 pub mod differential;
 pub mod random;
+mod random_options;
 pub mod scripts;
 
 pub use differential::Differential;

@@ -35,7 +35,7 @@ impl Random {
         self.rng.random_range(0..end)
     }
 
-    fn one<T: Copy>(&mut self, of: &[T]) -> T {
+    pub(super) fn one<T: Copy>(&mut self, of: &[T]) -> T {
         let at = self.rng.random_range(0..of.len());
         *of.get(at).expect("below the length")
     }
@@ -116,7 +116,7 @@ impl Random {
         (0..count).map(|_| self.id()).collect()
     }
 
-    fn job(&mut self) -> NewJob {
+    pub(super) fn job(&mut self) -> NewJob {
         self.serial += 1;
         let length = self.one(&[0, 1, 20, 100]);
         let headers = self.one(&[0, 0, 1, 2]);
@@ -157,7 +157,7 @@ impl Random {
         (0..count).map(|_| self.receipt()).collect()
     }
 
-    fn receipt(&mut self) -> Receipt {
+    pub(super) fn receipt(&mut self) -> Receipt {
         let back = self.rng.random_range(0..12);
         let known = self.receipts.iter().rev().nth(back).cloned();
         let Some(mut receipt) = known else {
@@ -171,7 +171,7 @@ impl Random {
         receipt
     }
 
-    fn error(&mut self) -> String {
+    pub(super) fn error(&mut self) -> String {
         let length = self.one(&[0, 3, 3, 600]);
         // Longer than what is kept, and cut within a character.
         format!("e{}", "ä".repeat(length))

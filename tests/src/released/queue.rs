@@ -14,11 +14,12 @@ use crate::queue::Random;
 variants! {
     Command {
         Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack
-        Delete Once
+        Delete Once;
+        never: Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock
     }
     // `LimitReached` takes ten thousand queues.
-    Outcome { Pushed Popped Settled Set Moved Invalid; never: LimitReached }
-    Pushed { Created Duplicate Refused }
+    Outcome { Pushed Popped Settled Set Moved Invalid; never: LimitReached JobChanged Swapped }
+    Pushed { Created Duplicate Refused; never: Replaced Follows StaleFence }
     State { Ready Delayed Leased Dead Done }
     Settled { Done Dead Stale }
 }

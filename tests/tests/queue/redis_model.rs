@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dsync_core::format::Format;
 use dsync_core::queue::redis::{COMMANDS, READS};
-use dsync_core::queue::{Command, Outcome, Overflow, Pushed, Settled};
+use dsync_core::queue::{Command, Outcome, Overflow, POP_MEMORY_MS, Pushed, ScheduleFilter, Settled};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::differential::STATES;
 use dsync_tests::queue::scripts::fence_all;
@@ -27,10 +27,16 @@ struct Setup {
     seed: u64,
     /// One command to a call, and one job to a pop.
     smallest: bool,
+    /// With the commands of format 3.
+    options: bool,
 }
 
 fn usual(seed: u64) -> Setup {
-    Setup { seed, smallest: false }
+    Setup { seed, smallest: false, options: false }
+}
+
+fn with_options(seed: u64) -> Setup {
+    Setup { options: true, ..usual(seed) }
 }
 
 /// Runs the history of a seed; what the two do not agree on, with the last commands before it.
@@ -41,7 +47,14 @@ fn history(setup: Setup, scripts: &mut Scripts, seen: &mut OutcomeCounts) -> Res
     let mut told: Vec<String> = Vec::new();
     for call in 0..CALLS {
         both.now += random.pause();
-        let mut commands = if random.chance(5) { Vec::new() } else { random.commands() };
+        let mut commands = match (random.chance(5), setup.options) {
+            (true, _) => Vec::new(),
+            (false, true) => random.commands_with_options(both.now),
+            (false, false) => random.commands(),
+        };
+        // Redis leaves the answers of pops to expire, and its tokens follow from the time.
+        let deletes = commands.iter().position(|command| *command == Command::Delete);
+        commands.truncate(deletes.map_or(usize::MAX, |at| at + 1));
         if setup.smallest {
             commands = commands.into_iter().take(1).map(smallest).collect();
         }
@@ -64,6 +77,7 @@ fn history(setup: Setup, scripts: &mut Scripts, seen: &mut OutcomeCounts) -> Res
             let last = told.get(from..).unwrap_or_default().join("\n");
             return Err(format!("seed {seed}, call {call}:\n{last}\n{why}"));
         }
+        both.now += deletes.map_or(0, |_| POP_MEMORY_MS);
     }
     Ok(())
 }
@@ -89,14 +103,22 @@ fn step(
     let state = STATES.get(usize::try_from(random.below(5)).unwrap()).copied().unwrap();
     let skip = u32::try_from(random.below(4)).unwrap();
     queries.push(both.page(state, skip, 1 + u32::try_from(random.below(5)).unwrap()));
-    queries.push(both.job(random.id()));
+    let id = random.id();
+    queries.push(both.job(id.clone()));
+    queries.extend(both.lookups(id));
+    let filter = match call % 3 {
+        0 => ScheduleFilter::Named(random.schedule()),
+        1 => ScheduleFilter::After(Some(random.schedule())),
+        _ => ScheduleFilter::DueBy(both.now),
+    };
+    queries.push(both.schedules(filter));
     both.ask(&queries)
 }
 
 /// Counts what an answer was.
 fn note(command: &Command, outcome: &Outcome, seen: &mut OutcomeCounts) {
     let plain = format!("{:?}", command.plain());
-    let plain = plain.split([' ', '{']).next().unwrap_or_default();
+    let plain = plain.split([' ', '{', '(']).next().unwrap_or_default();
     let once = if matches!(command, Command::Once { .. }) { "once " } else { "" };
     let name = format!("{once}{plain}");
     let kinds: Vec<String> = match outcome {
@@ -106,6 +128,9 @@ fn note(command: &Command, outcome: &Outcome, seen: &mut OutcomeCounts) {
                 Pushed::Duplicate { state } => format!("duplicate {}", state.as_str()),
                 Pushed::Created => "created".to_owned(),
                 Pushed::Refused(_) => "refused".to_owned(),
+                Pushed::Replaced => "replaced".to_owned(),
+                Pushed::Follows => "follows".to_owned(),
+                Pushed::StaleFence(_) => "stale fence".to_owned(),
             })
             .collect(),
         Outcome::Settled(list) => list
@@ -122,6 +147,8 @@ fn note(command: &Command, outcome: &Outcome, seen: &mut OutcomeCounts) {
         Outcome::Moved(0) => vec!["none".to_owned()],
         Outcome::Moved(_) => vec!["some".to_owned()],
         Outcome::Set => vec!["set".to_owned()],
+        Outcome::JobChanged { before, is_changed } => vec![format!("{before:?} {is_changed}")],
+        Outcome::Swapped(is_swapped) => vec![is_swapped.to_string()],
         Outcome::Invalid(_) => vec!["invalid".to_owned()],
         Outcome::LimitReached(_) => vec!["limit reached".to_owned()],
     };
@@ -196,6 +223,48 @@ async fn random_commands_are_answered_alike() {
     }
 }
 
+/// The same for the commands of format 3.
+const KINDS_WITH_OPTIONS: [&str; 22] = [
+    "Submit created",
+    "Submit replaced",
+    "Submit follows",
+    "Submit stale fence",
+    "Submit refused",
+    "Submit duplicate done",
+    "once Submit replaced",
+    "Complete done",
+    "Complete stale",
+    "Progress done",
+    "Progress stale",
+    "ChangeJob None false",
+    "ChangeJob Some(Ready) true",
+    "ChangeJob Some(Delayed) true",
+    "ChangeJob Some(Leased) true",
+    "ChangeJob Some(Leased) false",
+    "ChangeJob Some(Dead) false",
+    "ClearFence some",
+    "Delete some",
+    "Reject done",
+    "SwapSchedule true",
+    "SwapSchedule false",
+];
+
+#[tokio::test]
+async fn random_commands_with_options_are_answered_alike() {
+    let server = Redis::start(RedisPlan::default()).await;
+    let mut scripts = Scripts::load(&server);
+    fence_all(scripts.connection(), Format::LATEST);
+    let mut seen = OutcomeCounts::new();
+    for seed in 0..seeds() {
+        if let Err(why) = history(with_options(seed), &mut scripts, &mut seen) {
+            panic!("{why}");
+        }
+    }
+    for kind in KINDS_WITH_OPTIONS {
+        assert!(seen.contains_key(kind), "no {kind} in {seen:#?}");
+    }
+}
+
 /// One command that can be carried out in steps as small as there are.
 fn smallest(mut command: Command) -> Command {
     if let Command::Pop { max, .. } = &mut command {
@@ -219,7 +288,7 @@ async fn however_few_entries_a_call_looks_at_the_answers_are_the_same() {
     let mut seen = OutcomeCounts::new();
     // The commands are those of the test above: only the steps differ.
     for seed in 0..seeds().div_ceil(4) {
-        let setup = Setup { seed, smallest: true };
+        let setup = Setup { seed, smallest: true, options: seed % 2 == 1 };
         if let Err(why) = history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }

@@ -9,11 +9,13 @@ use dsync_core::queue::*;
 use dsync_tests::variants;
 use dsync_tests::wire::golden::{golden, hex};
 
-fn name(text: &str) -> Name {
+use super::queue_samples;
+
+pub(super) fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-fn id() -> JobId {
+pub(super) fn id() -> JobId {
     JobId::parse("j").unwrap()
 }
 
@@ -21,7 +23,7 @@ fn receipts() -> Vec<Receipt> {
     vec![Receipt { id: id(), token: 300 }]
 }
 
-fn job() -> NewJob {
+pub(super) fn job() -> NewJob {
     NewJob {
         id: id(),
         payload: vec![0, 255],
@@ -47,7 +49,7 @@ fn limits() -> Limits {
 
 pub(super) fn commands_all() -> Vec<Command> {
     let (max, lease_ms, error) = (7, 30_000, "e".to_owned());
-    vec![
+    let released = vec![
         Command::Push { jobs: vec![job()] },
         Command::Pop { request: u128::MAX, max, lease_ms, ack: true, consumer: name("c") },
         Command::Ack { receipts: receipts() },
@@ -64,14 +66,16 @@ pub(super) fn commands_all() -> Vec<Command> {
         Command::GiveBack { request: 1 },
         Command::Delete,
         Command::Once { key: 1, command: Box::new(Command::Purge) },
-    ]
+    ];
+    [released, queue_samples::commands()].concat()
 }
 
 #[test]
 fn commands() {
     insta::assert_snapshot!(golden(
         &commands_all(),
-        variants!(Command: Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack Delete Once)
+        variants!(Command: Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack Delete Once
+            Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock)
     ));
 }
 
@@ -107,8 +111,8 @@ fn outcomes() {
         Outcome::LimitReached("l".into()),
     ];
     insta::assert_snapshot!(golden(
-        &samples,
-        variants!(Outcome: Pushed Popped Settled Set Moved Invalid LimitReached)
+        &[&samples[..], &queue_samples::outcomes()].concat(),
+        variants!(Outcome: Pushed Popped Settled Set Moved Invalid LimitReached JobChanged Swapped)
     ));
 }
 
@@ -122,7 +126,10 @@ fn queries() {
         Query::Job { queue: queue.clone(), id: id() },
         Query::Audit { queue },
     ];
-    insta::assert_snapshot!(golden(&samples, variants!(Query: Queues Stats Peek Job Audit)));
+    insta::assert_snapshot!(golden(
+        &[samples, queue_samples::queries()].concat(),
+        variants!(Query: Queues Stats Peek Job Audit Lookup Scan Successor Details Schedules)
+    ));
 }
 
 fn stats() -> Stats {
@@ -151,7 +158,7 @@ fn stats() -> Stats {
     }
 }
 
-fn view() -> JobView {
+pub(super) fn view() -> JobView {
     JobView {
         id: id(),
         state: State::Leased,
@@ -178,7 +185,10 @@ fn answers_to_queries() {
         QueryResult::Job(Some(view())),
         QueryResult::Audit(vec!["a".into()]),
     ];
-    insta::assert_snapshot!(golden(&samples, variants!(QueryResult: Queues Stats Jobs Job Audit)));
+    insta::assert_snapshot!(golden(
+        &[samples, queue_samples::results()].concat(),
+        variants!(QueryResult: Queues Stats Jobs Job Audit Lookup Scan Successor Details Schedules)
+    ));
 }
 
 #[test]
@@ -239,6 +249,7 @@ fn log_entries_and_snapshots() {
         .map(|command| Request { queue: name("q"), command });
     let batch = Batch { requests: requests.collect() };
     let mut machine = QueueMachine::new();
+    machine.set_format(WITH_ONCE);
     machine.apply(LogPosition { index: 1, term: 1, t_ms: 1_000 }, &batch);
     let again = Batch {
         requests: vec![Request {
@@ -249,7 +260,20 @@ fn log_entries_and_snapshots() {
     machine.apply(LogPosition { index: 2, term: 1, t_ms: 2_000 }, &again);
     let bytes = postcard::to_stdvec(&machine.frozen()).unwrap();
     let snapshot: Snapshot = postcard::from_bytes(&bytes).unwrap();
-    assert_eq!(QueueMachine::restore(snapshot).unwrap(), machine);
+    let mut restored = QueueMachine::restore(snapshot).unwrap();
+    restored.set_format(WITH_ONCE);
+    assert_eq!(restored, machine);
     let entry = hex(&postcard::to_stdvec(&batch).unwrap());
     insta::assert_snapshot!([entry, hex(&bytes)].join("\n"));
+}
+
+#[test]
+fn snapshots_of_format_3() {
+    let request = |command| Request { queue: name("q"), command };
+    let batch = Batch { requests: queue_samples::commands().into_iter().map(request).collect() };
+    let mut machine = QueueMachine::new();
+    machine.apply(LogPosition { index: 1, term: 1, t_ms: 1_000 }, &batch);
+    let bytes = postcard::to_stdvec(&machine.frozen()).unwrap();
+    assert_eq!(QueueMachine::restore(postcard::from_bytes(&bytes).unwrap()).unwrap(), machine);
+    insta::assert_snapshot!(hex(&bytes));
 }

@@ -9,6 +9,7 @@ mod golden_cache;
 mod golden_logs;
 mod golden_peer;
 mod golden_queue;
+mod queue_samples;
 mod http;
 mod lock;
 mod once;

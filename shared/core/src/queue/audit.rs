@@ -42,7 +42,9 @@ impl QueueMachine {
     /// Runs the next step of an audit. At the end, returns the differences as text; the list is
     /// empty if there are none, or if the queue does not exist.
     pub fn audit(&self, audit: &mut Audit) -> Option<Vec<String>> {
-        let Some(queue) = self.queue(&audit.queue) else { return Some(Vec::new()) };
+        let Some(queue) = self.queue(&audit.queue) else {
+            return Some(Vec::new());
+        };
         if audit.after.is_none() {
             audit.index = self.index();
             queue.audit_sizes(audit);

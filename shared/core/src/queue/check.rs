@@ -215,7 +215,9 @@ fn check_options(Submission { options, .. }: &Submission) -> Result<(), Fault> {
     check_instant(options.at_ms)?;
     check_delay("the time limit", options.timeout_ms)?;
     check_delay("the retention", options.retention_ms.unwrap_or(0))?;
-    let Some(history) = &options.history else { return Ok(()) };
+    let Some(history) = &options.history else {
+        return Ok(());
+    };
     if history.errors.len() > ERRORS_KEPT {
         return Err(too_much("number of errors:", history.errors.len(), ERRORS_KEPT));
     }
@@ -237,7 +239,9 @@ fn check_settings(settings: &Settings) -> Result<(), Fault> {
     settings.lease_ms.map_or(Ok(()), check_lease)?;
     check_delay("the backoff", settings.backoff.map_or(0, |one| one.base_ms.max(one.max_ms)))?;
     check_delay("the retention", settings.retention_ms.unwrap_or(0))?;
-    let Some(rate) = settings.rate else { return Ok(()) };
+    let Some(rate) = settings.rate else {
+        return Ok(());
+    };
     if !(1..=1_000_000).contains(&rate.jobs) || !(1..=DELAY_MAX_MS).contains(&rate.per_ms) {
         return Err(invalid(
             format!("a rate cannot be {} in {} ms", rate.jobs, rate.per_ms),

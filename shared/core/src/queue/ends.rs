@@ -117,7 +117,9 @@ impl Queue {
 
     /// Frees the id of an acknowledged job for a new one. The ack may still be repeated.
     pub(super) fn forget_done(&mut self, now: u64, id: &JobId) {
-        let Some(done) = self.done.remove(id) else { return };
+        let Some(done) = self.done.remove(id) else {
+            return;
+        };
         self.order.done.remove(&(done.until_ms, id.clone()));
         if done.until_ms > now {
             self.keep_receipt(now, id, done.token);

@@ -72,7 +72,9 @@ impl Queue {
     }
 
     fn set_aside(&mut self, no: JobNo) {
-        let Some(rank) = self.jobs.get(no).map(|job| self.rank_in_group(job)) else { return };
+        let Some(rank) = self.jobs.get(no).map(|job| self.rank_in_group(job)) else {
+            return;
+        };
         self.change(no, |job| {
             job.extra_mut().place = Place::Waiting { rank };
             job.state = JobState::Delayed { due_ms: NEVER, head: false };
@@ -97,7 +99,9 @@ impl Queue {
     /// Makes waiting jobs of a group ready, as far as it has room.
     pub(super) fn admit(&mut self, step: &mut Step<'_>, group: &Name) {
         for _ in 0..ADMITTED_MAX {
-            let Some((_, no)) = self.order.groups.next(group) else { return };
+            let Some((_, no)) = self.order.groups.next(group) else {
+                return;
+            };
             if self.group_limit().is_some_and(|limit| self.order.groups.admitted(group) >= limit) {
                 return;
             }
@@ -110,8 +114,12 @@ impl Queue {
     /// Sets a ready job aside instead of delivering it, if its group has too many admitted jobs
     /// because the limit was lowered, or if a job that comes before it waits.
     pub(super) fn gives_way(&mut self, step: &mut Step<'_>, no: JobNo) -> bool {
-        let Some((limit, job)) = self.group_limit().zip(self.jobs.get(no)) else { return false };
-        let Some((group, _)) = job.group() else { return false };
+        let Some((limit, job)) = self.group_limit().zip(self.jobs.get(no)) else {
+            return false;
+        };
+        let Some((group, _)) = job.group() else {
+            return false;
+        };
         let groups = &self.order.groups;
         let is_behind = |next| job.consumer.is_none() && next < (self.rank_in_group(job), no);
         if groups.admitted(group) <= limit && !groups.next(group).is_some_and(is_behind) {

@@ -278,7 +278,9 @@ impl QueueMachine {
             return Outcome::Pushed(before);
         };
         let outcome = self.execute_command(queue, &rest, applied);
-        let Outcome::Pushed(now) = outcome else { return outcome };
+        let Outcome::Pushed(now) = outcome else {
+            return outcome;
+        };
         let left = before.iter_mut().filter(|pushed| !pushed.is_accepted());
         left.zip(now).for_each(|(pushed, now)| *pushed = now);
         Outcome::Pushed(before)
@@ -299,7 +301,9 @@ impl QueueMachine {
             }
         }
         while left > 0 {
-            let Some((due, name)) = self.due.by_time.first().cloned() else { return };
+            let Some((due, name)) = self.due.by_time.first().cloned() else {
+                return;
+            };
             if due > self.now_ms {
                 return;
             }

@@ -5,7 +5,8 @@
 //!
 //! # Time
 //! All times are in milliseconds of the store's own clock: cluster time with Raft, Redis `TIME`
-//! with Redis. Clients send durations, never points in time.
+//! with Redis. Clients send durations. Only a job that is pushed for an instant, and a schedule, need the
+//! time of day: that of Redis, or the last [`Command::SetClock`].
 //!
 //! # States of a job
 //! A job exists from its push until it is acknowledged or removed. It is always in exactly one
@@ -52,6 +53,22 @@
 //!   older than [`DEAD_MS`] or there are more than [`DEAD_MAX`].
 //! - **Purge** removes all ready, delayed and leased jobs. Their ids can be used again immediately.
 //!   **Delete** removes the queue with all its data.
+//!
+//! # Rules since format 3
+//! - **If it exists**: see [`IfExists`]. A job that is replaced counts as purged. A successor is added
+//!   when its predecessor is done, cancelled or dead, even to a full queue, and in place of the dead
+//!   letter.
+//! - **Groups**: a job joins its group when it is due. It is *admitted* if fewer than
+//!   `max_per_group` are and none waits, and stays so until it ends; else it waits, as a delayed job.
+//!   Waiting jobs are admitted at the tail: by priority and push, or with a limit of 1 by push alone.
+//!   A pop sets a job aside if more than the limit are admitted, so a new limit holds for old jobs.
+//! - **Cancel** and **time limit**: the lease is no longer extended, but it is not cut short, for its
+//!   consumer believes in it. A cancelled job is removed when the lease ends, but for an ack.
+//! - **Ends**: that a job was acknowledged or cancelled is kept with its result for the retention of
+//!   the job or else of the queue; without both, for [`DEFAULT_RETENTION_MS`] if there is a result or
+//!   it was cancelled. A new job with the id removes that.
+//! - **Acks** can be repeated for 16 s, whatever the dedup window is.
+//! - **Queues**: at [`QUEUES_MAX`], one that has nothing but counters makes room for a new one.
 //!
 //! # Invariants
 //! - **Q1** Every acknowledged push is later done, dead, explicitly removed, or still in the queue.

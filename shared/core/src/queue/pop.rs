@@ -38,7 +38,9 @@ impl Queue {
         while u64::try_from(taken.len()).unwrap_or(u64::MAX) < allowed
             && set_aside < SWEEP_MAX.get()
         {
-            let Some((_, no)) = self.order.ready.first() else { break };
+            let Some((_, no)) = self.order.ready.first() else {
+                break;
+            };
             let no = *no;
             let is_over = self.jobs.get(no).is_some_and(|job| job.expires_ms <= step.now_ms);
             if is_over && step.format >= WITH_STRICT_TTL {
@@ -55,7 +57,9 @@ impl Queue {
                 continue;
             }
             bytes += size;
-            let Some((delivery, token)) = self.deliver(step, no, options) else { break };
+            let Some((delivery, token)) = self.deliver(step, no, options) else {
+                break;
+            };
             popped.jobs.push(delivery);
             taken.push((no, token));
         }
@@ -96,7 +100,9 @@ impl Queue {
         let mut count = 0;
         for (no, token) in jobs.into_iter().rev() {
             let held = self.jobs.get(no).filter(|job| job.leased_until(token).is_some());
-            let Some(id) = held.map(|job| job.id.clone()) else { continue };
+            let Some(id) = held.map(|job| job.id.clone()) else {
+                continue;
+            };
             self.release(step, &Receipt { id, token });
             count += 1;
         }
@@ -179,7 +185,9 @@ impl Bucket {
 impl Job {
     /// When the lease with this token ends, if it is the current one.
     pub(super) fn leased_until(&self, token: u64) -> Option<u64> {
-        let JobState::Leased { token: now, until_ms } = self.state else { return None };
+        let JobState::Leased { token: now, until_ms } = self.state else {
+            return None;
+        };
         (now == token).then_some(until_ms)
     }
 

@@ -117,9 +117,6 @@ impl Queue {
                 job.consumer.clone_from(&past.consumer);
                 job.errors.clone_from(&past.errors);
                 job.attempts = past.attempts;
-                if let JobState::Delayed { head, .. } = &mut job.state {
-                    *head = true;
-                }
             });
         }
         if let Some(cause) = &past.cause {
@@ -146,9 +143,13 @@ impl Queue {
             return false;
         }
         let ready = &self.order.ready;
-        let Some(((lowest, _), _)) = ready.last() else { return false };
+        let Some(((lowest, _), _)) = ready.last() else {
+            return false;
+        };
         let first = ready.ranks_past(|(rank, _)| rank < lowest).next();
-        let Some(no) = first.map(|(_, no)| *no) else { return false };
+        let Some(no) = first.map(|(_, no)| *no) else {
+            return false;
+        };
         self.dead_letter(
             step,
             no,
@@ -172,7 +173,9 @@ impl Queue {
     /// one, so that a queue with far too many is reduced gradually.
     fn forget_letters(&mut self, now: u64) {
         for _ in 0..2 {
-            let Some((&(since, no), ())) = self.order.dead.first() else { return };
+            let Some((&(since, no), ())) = self.order.dead.first() else {
+                return;
+            };
             if self.order.dead.len() <= DEAD_MAX && since.saturating_add(DEAD_MS) > now {
                 return;
             }

@@ -148,7 +148,9 @@ impl Queue {
         receipt: &Receipt,
         lease_ms: u64,
     ) -> Settled {
-        let Some(no) = self.renewable(step.now_ms, receipt) else { return Settled::Stale };
+        let Some(no) = self.renewable(step.now_ms, receipt) else {
+            return Settled::Stale;
+        };
         let until_ms = step.now_ms.saturating_add(lease_ms);
         let token = receipt.token;
         self.change(no, |job| job.state = JobState::Leased { token, until_ms });
@@ -156,7 +158,9 @@ impl Queue {
     }
 
     pub(super) fn progress(&mut self, step: &Step<'_>, receipt: &Receipt, text: &str) -> Settled {
-        let Some(no) = self.renewable(step.now_ms, receipt) else { return Settled::Stale };
+        let Some(no) = self.renewable(step.now_ms, receipt) else {
+            return Settled::Stale;
+        };
         self.change(no, |job| job.extra_mut().progress = Some(text.to_owned()));
         Settled::Done
     }
@@ -175,7 +179,9 @@ impl Queue {
         self.totals.failed += 1;
         step.woken |= self.limits.max_in_flight > 0;
         self.change(no, |job| job.note(error));
-        let Some(job) = self.jobs.get(no) else { return Settled::Stale };
+        let Some(job) = self.jobs.get(no) else {
+            return Settled::Stale;
+        };
         if job.expires_ms <= step.now_ms {
             self.outlived(step, no);
             return Settled::Dead;
@@ -244,12 +250,16 @@ impl Queue {
     }
 
     fn end_lease(&mut self, step: &mut Step<'_>) -> bool {
-        let Some((&(until, _, no), ())) = self.order.leases.first() else { return false };
+        let Some((&(until, _, no), ())) = self.order.leases.first() else {
+            return false;
+        };
         if until > step.now_ms {
             return false;
         }
         self.totals.expired += 1;
-        let Some(job) = self.jobs.get(no) else { return false };
+        let Some(job) = self.jobs.get(no) else {
+            return false;
+        };
         // A part of the state, as the next reason is: nodes of two versions must write the same.
         let who = job.consumer.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
         let error = match job.exceeded_limit(until) {
@@ -261,7 +271,9 @@ impl Queue {
     }
 
     fn end_life(&mut self, step: &mut Step<'_>) -> bool {
-        let Some((until, no)) = self.order.expiries.first().copied() else { return false };
+        let Some((until, no)) = self.order.expiries.first().copied() else {
+            return false;
+        };
         if until > step.now_ms {
             return false;
         }
@@ -276,7 +288,9 @@ impl Queue {
     }
 
     fn end_delay(&mut self, step: &mut Step<'_>) -> bool {
-        let Some((due, no)) = self.first_delayed(step.clock) else { return false };
+        let Some((due, no)) = self.first_delayed(step.clock) else {
+            return false;
+        };
         if due > step.now_ms {
             return false;
         }

@@ -342,7 +342,9 @@ impl Queue {
 
     /// Changes a job and updates the indexes.
     pub(super) fn change(&mut self, no: JobNo, change: impl FnOnce(&mut Job)) {
-        let Some(job) = self.jobs.get_mut(no) else { return };
+        let Some(job) = self.jobs.get_mut(no) else {
+            return;
+        };
         let was_dead = job.is_dead();
         self.order.leave(no, job);
         change(job);
@@ -390,7 +392,9 @@ impl Queue {
     /// Deletes expired ids and answers, at most `most` of each.
     pub(super) fn forget(&mut self, now: u64, most: usize) {
         for _ in 0..most {
-            let Some((until, _)) = self.order.done.first() else { break };
+            let Some((until, _)) = self.order.done.first() else {
+                break;
+            };
             if *until > now {
                 break;
             }
@@ -399,7 +403,9 @@ impl Queue {
             }
         }
         for _ in 0..most {
-            let Some((until, _)) = self.order.pops.first() else { break };
+            let Some((until, _)) = self.order.pops.first() else {
+                break;
+            };
             if *until > now {
                 break;
             }

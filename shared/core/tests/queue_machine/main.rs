@@ -9,8 +9,10 @@
 use dsync_core as api;
 
 mod dead_letters;
+mod groups;
 mod limits;
 mod once;
+mod options;
 mod properties;
 mod rules;
 mod snapshots;

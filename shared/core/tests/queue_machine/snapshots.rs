@@ -73,7 +73,9 @@ fn a_state_that_cannot_be_is_refused() {
         for value in [0, 0x7f, 0xff] {
             let mut altered = good.clone();
             altered[at] = value;
-            let Ok(snapshot) = postcard::from_bytes::<Snapshot>(&altered) else { continue };
+            let Ok(snapshot) = postcard::from_bytes::<Snapshot>(&altered) else {
+                continue;
+            };
             let Ok(machine) = QueueMachine::new().restore_backup(snapshot, 0) else {
                 refused += 1;
                 continue;

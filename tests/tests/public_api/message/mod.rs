@@ -4,3 +4,4 @@ mod admin;
 mod cache;
 mod lock;
 mod queue;
+mod queue_options;

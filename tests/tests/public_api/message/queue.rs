@@ -1,9 +1,10 @@
 //! Of the queue service.
 
 use dsync::message::queue::{
-    Backoff, Command, Delivery, Durability, JobId, JobView, Limits, NewJob, Outcome, Overflow,
-    POP_WAIT_MAX_MS, Popped, Pushed, Query, QueryResult, QueueReply, QueueRequest, Receipt, Ring,
-    RingMember, Settled, State, Stats, Totals,
+    Backoff, Command, Delivery, Durability, JobChange, JobDetails, JobId, JobLookup, JobResult,
+    JobView, Limits, NewJob, Outcome, Overflow, POP_WAIT_MAX_MS, Popped, Pushed, Query,
+    QueryResult, QueueDetails, QueueReply, QueueRequest, Receipt, Ring, RingMember, ScheduleFilter,
+    ScheduleSwap, Settings, Settled, State, Stats, StoredSchedule, Submission, Totals,
 };
 use dsync::{Code, Fault, Name};
 
@@ -76,7 +77,7 @@ fn backoff() -> Backoff {
     Backoff { base_ms: any::<u64>(), max_ms: any::<u64>() }
 }
 
-fn command() -> [Command; 16] {
+fn command() -> [Command; 24] {
     [
         Command::Push { jobs: any::<Vec<NewJob>>() },
         Command::Pop {
@@ -104,6 +105,14 @@ fn command() -> [Command; 16] {
         Command::GiveBack { request: any::<u128>() },
         Command::Delete,
         Command::Once { key: any::<u128>(), command: any::<Box<Command>>() },
+        Command::Submit { jobs: any::<Vec<Submission>>() },
+        Command::Complete { receipt: any::<Receipt>(), result: any::<JobResult>() },
+        Command::Progress { receipt: any::<Receipt>(), text: any::<String>() },
+        Command::ChangeJob { id: any::<JobId>(), change: any::<JobChange>() },
+        Command::Configure { settings: any::<Settings>() },
+        Command::ClearFence { name: any::<Option<Name>>() },
+        Command::SwapSchedule(any::<Box<ScheduleSwap>>()),
+        Command::SetClock { offset_ms: any::<i64>() },
     ]
 }
 
@@ -163,7 +172,7 @@ fn new_job() -> NewJob {
     }
 }
 
-fn outcome() -> [Outcome; 7] {
+fn outcome() -> [Outcome; 9] {
     [
         Outcome::Pushed(any::<Vec<Pushed>>()),
         Outcome::Popped(any::<Popped>()),
@@ -172,6 +181,8 @@ fn outcome() -> [Outcome; 7] {
         Outcome::Moved(any::<u64>()),
         Outcome::Invalid(any::<String>()),
         Outcome::LimitReached(any::<String>()),
+        Outcome::JobChanged { before: any::<Option<State>>(), is_changed: any::<bool>() },
+        Outcome::Swapped(any::<bool>()),
     ]
 }
 
@@ -187,11 +198,18 @@ fn popped() -> Popped {
     }
 }
 
-fn pushed() -> [Pushed; 3] {
-    [Pushed::Created, Pushed::Duplicate { state: any::<State>() }, Pushed::Refused(any::<String>())]
+fn pushed() -> [Pushed; 6] {
+    [
+        Pushed::Created,
+        Pushed::Duplicate { state: any::<State>() },
+        Pushed::Refused(any::<String>()),
+        Pushed::Replaced,
+        Pushed::Follows,
+        Pushed::StaleFence(any::<u64>()),
+    ]
 }
 
-fn query() -> [Query; 5] {
+fn query() -> [Query; 10] {
     [
         Query::Queues {
             prefix: any::<String>(),
@@ -207,6 +225,16 @@ fn query() -> [Query; 5] {
         },
         Query::Job { queue: any::<Name>(), id: any::<JobId>() },
         Query::Audit { queue: any::<Name>() },
+        Query::Lookup { queue: any::<Name>(), id: any::<JobId>(), whole: any::<bool>() },
+        Query::Scan {
+            queue: any::<Name>(),
+            state: any::<State>(),
+            cursor: any::<Vec<u8>>(),
+            whole: any::<bool>(),
+        },
+        Query::Successor { queue: any::<Name>(), id: any::<JobId>() },
+        Query::Details { queue: any::<Name>() },
+        Query::Schedules { queue: any::<Name>(), filter: any::<ScheduleFilter>() },
     ]
 }
 
@@ -214,13 +242,21 @@ fn receipt() -> Receipt {
     Receipt { id: any::<JobId>(), token: any::<u64>() }
 }
 
-fn seen() -> [QueryResult; 5] {
+fn seen() -> [QueryResult; 10] {
     [
         QueryResult::Queues { items: any::<Vec<Stats>>(), more: any::<bool>() },
         QueryResult::Stats(any::<Option<Stats>>()),
         QueryResult::Jobs { items: any::<Vec<JobView>>(), more: any::<bool>() },
         QueryResult::Job(any::<Option<JobView>>()),
         QueryResult::Audit(any::<Vec<String>>()),
+        QueryResult::Lookup(any::<JobLookup>()),
+        QueryResult::Scan { items: any::<Vec<JobDetails>>(), next: any::<Option<Vec<u8>>>() },
+        QueryResult::Successor(any::<Option<Box<Submission>>>()),
+        QueryResult::Details(any::<Option<QueueDetails>>()),
+        QueryResult::Schedules {
+            items: any::<Vec<(JobId, StoredSchedule)>>(),
+            more: any::<bool>(),
+        },
     ]
 }
 

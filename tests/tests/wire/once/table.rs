@@ -16,7 +16,7 @@ use dsync_core::format::Format;
 use dsync_core::lock::{self, LockSpec, LogPosition, Mode, Policy, RequestKey, SessionId, Token};
 use dsync_core::name::Name;
 use dsync_core::node::Role;
-use dsync_core::queue::{
+use dsync_core::queue::{IfExists, JobOptions, Submission, 
     Backoff, Batch, Command, JobId, Limits, NewJob, Outcome, Query, QueryResult, QueueMachine,
     Receipt, Request,
 };
@@ -157,8 +157,14 @@ fn queue_rows(
         Command::Limit { .. } => vec![(limit(100), limit(200))],
         Command::Redrive { .. } => row(Command::Redrive { ids: Vec::new(), max: 1_000 }),
         Command::PurgeDead { .. } => row(Command::PurgeDead { ids: Vec::new(), max: 1_000 }),
-        // Clients may not send it.
-        Command::Once { .. } => Vec::new(),
+        Command::Submit { .. } => {
+            let options = JobOptions { if_exists: IfExists::Replace, ..JobOptions::default() };
+            let replacing = Submission { job: job(9), options };
+            let submit = |one| (Command::Submit { jobs: vec![one] }, pop(1, true));
+            vec![submit(job(9).into()), submit(replacing)]
+        }
+        // Clients may not send them.
+        other if other.is_internal() => Vec::new(),
         other => row(other.clone()),
     }
 }
@@ -173,7 +179,7 @@ async fn the_redis_script_executes_every_queue_command() {
     let (mut script, mut machine) =
         (Queues::Node(cluster.client("script")), Queues::Machine(machine, 0));
     for (number, command) in golden_queue::commands_all().into_iter().enumerate() {
-        if matches!(command, Command::Once { .. }) {
+        if command.is_internal() {
             continue;
         }
         let queue = name(&format!("q{number}"));
@@ -213,7 +219,8 @@ async fn queues(mut place: Queues) {
             let again = place.run(&queue, command.clone(), id).await;
             assert_eq!(place.state(&queue).await, before, "{command:?} had a second effect");
             // After 8 s a push is known by the ids of its jobs, and a job that was returned has been taken again.
-            let is_late = matches!((&place, kind), (Queues::Machine(..), Command::Push { .. }));
+            let is_push = matches!(kind, Command::Push { .. } | Command::Submit { .. });
+            let is_late = is_push && matches!(place, Queues::Machine(..));
             if !is_late && !matches!(kind, Command::Release { .. } | Command::GiveBack { .. }) {
                 assert_eq!(again, first, "{command:?}");
             }

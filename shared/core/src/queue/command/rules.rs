@@ -285,7 +285,9 @@ impl Command {
 
     /// Maximum number of jobs that it affects.
     pub fn touches(&self) -> usize {
-        let Items::UpTo(max, _) = self.contents().0 else { return self.items() };
+        let Items::UpTo(max, _) = self.contents().0 else {
+            return self.items();
+        };
         usize::try_from(max).unwrap_or(usize::MAX)
     }
 

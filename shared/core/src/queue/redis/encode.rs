@@ -137,7 +137,9 @@ fn encode_run(args: &mut Vec<Vec<u8>>, commands: &[Command], run: &Run) {
 
 /// The key of a command that is executed once, and the number of jobs that it adds.
 fn key_bytes(command: &Command) -> Vec<u8> {
-    let Command::Once { key, command } = command else { return Vec::new() };
+    let Command::Once { key, command } = command else {
+        return Vec::new();
+    };
     let mut bytes = key.to_be_bytes().to_vec();
     put_sized(&mut bytes, 4, command.items());
     bytes

@@ -41,7 +41,9 @@ fn details(answer: Reply, now: u64) -> Read<JobDetails> {
 }
 
 pub(super) fn lookup(answer: Reply, now: u64) -> Read<JobLookup> {
-    let Some(answer) = answer.option() else { return Ok(JobLookup::Unknown) };
+    let Some(answer) = answer.option() else {
+        return Ok(JobLookup::Unknown);
+    };
     let Reply::Bytes(end) = answer else {
         return Ok(JobLookup::Present(Box::new(details(answer, now)?)));
     };

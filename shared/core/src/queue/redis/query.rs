@@ -89,9 +89,15 @@ fn letter(state: State) -> &'static str {
 /// The follow-up to a call that stopped early so as not to block Redis; `None`: the query is
 /// complete. It may return the rest of a page.
 pub fn go_on(call: &Call, reply: &Reply) -> Option<Call> {
-    let Reply::List(parts) = reply else { return None };
-    let Some(Reply::List(page)) = parts.get(1) else { return None };
-    let [_, Reply::List(found), Reply::Bytes(from)] = page.as_slice() else { return None };
+    let Reply::List(parts) = reply else {
+        return None;
+    };
+    let Some(Reply::List(page)) = parts.get(1) else {
+        return None;
+    };
+    let [_, Reply::List(found), Reply::Bytes(from)] = page.as_slice() else {
+        return None;
+    };
     let mut next = call.clone();
     next.args.get_mut(2).filter(|_| !from.is_empty())?.clone_from(from);
     if let [_, _, _, _, skip, limit] = next.args.as_mut_slice()

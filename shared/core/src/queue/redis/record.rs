@@ -78,7 +78,9 @@ pub(super) struct DeliveryHistory {
 
 impl DeliveryHistory {
     pub(super) fn read(history: Option<Vec<u8>>) -> Read<Self> {
-        let Some(history) = history else { return Ok(Self::default()) };
+        let Some(history) = history else {
+            return Ok(Self::default());
+        };
         let mut bytes = Bytes(&history);
         let attempts = bytes.narrow(4)?;
         bytes.take(9)?;
@@ -97,7 +99,9 @@ pub(super) fn consumer(text: &str) -> Read<Name> {
 
 /// Reads the limits; the default ones if there are none.
 pub(super) fn limits(bytes: Option<Vec<u8>>) -> Read<Limits> {
-    let Some(bytes) = bytes else { return Ok(Limits::default()) };
+    let Some(bytes) = bytes else {
+        return Ok(Limits::default());
+    };
     let mut bytes = Bytes(&bytes);
     Ok(Limits {
         max_jobs: bytes.number(8)?,

@@ -3,8 +3,9 @@
 use crate::api::lock::LogPosition;
 use crate::api::name::Name;
 use crate::api::queue::{
-    Backoff, Batch, Command, Delivery, JobId, JobView, NewJob, Outcome, Popped, Pushed, Query,
-    QueryResult, QueueMachine, Receipt, Request, Settled, State, Stats,
+    Backoff, Batch, Command, Delivery, JobChange, JobId, JobLookup, JobOptions, JobView, NewJob,
+    Outcome, Popped, Pushed, Query, QueryResult, QueueMachine, Receipt, Request, Settings, Settled,
+    State, Stats, Submission,
 };
 
 pub(crate) fn name(text: &str) -> Name {
@@ -61,6 +62,28 @@ impl Bench {
     pub(crate) fn push(&mut self, jobs: Vec<NewJob>) -> Vec<Pushed> {
         let Outcome::Pushed(done) = self.run(Command::Push { jobs }) else { panic!("not pushed") };
         done
+    }
+
+    pub(crate) fn submit(&mut self, job: NewJob, options: JobOptions) -> Pushed {
+        let outcome = self.run(Command::Submit { jobs: vec![Submission { job, options }] });
+        let Outcome::Pushed(mut done) = outcome else { panic!("{outcome:?}") };
+        done.pop().unwrap()
+    }
+
+    pub(crate) fn configure(&mut self, settings: Settings) {
+        assert_eq!(self.run(Command::Configure { settings }), Outcome::Set);
+    }
+
+    /// Whether the job was changed.
+    pub(crate) fn change(&mut self, text: &str, change: JobChange) -> bool {
+        let outcome = self.run(Command::ChangeJob { id: id(text), change });
+        matches!(outcome, Outcome::JobChanged { is_changed: true, .. })
+    }
+
+    pub(crate) fn lookup(&self, text: &str) -> JobLookup {
+        let query = Query::Lookup { queue: name("q"), id: id(text), whole: true };
+        let QueryResult::Lookup(found) = self.machine.query(self.now, &query) else { panic!() };
+        found
     }
 
     pub(crate) fn push_all(&mut self, ids: &[&str]) {

@@ -96,7 +96,7 @@ impl Reference {
                 self.jobs.retain(|job| !dead.contains(&job.new.id));
                 Outcome::Moved(dead.len() as u64)
             }
-            other => panic!("`options.rs` has the properties of {other:?}"),
+            other => panic!("`options.rs` and `groups.rs` test {other:?}"),
         })
     }
 
@@ -112,7 +112,9 @@ impl Reference {
 
     fn give_back(&mut self, request: u128) -> u64 {
         let given = self.pops.iter().position(|(id, _, _, claimed)| *id == request && !claimed);
-        let Some((_, _, receipts, _)) = given.map(|at| self.pops.remove(at)) else { return 0 };
+        let Some((_, _, receipts, _)) = given.map(|at| self.pops.remove(at)) else {
+            return 0;
+        };
         let held = |me: &Self, receipt: &Receipt| {
             let at = me.find(&receipt.id)?;
             matches!(me.jobs[at].at, At::Leased(token, _) if token == receipt.token).then_some(())
@@ -369,7 +371,9 @@ impl Reference {
     }
 
     fn ack(&mut self, at: usize) -> Settled {
-        let At::Leased(token, _) = self.jobs[at].at else { return Settled::Stale };
+        let At::Leased(token, _) = self.jobs[at].at else {
+            return Settled::Stale;
+        };
         self.acked.push((Receipt { id: self.jobs[at].new.id.clone(), token }, self.now + 16_000));
         self.finish(at, token);
         Settled::Done
@@ -400,7 +404,9 @@ impl Reference {
     }
 
     fn extend(&mut self, receipt: &Receipt, until: u64) -> Settled {
-        let Some(at) = self.leased(receipt) else { return Settled::Stale };
+        let Some(at) = self.leased(receipt) else {
+            return Settled::Stale;
+        };
         self.jobs[at].at = At::Leased(receipt.token, until);
         Settled::Done
     }

@@ -51,7 +51,7 @@
 -- OPTIONS: if-exists1, delay6, ttl6, instant?, time limit4, retention?, group (1+), token8 and name of a fence (2+),
 --         MARKS (4+), `x` and the cause of a dead letter (2+). What is empty is missing.
 -- EXTRA:  a table in MessagePack: group; admitted, or waiting (its entry in `h`); timeout; retention; ttl, if too long
---         for HEAD; at; moved (it was rescheduled, and goes to the tail); progress; cancelled; successor.
+--         for HEAD; at; moved (rescheduled or imported: it goes to the tail); progress; cancelled; successor.
 -- SETTINGS: lease?, attempts?, first pause?, longest pause4, retention?, jobs of a group4, rate4, its ms4.
 -- A number with `?` has 6 bytes, and is one more than its value; 0: missing.
 

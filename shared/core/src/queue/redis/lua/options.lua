@@ -51,6 +51,7 @@ parts.options = function()
       has_ended(id, 'dead')
     else
       if options.marks then add('marks', id, options.marks) end
+      extra.moved = due and options.marks and true
       -- One that waits for a retry holds its group.
       local is_free = (due and not options.marks) or extra_of.join(member, extra)
       if is_free and due then add('delay', integer(due), member) end

@@ -1,0 +1,212 @@
+//! The options of jobs, changes by id, and the settings of a queue.
+
+use crate::api::queue::{
+    Backoff, Command, Fence, IfExists, JobChange, JobLookup, JobOptions, JobResult, Limits, NewJob,
+    Outcome, Pushed, QUEUES_MAX, QueueMachine, Rate, Settings, Settled, State,
+};
+use crate::support::bench::{Bench, id, job, name};
+
+fn if_exists(if_exists: IfExists) -> JobOptions {
+    JobOptions { if_exists, ..JobOptions::default() }
+}
+
+fn with_payload(text: &str, payload: &str) -> NewJob {
+    NewJob { payload: payload.into(), ..job(text) }
+}
+
+#[test]
+fn a_replacement_begins_the_delay_anew() {
+    let mut bench = Bench::default();
+    for (now, payload, pushed) in [(0, "one", Pushed::Created), (900, "two", Pushed::Replaced)] {
+        bench.now = now;
+        let job = NewJob { delay_ms: 1_000, ..with_payload("a", payload) };
+        assert_eq!(bench.submit(job, if_exists(IfExists::Replace)), pushed);
+    }
+    bench.now = 1_899;
+    assert_eq!(bench.pop(9), []);
+    bench.now = 1_900;
+    assert_eq!(bench.pop(9).iter().map(|job| &job.payload[..]).collect::<Vec<_>>(), [b"two"]);
+    assert_eq!(bench.audit(), [""; 0]);
+}
+
+#[test]
+fn the_last_successor_runs_once_after_the_job_that_is_running() {
+    let mut bench = Bench::default();
+    bench.push_all(&["a"]);
+    let first = bench.pop(1).remove(0).receipt;
+    for (payload, how) in [("two", IfExists::Again), ("three", IfExists::Replace)] {
+        assert_eq!(bench.submit(with_payload("a", payload), if_exists(how)), Pushed::Follows);
+    }
+    assert_eq!(bench.pop(1), []);
+    assert_eq!([bench.ack(&first), bench.ack(&first)], [Settled::Done; 2]);
+    let second = bench.pop(9);
+    assert_eq!((second.len(), &second[0].payload[..], second[0].attempt), (1, &b"three"[..], 1));
+    bench.ack(&second[0].receipt);
+    assert_eq!(bench.counts(), [0; 4]);
+}
+
+#[test]
+fn a_cancelled_job_keeps_its_lease_and_is_not_tried_again() {
+    let mut bench = Bench::default();
+    bench.push_all(&["a"]);
+    let receipt = bench.pop(1).remove(0).receipt;
+    assert!(bench.change("a", JobChange::Cancel));
+    let extend = Command::Extend { receipts: vec![receipt], lease_ms: 60_000 };
+    assert_eq!((bench.settle(extend), bench.counts()), (Settled::Stale, [0, 0, 1, 0]));
+    bench.now = 10_000;
+    bench.tick();
+    assert_eq!((bench.counts(), bench.audit()), ([0; 4], Vec::new()));
+    assert!(matches!(bench.lookup("a"), JobLookup::Ended(end) if end.is_cancelled));
+}
+
+#[test]
+fn a_delivery_is_not_extended_beyond_its_time_limit() {
+    let mut bench = Bench::default();
+    bench.submit(job("a"), JobOptions { timeout_ms: 5_000, ..JobOptions::default() });
+    let receipts = vec![bench.pop(1).remove(0).receipt];
+    for (now, answer) in [(4_999, Settled::Done), (5_000, Settled::Stale)] {
+        bench.now = now;
+        let extend = Command::Extend { receipts: receipts.clone(), lease_ms: 1_000 };
+        assert_eq!(bench.settle(extend), answer);
+    }
+    bench.now = 5_999;
+    let error = bench.pop(1).remove(0).last_error;
+    assert_eq!(error.as_deref(), Some("the time limit of 5000 ms was exceeded"));
+}
+
+#[test]
+fn a_result_is_kept_for_its_time_and_goes_without_a_command() {
+    let mut bench = Bench::default();
+    bench.submit(job("a"), JobOptions { retention_ms: Some(500_000), ..JobOptions::default() });
+    let (receipt, result) = (bench.pop(1).remove(0).receipt, JobResult(b"42".to_vec()));
+    bench.settle(Command::Complete { receipt, result: result.clone() });
+    bench.now = 499_999;
+    assert!(matches!(bench.lookup("a"), JobLookup::Ended(end) if end.result == Some(result)));
+    assert_eq!(bench.machine.next_deadline(), Some(500_000));
+    bench.now = 500_000;
+    bench.tick();
+    assert_eq!((bench.lookup("a"), bench.machine.next_deadline()), (JobLookup::Unknown, None));
+}
+
+#[test]
+fn defaults_fill_only_what_is_left_to_them() {
+    let mut bench = Bench::default();
+    let backoff = Some(Backoff { base_ms: 0, max_ms: 0 });
+    let (lease_ms, max_attempts) = (Some(700), Some(9));
+    bench.configure(Settings { lease_ms, max_attempts, backoff, ..Settings::default() });
+    assert_eq!(bench.counts(), [0; 4], "it exists");
+    bench.submit(job("left"), JobOptions { default_attempts: true, ..JobOptions::default() });
+    bench.submit(job("own"), JobOptions::default());
+    let jobs = bench.pop_request(1, 2, 0).jobs;
+    let got: Vec<_> = jobs.iter().map(|job| (job.max_attempts, job.lease_ms)).collect();
+    assert_eq!(got, [(9, 700), (3, 700)]);
+}
+
+#[test]
+fn a_rate_below_one_a_second_gives_the_first_job_at_once() {
+    let mut bench = Bench::default();
+    bench.configure(Settings {
+        rate: Some(Rate { jobs: 1, per_ms: 10_000 }),
+        ..Settings::default()
+    });
+    bench.push_all(&["a", "b"]);
+    assert_eq!(bench.pop_request(101, 2, 60_000).jobs.len(), 1);
+    bench.now = 9_999;
+    assert_eq!(bench.pop_request(102, 2, 60_000).next_ms, Some(1));
+    bench.now = 10_000;
+    assert_eq!(bench.pop_ids(2), ["b"]);
+}
+
+#[test]
+fn a_fence_refuses_smaller_tokens_of_its_name() {
+    let mut bench = Bench::default();
+    let mut push = |text, of: Option<&str>, token| {
+        let fence = Some(Fence { name: of.map(name), token });
+        bench.submit(job(text), JobOptions { fence, ..JobOptions::default() })
+    };
+    let pushed =
+        [push("a", None, 8), push("b", None, 7), push("c", Some("x"), 7), push("d", None, 8)];
+    assert_eq!(pushed, [Pushed::Created, Pushed::StaleFence(8), Pushed::Created, Pushed::Created]);
+}
+
+#[test]
+fn an_instant_is_kept_though_cluster_time_stood_still() {
+    let mut bench = Bench::default();
+    bench.run(Command::SetClock { offset_ms: 1_000_000 });
+    bench.submit(job("instant"), JobOptions { at_ms: Some(1_060_000), ..JobOptions::default() });
+    bench.push(vec![NewJob { delay_ms: 30_000, ..job("delay") }]);
+    let delayed = |bench: &Bench| -> Vec<_> {
+        bench.peek(State::Delayed).into_iter().map(|job| (job.id, job.time_ms)).collect()
+    };
+    assert_eq!(delayed(&bench), [(id("delay"), 30_000), (id("instant"), 60_000)]);
+    bench.run(Command::SetClock { offset_ms: 1_050_000 });
+    assert_eq!(delayed(&bench), [(id("instant"), 10_000), (id("delay"), 30_000)]);
+    assert_eq!(bench.machine.next_deadline(), Some(10_000));
+}
+
+#[test]
+fn jobs_of_one_instant_keep_their_order_also_when_it_passes_between_them() {
+    let mut bench = Bench::default();
+    let ids: Vec<String> = (0..3_000).map(|n| n.to_string()).collect();
+    for (n, text) in ids.iter().enumerate() {
+        bench.now = if n < 2_900 { 0 } else { 2_000 };
+        bench.submit(job(text), JobOptions { at_ms: Some(1_000), ..JobOptions::default() });
+    }
+    assert_eq!([bench.pop_ids(1_000), bench.pop_ids(1_000), bench.pop_ids(1_000)].concat(), ids);
+}
+
+#[test]
+fn an_ack_can_be_repeated_without_a_dedup_window() {
+    let mut bench = Bench::default();
+    bench.run(Command::Limit { limits: Limits { dedup_ms: 0, ..Limits::default() } });
+    bench.push_all(&["a"]);
+    let receipt = bench.pop(1).remove(0).receipt;
+    bench.ack(&receipt);
+    bench.push_all(&["a"]);
+    bench.now = 15_999;
+    assert_eq!((bench.ack(&receipt), bench.counts()), (Settled::Done, [1, 0, 0, 0]));
+}
+
+#[test]
+fn a_queue_that_has_nothing_left_makes_room_for_another() {
+    let mut bench = Bench::default();
+    let push = || Command::Push { jobs: vec![job("a")] };
+    (1..QUEUES_MAX).for_each(|n| drop(bench.run_on(&n.to_string(), push())));
+    bench.run(push());
+    let receipt = bench.pop(1).remove(0).receipt;
+    bench.ack(&receipt);
+    assert!(matches!(bench.run_on("new", push()), Outcome::LimitReached(_)), "it knows an id");
+    bench.now = 120_000;
+    assert_eq!(bench.run_on("new", push()), Outcome::Pushed(vec![Pushed::Created]));
+    assert_eq!(bench.machine.jobs(), QUEUES_MAX);
+}
+
+#[test]
+fn a_snapshot_and_a_backup_have_all_of_it() {
+    let mut bench = Bench::default();
+    bench.configure(Settings {
+        max_per_group: 1,
+        retention_ms: Some(9_000),
+        ..Settings::default()
+    });
+    let grouped = JobOptions { group: Some(name("g")), ..if_exists(IfExists::Again) };
+    for text in ["a", "b", "c", "b"] {
+        bench.submit(job(text), grouped.clone());
+    }
+    bench.submit(job("later"), JobOptions { at_ms: Some(50_000), ..JobOptions::default() });
+    let receipt = bench.pop(1).remove(0).receipt;
+    bench.ack(&receipt);
+    let receipt = bench.pop(1).remove(0).receipt;
+    bench.settle(Command::Progress { receipt, text: "half".to_owned() });
+    let bytes = postcard::to_stdvec(&bench.machine.frozen()).unwrap();
+    let read = || postcard::from_bytes(&bytes).unwrap();
+    assert_eq!(QueueMachine::restore(read()).unwrap(), bench.machine);
+
+    let mut other = Bench::default();
+    other.now = 700_000;
+    other.run(Command::SetClock { offset_ms: -700_000 });
+    other.machine = other.machine.restore_backup(read(), 0).unwrap();
+    for text in ["a", "b", "c", "later"] {
+        assert_eq!(other.lookup(text), bench.lookup(text));
+    }
+}

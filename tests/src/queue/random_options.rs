@@ -1,0 +1,151 @@
+//! Random commands of format 3: jobs with options, changes by id, settings and schedules.
+
+use dsync_core::name::Name;
+use dsync_core::queue::{
+    Backoff, Command, Fence, History, IfExists, JobChange, JobId, JobOptions, JobResult, Rate,
+    ScheduleSwap, Settings, StoredSchedule, Submission,
+};
+
+use super::Random;
+
+const YEAR_MS: u64 = 366 * 86_400_000;
+
+fn name(text: &str) -> Name {
+    Name::parse("name", text).expect("a name")
+}
+
+impl Random {
+    /// Commands of one call, of all formats. `now` is the time of day.
+    pub fn commands_with_options(&mut self, now: u64) -> Vec<Command> {
+        let mut commands = self.commands();
+        for command in &mut commands {
+            if let Command::Push { jobs } = command
+                && self.chance(75)
+            {
+                let jobs = jobs.iter().map(|_| self.submission(now)).collect();
+                *command = Command::Submit { jobs };
+            } else if let Command::Pop { lease_ms, .. } = command
+                && self.chance(30)
+            {
+                *lease_ms = 0;
+            } else if self.chance(30) {
+                *command = self.other(now);
+            }
+        }
+        commands
+    }
+
+    fn other(&mut self, now: u64) -> Command {
+        match self.below(100) {
+            0..=17 => {
+                let result = JobResult(self.one(&["", "42", "é"]).into());
+                Command::Complete { receipt: self.receipt(), result }
+            }
+            18..=29 => {
+                Command::Progress { receipt: self.receipt(), text: self.one(&["", "3/4"]).into() }
+            }
+            30..=71 => {
+                let last = self.receipts.last().map(|receipt| receipt.id.clone());
+                let id = last.filter(|_| self.chance(40)).unwrap_or_else(|| self.id());
+                Command::ChangeJob { id, change: self.change(now) }
+            }
+            72..=82 => Command::Configure { settings: self.settings() },
+            83..=86 => Command::ClearFence { name: self.fence_name() },
+            87 => Command::Delete,
+            _ => Command::SwapSchedule(Box::new(self.swap(now))),
+        }
+    }
+
+    /// Something, so many times of a hundred.
+    fn maybe<T>(&mut self, percent: u32, make: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        self.chance(percent).then(|| make(self))
+    }
+
+    fn instant(&mut self, now: u64) -> u64 {
+        now - 1_000 + self.one(&[0, 1_000, 1_001, 1_500, 3_000])
+    }
+
+    fn fence_name(&mut self) -> Option<Name> {
+        self.one(&[None, Some("lock é")]).map(name)
+    }
+
+    fn submission(&mut self, now: u64) -> Submission {
+        let mut job = self.job();
+        let (default_attempts, default_backoff) = (self.chance(50), self.chance(50));
+        let plain = JobOptions { default_attempts, default_backoff, ..JobOptions::default() };
+        if self.chance(20) {
+            return Submission { job, options: plain };
+        }
+        job.delay_ms = self.maybe(2, |_| YEAR_MS).unwrap_or(job.delay_ms);
+        job.ttl_ms = self.maybe(5, |_| YEAR_MS).unwrap_or(job.ttl_ms);
+        let fence = |me: &mut Self| Fence {
+            name: me.fence_name(),
+            token: me.one(&[1, 2, 1 << 40, u64::MAX - 1, u64::MAX]),
+        };
+        let modes = [IfExists::Keep, IfExists::Refuse, IfExists::Replace, IfExists::Again];
+        let options = JobOptions {
+            if_exists: self.one(&modes),
+            at_ms: self.maybe(15, |me| me.instant(now)),
+            group: self.maybe(70, |me| name(me.one(&["a", "a", "a", "ab", "größe"]))),
+            timeout_ms: self.one(&[0, 0, 1, 150, 2_000]),
+            retention_ms: self.one(&[None, None, Some(0), Some(400), Some(60_000)]),
+            fence: self.maybe(10, fence),
+            history: self.maybe(10, |me| Box::new(me.history())),
+            ..plain
+        };
+        Submission { job, options }
+    }
+
+    fn history(&mut self) -> History {
+        History {
+            consumer: self.maybe(60, |_| name("earlier")),
+            attempts: self.one(&[0, 1, 2]),
+            errors: vec!["é".to_owned(); self.one(&[0, 1, 5])],
+            cause: self.maybe(30, |me| me.one(&["", "rejected"]).to_owned()),
+        }
+    }
+
+    fn change(&mut self, now: u64) -> JobChange {
+        match self.below(5) {
+            0 | 1 => JobChange::Cancel,
+            2 | 3 => JobChange::Reschedule {
+                delay_ms: self.one(&[0, 0, 1, 600]),
+                at_ms: self.maybe(25, |me| me.instant(now)),
+            },
+            _ => JobChange::ForceRelease {
+                reason: self.error(),
+                token: self.maybe(30, |me| me.receipt().token),
+            },
+        }
+    }
+
+    fn settings(&mut self) -> Settings {
+        Settings {
+            lease_ms: self.one(&[None, Some(100), Some(900)]),
+            max_attempts: self.one(&[None, Some(0), Some(2)]),
+            backoff: self.maybe(50, |me| Backoff { base_ms: me.one(&[0, 300]), max_ms: 900 }),
+            retention_ms: self.one(&[None, None, Some(0), Some(2_000)]),
+            max_per_group: self.one(&[0, 1, 1, 1, 2]),
+            rate: self.maybe(15, |me| Rate { jobs: me.one(&[1, 3]), per_ms: me.one(&[7, 2_500]) }),
+        }
+    }
+
+    /// The name of one of the schedules.
+    pub fn schedule(&mut self) -> JobId {
+        JobId::parse(self.one(&["nightly", "größe"])).expect("a name")
+    }
+
+    fn swap(&mut self, now: u64) -> ScheduleSwap {
+        let stored = |me: &mut Self| StoredSchedule {
+            stamp: me.one(&[1, u64::MAX]),
+            next_ms: me.maybe(80, |me| me.instant(now)),
+            definition: me.one(&["", "every day"]).into(),
+        };
+        ScheduleSwap {
+            name: self.schedule(),
+            expected: self.one(&[None, Some(1), Some(u64::MAX)]),
+            new: self.maybe(85, stored),
+            job: self.maybe(60, |me| me.submission(now)),
+        }
+    }
+}

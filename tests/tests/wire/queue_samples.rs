@@ -1,0 +1,107 @@
+//! Samples of the messages of the queue service that came with format 3.
+
+use dsync_core::queue::*;
+
+use super::golden_queue::{id, job, name, view};
+
+fn submission() -> Submission {
+    let history = History {
+        consumer: Some(name("c")),
+        attempts: 4,
+        errors: vec!["e".into()],
+        cause: Some("x".into()),
+    };
+    let options = JobOptions {
+        default_attempts: true,
+        default_backoff: false,
+        if_exists: IfExists::Again,
+        at_ms: Some(1),
+        group: Some(name("g")),
+        timeout_ms: 2,
+        retention_ms: Some(3),
+        fence: Some(fence()),
+        history: Some(Box::new(history)),
+    };
+    Submission { job: job(), options }
+}
+
+fn fence() -> Fence {
+    Fence { name: Some(name("f")), token: 300 }
+}
+
+fn settings() -> Settings {
+    Settings {
+        lease_ms: Some(100),
+        max_attempts: Some(2),
+        backoff: Some(Backoff { base_ms: 3, max_ms: 4 }),
+        retention_ms: Some(5),
+        max_per_group: 6,
+        rate: Some(Rate { jobs: 7, per_ms: 8 }),
+    }
+}
+
+fn schedule() -> StoredSchedule {
+    StoredSchedule { stamp: 1, next_ms: Some(2), definition: vec![3] }
+}
+
+pub(super) fn commands() -> Vec<Command> {
+    let receipt = Receipt { id: id(), token: 300 };
+    let change = JobChange::Reschedule { delay_ms: 1, at_ms: Some(2) };
+    let swap =
+        ScheduleSwap { name: id(), expected: None, new: Some(schedule()), job: Some(submission()) };
+    vec![
+        Command::Submit { jobs: vec![submission()] },
+        Command::Complete { receipt: receipt.clone(), result: JobResult(vec![0, 255]) },
+        Command::Progress { receipt, text: "t".into() },
+        Command::ChangeJob { id: id(), change },
+        Command::Configure { settings: settings() },
+        Command::ClearFence { name: Some(name("f")) },
+        Command::SwapSchedule(Box::new(swap)),
+        Command::SetClock { offset_ms: -1 },
+    ]
+}
+
+pub(super) fn outcomes() -> [Outcome; 2] {
+    [Outcome::JobChanged { before: Some(State::Leased), is_changed: true }, Outcome::Swapped(true)]
+}
+
+pub(super) fn queries() -> [Query; 5] {
+    [
+        Query::Lookup { queue: name("q"), id: id(), whole: true },
+        Query::Scan { queue: name("q"), state: State::Dead, cursor: vec![1], whole: false },
+        Query::Successor { queue: name("q"), id: id() },
+        Query::Details { queue: name("q") },
+        Query::Schedules { queue: name("q"), filter: ScheduleFilter::DueBy(1) },
+    ]
+}
+
+pub(super) fn results() -> [QueryResult; 5] {
+    let result = Some(JobResult(vec![1]));
+    let end = JobEnd { is_cancelled: false, result, ago_ms: Some(2), kept_ms: Some(3) };
+    let job = JobDetails {
+        view: view(),
+        token: Some(1),
+        leased_for_ms: Some(2),
+        backoff: Backoff { base_ms: 3, max_ms: 4 },
+        ttl_ms: 5,
+        ttl_left_ms: Some(6),
+        at_ms: Some(7),
+        group: Some(name("g")),
+        waits_for_group: true,
+        timeout_ms: 8,
+        retention_ms: Some(9),
+        progress: Some("p".into()),
+        is_cancelled: false,
+        has_successor: true,
+    };
+    let settings = Some(settings());
+    let queue =
+        QueueDetails { settings, waiting_for_group: 1, schedules: 2, fences: vec![fence()] };
+    [
+        QueryResult::Lookup(JobLookup::Ended(end)),
+        QueryResult::Scan { items: vec![job], next: Some(vec![1]) },
+        QueryResult::Successor(Some(Box::new(submission()))),
+        QueryResult::Details(Some(queue)),
+        QueryResult::Schedules { items: vec![(id(), schedule())], more: true },
+    ]
+}
