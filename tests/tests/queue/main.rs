@@ -15,6 +15,7 @@ mod redis_hosted;
 mod redis_losses;
 mod redis_model;
 mod redis_nodes;
+mod redis_options;
 mod redis_rest;
 mod redis_store;
 mod redis_topologies;

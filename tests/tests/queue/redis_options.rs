@@ -1,0 +1,186 @@
+//! The options of jobs at sizes that take a script several calls, and at the limits of a queue.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use dsync_core::format::Format;
+use dsync_core::name::Name;
+use dsync_core::queue::redis::{COMMANDS, PARTITION_QUEUES_MAX, READS};
+use dsync_core::queue::{
+    Backoff, Command, Delivery, FENCES_MAX, Fence, IfExists, JobId, JobOptions, NewJob, Outcome,
+    Pushed, Query, QueryResult, Settings, State, Submission, partition_of,
+};
+use dsync_tests::process::{Redis, RedisPlan};
+use dsync_tests::queue::Scripts;
+use dsync_tests::queue::scripts::fence_all;
+
+const BEGIN_MS: u64 = 1_700_000_000_000;
+
+fn name(text: &str) -> Name {
+    Name::parse("name", text).unwrap()
+}
+
+fn job(id: &str, options: JobOptions) -> Submission {
+    let job = NewJob {
+        id: JobId::parse(id).unwrap(),
+        payload: Vec::new(),
+        priority: 0,
+        delay_ms: 0,
+        max_attempts: 5,
+        backoff: Backoff::default(),
+        ttl_ms: 0,
+        headers: Vec::new(),
+    };
+    Submission { job, options }
+}
+
+/// The scripts as nodes run them, with a clock of the test.
+struct Bench {
+    _server: Redis,
+    scripts: Scripts,
+    queue: Name,
+    now: u64,
+    pops: u128,
+}
+
+impl Bench {
+    async fn new() -> Self {
+        let server = Redis::start(RedisPlan::default()).await;
+        let mut scripts = Scripts::load_these(&server, COMMANDS, READS);
+        fence_all(scripts.connection(), Format::LATEST);
+        Self { _server: server, scripts, queue: name("q"), now: BEGIN_MS, pops: 0 }
+    }
+
+    fn run(&mut self, command: Command) -> Outcome {
+        self.scripts.run(&self.queue, &[command], Some(self.now)).unwrap().outcomes.remove(0)
+    }
+
+    fn push(&mut self, ids: &[String], options: &JobOptions) -> Vec<Pushed> {
+        let push = |some: &[String]| {
+            let jobs = some.iter().map(|id| job(id, options.clone())).collect();
+            let once = Command::Submit { jobs }.once(&self.queue, rand::random());
+            let Outcome::Pushed(pushed) = self.run(once) else { panic!("not pushed") };
+            pushed
+        };
+        ids.chunks(1_000).flat_map(push).collect()
+    }
+
+    /// Asks again at once as long as the script says so, as a node does.
+    fn pop(&mut self, max: u32) -> Vec<Delivery> {
+        loop {
+            self.pops += 1;
+            let (request, consumer) = (self.pops, name("w"));
+            let pop = Command::Pop { request, max, lease_ms: 0, ack: false, consumer };
+            let Outcome::Popped(popped) = self.run(pop) else { panic!("not popped") };
+            if popped.next_ms != Some(0) {
+                return popped.jobs;
+            }
+        }
+    }
+
+    /// The ids of all jobs that come, which are acknowledged; and the most that came at once.
+    fn drain(&mut self) -> (Vec<String>, usize) {
+        let (mut ids, mut most) = (Vec::new(), 0);
+        loop {
+            let receipts: Vec<_> = self.pop(1_000).into_iter().map(|job| job.receipt).collect();
+            if receipts.is_empty() {
+                return (ids, most);
+            }
+            most = most.max(receipts.len());
+            ids.extend(receipts.iter().map(|receipt| receipt.id.to_string()));
+            self.run(Command::Ack { receipts });
+        }
+    }
+
+    fn limit_groups(&mut self, max_per_group: u32) {
+        self.run(Command::Configure {
+            settings: Settings { max_per_group, ..Settings::default() },
+        });
+    }
+
+    fn scan(&mut self, state: State) -> Vec<String> {
+        let (mut ids, mut cursor) = (Vec::new(), Some(Vec::new()));
+        while let Some(from) = cursor {
+            let query = Query::Scan { queue: self.queue.clone(), state, cursor: from, whole: true };
+            let page = self.scripts.ask(&[query], Some(self.now)).unwrap().remove(0);
+            let QueryResult::Scan { items, next } = page else { panic!("{page:?}") };
+            ids.extend(items.iter().map(|job| job.view.id.to_string()));
+            cursor = next;
+        }
+        ids
+    }
+}
+
+fn numbered(count: usize) -> Vec<String> {
+    (0..count).map(|number| number.to_string()).collect()
+}
+
+fn in_group() -> JobOptions {
+    JobOptions { group: Some(name("g")), ..JobOptions::default() }
+}
+
+#[tokio::test]
+async fn a_limit_that_comes_after_the_backlog_keeps_its_order_and_one_that_goes_frees_it() {
+    let (mut bench, ids) = (Bench::new().await, numbered(1_500));
+    assert_eq!(bench.push(&ids, &in_group()), vec![Pushed::Created; ids.len()]);
+    bench.limit_groups(1);
+    let first = bench.pop(1_000);
+    assert_eq!(first.iter().map(|job| job.receipt.id.as_str()).collect::<Vec<_>>(), ["0"]);
+    assert_eq!(bench.scan(State::Delayed), ids[1..]);
+    bench.limit_groups(0);
+    bench.run(Command::Ack { receipts: vec![first[0].receipt.clone()] });
+    let (rest, most) = bench.drain();
+    assert_eq!(rest, ids[1..]);
+    assert!(most > 100, "{most} at once");
+}
+
+#[tokio::test]
+async fn jobs_of_one_instant_keep_their_order_also_when_it_passes_between_them() {
+    let (mut bench, ids) = (Bench::new().await, numbered(3_000));
+    let options = JobOptions { at_ms: Some(BEGIN_MS + 1_000), ..JobOptions::default() };
+    bench.push(&ids[..2_900], &options);
+    bench.now += 2_000;
+    bench.push(&ids[2_900..], &options);
+    assert_eq!(bench.drain().0, ids);
+}
+
+#[tokio::test]
+async fn a_scan_has_each_job_once_and_in_its_place_behind_those_it_has_replaced() {
+    let (mut bench, ids) = (Bench::new().await, numbered(3_000));
+    bench.push(&ids, &JobOptions::default());
+    let replace = JobOptions { if_exists: IfExists::Replace, ..JobOptions::default() };
+    assert_eq!(bench.push(&ids[1..2_500], &replace), vec![Pushed::Replaced; 2_499]);
+    let order = [&ids[..1], &ids[2_500..], &ids[1..2_500]].concat();
+    assert_eq!(bench.scan(State::Ready), order);
+    assert_eq!(bench.drain().0, order);
+}
+
+#[tokio::test]
+async fn the_names_of_fences_are_limited() {
+    let mut bench = Bench::new().await;
+    let fenced = |text: &String| {
+        let fence = Some(Fence { name: Some(name(text)), token: 1 });
+        job(text, JobOptions { fence, ..JobOptions::default() })
+    };
+    bench.run(Command::Submit { jobs: numbered(FENCES_MAX).iter().map(fenced).collect() });
+    let outcome = bench.run(Command::Submit { jobs: vec![fenced(&"more".to_owned())] });
+    let refused = Pushed::Refused("the queue has fences of 1000 names already".to_owned());
+    assert_eq!(outcome, Outcome::Pushed(vec![refused]));
+}
+
+#[tokio::test]
+async fn a_queue_that_has_nothing_left_makes_room_for_another() {
+    let mut bench = Bench::new().await;
+    let names = (0..).map(|number| name(&format!("tenant-{number}")));
+    let mut names = names.filter(|queue| partition_of(queue) == 0);
+    for queue in names.by_ref().take(PARTITION_QUEUES_MAX) {
+        bench.queue = queue;
+        bench.push(&numbered(1), &JobOptions::default());
+    }
+    bench.drain();
+    bench.queue = names.next().unwrap();
+    let push = Command::Submit { jobs: vec![job("a", JobOptions::default())] };
+    assert!(matches!(bench.run(push.clone()), Outcome::LimitReached(_)), "it knows an id");
+    bench.now += 120_000;
+    assert_eq!(bench.run(push.clone()), Outcome::Pushed(vec![Pushed::Created]));
+    bench.queue = names.next().unwrap();
+    assert!(matches!(bench.run(push), Outcome::LimitReached(_)), "all others have a job");
+}
