@@ -16,9 +16,9 @@ use dsync_core::format::Format;
 use dsync_core::lock::{self, LockSpec, LogPosition, Mode, Policy, RequestKey, SessionId, Token};
 use dsync_core::name::Name;
 use dsync_core::node::Role;
-use dsync_core::queue::{IfExists, JobOptions, Submission, 
-    Backoff, Batch, Command, JobId, Limits, NewJob, Outcome, Query, QueryResult, QueueMachine,
-    Receipt, Request,
+use dsync_core::queue::{
+    Backoff, Batch, Command, IfExists, JobId, JobOptions, Limits, NewJob, Outcome, Query,
+    QueryResult, QueueMachine, Receipt, Request, Submission,
 };
 use dsync_core::spec::Idempotency;
 
@@ -78,7 +78,7 @@ fn change(queue: &Name, command: Command) -> QueueRequest {
 pub(super) async fn ask(client: &Client, queue: &Name, command: Command, id: u128) -> Outcome {
     match client.queue(change(queue, command), under(id)).await.unwrap().result.unwrap() {
         QueueReply::Outcome { outcome, .. } => outcome,
-        other @ (QueueReply::Seen { .. } | QueueReply::Ring(_)) => panic!("{other:?}"),
+        other => panic!("{other:?}"),
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::coalesce::{Kind, Run, runs};
-use super::options::{encode_submission, name_bytes, schedule_bytes, settings_bytes};
+use super::options::{encode_submission, is_plain, name_bytes, schedule_bytes, settings_bytes};
 use super::{names_key, partition, queue_key};
 use crate::format::Format;
 use crate::name::Name;
@@ -93,12 +93,28 @@ pub(super) fn encode_at(
     let brings = if commands.iter().any(adds) { "P" } else { "" };
     let first = if format < WITH_ONCE { "F" } else { "" };
     let resumed = resumed.map(|jobs| jobs.to_string()).unwrap_or_default();
-    let how = format!("{brings}{first}{resumed}").into_bytes();
+    let mut how = format!("{brings}{first}{resumed}").into_bytes();
+    for letter in commands.iter().filter_map(|command| part_for(command.plain())) {
+        if !how.contains(&letter) {
+            how.push(letter);
+        }
+    }
     let mut args = vec![clock(now_ms), queue.as_str().as_bytes().to_vec(), how];
     for run in &runs {
         encode_run(&mut args, commands, run);
     }
     Call { keys: vec![queue_key(queue), names_key(partition(queue))], args }
+}
+
+/// The letter by which the script knows beforehand that it needs the part for this command.
+fn part_for(command: &Command) -> Option<u8> {
+    let has_options = matches!(command, Command::Submit { jobs } if !jobs.iter().all(is_plain));
+    match Kind::of(command) {
+        Kind::Pop => Some(b't'),
+        Kind::Settle => Some(b's'),
+        Kind::Single => Some(b'x'),
+        Kind::Push | Kind::Ack => has_options.then_some(b'x'),
+    }
 }
 
 pub(super) fn clock(now_ms: Option<u64>) -> Vec<u8> {

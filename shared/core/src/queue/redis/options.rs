@@ -38,10 +38,14 @@ pub(super) fn name(text: &str) -> Read<Option<Name>> {
     (!text.is_empty()).then(parse).transpose()
 }
 
-/// Encodes a job with options. One that needs none takes the same short way through the script as
-/// that of a `Push`.
-pub(super) fn encode_submission(args: &mut Vec<Vec<u8>>, Submission { job, options }: &Submission) {
-    let is_plain = options.is_plain() && job.delay_ms.max(job.ttl_ms) <= DELAY_MAX_MS;
+/// Whether a job needs no OPTIONS, and so takes the same short way through the script as that of a
+/// `Push`.
+pub(super) fn is_plain(Submission { job, options }: &Submission) -> bool {
+    options.is_plain() && job.delay_ms.max(job.ttl_ms) <= DELAY_MAX_MS
+}
+
+pub(super) fn encode_submission(args: &mut Vec<Vec<u8>>, one: &Submission) {
+    let (Submission { job, options }, is_plain) = (one, is_plain(one));
     let added = (!is_plain).then(|| options.headers(&job.headers));
     let headers = added.as_ref().unwrap_or(&job.headers);
     let mut head = job_head(job, headers);

@@ -1,7 +1,7 @@
 -- What only some jobs have: their EXTRA, their place in a group, and what follows when they end. These calls go to
 -- Redis at once, one job at a time, but for the lists.
 
-parts.extra = function()
+parts.extra = is_rare and function()
   local U, V, NEXT = base .. 'u', base .. 'v', base .. 's'
   local H, K, J, I = base .. 'h', base .. 'k', base .. 'j', base .. 'i'
   local ADMITTED_MAX = 100

@@ -1,6 +1,6 @@
 -- A push with OPTIONS, and the changes of a job that is named by its id.
 
-parts.options = function()
+parts.options = is_rare and function()
   local FENCES_MAX = 1000
   local REPLACE, AGAIN = 2, 3
   local extra_of = need('extra')

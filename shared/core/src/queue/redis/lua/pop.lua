@@ -1,6 +1,6 @@
 -- Pop: deliveries on a lease, as limits allow, and the same again for the same request.
 
-parts.pop = function()
+parts.pop = string.find(ARGV[3], 't', 1, true) and function()
   local BATCH_BYTES_MAX = 786432
   -- Bytes of marks after which a pop takes no further job: one that has failed often has kilobytes of errors.
   local MARKS_MAX = WORK_MAX / 2
@@ -42,8 +42,7 @@ parts.pop = function()
 
   -- So many records that they are not much more than one answer holds.
   local function records_at_once()
-    local count = call('HLEN', B) + call('HLEN', D)
-    local each = (s.bytes + s.dead_bytes) / max(count, 1)
+    local each = (s.bytes + s.dead_bytes) / max(s.pushed - s.acked - s.purged, 1)
     return max(1, min(500, floor(BATCH_BYTES_MAX / max(each, 1))))
   end
 

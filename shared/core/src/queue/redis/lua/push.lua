@@ -1,6 +1,6 @@
 -- Push: in, a duplicate, or refused.
 
-parts.push = function()
+parts.push = (brings or is_rare) and function()
   local ACCEPTED = '[cpa]'
 
   -- Where a job is whose id is in `b`.
@@ -99,8 +99,8 @@ parts.push = function()
     local count = tonumber(ARGV[at])
     local ids, answers, larger, bytes = {}, {}, {}, 0
     for n = 1, count do ids[n] = sub(ARGV[at + n * 2 - 1], 1, 16) end
-    local live = call('HLEN', B)
-    local any_live, any_dead = live > 0, call('EXISTS', D) == 1
+    local live = count_live()
+    local any_live, any_dead = live > 0, s.died > 0 and call('EXISTS', D) == 1
     local done = #slices > 0 and need('window').done_of(ids) or {}
     -- What became, in this run, of ids that it created or dropped.
     local here = {}

@@ -1,6 +1,6 @@
 -- Commands that set or move.
 
-parts.set = function()
+parts.set = is_rare and function()
   local SCHEDULES_MAX = 1000
 
   -- Dead letters by id, or the oldest: ids and their values, each once, and not many more than a call may move.

@@ -52,7 +52,7 @@ local function ack(at, result)
   return concat(answers), at + 1 + count
 end
 
-parts.settle = function()
+parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 's', 1, true)) and function()
   local SWEEP_MAX = 1000
   local ERRORS_KEPT = 5
   local NACKED, REJECTED, RELEASED = 1, 2, 3

@@ -85,7 +85,9 @@ end
 set_limits(packed_limits)
 
 -- Parts of this script that not every call needs: functions are made anew in each call, and making
--- them takes longer than what a small call does with them.
+-- them takes longer than what a small call does with them. So a part is there only if the call may need it, as
+-- ARGV[3] tells: t: it has a pop; s: it ends or extends leases; x: it has a single command, or a job with OPTIONS.
+local is_rare = extras or not existed or string.find(ARGV[3], 'x', 1, true)
 local parts, made = {}, {}
 local function need(name)
   local part = made[name]
@@ -229,6 +231,11 @@ local function flush()
   if (later.ended or later.fresh) and need('extra').flush() then flush() end
 end
 
+-- Jobs that are ready, delayed or leased. Where none has ever died, the totals tell that without a call.
+local function count_live()
+  return s.died == 0 and s.pushed - s.acked - s.purged or call('HLEN', B)
+end
+
 local function first_of(key, due)
   local at = tonumber(call('ZRANGE', key, 0, 0, 'WITHSCORES')[2])
   return (at and at < NEVER and (due == 0 or at < due)) and at or due
@@ -242,5 +249,5 @@ local function next_due()
   if bit.band(s.lists, LIVES) ~= 0 then due = first_of(E, due) end
   -- At once.
   if s.lists >= UNTRIMMED and (due == 0 or due > now) then due = now end
-  return due, call('HLEN', B) - delayed - leased
+  return due, count_live() - delayed - leased
 end
