@@ -68,6 +68,11 @@ impl Forwarder {
         &self.node
     }
 
+    /// The wall clock of this node, in milliseconds since 1970.
+    pub fn wall_ms(&self) -> u64 {
+        self.net.wall_time().map_or_else(crate::telemetry::wall_ms, dsync_ops::human::millis)
+    }
+
     /// Wraps a result of this node as an answer.
     pub fn answer<T>(&self, result: Result<T, Fault>) -> Answer<T> {
         Answer { served_by: self.node.clone(), address: self.address.clone(), result }

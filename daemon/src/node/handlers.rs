@@ -66,7 +66,7 @@ impl NodeHandler for NodeService {
     ) -> Answer<QueueReply> {
         let begun = Instant::now();
         let kind = request.spec().kind;
-        let answer = if let (QueueRequest::Do { queue, .. }, 0) = (&request, head.hops)
+        let answer = if let (Some(queue), 0) = (request.changed_queue(), head.hops)
             && let Some(fault) = reserved(std::iter::once(queue))
         {
             self.parts.forwarder.answer(Err(fault))

@@ -197,6 +197,18 @@ label! {
 }
 
 label! {
+    /// What became of a time of a schedule.
+    ScheduleEvent {
+        /// It got its job.
+        Fired = "fired",
+        /// It is too long ago, and gets none.
+        Missed = "missed",
+        /// Its job was refused, and is tried again.
+        Failed = "failed",
+    }
+}
+
+label! {
     /// Sessions, grants and waits that expired.
     Expired {
         /// A session without a keep-alive.

@@ -18,7 +18,8 @@ use prometheus_client::registry::Registry;
 
 use super::cache::CacheMetrics;
 use super::labels::{
-    ElectionReason, Expired, HeldBack, JobEvent, Kind, Outcome, Plane, RaftState, TurnedAway,
+    ElectionReason, Expired, HeldBack, JobEvent, Kind, Outcome, Plane, RaftState, ScheduleEvent,
+    TurnedAway,
 };
 
 /// Range of the latency histogram: 50 µs to 50 µs times 2^17, which is 6.5 s.
@@ -73,6 +74,11 @@ struct ByJobEvent {
     event: JobEvent,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByScheduleEvent {
+    event: ScheduleEvent,
+}
+
 /// All metrics of a node.
 ///
 /// # Limits
@@ -88,6 +94,7 @@ pub struct Metrics {
     expirations: Family<ByExpired, Counter>,
     fsync: Histogram,
     jobs: Family<ByJobEvent, Counter>,
+    schedule_times: Family<ByScheduleEvent, Counter>,
     /// Metrics of the cache role.
     pub cache: CacheMetrics,
     turned_away: Family<ByWhy, Counter>,
@@ -135,6 +142,7 @@ impl Metrics {
             expirations: Family::default(),
             fsync: latency_histogram(),
             jobs: Family::default(),
+            schedule_times: Family::default(),
             cache: CacheMetrics::default(),
             turned_away: Family::default(),
             held_back: Family::default(),
@@ -224,6 +232,8 @@ impl Metrics {
     fn register_queues(&mut self) {
         let registry = self.registry.sub_registry_with_prefix("queue");
         registry.register("jobs", "Job events at this node", self.jobs.clone());
+        let times = self.schedule_times.clone();
+        registry.register("schedule_times", "Times of schedules at this node", times);
         registry.register(
             "consumers_waiting",
             "Consumers waiting at this node",
@@ -250,6 +260,9 @@ impl Metrics {
         }
         for event in JobEvent::ALL {
             drop(self.jobs.get_or_create(&ByJobEvent { event: *event }));
+        }
+        for event in ScheduleEvent::ALL {
+            self.schedule_times(*event, 0);
         }
         for what in Expired::ALL {
             drop(self.expirations.get_or_create(&ByExpired { what: *what }));
@@ -302,6 +315,12 @@ impl Metrics {
     /// Counts an election started by this node.
     pub fn election(&self, reason: ElectionReason) {
         self.elections.get_or_create(&ByReason { reason }).inc();
+    }
+
+    /// Counts times of schedules.
+    pub fn schedule_times(&self, event: ScheduleEvent, count: usize) {
+        let count = u64::try_from(count).unwrap_or(u64::MAX);
+        self.schedule_times.get_or_create(&ByScheduleEvent { event }).inc_by(count);
     }
 
     /// Counts expirations.

@@ -19,7 +19,8 @@ pub use cache::{CacheCounters, CacheMetrics};
 pub use http::{CannotListen, HttpServer};
 pub use labels::{CacheRead, CallTo, State};
 pub use labels::{
-    ElectionReason, Expired, HeldBack, JobEvent, Outcome, Plane, RaftState, TurnedAway,
+    ElectionReason, Expired, HeldBack, JobEvent, Outcome, Plane, RaftState, ScheduleEvent,
+    TurnedAway,
 };
 pub use lines::{Lines, LogFilter};
 pub use logging::{ADMIN, CannotLog, init};
@@ -45,7 +46,7 @@ impl Telemetry {
     }
 }
 
-/// The wall clock in milliseconds since 1970, only for display.
+/// The wall clock in milliseconds since 1970. It may be wrong, and it may jump.
 pub fn wall_ms() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

@@ -36,6 +36,8 @@ pub mod redis;
 #[cfg_attr(promised, doc(hidden))]
 pub mod resp;
 #[cfg_attr(promised, doc(hidden))]
+pub mod schedule;
+#[cfg_attr(promised, doc(hidden))]
 pub mod spec;
 #[cfg_attr(promised, doc(hidden))]
 pub mod text;

@@ -37,6 +37,10 @@ pub mod queue {
         Pushed, Query, QueryResult, QueueDetails, Rate, Receipt, ScheduleFilter, ScheduleSwap,
         Settings, Settled, State, Stats, StoredSchedule, Submission, Totals,
     };
+    pub use crate::schedule::{
+        Missed, NewSchedule, Schedule, ScheduleChange, ScheduleReply, ScheduleRequest,
+        ScheduleStatus, ScheduleView, Timing,
+    };
 }
 
 /// The cache.

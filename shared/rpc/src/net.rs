@@ -95,6 +95,11 @@ pub trait Network: Send + Sync + fmt::Debug {
     }
     /// A clock that continues while the machine is suspended (CLOCK_BOOTTIME); leases use it.
     fn boot_time(&self) -> Duration;
+    /// The time since 1970, if the network has a wall clock of its own, as a simulated one does.
+    #[doc(hidden)]
+    fn wall_time(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// A shared network.

@@ -67,12 +67,14 @@ pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
 /// The scope of a queue request.
 pub(super) fn of_queue(request: &QueueRequest) -> NameScope<'_> {
     match request {
-        QueueRequest::Do { queue, .. } => NameScope::Names(vec![queue.as_str()]),
+        QueueRequest::Do { queue, .. } | QueueRequest::Schedule { queue, .. } => {
+            NameScope::Names(vec![queue.as_str()])
+        }
         QueueRequest::Read(Query::Queues { prefix, .. }) => NameScope::Visible(prefix),
         QueueRequest::Read(query) => {
             query.queue().map_or(NameScope::All(""), |queue| NameScope::Names(vec![queue.as_str()]))
         }
-        QueueRequest::Ring { .. } => NameScope::Nothing,
+        QueueRequest::Ring { .. } | QueueRequest::Clock => NameScope::Nothing,
     }
 }
 

@@ -4,7 +4,9 @@ mod counters;
 mod pops;
 mod raft;
 mod redis;
+mod schedules;
 mod serve;
+mod time_of_day;
 mod waiting;
 
 use std::time::Duration;
@@ -13,6 +15,7 @@ use dsync::api::{
     ACK_WAIT, Answer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader, ServiceRequest as _,
 };
 use dsync_core::queue::{Batch, Command, Outcome, check};
+use dsync_core::spec::Spec;
 use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect, Fault};
 use tokio::time::Instant;
@@ -172,10 +175,13 @@ impl QueueRole {
 /// Checks a request, and returns its deadline.
 fn admit(request: &QueueRequest, within: Duration) -> Result<Instant, Fault> {
     let mut budget = BUDGET;
+    if let QueueRequest::Schedule { request, .. } = request {
+        request.check()?;
+    }
     if let QueueRequest::Do { command, wait_ms, .. } = request {
         check(command)?;
-        if let Command::Once { .. } = command {
-            let text = "only nodes may send the command Once";
+        if command.is_internal() {
+            let text = "only nodes may send the commands Once, SwapSchedule and SetClock";
             return Err(Fault::new(Code::InvalidArgument, text));
         }
         if *wait_ms > POP_WAIT_MAX_MS {
@@ -193,10 +199,9 @@ fn admit(request: &QueueRequest, within: Duration) -> Result<Instant, Fault> {
     Ok(Instant::now() + within.min(budget))
 }
 
-/// The fault for a command that is newer than the active format: nodes of the earlier version could
+/// The fault for a request that is newer than the active format: nodes of the earlier version could
 /// not read it in the log, or do not keep its rules in Redis.
-fn needs_upgrade(command: &Command) -> Fault {
-    let name = command.spec().name;
+fn needs_upgrade(Spec { name, .. }: Spec) -> Fault {
     let text =
         format!("{name} needs the latest format: finish the upgrade of the queue nodes first");
     Fault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
@@ -217,7 +222,11 @@ const fn wait_of(request: &QueueRequest) -> Option<Duration> {
             wait_ms: ms @ 1..=POP_WAIT_MAX_MS,
             ..
         } => Some(Duration::from_millis(*ms)),
-        QueueRequest::Do { .. } | QueueRequest::Read(_) | QueueRequest::Ring { .. } => None,
+        QueueRequest::Do { .. }
+        | QueueRequest::Read(_)
+        | QueueRequest::Ring { .. }
+        | QueueRequest::Schedule { .. }
+        | QueueRequest::Clock => None,
     }
 }
 
@@ -241,6 +250,11 @@ fn is_empty(answer: &Answer<QueueReply>) -> bool {
         &answer.result,
         Ok(QueueReply::Outcome { outcome: Outcome::Popped(popped), .. }) if popped.jobs.is_empty()
     )
+}
+
+/// The fault for a step that leaves the queues as they are in any case.
+fn without_effect(fault: Fault) -> Fault {
+    Fault { effect: Effect::None, ..fault }
 }
 
 /// The fault for an unsuccessful outcome.

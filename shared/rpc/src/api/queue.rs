@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dsync_core::name::Name;
 use dsync_core::queue;
+use dsync_core::schedule::{ScheduleReply, ScheduleRequest};
 use serde::{Deserialize, Serialize};
 
 /// Maximum wait of one pop in milliseconds. To wait longer, repeat the pop.
@@ -35,9 +36,28 @@ pub enum QueueRequest {
         /// Also return the node in charge of this queue.
         queue: Option<Name>,
     },
+    /// Reads or changes the schedules of a queue. Since format 3.
+    Schedule {
+        /// The queue.
+        queue: Name,
+        /// The request.
+        request: ScheduleRequest,
+    },
+    /// Reads the wall clock of one queue node. Since format 3.
+    Clock,
 }
 
 impl QueueRequest {
+    /// The queue that it changes, if any.
+    #[doc(hidden)]
+    pub const fn changed_queue(&self) -> Option<&Name> {
+        match self {
+            Self::Do { queue, .. }
+            | Self::Schedule { queue, request: ScheduleRequest::Change { .. } } => Some(queue),
+            Self::Read(_) | Self::Ring { .. } | Self::Schedule { .. } | Self::Clock => None,
+        }
+    }
+
     /// Whether its id may be that of an equal request which was meant as another one. `dsctl` of earlier
     /// versions moves all dead letters by several equal commands, under one id.
     #[doc(hidden)]
@@ -112,6 +132,13 @@ pub enum QueueReply {
     },
     /// Reply to `Ring`.
     Ring(Ring),
+    /// Reply to `Schedule`.
+    Schedule(ScheduleReply),
+    /// Reply to `Clock`.
+    Clock {
+        /// Milliseconds since 1970.
+        wall_ms: u64,
+    },
 }
 
 /// Which node is in charge of which queues.

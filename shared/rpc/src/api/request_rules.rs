@@ -8,6 +8,7 @@ use dsync_core::cache::command::Selector;
 use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::op::Action;
 use dsync_core::format::Format;
+use dsync_core::schedule::ScheduleRequest;
 use dsync_core::spec::Idempotency::{self, Deduplicated, Idempotent, NotIdempotent, ReadOnly};
 use dsync_core::spec::{RequestKind as Kind, Spec};
 use dsync_core::{lock, queue};
@@ -173,7 +174,15 @@ impl ServiceRequest for QueueRequest {
             Self::Do { command, .. } => command.spec(),
             Self::Read(query) => query.spec(),
             Self::Ring { .. } => read("queue ring", Kind::Look, FIRST),
+            Self::Schedule { request, .. } => request.spec(),
+            Self::Clock => read("queue clock", Kind::Admin, queue::WITH_OPTIONS),
         }
+    }
+
+    fn for_earlier_version(&self) -> Option<Self> {
+        let Self::Do { queue, command, wait_ms, durability } = self else { return None };
+        let (queue, command) = (queue.clone(), command.for_format(FIRST)?);
+        Some(Self::Do { queue, command, wait_ms: *wait_ms, durability: *durability })
     }
 
     fn wait(&self) -> Duration {
@@ -190,15 +199,18 @@ impl ServiceRequest for QueueRequest {
     }
 
     fn audit_subject(&self) -> Option<String> {
-        let Self::Do { queue, .. } = self else { return None };
-        Some(queue.to_string())
+        if let Self::Schedule { queue, request: ScheduleRequest::Change { name, .. } } = self {
+            return Some(format!("{queue} {name}"));
+        }
+        self.changed_queue().map(ToString::to_string)
     }
 
     fn affinity(&self) -> Option<Affinity> {
         let queue = match self {
-            Self::Do { queue, .. } => queue,
+            Self::Do { queue, .. } | Self::Schedule { queue, .. } => queue,
             Self::Read(query) => query.queue()?,
             Self::Ring { queue } => queue.as_ref()?,
+            Self::Clock => return None,
         };
         Some(Affinity::Queues(queue::partition_of(queue)))
     }

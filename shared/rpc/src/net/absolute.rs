@@ -66,6 +66,10 @@ impl Network for Absolute {
     fn boot_time(&self) -> Duration {
         self.inner.boot_time()
     }
+
+    fn wall_time(&self) -> Option<Duration> {
+        self.inner.wall_time()
+    }
 }
 
 #[cfg(test)]

@@ -173,6 +173,10 @@ impl Network for SecureNetwork {
     fn boot_time(&self) -> Duration {
         self.inner.boot_time()
     }
+
+    fn wall_time(&self) -> Option<Duration> {
+        self.inner.wall_time()
+    }
 }
 
 /// Performs handshakes with callers.

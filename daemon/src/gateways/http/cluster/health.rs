@@ -203,7 +203,10 @@ async fn queues(backend: &NodeBackend) -> Option<QueuesObservation> {
         let served = backend.node.ask(QueueRequest::Read(query), &head, until).await;
         match served.ok()?.reply {
             QueueReply::Seen { seen, .. } => Some(seen),
-            QueueReply::Outcome { .. } | QueueReply::Ring(_) => None,
+            QueueReply::Outcome { .. }
+            | QueueReply::Ring(_)
+            | QueueReply::Schedule(_)
+            | QueueReply::Clock { .. } => None,
         }
     };
     let page = Query::Queues { prefix: String::new(), after: None, limit: QUEUES };

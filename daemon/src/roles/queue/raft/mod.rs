@@ -1,11 +1,16 @@
 //! Queues in the nodes' own Raft log: an acknowledged command is on the disks of a majority.
 
 mod state;
+mod time;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync::api::{Answer, Durability, QueueReply, QueueRequest, RequestHeader, Ring, RingMember};
+use dsync::api::{
+    Answer, Durability, QueueReply, QueueRequest, RequestHeader, Ring, RingMember,
+    ServiceRequest as _,
+};
 use dsync_core::Fault;
 use dsync_core::config::Store as StoreKind;
 use dsync_core::format::Format;
@@ -18,11 +23,14 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::state::QueueState;
 use super::pops::Store;
+use super::schedules::{self, ScheduleHost as _};
 use super::serve::QueueService;
+use super::time_of_day::TimeOfDay;
 use crate::raft::Engine;
 use crate::roles::leader::{LeaderCall, LeaderClient, fault_of, read_fault};
 pub use crate::roles::proposer::COMMAND_MAX;
 use crate::roles::proposer::Proposer;
+use crate::task::spawn;
 use crate::telemetry::Metrics;
 
 /// The queue service of a node with `STORE=raft`.
@@ -30,6 +38,9 @@ use crate::telemetry::Metrics;
 pub struct RaftQueues {
     to_leader: LeaderClient<QueueState>,
     service: QueueService<Proposer<QueueState>>,
+    time_of_day: Arc<TimeOfDay>,
+    /// This process has applied the log once, so it knows the active format.
+    has_caught_up: Arc<AtomicBool>,
 }
 
 impl RaftQueues {
@@ -39,7 +50,13 @@ impl RaftQueues {
         let waiting = engine.peek(|state| state.waiting.clone());
         let proposer =
             Proposer::start(engine.clone(), to_leader.leadership(), (), Arc::clone(&metrics));
-        Self { to_leader, service: QueueService::new(proposer, waiting, metrics) }
+        let service = QueueService::new(proposer, waiting, metrics);
+        let time_of_day = Arc::new(TimeOfDay::new(Arc::clone(to_leader.forwarder())));
+        let queues = Self { to_leader, service, time_of_day, has_caught_up: Arc::default() };
+        let stop = queues.stopping();
+        spawn(stop.clone().run_until_cancelled_owned(schedules::run(queues.clone())));
+        spawn(stop.clone().run_until_cancelled_owned(queues.clone().keep_clock()));
+        queues
     }
 
     /// The Raft engine.
@@ -61,6 +78,9 @@ impl RaftQueues {
         request: QueueRequest,
         within: Duration,
     ) -> Answer<QueueReply> {
+        if matches!(request, QueueRequest::Clock) {
+            return self.to_leader.forwarder().answer(Ok(self.clock()));
+        }
         let until = match super::admit(&request, within) {
             Ok(until) => until,
             Err(fault) => return self.to_leader.forwarder().answer(Err(fault)),
@@ -73,11 +93,15 @@ impl RaftQueues {
         (request, id): (&QueueRequest, u128),
         until: Instant,
     ) -> Result<QueueReply, Fault> {
-        match request {
+        let spec = request.spec();
+        let mut earlier = None;
+        if spec.since > Format::FIRST && spec.since > self.engine().format() {
+            earlier = Box::pin(self.in_active_format(request, until)).await?;
+        }
+        match earlier.as_ref().unwrap_or(request) {
             QueueRequest::Do { queue, command, wait_ms, .. } => {
-                let spec = command.spec();
-                if spec.since > Format::FIRST && spec.since > self.engine().format() {
-                    return Err(super::needs_upgrade(command));
+                if command.names_an_instant() {
+                    Box::pin(self.set_clock(until)).await?;
                 }
                 if spec.needs_disk_space {
                     self.engine().check_room()?;
@@ -90,7 +114,33 @@ impl RaftQueues {
             }
             QueueRequest::Read(query) => self.read(query, until).await,
             QueueRequest::Ring { queue } => Ok(QueueReply::Ring(self.ring(queue.as_ref()))),
+            QueueRequest::Schedule { queue, request } => {
+                Box::pin(schedules::answer(self, queue, (request, id), until)).await
+            }
+            QueueRequest::Clock => Ok(self.clock()),
         }
+    }
+
+    fn clock(&self) -> QueueReply {
+        QueueReply::Clock { wall_ms: self.to_leader.forwarder().wall_ms() }
+    }
+
+    /// The form of a request that the active format permits; `None`: the request as it is.
+    async fn in_active_format(
+        &self,
+        request: &QueueRequest,
+        until: Instant,
+    ) -> Result<Option<QueueRequest>, Fault> {
+        // Right after a start, the entry that raised the format may not be applied yet.
+        if !self.has_caught_up.load(Ordering::Relaxed) {
+            let within = until.saturating_duration_since(Instant::now());
+            self.engine().read(within, |_| ()).await.map_err(read_fault)?;
+            self.has_caught_up.store(true, Ordering::Relaxed);
+        }
+        if request.spec().since <= self.engine().format() {
+            return Ok(None);
+        }
+        request.for_earlier_version().map(Some).ok_or_else(|| super::needs_upgrade(request.spec()))
     }
 
     /// Whether every node can read commands that are executed once.
@@ -115,13 +165,10 @@ impl RaftQueues {
     }
 
     async fn read(&self, query: &Query, until: Instant) -> Result<QueueReply, Fault> {
-        let within = until.saturating_duration_since(Instant::now());
-        let now = self.engine().leader_time().map_or(0, |(_, t)| t);
         let seen = if let Query::Audit { queue } = query {
             QueryResult::Audit(self.audit(queue, until).await?)
         } else {
-            let look = |state: &QueueState| state.machine.query(now, query);
-            self.engine().read(within, look).await.map_err(read_fault)?
+            self.query(query, until).await?
         };
         let owner = Some(self.to_leader.forwarder().node().to_owned());
         Ok(QueueReply::Seen { seen, owner, store: StoreKind::Raft.as_str().to_owned() })
@@ -182,7 +229,10 @@ impl LeaderCall for QueueCall<'_> {
     fn known_for(&self) -> Duration {
         match &self.request {
             QueueRequest::Do { command, .. } => super::known_for(command, self.queues.knows_once()),
-            QueueRequest::Read(_) | QueueRequest::Ring { .. } => Duration::MAX,
+            QueueRequest::Read(_)
+            | QueueRequest::Ring { .. }
+            | QueueRequest::Schedule { .. }
+            | QueueRequest::Clock => self.request.rules().known_for(),
         }
     }
 

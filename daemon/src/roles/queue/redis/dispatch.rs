@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::alarms::Alarms;
 use super::calls::{Confirmation, average, execute_command, stores_large_replies};
 use crate::roles::queue::waiting::Waiting;
 use crate::store::redis::{RedisLink, Script};
@@ -66,7 +67,7 @@ enum DispatchRequest {
 
 /// A handle for the dispatchers of a node. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Dispatch {
+pub(in crate::roles::queue) struct Dispatch {
     inner: Arc<Inner>,
 }
 
@@ -76,6 +77,7 @@ pub(super) struct Inner {
     waiting: Waiting,
     pub(super) script: Script,
     queues: Mutex<HashMap<Name, mpsc::Sender<DispatchRequest>>>,
+    alarms: Mutex<Alarms>,
     /// Whether consumers may wait for a queue at another node.
     shared: Box<dyn Fn(&Name) -> bool + Send + Sync>,
 }
@@ -93,7 +95,8 @@ impl Dispatch {
         shared: Box<dyn Fn(&Name) -> bool + Send + Sync>,
     ) -> Self {
         let script = Script::new(COMMANDS);
-        let inner = Inner { link, metrics, waiting, script, queues: Mutex::default(), shared };
+        let (queues, alarms) = (Mutex::default(), Mutex::default());
+        let inner = Inner { link, metrics, waiting, script, queues, alarms, shared };
         Self { inner: Arc::new(inner) }
     }
 
@@ -126,6 +129,11 @@ impl Dispatch {
             // If the channel is full, the dispatcher checks all the time anyway.
             drop(used.try_send(DispatchRequest::Look));
         }
+    }
+
+    /// The alarms that the calls have told.
+    pub(super) fn alarms(&self) -> &Mutex<Alarms> {
+        &self.inner.alarms
     }
 
     /// The name of Redis for error messages.
@@ -350,6 +358,9 @@ impl Task {
             return;
         };
         self.failed = 0;
+        if let Some(at_ms) = done.alarm_ms {
+            self.inner.alarms.lock().hear(&self.queue, at_ms);
+        }
         self.each = each.unwrap_or(self.each);
         self.inner.metrics.happened(&done.happened);
         let frees = self.answers.next_check_ms(&done, looked, kept);

@@ -154,13 +154,18 @@ impl Members {
             tracing::info!(%event, live, "the ring of queue nodes changed");
         }
         self.view.send_if_modified(|view| {
+            let has_restarted = beats.iter().any(|beat| {
+                view.beats
+                    .iter()
+                    .any(|old| old.node == beat.node && old.incarnation != beat.incarnation)
+            });
             view.beats = beats;
             if changed {
                 view.assignment = Arc::new(Assignment::of(&live));
                 view.live = live;
                 view.since = Instant::now();
             }
-            changed
+            changed || has_restarted
         });
     }
 
@@ -176,7 +181,7 @@ impl Members {
         self.name_conflict.lock().clone()
     }
 
-    /// The current view, with notifications when a node joins or leaves.
+    /// The current view, with notifications when a node joins, leaves or has restarted.
     pub(super) fn follow(&self) -> watch::Receiver<View> {
         self.view.subscribe()
     }

@@ -1,9 +1,11 @@
 //! Queues in Redis: any node can serve any queue; the ring determines where consumers wait.
 
+mod alarms;
 mod calls;
 mod chunking;
 mod dispatch;
 mod members;
+mod time;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,8 +20,9 @@ use dsync_core::queue::redis::{
     COMMANDS, Call, Calls, READS, Reply, decode, decode_query, encode_query, go_on,
 };
 use dsync_core::queue::{Command, Query, QueryResult, Stats, WITH_ONCE, partition_of};
+use dsync_core::spec::Spec;
 use dsync_core::unknown_outcome::UnknownOutcome;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Fault};
 use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -27,8 +30,11 @@ use tokio_util::sync::CancellationToken;
 
 use self::dispatch::Dispatch;
 use self::members::{LocalMember, Members, View};
+use super::schedules::{self, ScheduleHost as _};
 use super::serve::QueueService;
+use super::time_of_day::TimeOfDay;
 use super::waiting::Waiting;
+use super::without_effect;
 use crate::cluster::forward::Forwarder;
 use crate::roles::leader::answer_by;
 use crate::store::redis::{CONFIRM, RedisLink, Script};
@@ -45,6 +51,9 @@ const ATTEMPT: Duration = Duration::from_millis(300);
 const OWNER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the queues are listed again if Redis could not be reached.
 const AGAIN: Duration = Duration::from_secs(1);
+/// How long after its start a node holds pushes and pops back until a new store has raised its format.
+/// That does not happen while a node is missing, and until then no queue has defaults.
+const FIRST_RAISE: Duration = Duration::from_secs(4);
 /// Maximum number of calls in parallel for one query, so that other requests are not delayed.
 const READS_TOGETHER: usize = 8;
 /// Number of queues that are checked together, with a pause after them, so that others can use
@@ -59,6 +68,8 @@ pub struct RedisQueues {
     members: Members,
     link: RedisLink,
     reads: Arc<(Script, Script)>,
+    time_of_day: Arc<TimeOfDay>,
+    started: Instant,
     forwarder: Arc<Forwarder>,
     pub(super) stopping: CancellationToken,
 }
@@ -99,26 +110,39 @@ impl RedisQueues {
             members,
             link,
             reads: Arc::new((Script::new(COMMANDS), Script::new(READS))),
+            time_of_day: Arc::new(TimeOfDay::new(Arc::clone(&forwarder))),
+            started: Instant::now(),
             forwarder,
             stopping,
         };
         spawn(queues.clone().maintain());
+        let stop = &queues.stopping;
+        spawn(stop.clone().run_until_cancelled_owned(schedules::run(queues.clone())));
+        spawn(stop.clone().run_until_cancelled_owned(queues.clone().renew_alarms()));
         Ok(queues)
     }
 
-    /// Checks the queues of this node whenever the ring changes, so that their leases, delays and
-    /// lifetimes end in time even if nobody uses them.
+    /// Checks the queues of this node whenever the ring or the link changes, so that their leases,
+    /// delays and lifetimes end in time and their schedules fire, even if nobody uses them. After a
+    /// new connection Redis may have other data, and a node that has restarted has lost its alarms.
     async fn maintain(self) {
         let mut view = self.members.follow();
         let stop = self.link.stopped().clone();
         stop.run_until_cancelled(async {
             loop {
-                let checked = self.check_deadlines().await;
+                let check = async {
+                    let checked = self.check_deadlines().await;
+                    tokio::select! {
+                        changed = view.changed() => changed.is_ok(),
+                        () = tokio::time::sleep(AGAIN), if checked.is_err() => true,
+                    }
+                };
                 tokio::select! {
-                    changed = view.changed() => if changed.is_err() {
+                    biased;
+                    () = self.link.changed() => {}
+                    goes_on = check => if !goes_on {
                         return;
                     },
-                    () = tokio::time::sleep(AGAIN), if checked.is_err() => {}
                 }
             }
         })
@@ -129,9 +153,7 @@ impl RedisQueues {
         let (prefix, mut after) = (String::new(), None);
         loop {
             let page = Query::Queues { prefix: prefix.clone(), after, limit: u32::MAX };
-            let QueueReply::Seen { seen: QueryResult::Queues { items, more }, .. } =
-                self.read(&page).await?
-            else {
+            let QueryResult::Queues { items, more } = self.read(&page).await? else {
                 return Ok(());
             };
             let mine =
@@ -198,15 +220,20 @@ impl RedisQueues {
                 self.execute_command(head, &pending, until).await
             }
             QueueRequest::Read(query) => {
-                let seen = tokio::time::timeout_at(until, Box::pin(self.read(&query))).await;
-                let late = || {
-                    let text = format!("{} did not answer in time", self.link.name());
-                    Err(Fault::unavailable(text))
-                };
-                self.forwarder.answer(seen.unwrap_or_else(|_| late()))
+                let seen = self.query(&query, until).await;
+                let owner = query.queue().and_then(|queue| self.members.owner(partition_of(queue)));
+                let (owner, store) =
+                    (owner.map(String::from), StoreKind::Redis.as_str().to_owned());
+                self.forwarder.answer(seen.map(|seen| QueueReply::Seen { seen, owner, store }))
             }
             QueueRequest::Ring { queue } => {
                 self.forwarder.answer(Ok(QueueReply::Ring(self.ring(queue.as_ref()))))
+            }
+            QueueRequest::Schedule { queue, request } => {
+                Box::pin(self.schedule(head, (queue, request), until)).await
+            }
+            QueueRequest::Clock => {
+                self.forwarder.answer(Ok(QueueReply::Clock { wall_ms: self.forwarder.wall_ms() }))
             }
         }
     }
@@ -291,25 +318,29 @@ impl RedisQueues {
         pending: &PendingCommand,
         until: Instant,
     ) -> Option<Result<QueueReply, Fault>> {
-        if let Err(fault) = self.check_format(&pending.command) {
-            return Some(Err(fault));
-        }
+        let earlier = match self.in_active_format(&pending.command) {
+            Ok(earlier) => earlier,
+            Err(fault) => return Some(Err(fault)),
+        };
+        let command = earlier.as_ref().unwrap_or(&pending.command);
         let wait = pending.wait_until.saturating_duration_since(Instant::now());
-        if let (Some(durability), Command::Push { .. }) = (pending.durability, &pending.command) {
-            let named = super::serve::named(&pending.queue, &pending.command, self.once(pending));
+        if let (Some(durability), Command::Push { .. } | Command::Submit { .. }) =
+            (pending.durability, command)
+        {
+            let named = super::serve::named(&pending.queue, command, self.once(pending));
             let push = self.service.store.submit_durably(&pending.queue, named, Some(durability));
             let done = tokio::time::timeout_at(until, push).await;
             let done = done.unwrap_or_else(|_| Err(self.service.late()));
             let checked = done.and_then(|(outcome, durability)| {
                 let outcome = outcome.into_result()?;
-                self.service.count_command(&pending.command, &outcome);
+                self.service.count_command(command, &outcome);
                 Ok(QueueReply::Outcome { outcome, durability })
             });
             return Some(checked);
         }
         let me = self.members.owner(partition_of(&pending.queue));
         let moved = self.moved(&pending.queue, |now| now != me.as_ref());
-        let command = (&pending.command, self.once(pending));
+        let command = (command, self.once(pending));
         let done = self.service.execute_command(&pending.queue, command, wait, until);
         tokio::select! {
             biased;
@@ -320,9 +351,20 @@ impl RedisQueues {
         }
     }
 
-    /// Checks that the format of the store permits a command.
-    fn check_format(&self, command: &Command) -> Result<(), Fault> {
-        let since = command.spec().since;
+    /// The form of a command that the format of the store permits; `None`: the command as it is.
+    fn in_active_format(&self, command: &Command) -> Result<Option<Command>, Fault> {
+        let stays_new = || self.link.auto_upgrades() && self.started.elapsed() > FIRST_RAISE;
+        match self.check_format(command.spec()) {
+            Err(fault) if fault.code == Code::Incompatible || stays_new() => {
+                command.for_format(Format::FIRST).map(Some).ok_or(fault)
+            }
+            checked => checked.map(|()| None),
+        }
+    }
+
+    /// Checks that the format of the store permits a request.
+    fn check_format(&self, spec: Spec) -> Result<(), Fault> {
+        let since = spec.since;
         if since == Format::FIRST || since <= self.link.format() {
             return Ok(());
         }
@@ -330,7 +372,7 @@ impl RedisQueues {
         if self.link.auto_upgrades() || self.link.cluster().borrow().is_none() {
             return Err(Fault::unavailable(format!("{} is not ready yet", self.link.name())));
         }
-        Err(super::needs_upgrade(command))
+        Err(super::needs_upgrade(spec))
     }
 
     /// Whether all nodes that use this Redis support commands that are executed once.
@@ -354,28 +396,28 @@ impl RedisQueues {
         }
     }
 
-    async fn read(&self, query: &Query) -> Result<QueueReply, Fault> {
-        let (commands, reads) = &*self.reads;
-        let queue = query.queue();
-        if let Some(queue) = queue {
-            // Process expired leases and delays first.
-            let sweep = Calls::new(self.link.format(), queue, &[]).call(None);
-            let swept = self.link.run(commands, &sweep).await;
-            if let Ok(done) = decode(&[], swept.map_err(seen_nothing)?) {
-                self.service.metrics.happened(&done.happened);
-            }
+    /// Processes the expired leases and delays of a queue. Returns the time of Redis.
+    async fn sweep(&self, queue: &Name) -> Result<Option<u64>, Fault> {
+        let sweep = Calls::new(self.link.format(), queue, &[]).call(None);
+        let swept = self.link.run(&self.reads.0, &sweep).await.map_err(without_effect)?;
+        let done = decode(&[], swept).inspect(|done| self.service.metrics.happened(&done.happened));
+        Ok(done.ok().map(|done| done.now_ms))
+    }
+
+    async fn read(&self, query: &Query) -> Result<QueryResult, Fault> {
+        self.check_format(query.spec())?;
+        if let Some(queue) = query.queue() {
+            self.sweep(queue).await?;
         }
+        let reads = &self.reads.1;
         let calls = encode_query(query, None);
         let mut replies = Vec::with_capacity(calls.len());
         for some in calls.chunks(READS_TOGETHER) {
             for parts in join_all(some.iter().map(|call| self.read_all(reads, call))).await {
-                replies.extend(parts.map_err(seen_nothing)?);
+                replies.extend(parts.map_err(without_effect)?);
             }
         }
-        let seen = decode_query(query, replies).map_err(|why| Fault::new(Code::Internal, why))?;
-        let owner = queue.and_then(|queue| self.members.owner(partition_of(queue)));
-        let owner = owner.map(|node| node.to_string());
-        Ok(QueueReply::Seen { seen, owner, store: StoreKind::Redis.as_str().to_owned() })
+        decode_query(query, replies).map_err(|why| Fault::new(Code::Internal, why))
     }
 
     /// Executes one call and its follow-up calls.
@@ -418,11 +460,6 @@ struct PendingCommand {
     request: u128,
     durability: Option<dsync::api::Durability>,
     wait_until: Instant,
-}
-
-/// The fault for a read, which has no effect in any case.
-fn seen_nothing(fault: Fault) -> Fault {
-    Fault { effect: Effect::None, ..fault }
 }
 
 async fn hear_wakes(link: RedisLink, dispatch: Dispatch) {

@@ -1,0 +1,97 @@
+//! The time of day with Raft: the leader attends to all schedules, and keeps the difference between
+//! the time of day and cluster time in the log, by which jobs are due that were pushed for an instant.
+
+use std::time::Duration;
+
+use dsync_core::Fault;
+use dsync_core::name::Name;
+use dsync_core::queue::{Command, Query, QueryResult};
+use tokio::time::Instant;
+
+use super::{QueueState, RaftQueues};
+use crate::raft::ProposeError;
+use crate::roles::leader::read_fault;
+use crate::roles::proposer::Proposer;
+use crate::roles::queue::BUDGET;
+use crate::roles::queue::schedules::ScheduleHost;
+use crate::roles::queue::serve::QueueService;
+use crate::roles::queue::time_of_day::{OtherClocks, Reading, TimeOfDay, clock_of_node};
+
+/// The offset in the log is renewed if it is off by more.
+const OFFSET_ERROR_MAX_MS: u64 = 200;
+/// Time between two checks of the offset.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+impl RaftQueues {
+    /// Keeps the offset right while jobs depend on it. Cluster time stands still without a leader.
+    pub(super) async fn keep_clock(self) {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let leads = self.engine().leader_time().is_some();
+            if leads
+                && self.engine().peek(|state| state.machine.has_instants())
+                && let Err(fault) = self.set_clock(Instant::now() + BUDGET).await
+            {
+                tracing::debug!("cannot set the time of day: {}", fault.message);
+            }
+        }
+    }
+
+    /// Renews the offset in the log, if it is off.
+    pub(super) async fn set_clock(&self, until: Instant) -> Result<(), Fault> {
+        let now_ms = self.time_of_day.now_ms(self).await?;
+        let deposed = || read_fault(ProposeError::NotLeader(None));
+        let (_, cluster_ms) = self.engine().leader_time().ok_or_else(deposed)?;
+        let offset_ms = now_ms.wrapping_sub(cluster_ms).cast_signed();
+        let logged_ms = self.engine().peek(|state| state.machine.clock_offset_ms());
+        if logged_ms.abs_diff(offset_ms) <= OFFSET_ERROR_MAX_MS {
+            return Ok(());
+        }
+        let (any, command) = (Name::parse("queue", "clock")?, Command::SetClock { offset_ms });
+        let set = self.service.execute_command(&any, (&command, None), Duration::ZERO, until);
+        set.await.map(drop).map_err(crate::roles::queue::without_effect)
+    }
+}
+
+impl OtherClocks for RaftQueues {
+    fn other_clocks(&self) -> Vec<Reading<'_>> {
+        let forwarder = self.to_leader.forwarder();
+        let members = self.engine().members().into_iter();
+        let others = members.filter(|(member, _)| member.node != forwarder.node());
+        others.map(|(member, _)| clock_of_node(forwarder, forwarder.address_of(&member))).collect()
+    }
+}
+
+impl ScheduleHost for RaftQueues {
+    type Store = Proposer<QueueState>;
+
+    fn service(&self) -> &QueueService<Self::Store> {
+        &self.service
+    }
+
+    fn time_of_day(&self) -> &TimeOfDay {
+        &self.time_of_day
+    }
+
+    async fn query(&self, query: &Query, until: Instant) -> Result<QueryResult, Fault> {
+        let within = until.saturating_duration_since(Instant::now());
+        let now = self.engine().leader_time().map_or(0, |(_, t)| t);
+        let look = |state: &QueueState| state.machine.query(now, query);
+        self.engine().read(within, look).await.map_err(read_fault)
+    }
+
+    fn check_room(&self) -> Result<(), Fault> {
+        self.engine().check_room()
+    }
+
+    fn alarms(&self, max: usize) -> Vec<(u64, Name)> {
+        if self.engine().leader_time().is_none() {
+            return Vec::new();
+        }
+        let own = |(at, queue): (u64, &Name)| (at, queue.clone());
+        self.engine().peek(|state| state.machine.alarms().take(max).map(own).collect())
+    }
+
+    /// The machine always has the current alarms.
+    fn attended(&self, _: &Name) {}
+}

@@ -1,0 +1,114 @@
+//! Schedules with Redis. Every call of the script tells the alarm of its queue, and any node that has
+//! heard one attends to it. The node in charge hears all of its own, when it checks its queues.
+
+use std::time::Duration;
+
+use dsync::api::{Answer, QueueReply, QueueRequest, RequestHeader};
+use dsync_core::name::Name;
+use dsync_core::queue::{Query, QueryResult, partition_of};
+use dsync_core::schedule::ScheduleRequest;
+use dsync_core::{Effect, Fault};
+use futures::FutureExt as _;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::dispatch::Dispatch;
+use super::{MAINTAIN_BATCH, MAINTAIN_PAUSE, OWNER_TIMEOUT, RedisQueues};
+use crate::roles::queue::schedules::{self, ScheduleHost};
+use crate::roles::queue::serve::QueueService;
+use crate::roles::queue::time_of_day::{OtherClocks, Reading, TimeOfDay, clock_of_node};
+
+/// Alarms are read again after this time, so that those of deleted schedules do not pile up.
+const RENEW: Duration = Duration::from_secs(300);
+
+impl RedisQueues {
+    /// Executes a request at the node in charge, or here if that node does not answer.
+    pub(super) async fn schedule(
+        &self,
+        head: &RequestHeader,
+        (queue, request): (Name, ScheduleRequest),
+        until: Instant,
+    ) -> Answer<QueueReply> {
+        let owner = self.members.owner_elsewhere(partition_of(&queue)).filter(|_| head.hops == 0);
+        let mut is_in_doubt = false;
+        if let Some((_, address)) = owner {
+            let whole = QueueRequest::Schedule { queue: queue.clone(), request: request.clone() };
+            let patient = until.min(Instant::now() + OWNER_TIMEOUT * 2);
+            let sent = self.forwarder.forward_request(&address, head, whole, patient).await;
+            let answer = sent.unwrap_or_else(|fault| self.forwarder.answer(Err(fault)));
+            match &answer.result {
+                Err(fault) if fault.retryable => is_in_doubt = fault.effect == Effect::Unknown,
+                Ok(_) | Err(_) => return answer,
+            }
+        }
+        let here = async {
+            self.check_format(request.spec())?;
+            schedules::answer(self, &queue, (&request, head.request_id), until).await
+        };
+        let doubted = |fault: Fault| {
+            let effect =
+                if is_in_doubt && fault.retryable { Effect::Unknown } else { fault.effect };
+            Fault { effect, ..fault }
+        };
+        self.forwarder.answer(here.await.map_err(doubted))
+    }
+
+    pub(super) async fn renew_alarms(self) {
+        loop {
+            sleep(RENEW).await;
+            for some in self.alarms(usize::MAX).chunks(MAINTAIN_BATCH) {
+                for (_, queue) in some {
+                    self.attended(queue);
+                }
+                sleep(MAINTAIN_PAUSE).await;
+            }
+        }
+    }
+}
+
+impl OtherClocks for RedisQueues {
+    fn other_clocks(&self) -> Vec<Reading<'_>> {
+        // A call for any queue tells the time, and creates none.
+        let redis = async { self.sweep(&Name::parse("queue", "clock").ok()?).await.ok().flatten() };
+        let view = self.members.follow();
+        let view = view.borrow();
+        let others = view
+            .beats
+            .iter()
+            .filter(|beat| beat.is_live() && beat.node.as_str() != self.forwarder.node());
+        let nodes = others.map(|beat| clock_of_node(&self.forwarder, beat.address.clone()));
+        nodes.chain([redis.boxed()]).collect()
+    }
+}
+
+impl ScheduleHost for RedisQueues {
+    type Store = Dispatch;
+
+    fn service(&self) -> &QueueService<Dispatch> {
+        &self.service
+    }
+
+    fn time_of_day(&self) -> &TimeOfDay {
+        &self.time_of_day
+    }
+
+    async fn query(&self, query: &Query, until: Instant) -> Result<QueryResult, Fault> {
+        let seen = timeout_at(until, Box::pin(self.read(query))).await;
+        let late = || Fault::unavailable(format!("{} did not answer in time", self.link.name()));
+        seen.unwrap_or_else(|_| Err(late()))
+    }
+
+    /// The script refuses jobs while Redis is full.
+    fn check_room(&self) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    fn alarms(&self, max: usize) -> Vec<(u64, Name)> {
+        self.service.store.alarms().lock().first(max)
+    }
+
+    /// The dispatcher repeats its check until Redis has answered, and with that told the alarm.
+    fn attended(&self, queue: &Name) {
+        self.service.store.alarms().lock().forget(queue);
+        self.service.store.check_deadlines(queue);
+    }
+}

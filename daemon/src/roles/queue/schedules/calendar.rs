@@ -1,0 +1,147 @@
+//! Reads expressions and time zones, as cron does.
+
+use std::sync::LazyLock;
+
+use croner::Cron;
+use croner::parser::{CronParser, FixedTimeRule};
+use dsync_core::schedule::Timing;
+use dsync_core::{Code, Fault};
+use jiff::Timestamp;
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+
+/// Not those of the machine: nodes with other rules for a zone would run one time twice.
+static ZONES: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::bundled);
+
+/// The times of a schedule.
+#[derive(Debug)]
+pub(super) enum Times {
+    Cron(Box<Cron>, TimeZone),
+    Every { interval_ms: u64 },
+}
+
+impl Times {
+    pub(super) fn of(timing: &Timing) -> Result<Self, Fault> {
+        match timing {
+            Timing::Every { interval_ms } => Ok(Self::Every { interval_ms: *interval_ms }),
+            Timing::Cron { expression, zone } => {
+                let zone = ZONES.get(zone).map_err(|_| {
+                    Fault::new(Code::InvalidArgument, format!("there is no time zone {zone:?}"))
+                        .hint("use a name such as Europe/Berlin, America/New_York or UTC")
+                })?;
+                Ok(Self::Cron(Box::new(parse(expression)?), zone))
+            }
+        }
+    }
+
+    /// The first time after this one.
+    pub(super) fn after(&self, ms: u64) -> Option<u64> {
+        match self {
+            Self::Every { interval_ms } => {
+                (ms.checked_div(*interval_ms)? + 1).checked_mul(*interval_ms)
+            }
+            Self::Cron(cron, zone) => {
+                let from = whole_seconds(ms)?.to_zoned_datetime(zone.clone());
+                let next = cron.find_next_occurrence(&from, false).ok()?;
+                u64::try_from(next.timestamp().as_millisecond()).ok().filter(|next| *next > ms)
+            }
+        }
+    }
+}
+
+fn parse(expression: &str) -> Result<Cron, Fault> {
+    let invalid = |why: String| {
+        Fault::new(Code::InvalidArgument, format!("{expression:?} is not a cron expression: {why}"))
+            .hint("give minute, hour, day of the month, month and day of the week, as in '0 3 * * 1-5'")
+    };
+    let fields: Vec<&str> = expression.split_whitespace().collect();
+    let (wild_time, wild_day) = match fields.as_slice() {
+        [word] if word.starts_with('@') => (word.eq_ignore_ascii_case("@hourly"), true),
+        [minute, hour, day, _, weekday] => {
+            let any_wild = |both: [&str; 2]| both.iter().any(|field| field.starts_with('*'));
+            (any_wild([minute, hour]), any_wild([day, weekday]))
+        }
+        _ => return Err(invalid(format!("it has {} fields, not 5", fields.len()))),
+    };
+    // Cron looks only at the first character of a field: for daylight saving, and for whether either
+    // of the two days is enough.
+    let rule = if wild_time { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
+    let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(wild_day).build();
+    parser.parse(expression).map_err(|error| invalid(error.to_string()))
+}
+
+fn whole_seconds(ms: u64) -> Option<Timestamp> {
+    Timestamp::from_second(i64::try_from(ms / 1_000).ok()?).ok()
+}
+
+/// A time as in ids and headers: `2026-11-25T18:30:00Z`.
+pub(super) fn text(ms: u64) -> String {
+    whole_seconds(ms).unwrap_or(Timestamp::MAX).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn times(expression: &str, zone: &str) -> Result<Times, Fault> {
+        Times::of(&Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() })
+    }
+
+    /// The next three times in Berlin after a time in 2027, in UTC.
+    fn next(expression: &str, after: &str) -> String {
+        let times = times(expression, "Europe/Berlin").unwrap();
+        let after: Timestamp = format!("2027-{after}:00.5Z").parse().unwrap();
+        let first = times.after(u64::try_from(after.as_millisecond()).unwrap());
+        let all = std::iter::successors(first, |time| times.after(*time)).take(3);
+        all.map(|time| text(time)[5..16].to_owned()).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn a_fixed_time_in_the_gap_runs_once_right_after_it() {
+        assert_eq!(next("30 2 * * *", "03-27T00:00"), "03-27T01:30 03-28T01:00 03-29T00:30");
+        assert_eq!(next("0,30 2,3 * * *", "03-28T00:00"), "03-28T01:00 03-28T01:30 03-29T00:00");
+    }
+
+    #[test]
+    fn a_fixed_time_in_the_repeated_hour_runs_once() {
+        assert_eq!(next("30 2 * * *", "10-30T00:00"), "10-30T00:30 10-31T00:30 11-01T01:30");
+        assert_eq!(next("30 0-4/2 * * *", "10-31T00:00"), "10-31T00:30 10-31T03:30 10-31T23:30");
+        assert_eq!(next("30 2 * * *", "10-31T01:10"), "11-01T01:30 11-02T01:30 11-03T01:30");
+    }
+
+    #[test]
+    fn wildcard_hours_follow_real_time() {
+        assert_eq!(next("30 * * * *", "03-28T00:00"), "03-28T00:30 03-28T01:30 03-28T02:30");
+        assert_eq!(next("30 * * * *", "10-31T00:00"), "10-31T00:30 10-31T01:30 10-31T02:30");
+        assert_eq!(next("@hourly", "10-30T23:30"), "10-31T00:00 10-31T01:00 10-31T02:00");
+    }
+
+    #[test]
+    fn days_are_read_as_in_a_crontab() {
+        for sunday in ["0 12 * * 7", "0 12 * * 0", "0 12 * jan sun"] {
+            assert_eq!(next(sunday, "01-01T00:00"), "01-03T11:00 01-10T11:00 01-17T11:00");
+        }
+        assert_eq!(next("0 12 5 * 1", "01-01T00:00"), "01-04T11:00 01-05T11:00 01-11T11:00");
+        assert_eq!(next("0 12 */2 * 1", "01-01T00:00"), "01-11T11:00 01-25T11:00 02-01T11:00");
+        for daily in ["@daily", "@midnight"] {
+            assert_eq!(next(daily, "01-01T00:00"), "01-01T23:00 01-02T23:00 01-03T23:00");
+        }
+        assert_eq!(next("0 0 30 2 *", "01-01T00:00"), "");
+    }
+
+    #[test]
+    fn what_is_no_expression_or_no_zone_is_refused() {
+        for bad in [
+            "",
+            "* * * *",
+            "* * * * * *",
+            "60 * * * *",
+            "*/0 * * * *",
+            "@reboot",
+            "@x",
+            "ä * * * *",
+        ] {
+            assert_eq!(times(bad, "UTC").unwrap_err().code, Code::InvalidArgument, "{bad}");
+        }
+        assert!(times("@daily", "Europe/Berlim").unwrap_err().message.contains("Berlim"));
+    }
+}

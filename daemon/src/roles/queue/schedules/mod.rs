@@ -1,0 +1,91 @@
+//! Schedules, for every store: reads a record, lets the core decide, and swaps the record. Nodes that
+//! do so at the same time cannot harm each other, for only one swap succeeds.
+
+mod calendar;
+mod requests;
+mod scheduler;
+
+use dsync_core::name::Name;
+use dsync_core::queue::{
+    Command, JobId, Outcome, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
+};
+use dsync_core::schedule::Record;
+use dsync_core::{Code, Fault};
+use tokio::time::Instant;
+
+pub(super) use self::requests::answer;
+pub(super) use self::scheduler::run;
+use super::pops::Store;
+use super::serve::QueueService;
+use super::time_of_day::{OtherClocks, TimeOfDay};
+
+/// The first byte of a stored record, which says how the rest is encoded.
+const RECORD_VERSION: u8 = 1;
+
+/// What schedules need of a store and its nodes.
+pub(super) trait ScheduleHost: OtherClocks + Clone + Send + 'static {
+    /// Executes commands.
+    type Store: Store;
+
+    fn service(&self) -> &QueueService<Self::Store>;
+
+    fn time_of_day(&self) -> &TimeOfDay;
+
+    /// Answers a query with all that was acknowledged before.
+    fn query(
+        &self,
+        query: &Query,
+        until: Instant,
+    ) -> impl Future<Output = Result<QueryResult, Fault>> + Send;
+
+    /// Checks that the store has room for more data, unless it refuses that by itself.
+    fn check_room(&self) -> Result<(), Fault>;
+
+    /// The first queues whose schedules this node attends to, with the time at which it has to.
+    fn alarms(&self, max: usize) -> Vec<(u64, Name)>;
+
+    /// This node has attended to the schedules of a queue, so its alarm may be another one.
+    fn attended(&self, queue: &Name);
+}
+
+/// One page of records, and whether more follow.
+async fn records(
+    host: &impl ScheduleHost,
+    queue: &Name,
+    filter: ScheduleFilter,
+    until: Instant,
+) -> Result<(Vec<(JobId, StoredSchedule)>, bool), Fault> {
+    let query = Query::Schedules { queue: queue.clone(), filter };
+    let QueryResult::Schedules { items, more } = host.query(&query, until).await? else {
+        return Err(Fault::new(Code::Internal, "the reply belongs to another query"));
+    };
+    Ok((items, more))
+}
+
+/// Returns false if the record is not the expected one.
+async fn swap(
+    host: &impl ScheduleHost,
+    queue: &Name,
+    swap: ScheduleSwap,
+    until: Instant,
+) -> Result<bool, Fault> {
+    let (command, wait) = (Command::SwapSchedule(Box::new(swap)), std::time::Duration::ZERO);
+    let outcome = host.service().execute_command(queue, (&command, None), wait, until).await?;
+    Ok(outcome == Outcome::Swapped(true))
+}
+
+/// A new version of a record, which needs attention at its next time.
+fn encode(record: &Record) -> Result<StoredSchedule, Fault> {
+    let definition = postcard::to_extend(record, vec![RECORD_VERSION]).map_err(|error| {
+        Fault::new(Code::Internal, format!("cannot encode a schedule: {error}"))
+    })?;
+    Ok(StoredSchedule { stamp: rand::random(), next_ms: record.next_ms, definition })
+}
+
+fn decode(name: &JobId, stored: &StoredSchedule) -> Result<Record, Fault> {
+    let bytes = stored.definition.strip_prefix(&[RECORD_VERSION]);
+    bytes.and_then(|bytes| postcard::from_bytes(bytes).ok()).ok_or_else(|| {
+        Fault::new(Code::Internal, format!("the record of schedule {name} cannot be read"))
+            .hint("delete the schedule, and add it again")
+    })
+}

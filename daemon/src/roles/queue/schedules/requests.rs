@@ -1,0 +1,106 @@
+//! Answers the requests of users about schedules.
+
+use dsync::api::QueueReply;
+use dsync_core::Fault;
+use dsync_core::name::Name;
+use dsync_core::queue::{JobId, ScheduleFilter, ScheduleSwap, StoredSchedule};
+use dsync_core::schedule::{
+    Changed, Record, ScheduleChange, ScheduleReply, ScheduleRequest, ScheduleStatus, ScheduleView,
+    change,
+};
+use tokio::time::Instant;
+
+use super::calendar::{Times, text};
+use super::{ScheduleHost, decode, encode, records, swap};
+
+/// Executes a request at this node.
+///
+/// # Cancel safety
+/// A change that reached the store is executed nevertheless.
+pub(in crate::roles::queue) async fn answer(
+    host: &impl ScheduleHost,
+    queue: &Name,
+    (request, id): (&ScheduleRequest, u128),
+    until: Instant,
+) -> Result<QueueReply, Fault> {
+    if request.spec().needs_disk_space {
+        host.check_room()?;
+    }
+    let reply = match request {
+        ScheduleRequest::List { after } => {
+            let (page, more) =
+                records(host, queue, ScheduleFilter::After(after.clone()), until).await?;
+            let item =
+                |(name, stored): &(JobId, StoredSchedule)| Ok(view(name, decode(name, stored)?));
+            ScheduleReply::Page {
+                items: page.iter().map(item).collect::<Result<_, Fault>>()?,
+                more,
+            }
+        }
+        ScheduleRequest::Change { name, change } => loop {
+            if let Some(reply) = try_change(host, (queue, name), (change, id), until).await? {
+                break reply;
+            }
+        },
+    };
+    Ok(QueueReply::Schedule(reply))
+}
+
+/// `None`: the record was changed by someone else meanwhile.
+async fn try_change(
+    host: &impl ScheduleHost,
+    (queue, name): (&Name, &JobId),
+    (asked, id): (&ScheduleChange, u128),
+    until: Instant,
+) -> Result<Option<ScheduleReply>, Fault> {
+    let now_ms = host.time_of_day().now_ms(host).await?;
+    let (mut found, _) = records(host, queue, ScheduleFilter::Named(name.clone()), until).await?;
+    let stored = found.pop().map(|(_, stored)| stored);
+    let mut wanted = ScheduleSwap {
+        name: name.clone(),
+        expected: stored.as_ref().map(|stored| stored.stamp),
+        new: None,
+        job: None,
+    };
+    let (Changed { record, status }, is_new) = match stored.map(|stored| decode(name, &stored)) {
+        Some(Err(_)) if *asked == ScheduleChange::Delete => {
+            (Changed { record: None, status: ScheduleStatus::Deleted }, true)
+        }
+        old => {
+            let old = old.transpose()?;
+            let changed = decide((name, old.as_ref()), (asked, id), now_ms)?;
+            let is_new = changed.record != old;
+            (changed, is_new)
+        }
+    };
+    if is_new {
+        wanted.new = record.as_ref().map(encode).transpose()?;
+        if let (ScheduleStatus::Pushed(id), Some(record)) = (&status, &record) {
+            wanted.job = Some(record.schedule.job(name, id.clone(), &text(now_ms)));
+        }
+        if !swap(host, queue, wanted, until).await? {
+            return Ok(None);
+        }
+    }
+    let schedule = record.map(|record| Box::new(view(name, record)));
+    Ok(Some(ScheduleReply::Changed { status, schedule }))
+}
+
+fn decide(
+    (name, old): (&JobId, Option<&Record>),
+    (asked, id): (&ScheduleChange, u128),
+    now_ms: u64,
+) -> Result<Changed, Fault> {
+    let schedule = match asked {
+        ScheduleChange::Put(new) => Some(&new.schedule),
+        ScheduleChange::Resume => old.map(|old| &old.schedule),
+        ScheduleChange::Pause | ScheduleChange::Run | ScheduleChange::Delete => None,
+    };
+    let times = schedule.map(|schedule| Times::of(&schedule.timing)).transpose()?;
+    change((name, old), (asked, id), now_ms, &|ms| times.as_ref()?.after(ms))
+}
+
+fn view(name: &JobId, record: Record) -> ScheduleView {
+    let times = Times::of(&record.schedule.timing).ok();
+    record.view(name.clone(), &|ms| times.as_ref()?.after(ms))
+}

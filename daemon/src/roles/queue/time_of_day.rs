@@ -1,0 +1,122 @@
+//! The time of day that the queue nodes agree on. Their clocks are read only when it is needed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync::api::{QueueReply, QueueRequest, RequestHeader};
+use dsync_core::Fault;
+use dsync_core::schedule::{is_settled, time_of_day};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+use crate::cluster::forward::Forwarder;
+
+/// How long the other clocks have to answer.
+const ANSWER: Duration = Duration::from_secs(1);
+/// The clocks are read again after this time, while the last result is still used.
+const REFRESH: Duration = Duration::from_secs(2);
+/// How long a result is used.
+const VALID: Duration = Duration::from_secs(5);
+
+/// Reads another clock, in milliseconds since 1970; `None`: it did not answer.
+pub(super) type Reading<'a> = BoxFuture<'a, Option<u64>>;
+
+/// The clocks besides that of this node.
+pub(super) trait OtherClocks: Sync {
+    /// A reading of each.
+    fn other_clocks(&self) -> Vec<Reading<'_>>;
+}
+
+/// Reads the clock of the node at this address.
+pub(super) fn clock_of_node(forwarder: &Forwarder, address: String) -> Reading<'_> {
+    let read = async move {
+        let (head, until) = (RequestHeader::default(), Instant::now() + ANSWER);
+        let answer = forwarder.forward_request(&address, &head, QueueRequest::Clock, until).await;
+        if let Ok(QueueReply::Clock { wall_ms }) = answer.ok()?.result {
+            Some(wall_ms)
+        } else {
+            None
+        }
+    };
+    read.boxed()
+}
+
+/// A time of day, which the monotonic clock moves on.
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    ms: u64,
+    at: Instant,
+}
+
+impl Sample {
+    fn of(ms: u64) -> Self {
+        Self { ms, at: Instant::now() }
+    }
+
+    fn now_ms(self) -> u64 {
+        self.ms.saturating_add(u64::try_from(self.at.elapsed().as_millis()).unwrap_or(u64::MAX))
+    }
+}
+
+/// The time of day at one node.
+#[derive(Debug)]
+pub(super) struct TimeOfDay {
+    forwarder: Arc<Forwarder>,
+    last: Mutex<Option<Sample>>,
+    /// One caller reads the clocks; the others wait for its result.
+    reading: tokio::sync::Mutex<()>,
+}
+
+impl TimeOfDay {
+    pub(super) fn new(forwarder: Arc<Forwarder>) -> Self {
+        Self { forwarder, last: Mutex::default(), reading: tokio::sync::Mutex::default() }
+    }
+
+    /// Milliseconds since 1970.
+    ///
+    /// # Errors
+    /// `Unavailable` if no other clock answers.
+    pub(super) async fn now_ms(&self, others: &dyn OtherClocks) -> Result<u64, Fault> {
+        self.not_older_than(VALID, others).await
+    }
+
+    /// The same, but reads the clocks early, so that other callers need not wait for them.
+    pub(super) async fn refresh(&self, others: &dyn OtherClocks) -> Result<u64, Fault> {
+        self.not_older_than(REFRESH, others).await
+    }
+
+    async fn not_older_than(&self, age: Duration, others: &dyn OtherClocks) -> Result<u64, Fault> {
+        let known = || self.last.lock().filter(|last| last.at.elapsed() < age).map(Sample::now_ms);
+        if let Some(now_ms) = known() {
+            return Ok(now_ms);
+        }
+        let _reading = self.reading.lock().await;
+        if let Some(now_ms) = known() {
+            return Ok(now_ms);
+        }
+        let now_ms = self.read(others).await.ok_or_else(|| {
+            let me = self.forwarder.node();
+            Fault::unavailable(format!("{me} has no other clock to check the time of day against"))
+        })?;
+        *self.last.lock() = Some(Sample::of(now_ms));
+        Ok(now_ms)
+    }
+
+    async fn read(&self, others: &dyn OtherClocks) -> Option<u64> {
+        let mut asked: FuturesUnordered<_> = others.other_clocks().into_iter().collect();
+        let (expected, until) = (asked.len() + 1, Instant::now() + ANSWER);
+        // A reading counts from its arrival, so a slow answer is never ahead.
+        let mut samples = vec![Sample::of(self.forwarder.wall_ms())];
+        let readings =
+            |samples: &[Sample]| samples.iter().map(|one| one.now_ms()).collect::<Vec<_>>();
+        while !is_settled(&readings(&samples), expected) {
+            let Ok(Some(answer)) = timeout_at(until, asked.next()).await else { break };
+            samples.extend(answer.map(Sample::of));
+        }
+        let before = self.last.lock().map(Sample::now_ms);
+        time_of_day(&readings(&samples), expected, before)
+    }
+}

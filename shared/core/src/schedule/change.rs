@@ -1,0 +1,93 @@
+//! What the requests of users do to a record.
+
+use super::{Calendar, NewSchedule, Record, ScheduleChange, ScheduleStatus};
+use crate::fault::{Code, Fault};
+use crate::queue::JobId;
+
+/// Number of requests that a record remembers.
+const REQUESTS_KEPT: usize = 32;
+
+/// The result of a change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Changed {
+    /// The record after it. If it is the old one, there is nothing to write and no job to push.
+    pub record: Option<Record>,
+    /// What it did.
+    pub status: ScheduleStatus,
+}
+
+/// Applies the change that the request with this id asks for. `calendar` is that of the definition
+/// after the change.
+///
+/// # Errors
+/// `NotFound` if it needs a schedule and there is none; `InvalidArgument` if a new one has no time.
+pub fn change(
+    (name, old): (&JobId, Option<&Record>),
+    (change, request): (&ScheduleChange, u128),
+    now_ms: u64,
+    calendar: Calendar<'_>,
+) -> Result<Changed, Fault> {
+    let existing = || {
+        let missing = || Fault::new(Code::NotFound, format!("there is no schedule {name}"));
+        old.cloned().ok_or_else(missing)
+    };
+    let (mut record, status) = match change {
+        ScheduleChange::Put(new) => {
+            let status = old.map_or(ScheduleStatus::Created, |_| ScheduleStatus::Replaced);
+            (put(name, old, new, now_ms, calendar)?, status)
+        }
+        ScheduleChange::Pause => {
+            let paused = Record { is_paused: true, next_ms: None, problem: None, ..existing()? };
+            (paused, ScheduleStatus::Paused)
+        }
+        ScheduleChange::Resume => {
+            let old = existing()?;
+            let next_ms = old.next_ms.or_else(|| calendar(now_ms.max(old.last_ms.unwrap_or(0))));
+            (Record { is_paused: false, next_ms, ..old }, ScheduleStatus::Resumed)
+        }
+        ScheduleChange::Run => {
+            let id = JobId::parse(&format!("{name}@run-{request:032x}"))?;
+            (existing()?, ScheduleStatus::Pushed(id))
+        }
+        ScheduleChange::Delete => {
+            let status = old.map_or(ScheduleStatus::Unchanged, |_| ScheduleStatus::Deleted);
+            return Ok(Changed { record: None, status });
+        }
+    };
+    // Another change under the same id is another request.
+    let key = xxhash_rust::xxh3::xxh3_64(format!("{request} {change:?}").as_bytes());
+    if record.requests.contains(&key) {
+        return Ok(Changed { record: old.cloned(), status });
+    }
+    if old == Some(&record) && *change != ScheduleChange::Run {
+        return Ok(Changed { record: Some(record), status: ScheduleStatus::Unchanged });
+    }
+    record.requests.insert(0, key);
+    record.requests.truncate(REQUESTS_KEPT);
+    Ok(Changed { record: Some(record), status })
+}
+
+fn put(
+    name: &JobId,
+    old: Option<&Record>,
+    new: &NewSchedule,
+    now_ms: u64,
+    calendar: Calendar<'_>,
+) -> Result<Record, Fault> {
+    if calendar(now_ms).is_none() {
+        return Err(Fault::new(Code::InvalidArgument, "the expression matches no date")
+            .hint("check the day of the month and the month"));
+    }
+    let mut schedule = new.schedule.clone();
+    // The id is not a part of the definition.
+    schedule.job.job.id = name.clone();
+    let is_paused = new.is_paused.unwrap_or_else(|| old.is_some_and(|old| old.is_paused));
+    let last_ms = new.last_ms.max(old.and_then(|old| old.last_ms));
+    let pending =
+        old.filter(|old| old.schedule.timing == schedule.timing).and_then(|old| old.next_ms);
+    let after = new.next_ms.or(pending).map_or(now_ms, |first| first.saturating_sub(1));
+    let next_ms = if is_paused { None } else { calendar(after.max(last_ms.unwrap_or(0))) };
+    let problem = old.filter(|old| old.next_ms == next_ms).and_then(|old| old.problem.clone());
+    let requests = old.map(|old| old.requests.clone()).unwrap_or_default();
+    Ok(Record { schedule, is_paused, next_ms, last_ms, problem, requests })
+}

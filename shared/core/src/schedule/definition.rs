@@ -1,0 +1,141 @@
+//! What a user says about a schedule, and its limits.
+
+use serde::{Deserialize, Serialize};
+
+use super::{NAME_MAX, PAYLOAD_MAX, SCHEDULE_HEADER, SCHEDULED_AT_HEADER};
+use crate::fault::{Code, Fault};
+use crate::lock::DAY_MS;
+use crate::queue::{self, Command, IfExists, JobId, SCHEDULE_BYTES_MAX, Submission};
+
+/// Maximum length of an expression together with its zone.
+const TIMING_MAX: usize = 512;
+/// The longest interval.
+const INTERVAL_MAX_MS: u64 = 366 * DAY_MS;
+/// Maximum size of the job. The rest of a record is for the timing, and for what firing adds.
+const JOB_MAX: usize = SCHEDULE_BYTES_MAX - 2 * 1024;
+
+/// The definition of a schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    /// Its times.
+    pub timing: Timing,
+    /// What happens with times that were missed.
+    pub missed: Missed,
+    /// The job for each time. Its id is ignored.
+    pub job: Submission,
+}
+
+/// The times of a schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Timing {
+    /// As in a crontab.
+    Cron {
+        /// Five fields, or a word such as `@daily`.
+        expression: String,
+        /// Name of a time zone, such as `Europe/Berlin` or `UTC`.
+        zone: String,
+    },
+    /// The multiples of an interval since 1970.
+    Every {
+        /// Whole seconds, up to 366 days.
+        interval_ms: u64,
+    },
+}
+
+/// What happens with the times of a schedule that is more than a minute behind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Missed {
+    /// The latest one gets a job.
+    #[default]
+    RunOnce,
+    /// None gets a job, but for the latest one if it is at most a minute ago.
+    Skip,
+    /// The latest 1 000 get a job each, in order.
+    All,
+}
+
+impl Missed {
+    /// All policies.
+    pub const ALL: [Self; 3] = [Self::RunOnce, Self::Skip, Self::All];
+
+    /// The name in JSON, tables and arguments.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::RunOnce => "run-once",
+            Self::Skip => "skip",
+            Self::All => "all",
+        }
+    }
+}
+
+/// Checks the name of a schedule.
+///
+/// # Errors
+/// `InvalidArgument` if it is too long.
+pub fn check_name(name: &JobId) -> Result<(), Fault> {
+    let bytes = name.as_str().len();
+    if bytes > NAME_MAX {
+        let text = format!("the name of the schedule has {bytes} bytes, the limit is {NAME_MAX}");
+        return Err(Fault::new(Code::InvalidArgument, text));
+    }
+    Ok(())
+}
+
+impl Timing {
+    fn check(&self) -> Result<(), Fault> {
+        let text = match self {
+            Self::Cron { expression, zone } if expression.len() + zone.len() > TIMING_MAX => {
+                format!("the expression and its zone are longer than {TIMING_MAX} bytes")
+            }
+            Self::Every { interval_ms: ms }
+                if !(1..=INTERVAL_MAX_MS).contains(ms) || ms % 1_000 > 0 =>
+            {
+                format!("an interval cannot be {ms} ms: use whole seconds, from 1s to 366d")
+            }
+            Self::Cron { .. } | Self::Every { .. } => return Ok(()),
+        };
+        Err(Fault::new(Code::InvalidArgument, text))
+    }
+}
+
+impl Schedule {
+    /// Checks all that needs no calendar.
+    ///
+    /// # Errors
+    /// `InvalidArgument`, or `LimitReached` if the job is too large.
+    #[doc(hidden)]
+    pub fn check(&self, name: &JobId) -> Result<(), Fault> {
+        self.timing.check()?;
+        let Submission { job, options } = &self.job;
+        let is_timed = job.delay_ms > 0 || options.at_ms.is_some();
+        let is_single = options.fence.is_some() || options.history.is_some();
+        if is_timed || is_single || options.if_exists != IfExists::Keep {
+            let text = "the job of a schedule cannot have a delay, a time, a fence, a history, or \
+                        a rule for an id that exists";
+            return Err(Fault::new(Code::InvalidArgument, text));
+        }
+        for (what, bytes, max) in
+            [("payload", job.payload.len(), PAYLOAD_MAX), ("job", self.job.size(), JOB_MAX)]
+        {
+            if bytes > max {
+                let text =
+                    format!("the {what} of the schedule has {bytes} bytes, the limit is {max}");
+                return Err(Fault::new(Code::LimitReached, text));
+            }
+        }
+        let jobs = vec![self.job(name, name.clone(), "1970-01-01T00:00:00Z")];
+        queue::check(&Command::Submit { jobs })
+    }
+
+    /// The job with this id, for the time with this text.
+    #[doc(hidden)]
+    pub fn job(&self, name: &JobId, id: JobId, time: &str) -> Submission {
+        let mut one = self.job.clone();
+        one.job.id = id;
+        for (header, value) in [(SCHEDULE_HEADER, name.as_str()), (SCHEDULED_AT_HEADER, time)] {
+            one.job.headers.retain(|(other, _)| other != header);
+            one.job.headers.push((header.to_owned(), value.to_owned()));
+        }
+        one
+    }
+}

@@ -1,0 +1,40 @@
+//! Schedules, which push a job for each of their times. Pure: the time of day and the calendar are
+//! inputs.
+//!
+//! A store keeps one [`Record`] for each schedule, which it does not read. It replaces a record and
+//! pushes a job in one step, if the record is still the one that the node has read.
+//!
+//! # Invariants
+//! - **S1** No time gets two jobs: the step that pushes one moves the record past that time.
+//! - **S2** Every time gets its job if a node attends to it within [`GRACE_MS`]. After that,
+//!   [`Missed`] decides.
+//! - **S3** One wrong clock among three or more changes nothing: see [`time_of_day`].
+
+mod change;
+mod clock;
+mod definition;
+mod message;
+mod record;
+#[cfg(test)]
+mod tests;
+
+pub use change::{Changed, change};
+pub use clock::{is_settled, time_of_day};
+pub use definition::{Missed, Schedule, Timing, check_name};
+pub use message::{
+    NewSchedule, ScheduleChange, ScheduleReply, ScheduleRequest, ScheduleStatus, ScheduleView,
+};
+pub use record::{Calendar, Firing, Record, retry_ms};
+
+/// The header that tells a consumer the name of the schedule.
+pub const SCHEDULE_HEADER: &str = "dsync-schedule";
+/// The header that tells a consumer the time that a job is for.
+pub const SCHEDULED_AT_HEADER: &str = "dsync-scheduled-at";
+/// Maximum length of the name of a schedule in bytes. It is a part of the ids of its jobs.
+pub const NAME_MAX: usize = 64;
+/// Maximum size of the payload of a schedule.
+pub const PAYLOAD_MAX: usize = 64 * 1024;
+/// A time counts as missed if it has no job so long after it.
+pub const GRACE_MS: u64 = 60_000;
+/// Maximum number of missed times that get a job with [`Missed::All`]: the latest ones.
+pub const CATCH_UP_MAX: usize = 1_000;

@@ -1,0 +1,103 @@
+//! The state of a schedule, and what is to be done when its time has come.
+
+use std::collections::VecDeque;
+use std::iter::successors;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CATCH_UP_MAX, GRACE_MS, Missed, Schedule, ScheduleView};
+use crate::queue::JobId;
+
+/// The first time of a schedule after a given one, if there is any. Both are milliseconds since 1970.
+pub type Calendar<'a> = &'a dyn Fn(u64) -> Option<u64>;
+
+/// Number of times in a view.
+const SHOWN: usize = 3;
+
+/// A schedule as it is stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// Its definition.
+    pub schedule: Schedule,
+    /// It pushes no jobs.
+    pub is_paused: bool,
+    /// The first time that has no job yet; `None` while it is paused.
+    pub next_ms: Option<u64>,
+    /// The last time that has got its job.
+    pub last_ms: Option<u64>,
+    /// Why the next time could not get its job.
+    pub problem: Option<String>,
+    /// Identifies the last requests that have changed it, so that a repetition changes nothing.
+    pub requests: Vec<u64>,
+}
+
+/// One step of a schedule whose time has come.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Firing {
+    /// The record after it.
+    pub record: Record,
+    /// The time that gets a job.
+    pub time_ms: Option<u64>,
+    /// The number of times that get none, counted up to [`CATCH_UP_MAX`].
+    pub missed: usize,
+}
+
+impl Record {
+    /// The next step at `now_ms`; `None`: no time has come.
+    pub fn fire(&self, now_ms: u64, calendar: Calendar<'_>) -> Option<Firing> {
+        let pending = self.next_ms.filter(|pending| *pending <= now_ms)?;
+        let is_missed = |time: u64| now_ms - time > GRACE_MS;
+        let first_of_latest = |count| first_of_latest(count, (pending, now_ms), calendar);
+        let time = match self.schedule.missed {
+            _ if !is_missed(pending) => pending,
+            Missed::RunOnce | Missed::Skip => first_of_latest(1),
+            Missed::All => first_of_latest(CATCH_UP_MAX),
+        };
+        let time_ms = (self.schedule.missed != Missed::Skip || !is_missed(time)).then_some(time);
+        let passed = times(Some(pending), calendar).take_while(|one| *one <= time);
+        let missed = passed.filter(|one| Some(*one) != time_ms).take(CATCH_UP_MAX).count();
+        let (next_ms, last_ms) = (calendar(time), time_ms.or(self.last_ms));
+        Some(Firing {
+            record: Self { next_ms, last_ms, problem: None, ..self.clone() },
+            time_ms,
+            missed,
+        })
+    }
+
+    /// The public view.
+    pub fn view(self, name: JobId, calendar: Calendar<'_>) -> ScheduleView {
+        let Self { schedule, is_paused, next_ms, last_ms, problem, .. } = self;
+        let next_ms = times(next_ms, calendar).take(SHOWN).collect();
+        ScheduleView { name, schedule, is_paused, next_ms, last_ms, problem }
+    }
+}
+
+/// When a time that could not get its job is tried again: the later it is, the more seldom.
+pub fn retry_ms(pending_ms: u64, now_ms: u64) -> u64 {
+    now_ms + (now_ms.saturating_sub(pending_ms) / 4).clamp(1_000, GRACE_MS / 2)
+}
+
+fn times(first: Option<u64>, calendar: Calendar<'_>) -> impl Iterator<Item = u64> {
+    successors(first, move |time| calendar(*time))
+}
+
+/// The first of the latest `count` times from `pending` to `now_ms`. It looks back twice as far each
+/// round, because a walk from `pending` could take millions of steps.
+fn first_of_latest(count: usize, (pending, now_ms): (u64, u64), calendar: Calendar<'_>) -> u64 {
+    let mut back = GRACE_MS;
+    loop {
+        let is_all = now_ms - pending <= back;
+        let first = if is_all { Some(pending) } else { calendar(now_ms - back) };
+        let mut latest = VecDeque::new();
+        for time in times(first, calendar).take_while(|time| *time <= now_ms) {
+            if latest.len() == count {
+                latest.pop_front();
+            }
+            latest.push_back(time);
+        }
+        if is_all || latest.len() == count {
+            return latest.pop_front().unwrap_or(pending);
+        }
+        back = back.saturating_mul(2);
+    }
+}
