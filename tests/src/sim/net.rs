@@ -188,7 +188,17 @@ impl Network for SimNetwork {
         let Clock { begins, rate } = self.clock;
         begins + turmoil::sim_elapsed().unwrap_or_default() * rate / 1_000
     }
+
+    /// That of the second node is an hour ahead.
+    fn wall_time(&self) -> Option<Duration> {
+        let ahead =
+            Duration::from_secs(if self.host == node_name(1) { 3_600 } else { 0 });
+        Some(WALL_TIME_AT_START + ahead + turmoil::sim_elapsed().unwrap_or_default())
+    }
 }
+
+/// The time since 1970 at which a simulation begins.
+const WALL_TIME_AT_START: Duration = Duration::from_secs(1_800_000_000);
 
 struct SimListener {
     inner: TcpListener,

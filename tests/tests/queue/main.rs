@@ -20,3 +20,4 @@ mod redis_rest;
 mod redis_store;
 mod redis_topologies;
 mod redis_work;
+mod schedules;

@@ -6,6 +6,7 @@ use dsync::api::*;
 use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
 use dsync_core::queue::*;
+use dsync_core::schedule::{ScheduleReply, ScheduleRequest};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::{golden, hex};
 
@@ -202,6 +203,8 @@ fn requests_and_replies() {
         },
         QueueRequest::Read(Query::Stats { queue: name("q") }),
         QueueRequest::Ring { queue: Some(name("q")) },
+        QueueRequest::Schedule { queue: name("q"), request: ScheduleRequest::List { after: None } },
+        QueueRequest::Clock,
     ];
     let member =
         RingMember { node: "n".into(), address: "a:1".into(), partitions: 256, live: true };
@@ -219,6 +222,8 @@ fn requests_and_replies() {
             store: "raft".into(),
         },
         QueueReply::Ring(ring),
+        QueueReply::Schedule(ScheduleReply::Page { items: Vec::new(), more: false }),
+        QueueReply::Clock { wall_ms: 300 },
     ];
     let head = RequestHeader { request_id: 300, hops: 1, target: None };
     let request = NodeRequest::Queue { head, request: requests[2].clone() };
@@ -230,8 +235,8 @@ fn requests_and_replies() {
     ];
     insta::assert_snapshot!(
         [
-            golden(&requests, variants!(QueueRequest: Do Read Ring)),
-            golden(&replies, variants!(QueueReply: Outcome Seen Ring)),
+            golden(&requests, variants!(QueueRequest: Do Read Ring Schedule Clock)),
+            golden(&replies, variants!(QueueReply: Outcome Seen Ring Schedule Clock)),
             services.join("\n"),
         ]
         .concat()

@@ -9,6 +9,7 @@ mod golden_cache;
 mod golden_logs;
 mod golden_peer;
 mod golden_queue;
+mod golden_schedules;
 mod queue_samples;
 mod http;
 mod lock;

@@ -10,7 +10,7 @@ use dsync_core::lock::{Request, RequestKey};
 use dsync_core::name::Name;
 use dsync_core::queue::Command;
 
-use super::{golden, golden_cache, golden_queue};
+use super::{golden, golden_cache, golden_queue, golden_schedules};
 
 /// The name of a variant.
 fn variant(request: &impl std::fmt::Debug) -> String {
@@ -52,11 +52,16 @@ fn all() -> Vec<Kind> {
         kind(name, &QueueRequest::Do { queue, command, wait_ms: 1_000, durability: None })
     });
     let ring = kind("queue Ring".to_owned(), &QueueRequest::Ring { queue: None });
+    let schedules = golden_schedules::requests_all().into_iter().map(|request| {
+        let queue = Name::parse("queue", "q").unwrap_or_else(|e| panic!("{e}"));
+        kind(request.spec().name.to_owned(), &QueueRequest::Schedule { queue, request })
+    });
+    let queues = queues.chain([ring]).chain(schedules);
     let caches = golden_cache::requests_all().into_iter();
     let caches = caches.map(|request| kind(format!("cache {}", variant(&request)), &request));
     let admin = golden::admin_requests_all().into_iter();
     let admin = admin.map(|request| kind(format!("admin {}", variant(&request)), &request));
-    locks.chain(commands).chain(queues).chain([ring]).chain(caches).chain(admin).collect()
+    locks.chain(commands).chain(queues).chain(caches).chain(admin).collect()
 }
 
 /// Who may send it, whether it leaves a line in the audit log, and whether it may be repeated.

@@ -1,0 +1,158 @@
+//! Schedules in documents and tables.
+
+use dsync_core::name::Name;
+use dsync_core::queue::{JobId, Submission};
+use dsync_core::schedule::{ScheduleStatus, ScheduleView, Timing};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use crate::queue::{Payload, headers};
+use crate::view::{Cell, Table, View};
+use crate::{Answer, human};
+
+/// The definition and the state of a schedule.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct ScheduleFields {
+    /// Its times as in a crontab, unless it has an interval.
+    expression: Option<String>,
+    /// The time zone of the expression.
+    tz: Option<String>,
+    /// Its interval, unless it has an expression.
+    every_ms: Option<u64>,
+    /// Which missed times get a job: `run-once`, `skip` or `all`.
+    missed: &'static str,
+    /// It pushes no jobs.
+    paused: bool,
+    /// The first three times that have no job yet, in UTC; none while it is paused.
+    next: Vec<String>,
+    /// The last time that has got its job.
+    last: Option<String>,
+    /// Why its next time is overdue.
+    problem: Option<String>,
+    #[serde(flatten)]
+    pub(super) payload: Payload,
+    /// The priority of its jobs.
+    priority: u8,
+    /// Maximum number of deliveries; null: as the queue says.
+    max_attempts: Option<u32>,
+    /// Delay before the first retry; null: as the queue says.
+    backoff_ms: Option<u64>,
+    /// Time to live of a job.
+    ttl_ms: Option<u64>,
+    /// Time limit of a delivery.
+    time_limit_ms: Option<u64>,
+    /// How long the end of a job is kept; null: as the queue says.
+    retention_ms: Option<u64>,
+    /// The group of its jobs.
+    group: Option<String>,
+    /// Headers for the consumer.
+    headers: Map<String, Value>,
+}
+
+/// A time as in the ids of the jobs.
+fn time(ms: u64) -> String {
+    human::utc(ms).replace(".000Z", "Z")
+}
+
+impl ScheduleFields {
+    pub(super) fn of(view: &ScheduleView) -> Self {
+        let (expression, tz, every_ms) = match view.schedule.timing.clone() {
+            Timing::Cron { expression, zone } => (Some(expression), Some(zone), None),
+            Timing::Every { interval_ms } => (None, None, Some(interval_ms)),
+        };
+        let Submission { job, options } = &view.schedule.job;
+        Self {
+            expression,
+            tz,
+            every_ms,
+            missed: view.schedule.missed.as_str(),
+            paused: view.is_paused,
+            next: view.next_ms.iter().copied().map(time).collect(),
+            last: view.last_ms.map(time),
+            problem: view.problem.clone(),
+            payload: Payload::of(&job.payload, false),
+            priority: job.priority,
+            max_attempts: (!options.default_attempts).then_some(job.max_attempts),
+            backoff_ms: (!options.default_backoff).then_some(job.backoff.base_ms),
+            ttl_ms: (job.ttl_ms > 0).then_some(job.ttl_ms),
+            time_limit_ms: (options.timeout_ms > 0).then_some(options.timeout_ms),
+            retention_ms: options.retention_ms,
+            group: options.group.as_ref().map(Name::to_string),
+            headers: headers(&job.headers),
+        }
+    }
+
+    pub(super) fn when(&self) -> Cell {
+        let cron = self.expression.as_ref().zip(self.tz.as_ref());
+        let cron = cron.map(|(expression, zone)| format!("{expression} {zone}"));
+        Cell::or_none(
+            cron.or(self.every_ms.map(|ms| format!("every {}", human::ms(ms)))),
+            Cell::text,
+        )
+    }
+
+    pub(super) fn next(&self) -> Cell {
+        Cell::or_none(self.next.first(), Cell::text)
+    }
+
+    pub(super) fn state(&self) -> Cell {
+        match &self.problem {
+            Some(problem) => Cell::text(format!("overdue: {problem}")),
+            None => Cell::text(if self.paused { "paused" } else { "active" }),
+        }
+    }
+}
+
+/// A schedule after a change.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueScheduleChange {
+    /// Name of the queue.
+    queue: String,
+    /// Name of the schedule.
+    schedule: String,
+    /// `created`, `replaced`, `unchanged`, `paused`, `resumed`, `deleted` or `pushed`.
+    status: &'static str,
+    /// Id of the job that was pushed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+    #[serde(flatten)]
+    fields: Option<ScheduleFields>,
+}
+
+impl QueueScheduleChange {
+    pub(super) fn of(
+        queue: &Name,
+        name: &JobId,
+        status: &ScheduleStatus,
+        view: Option<&ScheduleView>,
+    ) -> Self {
+        Self {
+            queue: queue.to_string(),
+            schedule: name.to_string(),
+            status: status.as_str(),
+            id: if let ScheduleStatus::Pushed(id) = status { Some(id.to_string()) } else { None },
+            fields: view.map(ScheduleFields::of),
+        }
+    }
+}
+
+impl Answer for QueueScheduleChange {
+    const KIND: &'static str = "QueueScheduleChange";
+
+    fn view(&self) -> View {
+        let document = self.document();
+        if self.id.is_some() {
+            let columns = "QUEUE:queue,SCHEDULE:schedule,STATUS:status,ID:id";
+            return View::from(document).columns(columns).named("id");
+        }
+        let table =
+            Table::of(document.records(), "QUEUE:queue,SCHEDULE:schedule,STATUS:status,NEXT")
+                .fill("NEXT", self.fields.iter().map(ScheduleFields::next));
+        let view = View::from(document).table(table).named("schedule");
+        if self.fields.is_none() && self.status == ScheduleStatus::Unchanged.as_str() {
+            return view.note(format!("there is no schedule {}", self.schedule));
+        }
+        view
+    }
+}

@@ -1,0 +1,94 @@
+//! The verbs of schedules.
+
+mod add;
+mod control;
+mod documents;
+mod list;
+
+pub use add::Add;
+pub use control::{Delete, Pause, Resume, Run};
+pub use documents::QueueScheduleChange;
+use dsync::api::{QueueReply, QueueRequest};
+use dsync_core::Code;
+use dsync_core::name::Name;
+use dsync_core::queue::JobId;
+use dsync_core::schedule::{ScheduleChange, ScheduleReply, ScheduleRequest, ScheduleView};
+pub use list::{List, QueueScheduleList};
+
+use crate::{Backend, Call, Error, Result, Served};
+
+/// The verbs of `queue cron`, in the order of `--help`: see the [crate's documentation](crate).
+#[macro_export]
+macro_rules! cron_verbs {
+    ($then:ident) => {
+        $then! { cron:
+            // verb dsctl    HTTP
+            Add     own      derived;
+            List    derived  derived;
+            Pause   derived  derived;
+            Resume  derived  derived;
+            Run     derived  derived;
+            Delete  derived  derived;
+        }
+    };
+}
+
+async fn ask(
+    backend: &dyn Backend,
+    queue: &Name,
+    request: ScheduleRequest,
+) -> Result<Served<ScheduleReply>> {
+    request.check().map_err(Error::unsent)?;
+    let request = QueueRequest::Schedule { queue: queue.clone(), request };
+    let Served { reply, by } = backend.queue(request, Call::of(backend)).await?;
+    let QueueReply::Schedule(reply) = reply else { return Err(Error::unexpected(&by)) };
+    Ok(Served { reply, by })
+}
+
+/// Changes a schedule.
+pub async fn change(
+    backend: &dyn Backend,
+    queue: &Name,
+    name: &JobId,
+    change: ScheduleChange,
+) -> Result<QueueScheduleChange> {
+    let is_run = change == ScheduleChange::Run;
+    let explained = |error: Error| match error.clone().into_fault() {
+        fault if fault.code == Code::NotFound => error
+            .hint(format!("`dsctl queue cron list {queue}` lists the schedules"))
+            .http_hint("cron-list lists the schedules"),
+        fault if is_run && fault.code == Code::LimitReached => {
+            super::queue_full(queue, &fault.message)
+        }
+        _ => error,
+    };
+    let request = ScheduleRequest::Change { name: name.clone(), change };
+    let Served { reply, by } = ask(backend, queue, request).await.map_err(explained)?;
+    let ScheduleReply::Changed { status, schedule } = reply else {
+        return Err(Error::unexpected(&by));
+    };
+    Ok(QueueScheduleChange::of(queue, name, &status, schedule.as_deref()))
+}
+
+/// The schedules after a name, and whether more follow.
+async fn page(
+    backend: &dyn Backend,
+    queue: &Name,
+    after: Option<JobId>,
+) -> Result<(Vec<ScheduleView>, bool)> {
+    let Served { reply, by } = ask(backend, queue, ScheduleRequest::List { after }).await?;
+    let ScheduleReply::Page { items, more } = reply else { return Err(Error::unexpected(&by)) };
+    Ok((items, more))
+}
+
+/// All schedules of a queue, sorted by name.
+pub async fn all(backend: &dyn Backend, queue: &Name) -> Result<Vec<ScheduleView>> {
+    let mut all: Vec<ScheduleView> = Vec::new();
+    loop {
+        let (items, more) = page(backend, queue, all.last().map(|one| one.name.clone())).await?;
+        all.extend(items);
+        if !more {
+            return Ok(all);
+        }
+    }
+}

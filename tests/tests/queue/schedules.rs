@@ -1,0 +1,272 @@
+//! Schedules and instants on both stores, with real nodes: through faults, and with wrong clocks.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::time::{Duration, SystemTime};
+
+use dsync::api::{QueueReply, QueueRequest};
+use dsync::queue::{Job, Missed, Producer, Recurring, ScheduleStatus, Schedules};
+use dsync::{CallOptions, Code};
+use dsync_core::node::Role;
+use dsync_core::queue::{Command, Delivery, JobId, Limits};
+use dsync_core::schedule::SCHEDULED_AT_HEADER;
+use dsync_tests::jobs::QueueTestClient;
+use dsync_tests::jobs::test_client::job;
+use dsync_tests::process::node::http_get;
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, clock};
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR_S: u64 = 3_600;
+const LEASE: Duration = Duration::from_secs(600);
+
+/// Three nodes, each with a wall clock that the test can shift.
+struct Nodes {
+    cluster: Cluster,
+    user: QueueTestClient,
+    schedules: Schedules,
+    redis: Option<Redis>,
+}
+
+impl Nodes {
+    async fn start(on_redis: bool) -> Self {
+        let redis = if on_redis { Some(Redis::start(RedisPlan::default()).await) } else { None };
+        let lines = redis.as_ref().map_or("STORE=raft\n".to_owned(), |redis| {
+            format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port())
+        });
+        let cluster = Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() });
+        let client = cluster.client("user");
+        let schedules = Schedules::new(&client, "q").unwrap();
+        let mut nodes = Self { cluster, user: QueueTestClient::new(client, "q"), schedules, redis };
+        for at in 0..3 {
+            nodes.shift(at, 0);
+            let file = nodes.cluster.folder().join(format!("clock-{at}"));
+            nodes.cluster.node(at).environment = clock::environment(&file);
+        }
+        nodes.spawn().await;
+        nodes
+    }
+
+    async fn spawn(&mut self) {
+        self.cluster.spawn_all().await;
+        self.cluster.wait_until("schedules", async || self.schedules.list().await.ok()).await;
+    }
+
+    fn shift(&self, at: usize, seconds: i64) {
+        let [new, file] = ["clock.new".to_owned(), format!("clock-{at}")]
+            .map(|name| self.cluster.folder().join(name));
+        std::fs::write(&new, format!("{seconds:+}\n")).unwrap();
+        std::fs::rename(new, file).unwrap();
+    }
+
+    /// The node in charge of the queue.
+    async fn owner(&self) -> usize {
+        let find = async || {
+            let ring = QueueRequest::Ring { queue: Some(self.user.queue().clone()) };
+            let answer = self.user.client().queue(ring, CallOptions::default()).await.ok()?;
+            let Ok(QueueReply::Ring(ring)) = answer.result else { return None };
+            let is_whole = ring.members.iter().filter(|member| member.live).count() == 3;
+            self.cluster
+                .nodes
+                .iter()
+                .position(|node| is_whole && Some(&node.name) == ring.owner.as_ref())
+        };
+        self.cluster.wait_until("the node in charge", find).await
+    }
+
+    async fn next_job(&self) -> Delivery {
+        let pop = async || self.user.pop(1, LEASE, SECOND).await.pop();
+        self.cluster.wait_until("a job", pop).await
+    }
+
+    /// Acknowledges the next jobs, and adds their times.
+    async fn work(&self, count: usize, times: &mut Vec<u64>) {
+        for _ in 0..count {
+            let job = self.next_job().await;
+            times.push(time_of(&job));
+            self.user.ack(vec![job.receipt]).await;
+        }
+    }
+
+    async fn counted(&self, event: &str) -> u64 {
+        let (name, mut sum) =
+            (format!("dsync_queue_schedule_times_total{{event=\"{event}\"}} "), 0);
+        for node in &self.cluster.nodes {
+            let page = http_get(&node.metrics, "/metrics").await;
+            sum += page
+                .lines()
+                .find_map(|line| line.strip_prefix(&name))
+                .unwrap()
+                .parse::<u64>()
+                .unwrap();
+        }
+        sum
+    }
+}
+
+fn now_s() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()
+}
+
+/// The time that a job is for, in seconds since 1970.
+fn time_of(job: &Delivery) -> u64 {
+    let (_, text) = job.headers.iter().find(|(name, _)| name == SCHEDULED_AT_HEADER).unwrap();
+    assert!(job.receipt.id.as_str().ends_with(&format!("@{text}")), "{job:?}");
+    humantime::parse_rfc3339(text)
+        .unwrap()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap()
+        .as_secs()
+}
+
+fn assert_one_for_each_second(times: &[u64]) {
+    assert!(times.windows(2).all(|pair| pair[1] == pair[0] + 1), "{times:?}");
+}
+
+async fn each_time_has_one_job_through_a_failover_without_dedup(mut nodes: Nodes) {
+    let (owner, mut times) = (nodes.owner().await, Vec::new());
+    nodes.user.limit(Limits { dedup_ms: 0, ..Limits::default() }).await;
+    nodes.schedules.add("tick", Recurring::every(SECOND, Job::new("p"))).await.unwrap();
+    nodes.work(2, &mut times).await;
+    nodes.cluster.node(owner).kill();
+    nodes.work(3, &mut times).await;
+    nodes.cluster.node(owner).spawn();
+    nodes.work(4, &mut times).await;
+    assert_one_for_each_second(&times);
+}
+
+async fn one_wrong_clock_changes_nothing(nodes: Nodes) {
+    let (owner, mut times) = (nodes.owner().await, Vec::new());
+    nodes.shift(owner, 3_600);
+    nodes.schedules.add("tick", Recurring::every(SECOND, Job::new("p"))).await.unwrap();
+    nodes.work(2, &mut times).await;
+    nodes.shift(owner, -3_600);
+    nodes.work(4, &mut times).await;
+    assert_one_for_each_second(&times);
+    assert!(times[5] <= now_s(), "no job is early");
+}
+
+async fn after_an_outage_of_all_nodes_the_policy_decides(mut nodes: Nodes) {
+    // Half an hour is far from every time.
+    let start = now_s() / HOUR_S * HOUR_S;
+    let shift_all = |nodes: &Nodes, to: u64| {
+        (0..3).for_each(|at| nodes.shift(at, to.cast_signed() - now_s().cast_signed()));
+    };
+    nodes.owner().await;
+    shift_all(&nodes, start + HOUR_S / 2);
+    for missed in Missed::ALL {
+        let hourly = Recurring::cron("0 * * * *", "Europe/Berlin", Job::new(missed.as_str()));
+        nodes.schedules.add(missed.as_str(), hourly.missed(missed)).await.unwrap();
+    }
+    nodes.cluster.kill_all();
+    shift_all(&nodes, start + 3 * HOUR_S + HOUR_S / 2);
+    nodes.spawn().await;
+    let is_up_to_date = async || {
+        let all = nodes.schedules.list().await.ok()?;
+        all.iter().all(|one| one.next_ms[0] == (start + 4 * HOUR_S) * 1_000).then_some(())
+    };
+    nodes.cluster.wait_until("all schedules to catch up", is_up_to_date).await;
+    let jobs = nodes.user.pop(10, LEASE, Duration::ZERO).await;
+    let hours = |missed: Missed| {
+        let own = jobs.iter().filter(|job| job.payload == missed.as_str().as_bytes());
+        own.map(|job| (time_of(job) - start) / HOUR_S).collect::<Vec<_>>()
+    };
+    assert_eq!(Missed::ALL.map(hours), [vec![3], vec![], vec![1, 2, 3]]);
+    let is_counted = async || {
+        ([nodes.counted("fired").await, nodes.counted("missed").await] == [4, 5]).then_some(())
+    };
+    nodes.cluster.wait_until("the metrics", is_counted).await;
+}
+
+async fn a_full_queue_holds_a_schedule_back_and_says_so(nodes: Nodes) {
+    nodes.user.limit(Limits { max_jobs: 1, ..Limits::default() }).await;
+    nodes.user.create([job("other", "")]).await;
+    nodes.schedules.add("tick", Recurring::every(SECOND, Job::new("p"))).await.unwrap();
+    let stuck =
+        async || nodes.schedules.list().await.unwrap().pop().filter(|one| one.problem.is_some());
+    let stuck = nodes.cluster.wait_until("the problem", stuck).await;
+    assert_eq!((stuck.problem.as_deref(), stuck.last_ms), (Some("the queue is full"), None));
+    let other = nodes.next_job().await;
+    assert_eq!(nodes.counted("failed").await, 1);
+    nodes.user.ack(vec![other.receipt]).await;
+    assert_eq!(time_of(&nodes.next_job().await) * 1_000, stuck.next_ms[0]);
+}
+
+async fn a_schedule_is_paused_run_resumed_and_deleted(nodes: Nodes) {
+    let (schedules, user) = (&nodes.schedules, &nodes.user);
+    let tick = || Recurring::every(SECOND, Job::new("p").priority(3));
+    user.limit(Limits { dedup_ms: 0, ..Limits::default() }).await;
+    assert_eq!(schedules.add("tick", tick()).await, Ok(ScheduleStatus::Created));
+    schedules.pause("tick").await.unwrap();
+    assert_eq!(schedules.add("tick", tick()).await, Ok(ScheduleStatus::Unchanged));
+    user.moved(Command::Purge).await;
+    let run =
+        ["queue", "cron", "run", "q", "tick", "--request-id", "000000000000000000000000000000ab"];
+    nodes.cluster.dsctl(&run).await;
+    let job = nodes.next_job().await;
+    assert_eq!((job.receipt.id.to_string(), job.priority), (format!("tick@run-{}", run[6]), 3));
+    user.ack(vec![job.receipt]).await;
+    nodes.cluster.dsctl(&run).await;
+    assert_eq!(user.pop(1, LEASE, 2 * SECOND).await, [], "it is paused, and has run once");
+    let resumed = now_s();
+    schedules.resume("tick").await.unwrap();
+    assert!(time_of(&nodes.next_job().await) >= resumed, "the pause is not caught up");
+    assert_eq!(
+        [schedules.delete("tick").await, schedules.delete("tick").await],
+        [Ok(true), Ok(false)]
+    );
+    assert_eq!(schedules.list().await, Ok(Vec::new()));
+    assert_eq!(user.refused(Command::SetClock { offset_ms: 1 }).await.code, Code::InvalidArgument);
+}
+
+async fn many_schedules_are_listed_and_all_fire(nodes: Nodes) {
+    let names: Vec<String> = (100..220).map(|n| format!("s{n}")).collect();
+    let add = |name| nodes.schedules.add(name, Recurring::every(3 * SECOND, Job::new("p")));
+    futures::future::try_join_all(names.iter().map(|name| add(name.as_str()))).await.unwrap();
+    let have_fired = async || {
+        let all = nodes.schedules.list().await.ok()?;
+        all.iter().map(|one| one.last_ms.map(|_| one.name.to_string())).collect::<Option<Vec<_>>>()
+    };
+    assert_eq!(nodes.cluster.wait_until("a job of each", have_fired).await, names);
+}
+
+async fn an_instant_passes_while_all_nodes_are_down(mut nodes: Nodes) {
+    // Without Redis only the nodes have clocks, and these can skip the wait.
+    let (ahead, skipped) = if nodes.redis.is_some() { (2, 0) } else { (HOUR_S, 3_600) };
+    let producer = Producer::new(nodes.user.client(), "q").unwrap();
+    for (id, seconds) in [("later", 2 * HOUR_S), ("due", ahead)] {
+        let at = SystemTime::now() + Duration::from_secs(seconds);
+        producer.push(Job::new("").id(id).unwrap().at(at)).await.unwrap();
+    }
+    nodes.cluster.kill_all();
+    (0..3).for_each(|at| nodes.shift(at, skipped));
+    sleep(SECOND).await;
+    nodes.spawn().await;
+    assert_eq!(nodes.next_job().await.receipt.id, JobId::parse("due").unwrap());
+    assert_eq!(nodes.user.counts().await, [0, 1, 1, 0]);
+}
+
+/// One test of each scenario for each store.
+macro_rules! on_both {
+    ($($scenario:ident)*) => {
+        on_both!(@on_raft false; $($scenario)*);
+        on_both!(@on_redis true; $($scenario)*);
+    };
+    (@$store:ident $on_redis:literal; $($scenario:ident)*) => {
+        mod $store {
+            $(#[tokio::test]
+            async fn $scenario() {
+                super::$scenario(super::Nodes::start($on_redis).await).await;
+            })*
+        }
+    };
+}
+
+on_both! {
+    each_time_has_one_job_through_a_failover_without_dedup
+    one_wrong_clock_changes_nothing
+    after_an_outage_of_all_nodes_the_policy_decides
+    a_full_queue_holds_a_schedule_back_and_says_so
+    a_schedule_is_paused_run_resumed_and_deleted
+    many_schedules_are_listed_and_all_fire
+    an_instant_passes_while_all_nodes_are_down
+}

@@ -1,0 +1,80 @@
+//! The bytes of requests about schedules, and of their records in the stores.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use dsync_core::queue::JobId;
+use dsync_core::schedule::{
+    Missed, NewSchedule, Record, Schedule, ScheduleChange, ScheduleReply, ScheduleRequest,
+    ScheduleStatus, ScheduleView, Timing,
+};
+use dsync_tests::jobs::test_client::job;
+use dsync_tests::variants;
+use dsync_tests::wire::golden::golden;
+
+fn name() -> JobId {
+    JobId::parse("s").unwrap()
+}
+
+fn schedule() -> Schedule {
+    let timing = Timing::Cron { expression: "@daily".into(), zone: "UTC".into() };
+    Schedule { timing, missed: Missed::Skip, job: job("s", "p").into() }
+}
+
+fn changes() -> [ScheduleChange; 5] {
+    use ScheduleChange::{Delete, Pause, Put, Resume, Run};
+    let new = NewSchedule {
+        schedule: schedule(),
+        is_paused: Some(true),
+        next_ms: Some(2),
+        last_ms: Some(1),
+    };
+    [Put(Box::new(new)), Pause, Resume, Run, Delete]
+}
+
+/// One request of each kind.
+pub(super) fn requests_all() -> Vec<ScheduleRequest> {
+    let changes = changes().map(|change| ScheduleRequest::Change { name: name(), change });
+    changes.into_iter().chain([ScheduleRequest::List { after: Some(name()) }]).collect()
+}
+
+#[test]
+fn requests_replies_and_records() {
+    use ScheduleStatus::{Created, Deleted, Paused, Pushed, Replaced, Resumed, Unchanged};
+    let (is_paused, last_ms, problem) = (false, Some(1), Some("full".to_owned()));
+    let view = ScheduleView {
+        name: name(),
+        schedule: schedule(),
+        is_paused,
+        next_ms: vec![2],
+        last_ms,
+        problem: problem.clone(),
+    };
+    let record = Record {
+        schedule: schedule(),
+        is_paused,
+        next_ms: Some(2),
+        last_ms,
+        problem,
+        requests: vec![3],
+    };
+    let replies = [
+        ScheduleReply::Changed { status: Created, schedule: Some(Box::new(view.clone())) },
+        ScheduleReply::Page { items: vec![view], more: true },
+    ];
+    let statuses = [Created, Replaced, Unchanged, Paused, Resumed, Deleted, Pushed(name())];
+    let timings = [schedule().timing, Timing::Every { interval_ms: 1_000 }];
+    insta::assert_snapshot!(
+        [
+            golden(&requests_all()[4..], variants!(ScheduleRequest: Change List)),
+            golden(&changes(), variants!(ScheduleChange: Put Pause Resume Run Delete)),
+            golden(&replies, variants!(ScheduleReply: Changed Page)),
+            golden(
+                &statuses,
+                variants!(ScheduleStatus: Created Replaced Unchanged Paused Resumed Deleted Pushed)
+            ),
+            golden(&timings, variants!(Timing: Cron Every)),
+            golden(&Missed::ALL, variants!(Missed: RunOnce Skip All)),
+            format!("Record {:02x?}", postcard::to_stdvec(&record).unwrap()),
+        ]
+        .join("\n")
+    );
+}
