@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use dsd::raft::runtime::seed_this_thread;
 use dsync::Client;
+use dsync::queue::{Job, Missed, Recurring, Schedules};
 use dsync_core::config::CacheConfig;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::queue::Delivery;
 use dsync_core::tunable_limit::draw;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -19,6 +21,7 @@ use super::backups::{restore, save_in_peace};
 use super::faults::{links_schedule, schedule};
 use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation};
 use super::invariants::ask_and_compare;
+use super::queue_groups::hold_groups;
 use super::trace::Trace;
 use crate::jobs::test_client::job;
 use crate::jobs::{Findings, Load, Mix, QueueTestClient};
@@ -91,14 +94,56 @@ async fn work(client: Client, seed: u64, trace: &Trace) -> Findings {
     let peace = Instant::now() + FAULTS_UNTIL;
     let queue = Name::parse("queue", "work").expect("a queue's name");
     let load = Load::start(|_| client.clone(), &queue, seed, MIX);
-    let found = load.judge(&client, &queue, true).await;
-    sleep_until(peace).await;
+    let (found, (), ()) = tokio::join!(
+        biased;
+        load.judge(&client, &queue, true),
+        tick(&client, peace, seed),
+        Box::pin(hold_groups(&client, peace, seed)),
+    );
     let user = QueueTestClient::new(client.clone(), "work");
     user.audit().await;
     come_back(&user.at("saved")).await;
     let nodes = ask_and_compare(&client, NODES, trace, seed).await;
     assert_eq!(nodes.len(), NODES, "seed {seed}: a node did not answer");
     found
+}
+
+/// A schedule runs through the faults, and has pushed one job for each second in the end.
+async fn tick(client: &Client, peace: Instant, seed: u64) {
+    const SECOND: Duration = Duration::from_secs(1);
+    let schedules = Schedules::new(client, "ticks").expect("a queue's name");
+    let each_second = || Recurring::every(SECOND, Job::new("")).missed(Missed::All);
+    while schedules.add("tick", each_second()).await.is_err() {
+        sleep_until(Instant::now() + SECOND).await;
+    }
+    let first_ms = loop {
+        if let Some(first) = schedules.list().await.ok().and_then(|mut all| all.pop()) {
+            break first.next_ms.first().copied().expect("it has times");
+        }
+    };
+    sleep_until(peace).await;
+    let last_ms = async || schedules.list().await.ok()?.pop()?.last_ms;
+    while last_ms().await < Some(first_ms + 10_000) {
+        sleep_until(Instant::now() + SECOND).await;
+    }
+    schedules.pause("tick").await.expect("paused in peace");
+    let user = QueueTestClient::new(client.clone(), "ticks");
+    assert_eq!(user.stats().await.totals.duplicates, 0, "seed {seed}: a time was pushed twice");
+    // All times are on one day: `tick@2027-01-15T08:00:01Z`.
+    let second = |job: &Delivery| {
+        let (_, time) = job.receipt.id.as_str().split_once('T').expect("the id has the time");
+        let parts = time.trim_end_matches('Z').split(':');
+        parts.fold(0, |all, part| all * 60 + part.parse::<u64>().expect("a number"))
+    };
+    let of_the_day = |ms: u64| ms / 1_000 % 86_400;
+    let mut seconds = Vec::new();
+    while let jobs @ [_, ..] = user.pop(1_000, SECOND * 600, Duration::ZERO).await.as_slice() {
+        seconds.extend(jobs.iter().map(second));
+    }
+    let (first, last) =
+        (seconds.first().copied().unwrap_or(0), of_the_day(last_ms().await.unwrap_or(0)));
+    assert!(first <= of_the_day(first_ms), "seed {seed}: the first time has no job");
+    assert_eq!(seconds, (first..=last).collect::<Vec<_>>(), "seed {seed}");
 }
 
 /// What a backup has comes back, and nothing else.
