@@ -48,17 +48,29 @@ mod call;
 mod consumer;
 mod error;
 mod guard;
+mod handle;
 mod heartbeat;
 mod job;
 mod producer;
+mod schedules;
+mod source;
+mod stop;
+mod turns;
 mod worker;
 
 pub use crate::api::Durability;
-pub use batch::Batcher;
+pub use batch::{Batcher, SubmissionBatcher};
 pub use consumer::{Consumer, ConsumerOptions};
-pub use dsync_core::public_api::queue::{Backoff, JobId, NewJob, Receipt, State};
+pub use dsync_core::public_api::queue::{
+    Backoff, IfExists, JobDetails, JobEnd, JobId, JobLookup, JobResult, NewJob, Rate, Receipt,
+    Settings, State, Submission,
+};
+pub use dsync_core::public_api::queue::{Missed, ScheduleStatus, ScheduleView};
 pub use error::{PushAllError, QueueError};
 pub use guard::{Delivered, JobGuard};
+pub use handle::{Finished, Queue};
 pub use job::Job;
 pub use producer::{Producer, Pushed, Status};
+pub use stop::StopReason;
+pub use schedules::{Recurring, Schedules};
 pub use worker::Failure;

@@ -1,10 +1,12 @@
 //! Job queues.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use dsync::lock::Token;
 use dsync::queue::{
-    Backoff, Batcher, Consumer, ConsumerOptions, Delivered, Durability, Failure, Job, JobGuard,
-    JobId, NewJob, Producer, PushAllError, Pushed, QueueError, Receipt, State, Status,
+    Backoff, Batcher, Consumer, ConsumerOptions, Delivered, Durability, Failure, Finished,
+    IfExists, Job, JobGuard, JobId, JobLookup, NewJob, Producer, PushAllError, Pushed, Queue,
+    QueueError, Receipt, Settings, State, Status, StopReason, Submission, SubmissionBatcher,
 };
 use dsync::{Client, Fault, Name};
 
@@ -79,6 +81,58 @@ async fn work(job: Delivered) -> Result<(), Failure> {
     }
 }
 
+async fn produce_with_options(producer: &Producer) -> Result<bool, QueueError> {
+    let job = job()?.at(SystemTime::UNIX_EPOCH).if_exists(IfExists::Replace).group("ada")?;
+    let job = job.time_limit(Duration::from_secs(60)).retention(Duration::from_secs(60));
+    let job = job.fence(Token(7)).named_fence("mailer", Token(7))?;
+    drop::<Option<Finished>>(producer.push_and_wait(&job, Duration::ZERO).await?);
+    let mut batcher = SubmissionBatcher::new();
+    let full: Option<Vec<Submission>> = batcher.add(job.into_submission());
+    if batcher.is_empty() || batcher.len() > 1 {
+        drop(full);
+    }
+    let pushed: Vec<Pushed> = producer.submit(batcher.take()).await?;
+    Ok(pushed.iter().any(|one| one.status.is_refusal()))
+}
+
+async fn manage(client: &Client) -> Result<(), QueueError> {
+    let queue = Queue::new(client, "mails")?;
+    let _: &Name = queue.name();
+    queue.create().await?;
+    let settings: Settings = queue.settings().await?;
+    queue.configure(settings).await?;
+    let _: bool = queue.clear_fence(Some("mailer")).await?;
+    drop::<JobLookup>(queue.lookup("welcome-17").await?);
+    drop::<Option<Finished>>(queue.wait("welcome-17", Duration::ZERO).await?);
+    let _: State = queue.cancel("welcome-17").await?;
+    queue.run_now("welcome-17").await?;
+    queue.reschedule("welcome-17", Duration::ZERO).await?;
+    queue.reschedule_at("welcome-17", SystemTime::UNIX_EPOCH).await?;
+    queue.force_release("welcome-17", "its host is gone").await
+}
+
+async fn report(client: &Client, job: Delivered) -> Result<(), QueueError> {
+    let queues = [("mails", 3), ("reports", 1)];
+    let consumer = Consumer::weighted(client, &queues, consumer_options())?;
+    let _: Option<&Name> = consumer.queues().next();
+    let (_, _): (Option<&str>, Option<Duration>) = (job.group(), job.time_limit());
+    let _: Option<StopReason> = job.stop_reason();
+    job.progress("half").await?;
+    job.set_result("sent")
+}
+
+fn finished() -> [Finished; 3] {
+    [
+        Finished::Done(any::<Option<Vec<u8>>>()),
+        Finished::Cancelled,
+        Finished::Dead { cause: any::<String>(), errors: any::<Vec<String>>() },
+    ]
+}
+
+fn stop_reason() -> [StopReason; 3] {
+    [StopReason::LeaseLost, StopReason::Cancelled, StopReason::TimeLimit(any::<Duration>())]
+}
+
 fn longest(backoff: Backoff) -> Duration {
     Duration::from_millis(backoff.max_ms)
 }
@@ -111,14 +165,26 @@ fn pushed() -> Pushed {
     Pushed { id: any::<JobId>(), status: any::<Status>(), durability: any::<Durability>() }
 }
 
-fn queue_error() -> [QueueError; 3] {
+fn queue_error() -> [QueueError; 7] {
     [
         QueueError::Full { queue: any::<Name>(), limit: any::<String>() },
         QueueError::Stale { receipt: any::<Receipt>() },
         QueueError::Fault(any::<Fault>()),
+        QueueError::Exists { queue: any::<Name>(), id: any::<JobId>(), state: any::<State>() },
+        QueueError::StaleFence { queue: any::<Name>(), largest: any::<u64>() },
+        QueueError::NoSuchJob { queue: any::<Name>(), id: any::<JobId>() },
+        QueueError::WrongState { queue: any::<Name>(), id: any::<JobId>(), state: any::<State>() },
     ]
 }
 
-fn status() -> [Status; 3] {
-    [Status::Created, Status::Duplicate(any::<State>()), Status::Refused(any::<String>())]
+fn status() -> [Status; 7] {
+    [
+        Status::Created,
+        Status::Duplicate(any::<State>()),
+        Status::Refused(any::<String>()),
+        Status::Replaced,
+        Status::Follows,
+        Status::Exists(any::<State>()),
+        Status::StaleFence(any::<u64>()),
+    ]
 }

@@ -10,15 +10,20 @@
     reason = "a test fails by panicking"
 )]
 
+mod by_id;
 mod cluster;
 mod control;
 mod failures;
+mod groups;
 mod ids;
 mod leases;
+mod library;
 mod limits;
+mod options;
 mod order;
 mod views;
 mod waiting;
+mod weights;
 
 /// One test of each scenario for each store.
 macro_rules! suite {
@@ -57,4 +62,12 @@ suite! {
         who_goes_away_takes_nothing_along;
     views: looks_show_what_is_there counts_follow_a_job queues_are_listed_by_name
         an_unknown_queue_is_empty;
+    options: a_taken_id_is_kept_refused_replaced_or_followed a_replacement_begins_the_delay_anew
+        a_year_ahead_and_an_instant defaults_fill_what_is_left_out a_stale_fence_adds_nothing
+        a_rate_below_one_a_second an_ack_is_repeated_without_a_dedup_window;
+    by_id: waiting_jobs_are_cancelled_and_moved a_job_is_taken_from_its_consumer
+        progress_and_results_reach_the_producer a_cancellation_and_a_time_limit_stop_the_handler;
+    groups: one_of_a_group_at_a_time_in_order three_of_a_group_among_many_consumers
+        a_large_group_does_not_hold_up_a_small_one;
+    weights: queues_are_served_by_their_weights an_idle_consumer_leases_only_what_it_gets;
 }

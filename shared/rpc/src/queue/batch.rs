@@ -1,11 +1,42 @@
 //! Splits many jobs into commands that a node accepts. Pure.
 
-use dsync_core::queue::{BATCH_BYTES_MAX, BATCH_MAX, NewJob};
+use dsync_core::queue::{BATCH_BYTES_MAX, BATCH_MAX, NewJob, Submission};
 
 use crate::codec::FRAME_MAX_CLIENT;
 
 /// Maximum size of the jobs in one command; the frame also has a header.
 const WIRE_MAX: usize = FRAME_MAX_CLIENT - 64 * 1024;
+
+/// What a batch has used of its limits.
+#[derive(Debug, Default)]
+struct Fill {
+    bytes: usize,
+    wire: usize,
+}
+
+impl Fill {
+    fn of(job: &NewJob, wire: usize) -> Self {
+        let headers: usize = job.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+        Self { bytes: job.payload.len() + headers, wire }
+    }
+
+    /// Adds a job of that size. If it does not fit, returns the jobs before it.
+    fn add<T>(&mut self, jobs: &mut Vec<T>, size: &Self, job: T) -> Option<Vec<T>> {
+        let fits = jobs.len() < BATCH_MAX
+            && self.bytes + size.bytes <= BATCH_BYTES_MAX
+            && self.wire + size.wire <= WIRE_MAX;
+        let full = (!fits && !jobs.is_empty()).then(|| self.take(jobs));
+        jobs.push(job);
+        self.bytes += size.bytes;
+        self.wire += size.wire;
+        full
+    }
+
+    fn take<T>(&mut self, jobs: &mut Vec<T>) -> Vec<T> {
+        *self = Self::default();
+        std::mem::take(jobs)
+    }
+}
 
 /// Collects jobs for one push.
 ///
@@ -15,8 +46,14 @@ const WIRE_MAX: usize = FRAME_MAX_CLIENT - 64 * 1024;
 #[derive(Debug, Default)]
 pub struct Batcher {
     jobs: Vec<NewJob>,
-    bytes: usize,
-    wire: usize,
+    fill: Fill,
+}
+
+/// A [`Batcher`] for jobs with their options.
+#[derive(Debug, Default)]
+pub struct SubmissionBatcher {
+    jobs: Vec<Submission>,
+    fill: Fill,
 }
 
 impl Batcher {
@@ -28,22 +65,40 @@ impl Batcher {
     /// Adds a job. If it does not fit, returns the collected jobs, which must be pushed first.
     #[must_use = "the jobs given back must be pushed"]
     pub fn add(&mut self, job: NewJob) -> Option<Vec<NewJob>> {
-        let headers: usize = job.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-        let (bytes, wire) = (job.payload.len() + headers, job.size());
-        let fits = self.jobs.len() < BATCH_MAX
-            && self.bytes + bytes <= BATCH_BYTES_MAX
-            && self.wire + wire <= WIRE_MAX;
-        let full = (!fits && !self.jobs.is_empty()).then(|| self.take());
-        self.jobs.push(job);
-        self.bytes += bytes;
-        self.wire += wire;
-        full
+        self.fill.add(&mut self.jobs, &Fill::of(&job, job.size()), job)
     }
 
     /// Returns and removes the collected jobs.
     pub fn take(&mut self) -> Vec<NewJob> {
-        (self.bytes, self.wire) = (0, 0);
-        std::mem::take(&mut self.jobs)
+        self.fill.take(&mut self.jobs)
+    }
+
+    /// Number of collected jobs.
+    pub fn len(&self) -> usize {
+        self.jobs.len()
+    }
+
+    /// True if there are no collected jobs.
+    pub fn is_empty(&self) -> bool {
+        self.jobs.is_empty()
+    }
+}
+
+impl SubmissionBatcher {
+    /// An empty batch.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds a job. If it does not fit, returns the collected jobs, which must be pushed first.
+    #[must_use = "the jobs given back must be pushed"]
+    pub fn add(&mut self, job: Submission) -> Option<Vec<Submission>> {
+        self.fill.add(&mut self.jobs, &Fill::of(&job.job, job.size()), job)
+    }
+
+    /// Returns and removes the collected jobs.
+    pub fn take(&mut self) -> Vec<Submission> {
+        self.fill.take(&mut self.jobs)
     }
 
     /// Number of collected jobs.
@@ -99,6 +154,17 @@ mod tests {
             check(&command).unwrap();
             assert!(postcard::to_stdvec(&command).unwrap().len() < FRAME_MAX_CLIENT - 1_024);
         }
+    }
+
+    #[test]
+    fn the_options_of_jobs_count_for_the_frame() {
+        let name = "n".repeat(255);
+        let job = Job::new(vec![7; 700]).group(&name).unwrap();
+        let job = job.named_fence(&name, crate::lock::Token(1)).unwrap().into_submission();
+        let mut batcher = SubmissionBatcher::new();
+        let jobs = (0..=BATCH_MAX).find_map(|_| batcher.add(job.clone())).unwrap();
+        let frame = postcard::to_stdvec(&Command::Submit { jobs }).unwrap();
+        assert!(frame.len() < FRAME_MAX_CLIENT - 1_024);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Outcome, Query, QueryResult, Stats};
+use dsync_core::queue::{Command, JobId, JobLookup, Outcome, Query, QueryResult, Stats};
 use dsync_core::{Code, Fault};
 
 use super::error::QueueError;
@@ -39,21 +39,41 @@ pub(super) async fn ask(
     let options = CallOptions { timeout, request_id: opts.request_id, target: None };
     match client.queue(request, options).await?.result? {
         QueueReply::Outcome { outcome, durability } => Ok((outcome, durability)),
-        other @ (QueueReply::Seen { .. } | QueueReply::Ring(_)) => Err(unexpected(&other)),
+        other @ (QueueReply::Seen { .. }
+        | QueueReply::Ring(_)
+        | QueueReply::Schedule(_)
+        | QueueReply::Clock { .. }) => Err(unexpected(&other)),
+    }
+}
+
+/// Sends a query.
+pub(super) async fn read(client: &Client, query: Query) -> Result<QueryResult, QueueError> {
+    let options = CallOptions { timeout: client.call_timeout(), ..CallOptions::default() };
+    match client.queue(QueueRequest::Read(query), options).await?.result? {
+        QueueReply::Seen { seen, .. } => Ok(seen),
+        other => Err(unexpected(&other)),
     }
 }
 
 /// The counts of a queue; `None`: it does not exist.
 pub(super) async fn stats(client: &Client, queue: &Name) -> Result<Option<Stats>, QueueError> {
-    let request = QueueRequest::Read(Query::Stats { queue: queue.clone() });
-    let options = CallOptions { timeout: client.call_timeout(), ..CallOptions::default() };
-    let reply = client.queue(request, options).await?.result?;
-    let QueueReply::Seen { seen: QueryResult::Stats(stats), .. } = reply else {
-        return Err(unexpected(&reply));
-    };
+    let seen = read(client, Query::Stats { queue: queue.clone() }).await?;
+    let QueryResult::Stats(stats) = seen else { return Err(unexpected(&seen)) };
     Ok(stats)
 }
 
-fn unexpected(reply: &QueueReply) -> QueueError {
+/// What a queue knows under an id; `whole`: with all of the payload.
+pub(super) async fn lookup(
+    client: &Client,
+    queue: &Name,
+    id: &JobId,
+    whole: bool,
+) -> Result<JobLookup, QueueError> {
+    let seen = read(client, Query::Lookup { queue: queue.clone(), id: id.clone(), whole }).await?;
+    let QueryResult::Lookup(found) = seen else { return Err(unexpected(&seen)) };
+    Ok(found)
+}
+
+pub(super) fn unexpected(reply: &impl std::fmt::Debug) -> QueueError {
     Fault::new(Code::Incompatible, format!("unexpected reply: {reply:?}")).into()
 }

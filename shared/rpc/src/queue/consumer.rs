@@ -4,36 +4,35 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::name::Name;
-use dsync_core::queue::{
-    Command, DEFAULT_LEASE_MS, DELAY_MAX_MS, Delivery, Outcome, Popped, Settled,
-};
-use tokio::runtime::Handle;
+use dsync_core::queue::DELAY_MAX_MS;
+use dsync_core::{Code, Fault};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::call::{CommandOptions, ask};
 use super::error::QueueError;
 use super::guard::JobGuard;
+use super::source::{SLICE, Source, Taken};
+use super::turns::Turns;
 use crate::client::Client;
-use crate::dial::millis;
 
-/// Pause after an empty answer that came before the end of the wait, for example from a paused
-/// queue.
-const EMPTY_PAUSE: Duration = Duration::from_millis(250);
 /// Longest wait: clocks cannot count to `Duration::MAX`.
 const WAIT_MAX: Duration = Duration::from_millis(DELAY_MAX_MS);
-/// Longest wait of one request: proxies cut connections that are silent for 10 s, and a frozen node
-/// is noticed only after the wait.
-const SLICE: Duration = Duration::from_secs(5);
-/// A pop may arrive this much later than the command that returns its jobs.
-const OVERTAKEN: Duration = Duration::from_millis(150);
+/// Maximum number of queues of a consumer: while it is idle, it has a request waiting at each.
+const QUEUES_MAX: usize = 100;
+/// The waits at several queues end this long before one of them is expected to have a job.
+const BEFORE_DUE: Duration = Duration::from_millis(100);
+/// Shortest pause between two rounds in which no queue had a job.
+const ROUND_MIN: Duration = Duration::from_millis(5);
 
 /// Options of a consumer.
 #[derive(Debug, Clone)]
 pub struct ConsumerOptions {
     /// Lease of each job: if this program dies, another consumer gets the job after this time. 100
-    /// ms to 24 h.
+    /// ms to 24 h; zero: the default of the queue, or else 30 s.
     pub lease: Duration,
     /// Number of jobs that [`Consumer::run`] processes at the same time.
     pub concurrency: u32,
@@ -45,9 +44,9 @@ pub struct ConsumerOptions {
 }
 
 impl ConsumerOptions {
-    /// A lease of 30 s, one job at a time, and a grace period of 30 s.
+    /// The lease of the queue, one job at a time, and a grace period of 30 s.
     pub fn new(name: impl Into<String>) -> Self {
-        let (lease, grace) = (Duration::from_millis(DEFAULT_LEASE_MS), Duration::from_secs(30));
+        let (lease, grace) = (Duration::ZERO, Duration::from_secs(30));
         Self { lease, concurrency: 1, name: name.into(), grace }
     }
 
@@ -73,12 +72,13 @@ impl ConsumerOptions {
     }
 }
 
-/// Pops jobs from one queue; clones are the same consumer.
+/// Pops jobs from one queue or several; clones are the same consumer.
 #[derive(Debug, Clone)]
 pub struct Consumer {
     pub(super) client: Client,
-    queue: Name,
-    name: Name,
+    first: Name,
+    sources: Arc<[Source]>,
+    turns: Arc<Mutex<Turns>>,
     pub(super) options: ConsumerOptions,
     pub(super) stop: CancellationToken,
     /// Ends the grace period.
@@ -93,15 +93,60 @@ impl Consumer {
     /// # Errors
     /// `InvalidArgument`: a name is not valid.
     pub fn new(client: &Client, queue: &str, options: ConsumerOptions) -> Result<Self, QueueError> {
-        let (queue, name) = (Name::parse("queue", queue)?, Name::parse("consumer", &options.name)?);
-        let (stop, stop_now) = (CancellationToken::new(), CancellationToken::new());
-        let unheard = Arc::new(watch::Sender::new(0));
-        Ok(Self { client: client.clone(), queue, name, options, stop, stop_now, unheard })
+        Self::weighted(client, &[(queue, 1)], options)
     }
 
-    /// The queue.
+    /// Creates a consumer of up to 100 queues, each with a weight. Those that have jobs are served
+    /// in proportion to their weights; one that is empty or paused leaves its share to the others.
+    /// The concurrency is that of all together.
+    ///
+    /// # Errors
+    /// `InvalidArgument`: a name is not valid or comes twice, a weight is 0, or there are no queues
+    /// or too many.
+    pub fn weighted(
+        client: &Client,
+        queues: &[(&str, u32)],
+        options: ConsumerOptions,
+    ) -> Result<Self, QueueError> {
+        let invalid = |why: String| QueueError::from(Fault::new(Code::InvalidArgument, why));
+        let (Some((first, _)), ..=QUEUES_MAX) = (queues.first(), queues.len()) else {
+            let count = queues.len();
+            return Err(invalid(format!("a consumer has 1 to {QUEUES_MAX} queues, not {count}")));
+        };
+        let unheard = Arc::new(watch::Sender::new(0));
+        let mut sources: Vec<Source> = Vec::new();
+        for (queue, weight) in queues {
+            let queue = Name::parse("queue", queue)?;
+            if *weight == 0 {
+                return Err(invalid(format!("the weight of {queue} is 0; the least is 1")));
+            }
+            if sources.iter().any(|source| source.queue == queue) {
+                return Err(invalid(format!("the queue {queue} is named twice")));
+            }
+            let (consumer, unheard) = (Name::parse("consumer", &options.name)?, unheard.clone());
+            let (client, lease) = (client.clone(), options.lease);
+            sources.push(Source { client, queue, consumer, lease, unheard });
+        }
+        Ok(Self {
+            client: client.clone(),
+            first: Name::parse("queue", first)?,
+            sources: sources.into(),
+            turns: Arc::new(Mutex::new(Turns::new(queues.iter().map(|(_, weight)| *weight)))),
+            options,
+            stop: CancellationToken::new(),
+            stop_now: CancellationToken::new(),
+            unheard,
+        })
+    }
+
+    /// The queue; of several, the first.
     pub fn queue(&self) -> &Name {
-        &self.queue
+        &self.first
+    }
+
+    /// All its queues.
+    pub fn queues(&self) -> impl Iterator<Item = &Name> {
+        self.sources.iter().map(|source| &source.queue)
     }
 
     /// Pops the next job; waits at most `wait` for one. `None`: there was none, or the queue is
@@ -117,7 +162,8 @@ impl Consumer {
         Ok(self.next_batch(1, wait).await?.into_iter().next())
     }
 
-    /// Like [`Self::next`], but pops up to `max` of the available jobs (maximum 1 000).
+    /// Like [`Self::next`], but pops up to `max` of the available jobs (maximum 1 000). With
+    /// several queues, they are the share of one of them.
     ///
     /// # Errors
     /// See [`Self::next`].
@@ -126,95 +172,66 @@ impl Consumer {
     /// See [`Self::next`].
     pub async fn next_batch(&self, max: u32, wait: Duration) -> Result<Vec<JobGuard>, QueueError> {
         let until = Instant::now() + wait.min(WAIT_MAX);
+        if let [only] = &*self.sources {
+            return only.wait(max, until).await;
+        }
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            let slice = left.min(SLICE);
-            let begun = Instant::now();
-            let sent = self.client.net().boot_time();
-            let (popped, mut unheard) = self.pop(max, slice).await?;
-            let jobs = self.still_held(popped.jobs, sent).await?;
-            unheard.armed = false;
-            if !jobs.is_empty() {
+            let Taken { jobs, next } = self.ask_in_turn(max).await?;
+            let now = Instant::now();
+            if !jobs.is_empty() || now >= until {
                 return Ok(jobs);
             }
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Ok(Vec::new());
+            // Jobs that are expected are taken in the next round, one after the other. Else queues
+            // with equal rates would answer together, and those given back would waste the rate.
+            let due = next.unwrap_or(Duration::MAX).max(ROUND_MIN);
+            if due <= BEFORE_DUE * 2 {
+                tokio::time::sleep_until(until.min(now + due)).await;
+                continue;
             }
-            if begun.elapsed() < slice / 2 {
-                tokio::time::sleep(EMPTY_PAUSE.min(left)).await;
+            let wait = due.saturating_sub(BEFORE_DUE).min(SLICE);
+            let jobs = self.wait_at_all(until.min(now + wait)).await?;
+            if !jobs.is_empty() || Instant::now() >= until {
+                return Ok(jobs);
             }
         }
     }
 
-    /// The jobs of a pop that was sent at this time. It is unknown when it was answered: it may
-    /// have waited, and this program may have been paused since. So if necessary, the leases are
-    /// first renewed, and jobs that another consumer may have are skipped.
-    async fn still_held(
-        &self,
-        jobs: Vec<Delivery>,
-        mut sent: Duration,
-    ) -> Result<Vec<JobGuard>, QueueError> {
-        let lease = self.options.lease;
-        let mut held = vec![Settled::Done; jobs.len()];
-        if !jobs.is_empty() && self.client.net().boot_time().saturating_sub(sent) > lease / 10 {
-            let receipts = jobs.iter().map(|job| job.receipt.clone()).collect();
-            let extend = Command::Extend { receipts, lease_ms: millis(lease) };
-            sent = self.client.net().boot_time();
-            let opts = CommandOptions {
-                timeout: Some(self.client.call_timeout().min(lease)),
-                ..CommandOptions::default()
-            };
-            let (outcome, _) = ask(&self.client, &self.queue, extend, opts).await?;
-            let Outcome::Settled(settled) = outcome else { return Err(QueueError::of(outcome)) };
-            held = settled;
-        }
-        let held = jobs.into_iter().zip(held).filter(|(_, held)| *held == Settled::Done);
-        let guard = |(job, _)| JobGuard::new(&self.client, &self.queue, job, lease, sent);
-        Ok(held.map(guard).collect())
-    }
-
-    /// Sends one pop with its own request id, which only its repetitions share. Its jobs are
-    /// returned unless the caller receives them.
-    async fn pop(&self, max: u32, wait: Duration) -> Result<(Popped, PendingPop<'_>), QueueError> {
-        let request: u128 = rand::random();
-        let command = Command::Pop {
-            request,
-            max,
-            lease_ms: millis(self.options.lease),
-            ack: false,
-            consumer: self.name.clone(),
-        };
-        let opts = CommandOptions { wait, request_id: request, ..CommandOptions::default() };
-        let runtime = Handle::current();
-        let mut unheard = PendingPop { consumer: self, request, runtime, armed: true };
-        let answer = ask(&self.client, &self.queue, command, opts).await;
-        // Without an answer, it may have taken jobs.
-        unheard.armed = answer.as_ref().is_err_and(QueueError::is_in_doubt);
-        let (outcome, _) = answer?;
-        unheard.armed = false;
-        let Outcome::Popped(popped) = outcome else { return Err(QueueError::of(outcome)) };
-        unheard.armed = !popped.jobs.is_empty();
-        Ok((popped, unheard))
-    }
-
-    /// Returns the jobs of an abandoned pop.
-    fn give_back(&self, request: u128, runtime: &Handle) {
-        let (client, queue, unheard) =
-            (self.client.clone(), self.queue.clone(), Arc::clone(&self.unheard));
-        unheard.send_modify(|count| *count += 1);
-        runtime.spawn(async move {
-            let give_back = Command::GiveBack { request };
-            // If this is not received, the leases end.
-            let given = ask(&client, &queue, give_back.clone(), CommandOptions::default()).await;
-            if matches!(given, Ok((Outcome::Moved(0), _))) {
-                // The pop may still have been in flight; by then, its node knows that nobody waits
-                // for it.
-                tokio::time::sleep(OVERTAKEN).await;
-                drop(ask(&client, &queue, give_back, CommandOptions::default()).await);
+    /// Asks one queue after the other without waiting, until one has jobs.
+    async fn ask_in_turn(&self, max: u32) -> Result<Taken, QueueError> {
+        let order = self.turns.lock().order(max, self.client.net().boot_time());
+        let mut next = None;
+        for (at, share) in order {
+            let Some(source) = self.sources.get(at) else { continue };
+            let taken = source.take(share, Duration::ZERO).await;
+            self.count(at, taken.as_ref().map_or(0, |taken| taken.jobs.len()));
+            let taken = taken?;
+            if !taken.jobs.is_empty() {
+                return Ok(taken);
             }
-            unheard.send_modify(|count| *count -= 1);
-        });
+            next = next.into_iter().chain(taken.next).min();
+        }
+        Ok(Taken { jobs: Vec::new(), next })
+    }
+
+    /// Waits at all queues for one job. The other pops are then abandoned, which returns a job that
+    /// one of them got at the same moment.
+    async fn wait_at_all(&self, until: Instant) -> Result<Vec<JobGuard>, QueueError> {
+        let mut waits = FuturesUnordered::new();
+        for (at, source) in self.sources.iter().enumerate() {
+            waits.push(async move { (at, source.wait(1, until).await) });
+        }
+        while let Some((at, jobs)) = waits.next().await {
+            let jobs = jobs?;
+            if !jobs.is_empty() {
+                self.count(at, jobs.len());
+                return Ok(jobs);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    fn count(&self, at: usize, jobs: usize) {
+        self.turns.lock().count(at, jobs, self.client.net().boot_time());
     }
 
     /// Waits until the jobs of abandoned calls are returned. If the program exits before that,
@@ -239,23 +256,5 @@ impl Consumer {
     pub fn shutdown_now(&self) {
         self.stop.cancel();
         self.stop_now.cancel();
-    }
-}
-
-/// A pop in flight. If it is dropped after the node has answered, the node does not notice, so the
-/// jobs must be returned.
-struct PendingPop<'a> {
-    consumer: &'a Consumer,
-    request: u128,
-    /// Where it began: it may be dropped in a thread without a runtime.
-    runtime: Handle,
-    armed: bool,
-}
-
-impl Drop for PendingPop<'_> {
-    fn drop(&mut self) {
-        if self.armed {
-            self.consumer.give_back(self.request, &self.runtime);
-        }
     }
 }

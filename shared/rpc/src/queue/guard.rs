@@ -2,24 +2,31 @@
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dsync_core::Code;
 use dsync_core::lock::Lease;
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Delivery, JobId, Outcome, Receipt, Settled};
+use dsync_core::queue::{
+    Command, Delivery, GROUP_HEADER, JobId, JobResult, Outcome, Receipt, Settled, check,
+};
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::call::{CommandOptions, ask};
+use super::call::{CommandOptions, ask, lookup};
 use super::error::QueueError;
 use super::heartbeat;
+use super::stop::{StopReason, TimeLimit};
 use crate::client::Client;
 use crate::dial::millis;
 
 /// Maximum sleep before the clock is checked again: tokio's timers stop while the machine is
 /// suspended, but the lease continues.
 pub(super) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Time for asking why a lease is not extended: meanwhile another consumer may have the job.
+const ASKING_WHY: Duration = Duration::from_millis(500);
 
 /// The shared state of a job.
 pub(super) struct JobLease {
@@ -29,7 +36,12 @@ pub(super) struct JobLease {
     lease: Mutex<Lease>,
     /// Locked while the lease is being extended.
     pub(super) extending: tokio::sync::Mutex<()>,
+    /// Cancelled when `stop` is set.
     lost: CancellationToken,
+    stop: OnceLock<StopReason>,
+    limit: Option<TimeLimit>,
+    /// What the ack will leave for the producer.
+    result: Mutex<Option<JobResult>>,
 }
 
 /// A delivered job, for reading; clones share it. It does not renew the lease: this is done by its
@@ -90,12 +102,43 @@ impl JobLease {
         held.acknowledge(sent, lease);
     }
 
-    pub(super) fn lose(&self) {
+    /// Stops the job for good. The first reason counts.
+    pub(super) fn stop(&self, reason: StopReason) {
+        let reason = self.stop_reason().unwrap_or(reason);
+        self.stop.get_or_init(|| reason);
         self.lost.cancel();
     }
 
+    pub(super) fn stop_reason(&self) -> Option<StopReason> {
+        let by_clock = || StopReason::by_clock(self.now(), self.lease().deadline(), self.limit);
+        self.stop.get().copied().or_else(by_clock)
+    }
+
+    /// The time for which the work may go on without another extension.
     pub(super) fn time_left(&self) -> Duration {
-        if self.lost.is_cancelled() { Duration::ZERO } else { self.lease().left(self.now()) }
+        if self.lost.is_cancelled() {
+            return Duration::ZERO;
+        }
+        let limit = self.limit.map_or(Duration::MAX, |limit| limit.end);
+        self.lease().deadline().min(limit).saturating_sub(self.now())
+    }
+
+    /// Sends a command that only a consumer may send who may go on; if it is stale, stops the job.
+    pub(super) async fn go_on(
+        &self,
+        command: Command,
+        options: CommandOptions,
+    ) -> Result<(), QueueError> {
+        let answer = self.settle(command, options).await.map(drop);
+        if let Err(QueueError::Stale { receipt }) = &answer
+            && self.stop_reason().is_none()
+        {
+            let client = self.client.clone().timeout(ASKING_WHY);
+            let found = lookup(&client, &self.queue, &receipt.id, false).await;
+            let reason = found.map(|found| StopReason::of_stale(&found, receipt.token));
+            self.stop(reason.unwrap_or(StopReason::LeaseLost));
+        }
+        answer
     }
 
     /// Sends a command for this delivery.
@@ -176,7 +219,47 @@ impl Delivered {
         self.0.lease().ttl
     }
 
-    /// True while the lease is valid, as far as this side knows.
+    /// Its group.
+    pub fn group(&self) -> Option<&str> {
+        self.header(GROUP_HEADER)
+    }
+
+    /// The time limit of this delivery.
+    pub fn time_limit(&self) -> Option<Duration> {
+        self.0.limit.map(|limit| limit.length)
+    }
+
+    /// Reports how far the work is, in at most 1 KiB. A lookup of the job shows the last report.
+    ///
+    /// # Errors
+    /// `Stale`: the work must stop, and [`Self::stop_reason`] says why. `Fault`: the text is too
+    /// long, or no node answered.
+    ///
+    /// # Cancel safety
+    /// The report may have arrived.
+    pub async fn progress(&self, text: impl Into<String>) -> Result<(), QueueError> {
+        let command = Command::Progress { receipt: self.receipt().clone(), text: text.into() };
+        self.0.go_on(command, CommandOptions::default()).await
+    }
+
+    /// Sets the result, which is stored for the producer when the job is acknowledged. A cluster
+    /// whose upgrade is not finished keeps no results.
+    ///
+    /// # Errors
+    /// `LimitReached`: it has more than 64 KiB.
+    pub fn set_result(&self, result: impl Into<Vec<u8>>) -> Result<(), QueueError> {
+        let result = JobResult(result.into());
+        check(&Command::Complete { receipt: self.receipt().clone(), result: result.clone() })?;
+        *self.0.result.lock() = Some(result);
+        Ok(())
+    }
+
+    /// Why the work must stop; `None`: it may go on.
+    pub fn stop_reason(&self) -> Option<StopReason> {
+        self.0.stop_reason()
+    }
+
+    /// True while the lease is valid and the work may go on, as far as this side knows.
     ///
     /// # Time
     /// Counted from the time the last acknowledged extension was sent; before the first one, from
@@ -188,11 +271,12 @@ impl Delivered {
     /// The time, on the network's boot clock, after which another consumer may get the job. Every
     /// acknowledged extension moves it.
     pub fn deadline(&self) -> Duration {
-        if self.0.lost.is_cancelled() { Duration::ZERO } else { self.0.lease().deadline() }
+        let is_lost = self.0.stop.get() == Some(&StopReason::LeaseLost);
+        if is_lost { Duration::ZERO } else { self.0.lease().deadline() }
     }
 
-    /// Waits until the lease is lost: then stop processing the job, because another consumer may
-    /// have it.
+    /// Waits until the work must stop: the lease is lost, so that another consumer may have the
+    /// job, or the job was cancelled or is past its time limit. See [`Self::stop_reason`].
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -222,6 +306,7 @@ impl JobGuard {
         let left = Duration::from_millis(delivery.lease_ms).min(lease);
         // A repeated answer only has the rest of its lease.
         let confirmed = (sent + left).saturating_sub(lease);
+        let limit = TimeLimit::of(&delivery.headers, client.net().boot_time());
         let held = Arc::new(JobLease {
             client: client.clone(),
             queue: queue.clone(),
@@ -229,6 +314,9 @@ impl JobGuard {
             lease: Mutex::new(Lease { confirmed, ttl: lease }),
             extending: tokio::sync::Mutex::new(()),
             lost: CancellationToken::new(),
+            stop: OnceLock::new(),
+            limit,
+            result: Mutex::new(None),
         });
         let ended = CancellationToken::new();
         let beat = heartbeat::run(Arc::clone(&held), ended.clone());
@@ -242,7 +330,7 @@ impl JobGuard {
     async fn say(&self, command: Command) -> Result<Settled, QueueError> {
         loop {
             match self.job.0.settle(command.clone(), CommandOptions::default()).await {
-                Err(error) if error.is_retryable() && self.is_valid() => {
+                Err(error) if may_pass(&error) && self.job.0.now() < self.deadline() => {
                     tracing::debug!(%error, "the result of a job was not confirmed; retrying");
                     tokio::time::sleep(self.job.0.lease().retry_after()).await;
                 }
@@ -256,7 +344,8 @@ impl JobGuard {
         self.job.clone()
     }
 
-    /// Acknowledges the job as done, which removes it.
+    /// Acknowledges the job as done, which removes it and stores its
+    /// [result](Delivered::set_result).
     ///
     /// # Errors
     /// `Stale`: the lease was already lost; the job will be, or was, delivered again. `Fault`: not
@@ -265,8 +354,18 @@ impl JobGuard {
     /// # Cancel safety
     /// If the command did not arrive, this is the same as dropping the guard.
     pub async fn ack(self) -> Result<(), QueueError> {
-        let receipts = vec![self.receipt().clone()];
-        self.say(Command::Ack { receipts }).await.map(drop)
+        let receipt = self.receipt().clone();
+        let result = self.job.0.result.lock().take();
+        if let Some(result) = result {
+            match self.say(Command::Complete { receipt: receipt.clone(), result }).await {
+                // The work is done, and must not be repeated for want of a place for its result.
+                Err(error) if is_too_new(&error) => {
+                    tracing::warn!(%receipt, %error, "the result of a job is not kept");
+                }
+                said => return said.map(drop),
+            }
+        }
+        self.say(Command::Ack { receipts: vec![receipt] }).await.map(drop)
     }
 
     /// Reports a failure: the job is delivered again after `delay` (`None`: its own backoff), or
@@ -324,6 +423,14 @@ impl JobGuard {
     pub async fn extend(&self, lease: Duration) -> Result<(), QueueError> {
         heartbeat::extend(&self.job.0, Some(lease), CommandOptions::default()).await
     }
+}
+
+fn is_too_new(error: &QueueError) -> bool {
+    matches!(error, QueueError::Fault(fault) if fault.code == Code::Incompatible)
+}
+
+fn may_pass(error: &QueueError) -> bool {
+    error.is_retryable() && !is_too_new(error)
 }
 
 /// The beginning of an error message, up to the maximum length.

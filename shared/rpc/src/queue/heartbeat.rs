@@ -3,23 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::queue::{Command, Receipt};
+use dsync_core::queue::Command;
 use tokio_util::sync::CancellationToken;
 
 use super::call::CommandOptions;
 use super::error::QueueError;
 use super::guard::{CLOCK_CHECK_INTERVAL, JobLease};
+use super::stop::StopReason;
 use crate::dial::millis;
 
 /// Runs until the guard is dropped or the lease is lost.
 pub(super) async fn run(held: Arc<JobLease>, ended: CancellationToken) {
     tokio::select! {
         () = ended.cancelled() => {}
-        () = keep(&held) => held.lose(),
+        () = keep(&held) => held.stop(StopReason::LeaseLost),
     }
 }
 
-/// Returns when the lease is lost.
+/// Returns when the work must stop.
 async fn keep(held: &JobLease) {
     let mut not_before = Duration::ZERO;
     loop {
@@ -41,7 +42,7 @@ async fn beat(held: &JobLease) -> Option<Duration> {
     let receipt = &held.delivery.receipt;
     let (lease, left) = (held.lease(), held.time_left());
     if left.is_zero() {
-        note(receipt, "it expired before an extension was acknowledged", true);
+        note_end(held, "it expired before an extension was acknowledged");
         return None;
     }
     // There must be time for another attempt before the lease ends.
@@ -50,21 +51,19 @@ async fn beat(held: &JobLease) -> Option<Duration> {
     match extend(held, None, options).await {
         Ok(()) => Some(Duration::ZERO),
         Err(QueueError::Stale { .. }) => {
-            note(receipt, "the node says so", true);
+            note_end(held, "the node says so");
             None
         }
         Err(error) => {
-            note(receipt, &error.to_string(), false);
+            tracing::debug!(%receipt, why = %error, "a lease was not extended; retrying");
             Some(held.now() + lease.retry_after())
         }
     }
 }
 
-fn note(receipt: &Receipt, why: &str, lost: bool) {
-    if lost {
-        tracing::warn!(%receipt, why, "the lease of a job was lost");
-    } else {
-        tracing::debug!(%receipt, why, "a lease was not extended; retrying");
+fn note_end(held: &JobLease, why: &str) {
+    if held.stop_reason() == Some(StopReason::LeaseLost) {
+        tracing::warn!(receipt = %held.delivery.receipt, why, "the lease of a job was lost");
     }
 }
 
@@ -80,12 +79,7 @@ pub(super) async fn extend(
     let lease = lease.unwrap_or_else(|| held.lease().ttl);
     let receipts = vec![held.delivery.receipt.clone()];
     let sent = held.now();
-    let extended =
-        held.settle(Command::Extend { receipts, lease_ms: millis(lease) }, options).await.map(drop);
-    match &extended {
-        Ok(()) => held.acknowledge(sent, lease),
-        Err(QueueError::Stale { .. }) => held.lose(),
-        Err(_) => {}
-    }
-    extended
+    held.go_on(Command::Extend { receipts, lease_ms: millis(lease) }, options).await?;
+    held.acknowledge(sent, lease);
+    Ok(())
 }

@@ -1,11 +1,32 @@
 //! Jobs to push.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dsync_core::Fault;
-use dsync_core::queue::{Backoff, DEFAULT_ATTEMPTS, JobId, NewJob};
+use dsync_core::lock::Token;
+use dsync_core::name::Name;
+use dsync_core::queue::{
+    Backoff, DEFAULT_ATTEMPTS, Fence, IfExists, JobId, JobOptions, LONG_DELAY_MAX_MS, NewJob,
+    Submission,
+};
 
 use crate::dial::millis;
+
+/// Milliseconds since 1970; 0 for an earlier time.
+pub(super) fn instant_ms(time: SystemTime) -> u64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, millis)
+}
+
+/// Nodes of an earlier format know no instants: for them, the jobs get delays by this clock.
+pub(super) fn fill_delays(jobs: &mut [Submission]) {
+    let mut now = None;
+    for Submission { job, options } in jobs {
+        if let Some(at_ms) = options.at_ms {
+            let now = *now.get_or_insert_with(|| instant_ms(SystemTime::now()));
+            job.delay_ms = at_ms.saturating_sub(now).min(LONG_DELAY_MAX_MS);
+        }
+    }
+}
 
 /// A job to push. It has an id from the start, so pushing the same value again does not add a
 /// second job.
@@ -13,12 +34,13 @@ use crate::dial::millis;
 /// # Limits
 /// 512 KiB of payload, 8 KiB of headers. They are checked when the job is pushed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Job(NewJob);
+pub struct Job(Submission);
 
 impl Job {
-    /// Creates a job with a random id, priority 0, no delay, and at most 5 deliveries.
+    /// Creates a job with a random id, priority 0, and no delay. Its attempts and its backoff are
+    /// the defaults of the queue, or else 5 and 1 s.
     pub fn new(payload: impl Into<Vec<u8>>) -> Self {
-        Self(NewJob {
+        let job = NewJob {
             id: JobId::random(rand::random()),
             payload: payload.into(),
             priority: 0,
@@ -27,7 +49,10 @@ impl Job {
             backoff: Backoff::default(),
             ttl_ms: 0,
             headers: Vec::new(),
-        })
+        };
+        let options =
+            JobOptions { default_attempts: true, default_backoff: true, ..JobOptions::default() };
+        Self(Submission { job, options })
     }
 
     /// Sets the id, such as that of an order: 1 to 128 bytes without spaces.
@@ -35,21 +60,30 @@ impl Job {
     /// # Errors
     /// `InvalidArgument` with the broken rule.
     pub fn id(mut self, id: &str) -> Result<Self, Fault> {
-        self.0.id = JobId::parse(id)?;
+        self.0.job.id = JobId::parse(id)?;
         Ok(self)
     }
 
     /// Sets the priority, 0 to 9; 9 is delivered first.
     #[must_use]
     pub fn priority(mut self, priority: u8) -> Self {
-        self.0.priority = priority;
+        self.0.job.priority = priority;
         self
     }
 
-    /// Sets the delay before the first delivery, at most 30 days.
+    /// Sets the delay before the first delivery, at most ten years.
     #[must_use]
     pub fn delay(mut self, delay: Duration) -> Self {
-        self.0.delay_ms = millis(delay);
+        self.0.job.delay_ms = millis(delay);
+        self.0.options.at_ms = None;
+        self
+    }
+
+    /// Sets the time of the first delivery, instead of a delay. The clock of the cluster counts.
+    #[must_use]
+    pub fn at(mut self, time: SystemTime) -> Self {
+        self.0.options.at_ms = Some(instant_ms(time));
+        fill_delays(std::slice::from_mut(&mut self.0));
         self
     }
 
@@ -57,7 +91,8 @@ impl Job {
     /// limit.
     #[must_use]
     pub fn max_attempts(mut self, attempts: u32) -> Self {
-        self.0.max_attempts = attempts;
+        self.0.job.max_attempts = attempts;
+        self.0.options.default_attempts = false;
         self
     }
 
@@ -65,37 +100,98 @@ impl Job {
     /// maximum. Varied by up to a quarter in either direction.
     #[must_use]
     pub fn backoff(mut self, base: Duration, max: Duration) -> Self {
-        self.0.backoff = Backoff { base_ms: millis(base), max_ms: millis(max) };
+        self.0.job.backoff = Backoff { base_ms: millis(base), max_ms: millis(max) };
+        self.0.options.default_backoff = false;
         self
     }
 
-    /// Sets the time to live, at most 30 days: a job that is not done by then moves to the dead
+    /// Sets the time to live, at most ten years: a job that is not done by then moves to the dead
     /// letters.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.0.ttl_ms = millis(ttl);
+        self.0.job.ttl_ms = millis(ttl);
         self
     }
 
     /// Adds a header for the consumer; each name can be used once.
     #[must_use]
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-        self.0.headers.push((name.into(), value.into()));
+        self.0.job.headers.push((name.into(), value.into()));
         self
+    }
+
+    /// Sets what happens if its id is taken. The default is [`IfExists::Keep`].
+    #[must_use]
+    pub fn if_exists(mut self, mode: IfExists) -> Self {
+        self.0.options.if_exists = mode;
+        self
+    }
+
+    /// Puts it into a group, such as that of a customer. The queue can limit how many jobs of a
+    /// group run at the same time.
+    ///
+    /// # Errors
+    /// `InvalidArgument`: the name is not valid.
+    pub fn group(mut self, group: &str) -> Result<Self, Fault> {
+        self.0.options.group = Some(Name::parse("group", group)?);
+        Ok(self)
+    }
+
+    /// Limits each delivery to this time, at most 30 days; zero: no limit. Then the handler is
+    /// stopped, and the delivery has failed.
+    #[must_use]
+    pub fn time_limit(mut self, limit: Duration) -> Self {
+        self.0.options.timeout_ms = millis(limit).max(u64::from(!limit.is_zero()));
+        self
+    }
+
+    /// Sets how long the queue keeps the end and the result of the job, at most 30 days.
+    #[must_use]
+    pub fn retention(mut self, time: Duration) -> Self {
+        self.0.options.retention_ms = Some(millis(time));
+        self
+    }
+
+    /// The push is refused if the queue has seen a larger token than this one of a lock.
+    #[must_use]
+    pub fn fence(mut self, token: Token) -> Self {
+        self.0.options.fence = Some(Fence { name: None, token: token.0 });
+        self
+    }
+
+    /// Like [`Self::fence`], but only tokens of this name are compared: for producers under
+    /// different locks.
+    ///
+    /// # Errors
+    /// `InvalidArgument`: the name is not valid.
+    pub fn named_fence(mut self, name: &str, token: Token) -> Result<Self, Fault> {
+        let name = Some(Name::parse("fence", name)?);
+        self.0.options.fence = Some(Fence { name, token: token.0 });
+        Ok(self)
+    }
+
+    pub(super) const fn has_retention(&self) -> bool {
+        self.0.options.retention_ms.is_some()
     }
 
     /// The id.
     pub fn job_id(&self) -> &JobId {
-        &self.0.id
+        &self.0.job.id
     }
 
-    /// Converts it to the network format.
-    pub fn into_new_job(self) -> NewJob {
+    /// Converts it to the network format, with all its options.
+    pub fn into_submission(self) -> Submission {
         self.0
     }
 
-    /// The job in the network format.
+    /// Converts it to the network format, **without** what a [`NewJob`] cannot say: its group, time
+    /// limit, retention, fence and `if_exists`, and that it leaves something to the queue.
+    pub fn into_new_job(self) -> NewJob {
+        self.0.job
+    }
+
+    /// The job as [`Self::into_new_job`] gives it.
     pub fn as_new_job(&self) -> &NewJob {
-        &self.0
+        &self.0.job
     }
 }

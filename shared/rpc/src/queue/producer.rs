@@ -1,14 +1,18 @@
 //! Pushing jobs.
 
 use std::borrow::Borrow;
+use std::time::Duration;
 
 use dsync_core::name::Name;
-use dsync_core::queue::{self, Command, JobId, NewJob, Outcome, State};
+use dsync_core::queue::{
+    self, Command, DEFAULT_RETENTION_MS, IfExists, JobId, NewJob, Outcome, State, Submission,
+};
 
-use super::batch::Batcher;
+use super::batch::SubmissionBatcher;
 use super::call::{CommandOptions, ask};
 use super::error::{PushAllError, QueueError};
-use super::job::Job;
+use super::handle::{Finished, Queue};
+use super::job::{Job, fill_delays};
 use crate::api::Durability;
 use crate::client::Client;
 
@@ -40,6 +44,21 @@ pub enum Status {
     Duplicate(State),
     /// The queue is full; the text has the limit. Not from [`Producer::push`].
     Refused(String),
+    /// It was added in place of a ready, delayed or dead job with its id.
+    Replaced,
+    /// It is added when the job that has its id has ended.
+    Follows,
+    /// A duplicate with [`IfExists::Refuse`]. Not from [`Producer::push`].
+    Exists(State),
+    /// The queue has seen this larger fencing token. Not from [`Producer::push`].
+    StaleFence(u64),
+}
+
+impl Status {
+    /// Whether [`Producer::push`] reports it as an error.
+    pub const fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refused(_) | Self::Exists(_) | Self::StaleFence(_))
+    }
 }
 
 impl Producer {
@@ -67,7 +86,8 @@ impl Producer {
     /// Pushes a job, unless it was pushed before. Retries within the client's timeout.
     ///
     /// # Errors
-    /// `Full`: the queue is full. `Fault`: `InvalidArgument`, `LimitReached` (too large),
+    /// `Full`: the queue is full. `Exists`, `StaleFence`: the job asked for that check.
+    /// `Fault`: `InvalidArgument`, `LimitReached` (too large),
     /// `Unavailable`; with `Effect::Unknown` the job may be in the queue: push the same [`Job`]
     /// again.
     ///
@@ -75,23 +95,57 @@ impl Producer {
     /// If the future is dropped, the job may or may not be in the queue; it is safe to push it
     /// again.
     pub async fn push(&self, job: impl Borrow<Job>) -> Result<Pushed, QueueError> {
-        let pushed = self.push_batch(vec![job.borrow().as_new_job().clone()]).await?;
+        let pushed = self.submit(vec![job.borrow().clone().into_submission()]).await?;
         match pushed.into_iter().next() {
             Some(pushed) => self.refusal(&pushed).map_or(Ok(pushed), Err),
             None => Err(QueueError::of(Outcome::Pushed(Vec::new()))),
         }
     }
 
-    fn refusal(&self, pushed: &Pushed) -> Option<QueueError> {
-        let Status::Refused(limit) = &pushed.status else { return None };
-        Some(QueueError::Full { queue: self.queue.clone(), limit: limit.clone() })
+    /// Pushes a job, and [waits](Queue::wait) at most `wait` for its end. `None`: it has not ended,
+    /// and stays in the queue. Its end is kept for an hour, unless the job or the queue has a
+    /// retention.
+    ///
+    /// # Errors
+    /// Those of [`Self::push`] and of [`Queue::wait`].
+    ///
+    /// # Cancel safety
+    /// See [`Self::push`].
+    pub async fn push_and_wait(
+        &self,
+        job: impl Borrow<Job>,
+        wait: Duration,
+    ) -> Result<Option<Finished>, QueueError> {
+        let queue = Queue::new(&self.client, self.queue.as_str())?;
+        let mut job = job.borrow().clone();
+        if !job.has_retention() && queue.settings().await?.retention_ms.is_none() {
+            job = job.retention(Duration::from_millis(DEFAULT_RETENTION_MS));
+        }
+        let pushed = self.push(job).await?;
+        queue.wait(pushed.id.as_str(), wait).await
     }
 
-    /// Pushes several jobs in order, with as few requests as possible. If a full queue refuses one,
+    fn refusal(&self, pushed: &Pushed) -> Option<QueueError> {
+        let queue = || self.queue.clone();
+        Some(match &pushed.status {
+            Status::Refused(limit) => QueueError::Full { queue: queue(), limit: limit.clone() },
+            Status::Exists(state) => {
+                QueueError::Exists { queue: queue(), id: pushed.id.clone(), state: *state }
+            }
+            Status::StaleFence(largest) => {
+                QueueError::StaleFence { queue: queue(), largest: *largest }
+            }
+            Status::Created | Status::Duplicate(_) | Status::Replaced | Status::Follows => {
+                return None;
+            }
+        })
+    }
+
+    /// Pushes several jobs in order, with as few requests as possible. If the queue refuses one,
     /// the others are still pushed.
     ///
     /// # Errors
-    /// `Full`, with the result of every job, if any was refused. Else see [`Self::push`], with the
+    /// The first refusal, with the result of every job. Else see [`Self::push`], with the
     /// results so far.
     ///
     /// # Cancel safety
@@ -108,24 +162,24 @@ impl Producer {
     /// the queue took only some of them.
     ///
     /// # Errors
-    /// `Full` if all were refused. Else see [`Self::push`], with the results so far.
+    /// The last refusal, if all were refused. Else see [`Self::push`], with the results so far.
     ///
     /// # Cancel safety
     /// See [`Self::push`].
     pub async fn push_all(&self, jobs: &[Job]) -> Result<Vec<Pushed>, PushAllError> {
         let mut pushed = Vec::with_capacity(jobs.len());
-        let mut batcher = Batcher::new();
+        let mut batcher = SubmissionBatcher::new();
         let mut rest = jobs.iter();
         loop {
             let (batch, last) = match rest.next() {
-                Some(job) => match batcher.add(job.as_new_job().clone()) {
+                Some(job) => match batcher.add(job.clone().into_submission()) {
                     Some(full) => (full, false),
                     None => continue,
                 },
                 None => (batcher.take(), true),
             };
             if !batch.is_empty() {
-                match self.push_batch(batch).await {
+                match self.submit(batch).await {
                     Ok(some) => pushed.extend(some),
                     Err(error) => return Err(PushAllError { pushed, error }),
                 }
@@ -141,7 +195,7 @@ impl Producer {
         }
     }
 
-    /// Pushes the jobs from a [`Batcher`].
+    /// Pushes the jobs from a [`Batcher`](super::Batcher).
     ///
     /// # Errors
     /// See [`Self::push`]; it is then unknown whether any of these jobs are in the queue.
@@ -149,16 +203,34 @@ impl Producer {
     /// # Cancel safety
     /// See [`Self::push`].
     pub async fn push_batch(&self, jobs: Vec<NewJob>) -> Result<Vec<Pushed>, QueueError> {
-        let ids: Vec<_> = jobs.iter().map(|job| job.id.clone()).collect();
+        self.submit(jobs.into_iter().map(Submission::from).collect()).await
+    }
+
+    /// Pushes the jobs from a [`SubmissionBatcher`].
+    ///
+    /// # Errors
+    /// See [`Self::push_batch`].
+    ///
+    /// # Cancel safety
+    /// See [`Self::push`].
+    pub async fn submit(&self, mut jobs: Vec<Submission>) -> Result<Vec<Pushed>, QueueError> {
+        fill_delays(&mut jobs);
+        let ids: Vec<_> =
+            jobs.iter().map(|one| (one.job.id.clone(), one.options.if_exists)).collect();
         let options = CommandOptions { durability: self.durability, ..CommandOptions::default() };
-        let asked = ask(&self.client, &self.queue, Command::Push { jobs }, options).await?;
+        let asked = ask(&self.client, &self.queue, Command::Submit { jobs }, options).await?;
         let (outcome, durability) = asked;
         let Outcome::Pushed(states) = outcome else { return Err(QueueError::of(outcome)) };
         if states.len() != ids.len() {
             return Err(QueueError::of(Outcome::Pushed(states)));
         }
-        let of =
-            |(id, state): (JobId, queue::Pushed)| Pushed { id, status: state.into(), durability };
+        let of = |((id, if_exists), pushed): (_, queue::Pushed)| {
+            let status = match (pushed.into(), if_exists) {
+                (Status::Duplicate(state), IfExists::Refuse) => Status::Exists(state),
+                (status, _) => status,
+            };
+            Pushed { id, status, durability }
+        };
         Ok(ids.into_iter().zip(states).map(of).collect())
     }
 }
@@ -169,6 +241,9 @@ impl From<queue::Pushed> for Status {
             queue::Pushed::Created => Self::Created,
             queue::Pushed::Duplicate { state } => Self::Duplicate(state),
             queue::Pushed::Refused(limit) => Self::Refused(limit),
+            queue::Pushed::Replaced => Self::Replaced,
+            queue::Pushed::Follows => Self::Follows,
+            queue::Pushed::StaleFence(largest) => Self::StaleFence(largest),
         }
     }
 }

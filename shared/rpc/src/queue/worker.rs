@@ -15,6 +15,7 @@ use super::call::stats;
 use super::consumer::Consumer;
 use super::error::QueueError;
 use super::guard::{Delivered, JobGuard};
+use super::stop::StopReason;
 
 /// Pause after a failed pop; doubled each time.
 const RETRY_MIN: Duration = Duration::from_millis(100);
@@ -88,7 +89,8 @@ impl Consumer {
     /// `Ok` acknowledges the job, [`Failure::Retry`] and a panic lead to another delivery, and
     /// [`Failure::Reject`] moves it to the dead letters. The lease is renewed meanwhile; if it is
     /// lost, the handler is stopped at its next `.await`, because another consumer may have the
-    /// job. If the cluster does not answer, this waits for it.
+    /// job. So is that of a job that is cancelled, or past its time limit, which counts as a
+    /// failure. If the cluster does not answer, this waits for it.
     ///
     /// # Errors
     /// A permanent `Fault` (another cluster, an invalid lease), after the current jobs are
@@ -105,7 +107,7 @@ impl Consumer {
         self.work(handler, WhenEmpty::Wait).await
     }
 
-    /// Like [`Self::run`], but also ends when no handler runs and the queue has no ready job, or is
+    /// Like [`Self::run`], but also ends when no handler runs and each queue has no ready job, or is
     /// paused. It waits for jobs that a limit of the queue holds back, but not for delayed ones.
     ///
     /// # Errors
@@ -197,12 +199,13 @@ impl Consumer {
         if !jobs.is_empty() {
             return Ok(Some(jobs));
         }
-        match stats(&self.client, self.queue()).await? {
-            Some(stats) if stats.ready > 0 && stats.paused.is_none() => {
-                self.next_batch(max, HELD_BACK).await.map(Some)
+        for queue in self.queues() {
+            let stats = stats(&self.client, queue).await?;
+            if stats.is_some_and(|stats| stats.ready > 0 && stats.paused.is_none()) {
+                return self.next_batch(max, HELD_BACK).await.map(Some);
             }
-            Some(_) | None => Ok(None),
         }
+        Ok(None)
     }
 
     /// Waits for the handlers; stops them after the grace period.
@@ -263,7 +266,17 @@ async fn see_through(
     let said = tokio::select! {
         biased;
         said = &mut handling => said,
-        () = job.lost() => return note(&receipt, "the lease was lost; stopping the handler"),
+        () = job.lost() => {
+            let reason = job.stop_reason().unwrap_or(StopReason::LeaseLost);
+            note(&receipt, &format!("{reason}; stopping the handler"));
+            if reason == StopReason::LeaseLost {
+                return;
+            }
+            // Its lease keeps the job and its group from other consumers until the handler is gone.
+            handling.abort();
+            let stopped = tokio::time::timeout(LAST_STEP, handling).await;
+            stopped.unwrap_or_else(|_| Ok(Err(Failure::retry(reason))))
+        }
         () = hurry.cancelled() => {
             // The handler stops at its next `.await`; only then can another consumer start.
             handling.abort();
@@ -286,6 +299,15 @@ async fn settle(
     job: JobGuard,
     said: Result<Result<(), Failure>, JoinError>,
 ) -> Result<(), QueueError> {
+    if !matches!(said, Ok(Ok(()))) {
+        match job.stop_reason() {
+            Some(StopReason::Cancelled) => return job.release().await,
+            Some(limit @ StopReason::TimeLimit(_)) => {
+                return job.nack(None, limit.to_string()).await.map(drop);
+            }
+            Some(StopReason::LeaseLost) | None => {}
+        }
+    }
     match said {
         Ok(Ok(())) => job.ack().await,
         Ok(Err(Failure::Retry { delay, error })) => {

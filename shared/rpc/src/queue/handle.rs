@@ -1,0 +1,207 @@
+//! One job by its id, and the settings of a queue.
+
+use std::time::{Duration, SystemTime};
+
+use dsync_core::name::Name;
+use dsync_core::queue::{
+    Command, JobChange, JobEnd, JobId, JobLookup, Outcome, Query, QueryResult, Settings, State,
+};
+use tokio::time::Instant;
+
+use super::call::{CommandOptions, ask, lookup, read, unexpected};
+use super::error::QueueError;
+use super::job::instant_ms;
+use crate::client::Client;
+use crate::dial::millis;
+
+/// The first pause between two looks at a job that is waited for; doubled each time.
+const LOOK_MIN: Duration = Duration::from_millis(10);
+/// The longest one.
+const LOOK_MAX: Duration = Duration::from_millis(500);
+
+/// A handle for the settings of a queue, and for its jobs by their ids.
+///
+/// # Errors
+/// Every call can fail with a `Fault`: `InvalidArgument`, `Unavailable`, or `Incompatible` until an
+/// upgrade of the cluster is finished. A change of a job fails with `NoSuchJob` if the job is not
+/// in the queue, as after its end.
+///
+/// # Cancel safety
+/// If a future is dropped, its change may or may not have been made.
+#[derive(Debug, Clone)]
+pub struct Queue {
+    client: Client,
+    name: Name,
+}
+
+/// How a job has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Finished {
+    /// It was acknowledged; with its result, if it has one that is still kept.
+    Done(Option<Vec<u8>>),
+    /// It was cancelled.
+    Cancelled,
+    /// It is a dead letter.
+    Dead {
+        /// Why.
+        cause: String,
+        /// The errors of its last deliveries, oldest first.
+        errors: Vec<String>,
+    },
+}
+
+impl Queue {
+    /// Creates the handle; this sends nothing.
+    ///
+    /// # Errors
+    /// `InvalidArgument`: the name is not valid.
+    pub fn new(client: &Client, name: &str) -> Result<Self, QueueError> {
+        Ok(Self { client: client.clone(), name: Name::parse("queue", name)? })
+    }
+
+    /// Its name.
+    pub fn name(&self) -> &Name {
+        &self.name
+    }
+
+    /// Its defaults, and its limits for groups and rates. They are empty if it does not exist.
+    ///
+    /// # Errors
+    /// See [`Queue`].
+    pub async fn settings(&self) -> Result<Settings, QueueError> {
+        let seen = read(&self.client, Query::Details { queue: self.name.clone() }).await?;
+        let QueryResult::Details(details) = seen else { return Err(unexpected(&seen)) };
+        Ok(details.and_then(|details| details.settings).unwrap_or_default())
+    }
+
+    /// Replaces **all** settings, and creates the queue if necessary.
+    ///
+    /// # Errors
+    /// See [`Queue`].
+    pub async fn configure(&self, settings: Settings) -> Result<(), QueueError> {
+        let outcome = self.ask(Command::Configure { settings }).await?;
+        if outcome == Outcome::Set { Ok(()) } else { Err(QueueError::of(outcome)) }
+    }
+
+    /// Creates the queue, so that it exists while it is empty. One that exists keeps its settings.
+    ///
+    /// # Errors
+    /// See [`Queue`].
+    pub async fn create(&self) -> Result<(), QueueError> {
+        self.configure(self.settings().await?).await
+    }
+
+    /// Forgets the largest fencing token of that name, or of pushes without a name. Returns whether
+    /// there was one.
+    ///
+    /// # Errors
+    /// See [`Queue`].
+    pub async fn clear_fence(&self, name: Option<&str>) -> Result<bool, QueueError> {
+        let name = name.map(|name| Name::parse("fence", name)).transpose()?;
+        let outcome = self.ask(Command::ClearFence { name }).await?;
+        let Outcome::Moved(count) = outcome else { return Err(QueueError::of(outcome)) };
+        Ok(count > 0)
+    }
+
+    /// All that the queue knows of a job, with its whole payload.
+    ///
+    /// # Errors
+    /// See [`Queue`].
+    pub async fn lookup(&self, id: &str) -> Result<JobLookup, QueueError> {
+        lookup(&self.client, &self.name, &JobId::parse(id)?, true).await
+    }
+
+    /// Waits at most `wait` until a job is done, cancelled or dead; `None`: it is not. If another
+    /// job with its id follows it, this waits for that one. An outage does not end the wait.
+    ///
+    /// # Errors
+    /// `NoSuchJob`: the queue does not know the job, or has forgotten its end; see
+    /// [`Job::retention`](super::Job::retention). Else see [`Queue`].
+    pub async fn wait(&self, id: &str, wait: Duration) -> Result<Option<Finished>, QueueError> {
+        let (id, begun, mut pause) = (JobId::parse(id)?, Instant::now(), LOOK_MIN);
+        loop {
+            let found = lookup(&self.client, &self.name, &id, false).await;
+            let left = wait.saturating_sub(begun.elapsed());
+            match found {
+                Ok(JobLookup::Unknown) => {
+                    return Err(QueueError::NoSuchJob { queue: self.name.clone(), id });
+                }
+                Ok(JobLookup::Ended(end)) => return Ok(Some(finished(end))),
+                Ok(JobLookup::Present(job)) if job.view.state == State::Dead => {
+                    let (cause, errors) = (job.view.cause.unwrap_or_default(), job.view.errors);
+                    return Ok(Some(Finished::Dead { cause, errors }));
+                }
+                Ok(JobLookup::Present(_)) if left.is_zero() => return Ok(None),
+                Err(error) if left.is_zero() || !error.is_retryable() => return Err(error),
+                Ok(JobLookup::Present(_)) | Err(_) => tokio::time::sleep(pause.min(left)).await,
+            }
+            pause = (pause * 2).min(LOOK_MAX);
+        }
+    }
+
+    /// Cancels a job, and returns the state that it had. A ready or delayed one is removed. The
+    /// consumer of a leased one is told at its next renewal; if it finishes before, the job is done.
+    ///
+    /// # Errors
+    /// `WrongState`: it is dead. Else see [`Queue`].
+    pub async fn cancel(&self, id: &str) -> Result<State, QueueError> {
+        self.change(id, JobChange::Cancel).await
+    }
+
+    /// Makes a delayed job ready.
+    ///
+    /// # Errors
+    /// `WrongState`: it is leased or dead, or waits for its group. Else see [`Queue`].
+    pub async fn run_now(&self, id: &str) -> Result<(), QueueError> {
+        self.reschedule(id, Duration::ZERO).await
+    }
+
+    /// Sets a new delay for a ready or delayed job, counted from now.
+    ///
+    /// # Errors
+    /// `WrongState`: it is leased or dead. Else see [`Queue`].
+    pub async fn reschedule(&self, id: &str, delay: Duration) -> Result<(), QueueError> {
+        let change = JobChange::Reschedule { delay_ms: millis(delay), at_ms: None };
+        self.change(id, change).await.map(drop)
+    }
+
+    /// Sets the time at which a ready or delayed job is due.
+    ///
+    /// # Errors
+    /// See [`Self::reschedule`].
+    pub async fn reschedule_at(&self, id: &str, time: SystemTime) -> Result<(), QueueError> {
+        let change = JobChange::Reschedule { delay_ms: 0, at_ms: Some(instant_ms(time)) };
+        self.change(id, change).await.map(drop)
+    }
+
+    /// Takes a leased job from its consumer, which may still be at work on it. The delivery does not
+    /// count as an attempt, and the reason is kept with the errors of the job.
+    ///
+    /// # Errors
+    /// `WrongState`: it is not leased. Else see [`Queue`].
+    pub async fn force_release(&self, id: &str, reason: &str) -> Result<(), QueueError> {
+        let change = JobChange::ForceRelease { reason: reason.to_owned(), token: None };
+        self.change(id, change).await.map(drop)
+    }
+
+    async fn change(&self, id: &str, change: JobChange) -> Result<State, QueueError> {
+        let (queue, id) = (self.name.clone(), JobId::parse(id)?);
+        let outcome = self.ask(Command::ChangeJob { id: id.clone(), change }).await?;
+        let Outcome::JobChanged { before, is_changed } = outcome else {
+            return Err(QueueError::of(outcome));
+        };
+        match before {
+            None => Err(QueueError::NoSuchJob { queue, id }),
+            Some(state) if is_changed => Ok(state),
+            Some(state) => Err(QueueError::WrongState { queue, id, state }),
+        }
+    }
+
+    async fn ask(&self, command: Command) -> Result<Outcome, QueueError> {
+        Ok(ask(&self.client, &self.name, command, CommandOptions::default()).await?.0)
+    }
+}
+
+fn finished(end: JobEnd) -> Finished {
+    if end.is_cancelled { Finished::Cancelled } else { Finished::Done(end.result.map(|it| it.0)) }
+}

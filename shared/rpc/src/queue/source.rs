@@ -1,0 +1,168 @@
+//! Pops from one of the queues of a consumer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_core::name::Name;
+use dsync_core::queue::{Command, Delivery, LEASE_MIN_MS, Outcome, Popped, Settled};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::call::{CommandOptions, ask};
+use super::error::QueueError;
+use super::guard::JobGuard;
+use crate::client::Client;
+use crate::dial::millis;
+
+/// Pause after an empty answer that came before the end of the wait, for example from a paused
+/// queue.
+const EMPTY_PAUSE: Duration = Duration::from_millis(250);
+/// Longest wait of one request: proxies cut connections that are silent for 10 s, and a frozen node
+/// is noticed only after the wait.
+pub(super) const SLICE: Duration = Duration::from_secs(5);
+/// A pop may arrive this much later than the command that returns its jobs.
+const OVERTAKEN: Duration = Duration::from_millis(150);
+
+/// One queue of a consumer.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) client: Client,
+    pub(super) queue: Name,
+    pub(super) consumer: Name,
+    /// Zero: that of the queue.
+    pub(super) lease: Duration,
+    /// Number of the consumer's abandoned pops that may have leased jobs.
+    pub(super) unheard: Arc<watch::Sender<usize>>,
+}
+
+/// What one pop gave.
+pub(super) struct Taken {
+    pub(super) jobs: Vec<JobGuard>,
+    /// If there are none: after what time there may be some without a new push.
+    pub(super) next: Option<Duration>,
+}
+
+impl Source {
+    /// Pops jobs, and waits for them until that time.
+    pub(super) async fn wait(&self, max: u32, until: Instant) -> Result<Vec<JobGuard>, QueueError> {
+        loop {
+            let begun = Instant::now();
+            let slice = until.saturating_duration_since(begun).min(SLICE);
+            let Taken { jobs, .. } = self.take(max, slice).await?;
+            let left = until.saturating_duration_since(Instant::now());
+            if !jobs.is_empty() || left.is_zero() {
+                return Ok(jobs);
+            }
+            if begun.elapsed() < slice / 2 {
+                tokio::time::sleep(EMPTY_PAUSE.min(left)).await;
+            }
+        }
+    }
+
+    /// Pops once.
+    pub(super) async fn take(&self, max: u32, wait: Duration) -> Result<Taken, QueueError> {
+        let sent = self.client.net().boot_time();
+        let (popped, mut unheard) = self.pop(max, wait).await?;
+        let jobs = self.still_held(popped.jobs, sent).await?;
+        unheard.armed = false;
+        Ok(Taken { jobs, next: popped.next_ms.map(Duration::from_millis) })
+    }
+
+    /// The length with which the leases of these jobs are renewed. A repeated answer tells only
+    /// what is left of the queue's lease, which may be less than a node grants.
+    fn lease_of(&self, jobs: &[Delivery]) -> Duration {
+        if !self.lease.is_zero() {
+            return self.lease;
+        }
+        Duration::from_millis(jobs.iter().map(|job| job.lease_ms).fold(LEASE_MIN_MS, u64::max))
+    }
+
+    /// The jobs of a pop that was sent at this time. It is unknown when it was answered: it may
+    /// have waited, and this program may have been paused since. So if necessary, the leases are
+    /// first renewed, and jobs that another consumer may have are skipped.
+    async fn still_held(
+        &self,
+        jobs: Vec<Delivery>,
+        mut sent: Duration,
+    ) -> Result<Vec<JobGuard>, QueueError> {
+        let lease = self.lease_of(&jobs);
+        let mut held = vec![Settled::Done; jobs.len()];
+        if !jobs.is_empty() && self.client.net().boot_time().saturating_sub(sent) > lease / 10 {
+            let receipts = jobs.iter().map(|job| job.receipt.clone()).collect();
+            let extend = Command::Extend { receipts, lease_ms: millis(lease) };
+            sent = self.client.net().boot_time();
+            let opts = CommandOptions {
+                timeout: Some(self.client.call_timeout().min(lease)),
+                ..CommandOptions::default()
+            };
+            let (outcome, _) = ask(&self.client, &self.queue, extend, opts).await?;
+            let Outcome::Settled(settled) = outcome else { return Err(QueueError::of(outcome)) };
+            held = settled;
+        }
+        let held = jobs.into_iter().zip(held).filter(|(_, held)| *held == Settled::Done);
+        let guard = |(job, _)| JobGuard::new(&self.client, &self.queue, job, lease, sent);
+        Ok(held.map(guard).collect())
+    }
+
+    /// Sends one pop with its own request id, which only its repetitions share. Its jobs are
+    /// returned unless the caller receives them.
+    async fn pop(&self, max: u32, wait: Duration) -> Result<(Popped, PendingPop<'_>), QueueError> {
+        let request: u128 = rand::random();
+        let command = Command::Pop {
+            request,
+            max,
+            lease_ms: millis(self.lease).max(u64::from(!self.lease.is_zero())),
+            ack: false,
+            consumer: self.consumer.clone(),
+        };
+        let opts = CommandOptions { wait, request_id: request, ..CommandOptions::default() };
+        let runtime = Handle::current();
+        let mut unheard = PendingPop { source: self, request, runtime, armed: true };
+        let answer = ask(&self.client, &self.queue, command, opts).await;
+        // Without an answer, it may have taken jobs.
+        unheard.armed = answer.as_ref().is_err_and(QueueError::is_in_doubt);
+        let (outcome, _) = answer?;
+        unheard.armed = false;
+        let Outcome::Popped(popped) = outcome else { return Err(QueueError::of(outcome)) };
+        unheard.armed = !popped.jobs.is_empty();
+        Ok((popped, unheard))
+    }
+
+    /// Returns the jobs of an abandoned pop.
+    fn give_back(&self, request: u128, runtime: &Handle) {
+        let (client, queue, unheard) =
+            (self.client.clone(), self.queue.clone(), Arc::clone(&self.unheard));
+        unheard.send_modify(|count| *count += 1);
+        runtime.spawn(async move {
+            let give_back = Command::GiveBack { request };
+            // If this is not received, the leases end.
+            let given = ask(&client, &queue, give_back.clone(), CommandOptions::default()).await;
+            if matches!(given, Ok((Outcome::Moved(0), _))) {
+                // The pop may still have been in flight; by then, its node knows that nobody waits
+                // for it.
+                tokio::time::sleep(OVERTAKEN).await;
+                drop(ask(&client, &queue, give_back, CommandOptions::default()).await);
+            }
+            unheard.send_modify(|count| *count -= 1);
+        });
+    }
+}
+
+/// A pop in flight. If it is dropped after the node has answered, the node does not notice, so the
+/// jobs must be returned.
+struct PendingPop<'a> {
+    source: &'a Source,
+    request: u128,
+    /// Where it began: it may be dropped in a thread without a runtime.
+    runtime: Handle,
+    armed: bool,
+}
+
+impl Drop for PendingPop<'_> {
+    fn drop(&mut self) {
+        if self.armed {
+            self.source.give_back(self.request, &self.runtime);
+        }
+    }
+}

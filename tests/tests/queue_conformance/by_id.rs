@@ -1,0 +1,106 @@
+//! One job by its id: cancelled, moved, taken away, waited for.
+
+use std::time::{Duration, SystemTime};
+
+use dsync::queue::{Delivered, Failure, Finished, JobLookup, QueueError, State, StopReason};
+use dsync_core::queue::RESULT_MAX;
+use tokio::sync::mpsc;
+
+use crate::cluster::{Deployment, LONG, NONE, SOON};
+use crate::library::{Library, attentive, consumer, job};
+
+pub(crate) async fn waiting_jobs_are_cancelled_and_moved(place: &Deployment) {
+    let it = Library::of(place);
+    let jobs = [job("ready", ""), job("delayed", "").delay(LONG), job("moved", "")];
+    it.producer.push_many(&jobs).await.unwrap();
+    for (id, state) in [("ready", State::Ready), ("delayed", State::Delayed)] {
+        assert_eq!(it.queue.cancel(id).await, Ok(state));
+        assert_eq!(it.queue.wait(id, NONE).await, Ok(Some(Finished::Cancelled)));
+    }
+    assert!(matches!(it.queue.cancel("other").await, Err(QueueError::NoSuchJob { .. })));
+    assert_eq!(it.queue.lookup("other").await, Ok(JobLookup::Unknown));
+
+    it.queue.reschedule("moved", LONG).await.unwrap();
+    assert!(it.has_none_ready().await);
+    it.queue.reschedule_at("moved", SystemTime::now() + LONG * 10).await.unwrap();
+    assert!(Duration::from_millis(it.details("moved").await.view.time_ms) > LONG * 9);
+    it.queue.run_now("moved").await.unwrap();
+    let running = it.take("moved").await;
+    let late = it.queue.reschedule("moved", LONG).await;
+    assert!(matches!(late, Err(QueueError::WrongState { state: State::Leased, .. })), "{late:?}");
+    running.ack().await.unwrap();
+}
+
+pub(crate) async fn a_job_is_taken_from_its_consumer(place: &Deployment) {
+    let it = Library::of(place);
+    it.push(job("a", "").max_attempts(1)).await;
+    let first = it.take("a").await;
+    assert_eq!(it.details("a").await.token, Some(first.receipt().token));
+    it.queue.force_release("a", "its host is gone").await.unwrap();
+    let second = it.take("a").await;
+    assert_eq!(second.attempt(), 1);
+    assert_eq!(second.last_error(), Some("released by force: its host is gone"));
+    assert!(matches!(first.progress("late").await, Err(QueueError::Stale { .. })));
+    assert_eq!(first.stop_reason(), Some(StopReason::LeaseLost));
+    second.ack().await.unwrap();
+}
+
+pub(crate) async fn progress_and_results_reach_the_producer(place: &Deployment) {
+    let it = Library::of(place);
+    let working = async {
+        let job = it.take("sum").await;
+        job.progress("half").await.unwrap();
+        assert_eq!(it.details("sum").await.progress.as_deref(), Some("half"));
+        assert_eq!(it.queue.wait("sum", Duration::from_millis(50)).await, Ok(None));
+        job.set_result(vec![0xff; RESULT_MAX]).unwrap();
+        job.set_result(vec![0; RESULT_MAX + 1]).unwrap_err();
+        job.ack().await.unwrap();
+        it.take("plain").await.ack().await.unwrap();
+        it.take("bad").await.reject("no such user").await.unwrap();
+    };
+    let asking = async {
+        let ask = async |id| it.producer.push_and_wait(job(id, ""), SOON).await.unwrap().unwrap();
+        assert!(ask("sum").await == Finished::Done(Some(vec![0xff; RESULT_MAX])));
+        assert_eq!(ask("plain").await, Finished::Done(None));
+        let (cause, errors) = ("rejected".to_owned(), vec!["no such user".to_owned()]);
+        assert_eq!(ask("bad").await, Finished::Dead { cause, errors });
+    };
+    tokio::join!(working, asking);
+    let plain = it.queue.lookup("plain").await.unwrap();
+    assert!(matches!(&plain, JobLookup::Ended(end) if end.kept_ms.is_some()), "{plain:?}");
+
+    it.push(job("brief", "").retention(Duration::from_millis(200))).await;
+    let brief = it.take("brief").await;
+    brief.set_result("42").unwrap();
+    brief.ack().await.unwrap();
+    let forgotten = async || {
+        (it.queue.wait("brief", NONE).await == Ok(Some(Finished::Done(None)))).then_some(())
+    };
+    place.cluster.wait_until("the result to be forgotten", forgotten).await;
+}
+
+pub(crate) async fn a_cancellation_and_a_time_limit_stop_the_handler(place: &Deployment) {
+    let it = Library::of(place);
+    let limit = Duration::from_millis(300);
+    let jobs = [job("endless", ""), job("slow", "").time_limit(limit).max_attempts(2)];
+    it.producer.push_many(&jobs).await.unwrap();
+    let (begun, mut seen) = mpsc::unbounded_channel();
+    let handler = move |job: Delivered| {
+        begun.send(job).unwrap();
+        std::future::pending::<Result<(), Failure>>()
+    };
+    let worker = consumer(place, 2, attentive());
+    let cancelling = async {
+        let endless = seen.recv().await.unwrap();
+        assert_eq!(it.queue.cancel("endless").await, Ok(State::Leased));
+        // The worker has one place, so the first handler has ended.
+        let slow = seen.recv().await.unwrap();
+        assert_eq!(endless.stop_reason(), Some(StopReason::Cancelled));
+        slow.lost().await;
+        assert_eq!(slow.stop_reason(), Some(StopReason::TimeLimit(limit)));
+    };
+    tokio::join!(worker.drain(handler), cancelling).0.unwrap();
+    assert_eq!(it.queue.wait("endless", NONE).await, Ok(Some(Finished::Cancelled)));
+    assert_eq!(it.details("slow").await.view.errors, ["the time limit of 300 ms was exceeded"; 2]);
+    assert_eq!(place.at(0).stats().await.totals.expired, 0, "the worker has settled both");
+}

@@ -1,0 +1,94 @@
+//! Groups: at most so many of their jobs at once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync::queue::{ConsumerOptions, Delivered, Job, Settings, StopReason};
+use futures::future::try_join_all;
+use parking_lot::Mutex;
+use tokio::sync::Barrier;
+
+use crate::cluster::{Deployment, LONG, NONE};
+use crate::library::{Library, consumer, job};
+
+async fn limited(place: &Deployment, max_per_group: u32) -> Library {
+    let it = Library::of(place);
+    it.queue.configure(Settings { max_per_group, ..Settings::default() }).await.unwrap();
+    it
+}
+
+fn of(group: &str, id: &str) -> Job {
+    job(id, "").group(group).unwrap()
+}
+
+pub(crate) async fn one_of_a_group_at_a_time_in_order(place: &Deployment) {
+    let it = limited(place, 1).await;
+    let jobs = [of("g", "a"), of("g", "b"), of("g", "c").priority(9), of("g", "d"), of("g", "e")];
+    it.producer.push_many(&jobs).await.unwrap();
+    let first = it.take("a").await;
+    assert_eq!(first.group(), Some("g"));
+    assert!(it.has_none_ready().await && it.details("b").await.waits_for_group);
+    first.nack(Some(LONG), "later").await.unwrap();
+    assert!(it.has_none_ready().await, "a job that waits for its retry holds the group");
+    it.queue.run_now("a").await.unwrap();
+    it.take("a").await.reject("never").await.unwrap();
+    it.take("b").await.ack().await.unwrap();
+
+    let cancelled = it.take("c").await;
+    for id in ["c", "d"] {
+        it.queue.cancel(id).await.unwrap();
+    }
+    cancelled.extend(LONG).await.unwrap_err();
+    assert_eq!(cancelled.stop_reason(), Some(StopReason::Cancelled));
+    assert!(it.has_none_ready().await, "its consumer may still be at work");
+    cancelled.release().await.unwrap();
+    it.take("e").await.ack().await.unwrap();
+    assert_eq!(place.at(0).counts().await, [0, 0, 0, 1]);
+}
+
+pub(crate) async fn three_of_a_group_among_many_consumers(place: &Deployment) {
+    let it = limited(place, 3).await;
+    let jobs: Vec<_> = (0..48).map(|n| of(["x", "y"][n % 2], &n.to_string())).collect();
+    it.producer.push_many(&jobs).await.unwrap();
+    let running = Arc::new(Mutex::new(BTreeMap::<String, (u32, u32)>::new()));
+    // It opens only if both groups use all their places.
+    let together = Arc::new(Barrier::new(6));
+    let handler = |job: Delivered, running: Arc<Mutex<BTreeMap<_, _>>>, together: Arc<Barrier>| async move {
+        let count = |change: fn(u32) -> u32| {
+            let mut all = running.lock();
+            let (now, most): &mut (u32, u32) =
+                all.entry(job.group().unwrap().to_owned()).or_default();
+            *now = change(*now);
+            *most = (*most).max(*now);
+        };
+        count(|now| now + 1);
+        together.wait().await;
+        tokio::time::sleep(Duration::from_millis(30)).await;
+        count(|now| now - 1);
+        Ok(())
+    };
+    let options = ConsumerOptions::new("tester").concurrency(4);
+    let workers = [0, 1, 2].map(|node| consumer(place, node, options.clone()));
+    let working = try_join_all(workers.iter().map(|worker| {
+        let (running, together) = (Arc::clone(&running), Arc::clone(&together));
+        worker.run(move |job| handler(job, Arc::clone(&running), Arc::clone(&together)))
+    }));
+    let ending = async {
+        let done = async || (place.at(0).stats().await.totals.acked == 48).then_some(());
+        place.cluster.wait_until("all jobs to be done", done).await;
+        workers.iter().for_each(dsync::queue::Consumer::shutdown);
+    };
+    tokio::join!(working, ending).0.unwrap();
+    assert_eq!(running.lock().values().copied().collect::<Vec<_>>(), [(0, 3); 2]);
+}
+
+pub(crate) async fn a_large_group_does_not_hold_up_a_small_one(place: &Deployment) {
+    let it = limited(place, 1).await;
+    let mut jobs: Vec<_> = (0..5_000).map(|n| of("large", &n.to_string())).collect();
+    jobs.extend([of("small", "small"), job("none", "")]);
+    it.producer.push_many(&jobs).await.unwrap();
+    let taken = it.consumer.next_batch(10, NONE).await.unwrap();
+    let ids: Vec<_> = taken.iter().map(|job| job.id().as_str()).collect();
+    assert_eq!(ids, ["0", "small", "none"]);
+}

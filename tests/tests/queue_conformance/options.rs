@@ -1,0 +1,129 @@
+//! What a push can ask for, and what it leaves to the queue.
+
+use std::time::{Duration, SystemTime};
+
+use dsync::lock::Token;
+use dsync::queue::{Backoff, IfExists, Job, QueueError, Rate, Settings, State, Status};
+use dsync_core::queue::{Limits, Settled};
+
+use crate::cluster::{Deployment, LONG, NONE};
+use crate::library::{Library, job};
+
+pub(crate) async fn a_taken_id_is_kept_refused_replaced_or_followed(place: &Deployment) {
+    let it = Library::of(place);
+    let push = async |mode, payload| it.push(job("a", payload).if_exists(mode)).await;
+    assert_eq!(push(IfExists::Refuse, "first").await, Status::Created);
+    assert_eq!(push(IfExists::Keep, "lost").await, Status::Duplicate(State::Ready));
+    let refused = [job("a", "lost").if_exists(IfExists::Refuse), job("b", "").delay(LONG)];
+    let error = it.producer.push_many(&refused).await.unwrap_err();
+    assert!(matches!(error.error, QueueError::Exists { state: State::Ready, .. }), "{error}");
+    assert_eq!(error.pushed[1].status, Status::Created);
+    assert_eq!(push(IfExists::Replace, "second").await, Status::Replaced);
+
+    let running = it.take("a").await;
+    assert_eq!(running.payload(), b"second");
+    assert_eq!(push(IfExists::Replace, "lost").await, Status::Follows);
+    assert_eq!(push(IfExists::Again, "third").await, Status::Follows);
+    assert!(it.has_none_ready().await, "never beside the one that runs");
+    running.ack().await.unwrap();
+    let follower = it.take("a").await;
+    assert_eq!((follower.payload(), follower.attempt()), (&b"third"[..], 1));
+
+    follower.reject("no").await.unwrap();
+    assert_eq!(push(IfExists::Keep, "lost").await, Status::Duplicate(State::Dead));
+    assert_eq!(push(IfExists::Again, "fourth").await, Status::Replaced);
+    it.take("a").await.ack().await.unwrap();
+    assert_eq!(push(IfExists::Keep, "lost").await, Status::Duplicate(State::Done));
+    assert_eq!(push(IfExists::Replace, "fifth").await, Status::Created);
+}
+
+pub(crate) async fn a_replacement_begins_the_delay_anew(place: &Deployment) {
+    let it = Library::of(place);
+    let debounced = |payload, delay| job("a", payload).delay(delay).if_exists(IfExists::Replace);
+    it.push(debounced("first", LONG)).await;
+    assert_eq!(it.push(debounced("second", LONG * 10)).await, Status::Replaced);
+    assert!(Duration::from_millis(it.details("a").await.view.time_ms) > LONG * 9);
+    it.push(debounced("last", Duration::from_millis(100))).await;
+    assert_eq!(it.take("a").await.payload(), b"last");
+    assert_eq!(place.at(0).counts().await, [0, 0, 1, 0]);
+}
+
+pub(crate) async fn a_year_ahead_and_an_instant(place: &Deployment) {
+    const YEAR: Duration = Duration::from_hours(365 * 24);
+    let it = Library::of(place);
+    it.push(job("delay", "").delay(YEAR)).await;
+    it.push(job("instant", "").at(SystemTime::now() + YEAR)).await;
+    for id in ["delay", "instant"] {
+        let left = Duration::from_millis(it.details(id).await.view.time_ms);
+        assert!(left.abs_diff(YEAR) < LONG, "{id}: {left:?}");
+    }
+    let soon = SystemTime::now() + Duration::from_millis(700);
+    for id in ["c", "a", "b"] {
+        it.push(job(id, "").at(soon)).await;
+    }
+    for id in ["c", "a", "b"] {
+        it.take(id).await.ack().await.unwrap();
+    }
+    assert!(it.has_none_ready().await);
+}
+
+pub(crate) async fn defaults_fill_what_is_left_out(place: &Deployment) {
+    let it = Library::of(place);
+    it.queue.create().await.unwrap();
+    assert_eq!(place.at(0).counts().await, [0; 4], "it exists while it is empty");
+    let backoff = Backoff { base_ms: 7_000, max_ms: 9_000 };
+    let settings = Settings {
+        lease_ms: Some(90_000),
+        max_attempts: Some(2),
+        backoff: Some(backoff),
+        ..Settings::default()
+    };
+    it.queue.configure(settings).await.unwrap();
+    it.queue.create().await.unwrap();
+    assert_eq!(it.queue.settings().await.unwrap(), settings);
+    it.push(Job::new("").id("plain").unwrap()).await;
+    it.push(job("own", "").max_attempts(5)).await;
+    let (plain, own) = (it.details("plain").await, it.details("own").await);
+    assert_eq!((plain.view.max_attempts, plain.backoff), (2, backoff));
+    assert_eq!((own.view.max_attempts, own.backoff.base_ms), (5, 0));
+    assert_eq!(it.take("plain").await.lease(), Duration::from_secs(90));
+}
+
+pub(crate) async fn a_stale_fence_adds_nothing(place: &Deployment) {
+    let it = Library::of(place);
+    for id in ["a", "b"] {
+        assert_eq!(it.push(job(id, "").fence(Token(7))).await, Status::Created);
+    }
+    let late = job("late", "").fence(Token(6));
+    let error = it.producer.push(&late).await.unwrap_err();
+    assert!(matches!(error, QueueError::StaleFence { largest: 7, .. }), "{error}");
+    it.push(job("other", "").named_fence("other", Token(1)).unwrap()).await;
+    assert_eq!(place.at(0).ids(State::Ready).await, ["a", "b", "other"]);
+    assert!(it.queue.clear_fence(None).await.unwrap());
+    assert_eq!(it.push(late).await, Status::Created);
+}
+
+pub(crate) async fn a_rate_below_one_a_second(place: &Deployment) {
+    let it = Library::of(place);
+    let rate = |per_ms| Settings { rate: Some(Rate { jobs: 1, per_ms }), ..Settings::default() };
+    it.queue.configure(rate(3_600_000)).await.unwrap();
+    it.producer.push_many(&["a", "b", "c"].map(|id| job(id, ""))).await.unwrap();
+    it.take("a").await.ack().await.unwrap();
+    let more = it.consumer.next(Duration::from_millis(1_500)).await.unwrap();
+    assert!(more.is_none(), "one an hour is not rounded up to one a second");
+    it.queue.configure(rate(1_200)).await.unwrap();
+    for id in ["b", "c"] {
+        it.take(id).await.ack().await.unwrap();
+    }
+}
+
+pub(crate) async fn an_ack_is_repeated_without_a_dedup_window(place: &Deployment) {
+    let [one, two, _] = place.hands();
+    one.limit(Limits { dedup_ms: 0, ..Limits::default() }).await;
+    Library::of(place).push(job("a", "")).await;
+    let receipt = one.take(LONG, NONE).await.receipt;
+    for hand in [&one, &two] {
+        assert_eq!(hand.ack(vec![receipt.clone()]).await, [Settled::Done]);
+    }
+    assert_eq!(Library::of(place).push(job("a", "")).await, Status::Created);
+}
