@@ -84,19 +84,24 @@ pub(crate) fn start(command: &[OsString], options: &SpawnOptions<'_>) -> Result<
     spawn(prepare(command, options)?, command, options)
 }
 
-/// Starts a command with pipes for its stdin and stderr.
+/// Starts a command with pipes for its stdin and stderr, and for its stdout if that is read.
 ///
 /// # Errors
 /// Those of [`start`].
 pub(crate) fn start_piped(
     command: &[OsString],
     options: &SpawnOptions<'_>,
-) -> Result<(Child, ChildStdin, ChildStderr)> {
+    reads_stdout: bool,
+) -> Result<(Child, ChildStdin, Option<ChildStdout>, ChildStderr)> {
     let mut starting = prepare(command, options)?;
+    if reads_stdout {
+        starting.stdout(Stdio::piped());
+    }
     starting.stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut child = spawn(starting, command, options)?;
+    let stdout = child.process.stdout.take();
     match (child.process.stdin.take(), child.process.stderr.take()) {
-        (Some(stdin), Some(stderr)) => Ok((child, stdin, stderr)),
+        (Some(stdin), Some(stderr)) => Ok((child, stdin, stdout, stderr)),
         _ => Err(run_failed("the command has no pipes".to_owned())),
     }
 }

@@ -4,10 +4,12 @@ use std::cell::RefCell;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use dsync::queue::{Delivered, JobGuard, QueueError};
+use dsync::queue::{Delivered, JobGuard, QueueError, StopReason};
+use dsync_core::queue::RESULT_MAX;
+use dsync_core::schedule::{SCHEDULE_HEADER, SCHEDULED_AT_HEADER};
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::{ChildStderr, ChildStdin};
+use tokio::process::{ChildStderr, ChildStdin, ChildStdout};
 use tokio::sync::watch;
 
 use super::args::Work;
@@ -39,6 +41,13 @@ const REFUSAL_LINGER: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) enum Ended {
     Done,
+    /// It is done, but what its command printed is too large for a result.
+    DoneWithoutResult,
+    Cancelled,
+    /// It was stopped at its time limit, and will be retried or is dead.
+    TooSlow {
+        is_dead: bool,
+    },
     /// It failed and will be retried.
     Failed,
     /// It failed and moved to the dead letters.
@@ -55,10 +64,20 @@ pub(super) enum Ended {
 /// How a command ended.
 enum End {
     Itself(ExitStatus),
-    /// It was stopped because the lease was lost.
-    LeaseLost,
+    /// It was stopped because of its job.
+    Stopped(StopReason),
     /// It was stopped because the worker stops.
     GivenBack,
+}
+
+/// What is reported of a job.
+enum Verdict {
+    Done,
+    /// With its error.
+    Failed(String),
+    Cancelled,
+    /// With its error.
+    TooSlow(String),
 }
 
 /// Runs the command and settles the job.
@@ -75,47 +94,46 @@ pub(super) async fn work_on(
         deadline: Some(job.deadline()),
         out: &ctx.out,
     };
-    let started = child::start_piped(&args.command, &how);
-    let (mut child, stdin, stderr) = match started {
+    let started = child::start_piped(&args.command, &how, args.result);
+    let (mut child, stdin, stdout, stderr) = match started {
         Ok(started) => started,
-        Err(_) if !job.is_valid() => return tell(ctx, &job.delivered(), Ok(Ended::Lost)),
+        Err(_) if ctx.net().boot_time() >= job.deadline() => {
+            return tell(ctx, &job.delivered(), Ok(Ended::Lost));
+        }
         Err(failure) => {
             give_back(ctx, job).await;
             return Ended::CannotStart(failure);
         }
     };
-    let tail = RefCell::new(Tail::default());
+    let (tail, printed) = (RefCell::new(Tail::default()), RefCell::new(Vec::new()));
     let mut hurried = stage.clone();
-    let end = {
-        let feeding = feed(stdin, job.payload());
-        let listening = listen(stderr, &tail);
-        let watching = watch_over(args, &job, &mut child, stage);
-        let (watching, talking) =
-            (std::pin::pin!(watching), std::pin::pin!(futures::future::join(feeding, listening)));
-        match futures::future::select(watching, talking).await {
-            futures::future::Either::Left((end, talking)) => {
-                // Do not wait longer if a process that is left behind keeps stderr open.
-                drop(tokio::time::timeout(REFUSAL_LINGER, talking).await);
-                end
-            }
-            futures::future::Either::Right((_, watching)) => watching.await,
-        }
-    };
+    let talking = futures::future::join3(
+        feed(stdin, job.payload()),
+        collect(stdout, &printed),
+        listen(stderr, &tail),
+    );
+    let end = beside(watch_over(ctx, args, &job, &mut child, stage), talking).await;
     let delivered = job.delivered();
     let end = match end {
         Ok(End::Itself(status)) if ended_with_us(status, &mut hurried).await => Ok(End::GivenBack),
         end => end,
     };
-    let error = match end {
-        Ok(End::Itself(status)) if status.success() => None,
-        Ok(End::Itself(status)) => {
-            ctx.out.note_aside(format!("job {}: {}", delivered.id(), in_words(status)));
-            Some(error_text(&in_words(status), &tail.borrow()))
-        }
-        Ok(End::LeaseLost) => return tell(ctx, &delivered, Ok(Ended::Lost)),
-        Ok(End::GivenBack) => return give_back(ctx, job).await,
-        Err(failure) => Some(failure.fault.message),
+    let failed = |why: String| {
+        ctx.out.note_aside(format!("job {}: {why}", delivered.id()));
+        error_text(&why, &tail.borrow())
     };
+    let verdict = match end {
+        Ok(End::Itself(status)) if status.success() => Verdict::Done,
+        Ok(End::Itself(status)) => Verdict::Failed(failed(in_words(status))),
+        Ok(End::Stopped(StopReason::LeaseLost)) => return tell(ctx, &delivered, Ok(Ended::Lost)),
+        Ok(End::Stopped(StopReason::Cancelled)) => Verdict::Cancelled,
+        Ok(End::Stopped(limit @ StopReason::TimeLimit(_))) => {
+            Verdict::TooSlow(failed(limit.to_string()))
+        }
+        Ok(End::GivenBack) => return give_back(ctx, job).await,
+        Err(failure) => Verdict::Failed(failure.fault.message),
+    };
+    let result = args.result.then(|| printed.take());
     // Settling is retried while the lease lasts. A second signal leaves less time for it: at once it
     // would cancel the answer of a job that is done.
     let hurry = async {
@@ -123,8 +141,20 @@ pub(super) async fn work_on(
         tokio::time::sleep(SIGNAL_CLEANUP_TIMEOUT).await;
     };
     tokio::select! {
-        said = settle(job, error) => tell(ctx, &delivered, said),
+        said = settle(job, verdict, result) => tell(ctx, &delivered, said),
         () = hurry => Ended::Unsettled,
+    }
+}
+
+/// Waits for the end of a command, and serves its pipes meanwhile.
+async fn beside<T>(watching: impl Future<Output = T>, talking: impl Future) -> T {
+    match futures::future::select(std::pin::pin!(watching), std::pin::pin!(talking)).await {
+        futures::future::Either::Left((end, talking)) => {
+            // Do not wait longer if a process that is left behind keeps a pipe open.
+            drop(tokio::time::timeout(REFUSAL_LINGER, talking).await);
+            end
+        }
+        futures::future::Either::Right((_, watching)) => watching.await,
     }
 }
 
@@ -139,17 +169,31 @@ async fn give_back(ctx: &Ctx, job: JobGuard) -> Ended {
 }
 
 /// Acknowledges a job, or reports its failure.
-async fn settle(job: JobGuard, error: Option<String>) -> std::result::Result<Ended, QueueError> {
-    match error {
-        None => job.ack().await.map(|()| Ended::Done),
-        Some(text) => {
-            let dead = job.nack(None, text).await?;
-            Ok(if dead { Ended::Dead } else { Ended::Failed })
+async fn settle(
+    job: JobGuard,
+    verdict: Verdict,
+    result: Option<Vec<u8>>,
+) -> std::result::Result<Ended, QueueError> {
+    match verdict {
+        Verdict::Done => {
+            // The work is done even so, and a retry would repeat it.
+            let fits = result.is_none_or(|result| job.set_result(result).is_ok());
+            job.ack().await?;
+            Ok(if fits { Ended::Done } else { Ended::DoneWithoutResult })
         }
+        Verdict::Failed(error) => {
+            Ok(if job.nack(None, error).await? { Ended::Dead } else { Ended::Failed })
+        }
+        Verdict::TooSlow(error) => Ok(Ended::TooSlow { is_dead: job.nack(None, error).await? }),
+        Verdict::Cancelled => match job.release().await {
+            // The end of its lease has removed it.
+            Ok(()) | Err(QueueError::Stale { .. }) => Ok(Ended::Cancelled),
+            Err(error) => Err(error),
+        },
     }
 }
 
-/// Reports why a job could not be settled.
+/// Reports what is unusual about the end of a job.
 fn tell(ctx: &Ctx, job: &Delivered, said: std::result::Result<Ended, QueueError>) -> Ended {
     match said {
         Ok(Ended::Lost) | Err(QueueError::Stale { .. }) => {
@@ -158,6 +202,15 @@ fn tell(ctx: &Ctx, job: &Delivered, said: std::result::Result<Ended, QueueError>
                 job.id()
             ));
             Ended::Lost
+        }
+        Ok(Ended::Cancelled) => {
+            ctx.out.note_aside(format!("job {}: cancelled; its command was stopped", job.id()));
+            Ended::Cancelled
+        }
+        Ok(Ended::DoneWithoutResult) => {
+            let why = format!("its command printed more than {RESULT_MAX} bytes");
+            ctx.out.note_aside(format!("job {}: done, but without a result: {why}", job.id()));
+            Ended::DoneWithoutResult
         }
         Ok(ended) => ended,
         Err(error) => {
@@ -169,7 +222,13 @@ fn tell(ctx: &Ctx, job: &Delivered, said: std::result::Result<Ended, QueueError>
 
 /// The environment variables of the command.
 fn variables(job: &Delivered) -> Vec<(&'static str, String)> {
+    // Always set, so that none is inherited. A producer can put any text into a header, and a zero
+    // byte would keep the command from starting.
+    let of_header = |value: Option<&str>| value.unwrap_or_default().replace('\0', "");
     vec![
+        ("DSYNC_GROUP", of_header(job.group())),
+        ("DSYNC_SCHEDULE", of_header(job.header(SCHEDULE_HEADER))),
+        ("DSYNC_SCHEDULED_AT", of_header(job.header(SCHEDULED_AT_HEADER))),
         ("DSYNC_QUEUE", job.queue().to_string()),
         ("DSYNC_JOB_ID", job.id().to_string()),
         ("DSYNC_RECEIPT", job.receipt().to_string()),
@@ -198,6 +257,7 @@ async fn ended_with_us(status: ExitStatus, stage: &mut watch::Receiver<Stage>) -
 
 /// Waits until the command ends, or stops it.
 async fn watch_over(
+    ctx: &Ctx,
     args: &Work,
     job: &Delivered,
     child: &mut Child,
@@ -206,11 +266,16 @@ async fn watch_over(
     let give_back = stage.wait_for(|stage| *stage == Stage::GiveBack);
     let ended = tokio::select! {
         status = child.wait() => return status.map(End::Itself),
-        () = job.lost() => End::LeaseLost,
+        () = job.lost() => End::Stopped(job.stop_reason().unwrap_or(StopReason::LeaseLost)),
         _ = give_back => End::GivenBack,
     };
     let grace = match ended {
-        End::LeaseLost => args.grace.min(SHORT_GRACE),
+        // The lease is not renewed any more: the command must be gone, and the job settled, before
+        // it ends.
+        End::Stopped(_) => {
+            let left = job.deadline().saturating_sub(ctx.net().boot_time());
+            args.grace.min(left.saturating_sub(SHORT_GRACE).max(SHORT_GRACE))
+        }
         End::GivenBack | End::Itself(_) => args.grace,
     };
     child.signal(Signal::TERM);
@@ -225,6 +290,17 @@ async fn watch_over(
 /// Writes the payload to stdin. A command does not have to read it.
 async fn feed(mut stdin: ChildStdin, payload: &[u8]) {
     stdin.write_all(payload).await.unwrap_or_default();
+}
+
+/// Keeps the command's stdout, up to one byte more than a result may have.
+async fn collect(stdout: Option<ChildStdout>, printed: &RefCell<Vec<u8>>) {
+    let Some(mut stdout) = stdout else { return };
+    let mut piece = vec![0; 8 * 1024];
+    while let Ok(count @ 1..) = stdout.read(&mut piece).await {
+        let mut printed = printed.borrow_mut();
+        printed.extend(piece.iter().take(count));
+        printed.truncate(RESULT_MAX + 1);
+    }
 }
 
 /// Passes on the command's stderr, and keeps the end of it.

@@ -2,6 +2,7 @@
 
 pub(super) mod args;
 mod job;
+mod outage;
 mod tail;
 
 use std::future::Future;
@@ -15,6 +16,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rustix::process::Signal;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::connect;
 use crate::error::{Failure, Result};
@@ -50,6 +52,10 @@ enum Stage {
 struct Tally {
     taken: u64,
     done: u64,
+    without_result: u64,
+    cancelled: u64,
+    too_slow: u64,
+    too_slow_and_dead: u64,
     failed: u64,
     dead: u64,
     lost: u64,
@@ -67,8 +73,10 @@ struct Worker<'a> {
     consumer: Consumer,
     stage: watch::Sender<Stage>,
     tally: Tally,
-    /// The last signal that was received.
+    /// The signal that stopped the running commands.
     signal: Option<Signal>,
+    /// When `--stop-timeout` stops them.
+    stops_at: Option<Instant>,
     /// The failure that ends the worker, if any.
     failure: Option<Failure>,
     /// The last pop found no job, and no command has ended since.
@@ -86,13 +94,15 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     if ctx.settings.request_id.is_some() {
         ctx.out.note("`queue work` does not use the request id: each time it takes jobs");
     }
-    // Reports a wrong endpoint immediately.
-    find(ctx, &args.queue).await?;
     let owner = ctx.settings.owner(args.owner.as_ref())?;
-    let options = ConsumerOptions::new(owner.as_str()).lease(args.lease);
+    let options = ConsumerOptions::new(owner.as_str()).lease(args.lease.unwrap_or_default());
     // A worker that runs for a long time waits while the cluster restarts.
     let client = connect::patient(ctx.net(), &ctx.settings.endpoints);
-    let consumer = Consumer::new(&client, args.queue.as_str(), options).map_err(failure)?;
+    let consumer = Consumer::weighted(&client, &args.weighted()?, options)
+        .map_err(|error| Failure::usage(error.to_string()))?;
+    let first = consumer.queue().clone();
+    // Reports a wrong endpoint immediately.
+    find(ctx, &first).await?;
     let mut worker = Worker {
         args: &args,
         ctx,
@@ -100,18 +110,23 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
         stage: watch::Sender::new(Stage::Take),
         tally: Tally::default(),
         signal: None,
+        stops_at: None,
         failure: None,
         dry: false,
     };
-    worker.work(&mut Signals::ending_not_stopping()?).await;
+    let mut signals = Signals::ending_not_stopping()?;
+    tokio::select! {
+        () = worker.work(&mut signals) => {}
+        never = outage::watch(client, &first, &ctx.out) => match never {},
+    }
     drop(tokio::time::timeout(GIVING_BACK, worker.consumer.given_back()).await);
     ctx.out.note(&worker.tally.in_words());
     match (worker.failure, worker.signal) {
         // Stdout belongs to the commands.
         (Some(failure), _) => Err(failure.on_stderr()),
-        (None, Some(signal)) if *worker.stage.borrow() == Stage::GiveBack => Ok(exit_of(signal)),
-        // Stopped by a signal, and the running commands have finished: a success.
-        (None, _) => Ok(Exit::Done),
+        (None, Some(signal)) => Ok(exit_of(signal)),
+        // Stopped by a signal, and the running commands have had their time: a success.
+        (None, None) => Ok(Exit::Done),
     }
 }
 
@@ -141,6 +156,10 @@ impl Worker<'_> {
                     taking = None;
                     continue;
                 }
+                () = at(self.stops_at) => {
+                    self.give_back();
+                    continue;
+                }
                 Some(ended) = working.next() => {
                     self.ended(ended);
                     if *self.stage.borrow() != Stage::Take {
@@ -165,29 +184,33 @@ impl Worker<'_> {
         if !self.args.drain || !self.dry || full || *self.stage.borrow() != Stage::Take {
             return true;
         }
-        self.ctx.renew_time();
-        let found = match find(self.ctx, &self.args.queue).await {
-            Ok(found) => found,
-            Err(failure) => {
+        let mut paused = Vec::new();
+        for queue in &self.args.queues {
+            self.ctx.renew_time();
+            match find(self.ctx, queue).await.map(|seen| seen.map(|seen| seen.found)) {
+                Ok(Some(stats)) if stats.ready > 0 => {
+                    if let Some(why) = stats.paused {
+                        let name =
+                            if self.args.queues.len() > 1 { queue.as_str() } else { "the queue" };
+                        paused.push(format!(
+                            "{} jobs are left: {name} is paused: {why}",
+                            stats.ready
+                        ));
+                        continue;
+                    }
+                }
+                Ok(_) => continue,
                 // The next pop says whether this is serious.
-                self.ctx.out.detail(&failure.fault.message);
-                tokio::time::sleep(LIMITED).await;
-                self.dry = false;
-                return false;
+                Err(failure) => self.ctx.out.detail(&failure.fault.message),
             }
-        };
-        let Some(stats) = found.map(|seen| seen.found).filter(|stats| stats.ready > 0) else {
-            return true;
-        };
-        if let Some(why) = stats.paused {
-            self.ctx
-                .out
-                .note(&format!("{} jobs are left: the queue is paused: {why}", stats.ready));
-            return true;
+            tokio::time::sleep(LIMITED).await;
+            self.dry = false;
+            return false;
         }
-        tokio::time::sleep(LIMITED).await;
-        self.dry = false;
-        false
+        for note in paused {
+            self.ctx.out.note(&note);
+        }
+        true
     }
 
     /// The next pop, if another command may run.
@@ -235,20 +258,20 @@ impl Worker<'_> {
     }
 
     fn interrupted(&mut self, signal: Signal) {
-        self.signal = Some(signal);
-        let next = match *self.stage.borrow() {
-            Stage::Take => Stage::Finish,
-            Stage::Finish | Stage::GiveBack => Stage::GiveBack,
-        };
-        self.ctx.out.note(match next {
-            Stage::Take | Stage::Finish => {
-                "taking no more jobs; waiting for running commands (signal again to end them)"
-            }
-            Stage::GiveBack => {
-                "stopping the running commands and returning their jobs to the queue"
-            }
-        });
-        self.stage.send_replace(next);
+        if *self.stage.borrow() != Stage::Take {
+            self.signal = Some(signal);
+            return self.give_back();
+        }
+        let note = "taking no more jobs; waiting for running commands (signal again to end them)";
+        self.ctx.out.note(note);
+        self.stage.send_replace(Stage::Finish);
+        self.stops_at = self.args.stop_timeout.and_then(|time| Instant::now().checked_add(time));
+    }
+
+    fn give_back(&mut self) {
+        self.ctx.out.note("stopping the running commands and returning their jobs to the queue");
+        self.stage.send_replace(Stage::GiveBack);
+        self.stops_at = None;
     }
 
     fn ended(&mut self, ended: Ended) {
@@ -256,6 +279,10 @@ impl Worker<'_> {
         let tally = &mut self.tally;
         match ended {
             Ended::Done => tally.done += 1,
+            Ended::DoneWithoutResult => tally.without_result += 1,
+            Ended::Cancelled => tally.cancelled += 1,
+            Ended::TooSlow { is_dead: false } => tally.too_slow += 1,
+            Ended::TooSlow { is_dead: true } => tally.too_slow_and_dead += 1,
             Ended::Failed => tally.failed += 1,
             Ended::Dead => tally.dead += 1,
             Ended::Lost => tally.lost += 1,
@@ -283,6 +310,10 @@ impl Tally {
     fn in_words(&self) -> String {
         let parts = [
             (self.done, "done"),
+            (self.without_result, "done without a result (too large)"),
+            (self.cancelled, "cancelled"),
+            (self.too_slow, "over the time limit, will be retried"),
+            (self.too_slow_and_dead, "over the time limit, moved to dead letters"),
             (self.failed, "failed, will be retried"),
             (self.dead, "moved to dead letters"),
             (self.lost, "lost (lease ended)"),
@@ -302,12 +333,20 @@ impl Tally {
     }
 }
 
+/// Waits until that time, if there is one.
+async fn at(time: Option<Instant>) {
+    match time {
+        Some(time) => tokio::time::sleep_until(time).await,
+        None => std::future::pending().await,
+    }
+}
+
 /// Turns an error of the client library into a failure with an exit code.
 fn failure(error: QueueError) -> Failure {
     match error {
         QueueError::Fault(fault) => fault.into(),
         QueueError::Full { .. } => Failure::new(Code::LimitReached, error.to_string()),
-        QueueError::Stale { .. } => Failure::new(Code::Conflict, error.to_string()),
+        _ => Failure::new(Code::Conflict, error.to_string()),
     }
 }
 

@@ -1,0 +1,124 @@
+//! `dsctl queue work` with several queues, with results, and with commands that it must stop.
+
+use std::fs::File;
+use std::time::Duration;
+
+use dsync::queue::{Finished, Job, JobLookup, Producer, Queue, Settings};
+use dsync_core::node::Role;
+use dsync_tests::process::dsctl::command;
+use dsync_tests::process::node::send;
+use dsync_tests::process::{Background, Cluster, Plan};
+use rustix::process::Signal;
+
+async fn start() -> (Cluster, Producer, Queue) {
+    let cluster = Cluster::start_plan(Plan { role: Some(Role::Queue), ..Plan::default() }).await;
+    let client = cluster.client("test");
+    (cluster, Producer::new(&client, "q").unwrap(), Queue::new(&client, "q").unwrap())
+}
+
+fn job(id: &str) -> Job {
+    Job::new(id).id(id).unwrap()
+}
+
+/// The arguments of a worker whose command is this script, with the test's folder in `$0`.
+fn worker<'a>(cluster: &'a Cluster, options: &'a str, script: &'a str) -> Vec<&'a str> {
+    let words = ["queue", "work"].into_iter().chain(options.split(' '));
+    words.chain(["--", "sh", "-c", script, cluster.folder().to_str().unwrap()]).collect()
+}
+
+async fn wait_for_file(cluster: &Cluster, name: &str) {
+    cluster.wait_until(name, async || cluster.folder().join(name).exists().then_some(())).await;
+}
+
+#[tokio::test]
+async fn several_queues_share_a_worker_by_their_weights() {
+    let (cluster, ..) = start().await;
+    for queue in ["q", "a:b,c=d"] {
+        let producer = Producer::new(&cluster.client("test"), queue).unwrap();
+        producer.push_many(&(0..8).map(|_| Job::new("")).collect::<Vec<_>>()).await.unwrap();
+    }
+    let work = async |options| cluster.dsctl(&worker(&cluster, options, "echo $DSYNC_QUEUE")).await;
+    let run = work("empty q a:b,c=d --weight a:b,c=d=3 --max-jobs 8").await;
+    assert_eq!(run.expect(0).stdout.lines().filter(|line| *line == "q").count(), 2, "{run}");
+    let run = work("empty q a:b,c=d --drain -c 3").await;
+    assert!(run.expect(0).stderr.contains("8 jobs: 8 done"), "{run}");
+    for (options, error) in [
+        ("q --weight other=2", "not one of the worker's queues"),
+        ("q --weight q=0", "a whole number from 1"),
+        ("q q", "named twice"),
+    ] {
+        let run = work(options).await;
+        assert!(run.code != 0 && run.stderr.contains(error), "{run}");
+    }
+}
+
+#[tokio::test]
+async fn a_command_knows_its_job_and_leaves_a_result() {
+    let (cluster, producer, queue) = start().await;
+    queue.configure(Settings { lease_ms: Some(90_000), ..Settings::default() }).await.unwrap();
+    let known = job("known").group("ada").unwrap().header("dsync-schedule", "night\0ly");
+    producer.push_many(&[known.header("dsync-scheduled-at", "3"), job("huge")]).await.unwrap();
+    let script = "[ $DSYNC_JOB_ID = huge ] && exec head -c 500000 /dev/zero; \
+                  echo $DSYNC_GROUP $DSYNC_SCHEDULE $DSYNC_SCHEDULED_AT $DSYNC_LEASE_MS";
+    let run = cluster.dsctl(&worker(&cluster, "q --drain --result", script)).await;
+    assert_eq!(run.expect(0).stdout, "");
+    assert!(run.stderr.contains("job huge: done, but without a result"), "{run}");
+    assert!(run.stderr.contains("2 jobs: 1 done, 1 done without a result"), "{run}");
+    for (id, result) in [("known", Some(b"ada nightly 3 90000\n".to_vec())), ("huge", None)] {
+        assert_eq!(queue.wait(id, Duration::ZERO).await, Ok(Some(Finished::Done(result))));
+    }
+}
+
+#[tokio::test]
+async fn a_cancellation_and_a_time_limit_stop_the_command() {
+    let (cluster, producer, queue) = start().await;
+    let slow = job("slow").time_limit(Duration::from_millis(500)).max_attempts(1);
+    producer.push_many(&[job("endless"), slow]).await.unwrap();
+    let script = "trap 'touch \"$0/ended-$DSYNC_JOB_ID\"; exit 0' TERM; \
+                  touch \"$0/$DSYNC_JOB_ID\"; sleep 600 & wait";
+    let cancelling = async {
+        wait_for_file(&cluster, "endless").await;
+        queue.cancel("endless").await.unwrap();
+    };
+    let arguments = worker(&cluster, "q --drain --lease 4s", script);
+    let (run, ()) = tokio::join!(cluster.dsctl(&arguments), cancelling);
+    let summary = "2 jobs: 1 cancelled, 1 over the time limit, moved to dead letters";
+    assert!(run.expect(0).stderr.contains(summary), "{run}");
+    assert!(cluster.folder().join("ended-endless").exists(), "it got TERM");
+    assert_eq!(queue.wait("endless", Duration::ZERO).await, Ok(Some(Finished::Cancelled)));
+    let errors = vec!["the time limit of 500 ms was exceeded".to_owned()];
+    let dead = Finished::Dead { cause: "failed 1 time".to_owned(), errors };
+    assert_eq!(queue.wait("slow", Duration::ZERO).await, Ok(Some(dead)));
+}
+
+#[tokio::test]
+async fn after_the_stop_timeout_a_job_is_returned() {
+    let (cluster, producer, queue) = start().await;
+    producer.push(job("a")).await.unwrap();
+    let arguments = worker(&cluster, "q --stop-timeout 300ms", "touch \"$0/a\"; sleep 600");
+    let mut work = Background::start(&cluster.endpoints(), &arguments);
+    wait_for_file(&cluster, "a").await;
+    send(work.id(), Signal::TERM);
+    assert_eq!(work.code().await, 0);
+    let found = queue.lookup("a").await.unwrap();
+    assert!(matches!(&found, JobLookup::Present(job) if job.view.attempts == 0), "{found:?}");
+}
+
+#[tokio::test]
+async fn a_worker_says_when_the_cluster_is_gone_and_when_it_is_back() {
+    let (mut cluster, producer, queue) = start().await;
+    producer.push(job("first")).await.unwrap();
+    let log = cluster.folder().join("stderr");
+    let mut work = command(&cluster.endpoints(), &["queue", "work", "q", "--", "true"]);
+    work.stderr(File::create(&log).unwrap());
+    let _work = tokio::process::Command::from(work).kill_on_drop(true).spawn().unwrap();
+    queue.wait("first", Duration::from_secs(60)).await.unwrap().unwrap();
+    let says = |text: &str| {
+        Some(std::fs::read_to_string(&log).unwrap()).filter(|said| said.contains(text))
+    };
+    cluster.kill_all();
+    let said = cluster.wait_until("a note", async || says("; retrying")).await;
+    assert!(said.starts_with("the cluster does not answer"), "before a pop gives up: {said}");
+    cluster.spawn_all().await;
+    cluster.wait_until("another note", async || says("the cluster answers again")).await;
+}
