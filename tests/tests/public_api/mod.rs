@@ -10,6 +10,7 @@ mod former_names;
 mod lock;
 mod message;
 mod queue;
+mod schedules;
 mod secure;
 
 /// A value that the program would have from somewhere.

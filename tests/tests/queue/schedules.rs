@@ -191,6 +191,17 @@ async fn a_full_queue_holds_a_schedule_back_and_says_so(nodes: Nodes) {
     assert_eq!(time_of(&nodes.next_job().await) * 1_000, stuck.next_ms[0]);
 }
 
+/// Takes the job of the first run in between.
+async fn run_twice_under_one_id(nodes: &Nodes) {
+    let run =
+        ["queue", "cron", "run", "q", "tick", "--request-id", "000000000000000000000000000000ab"];
+    nodes.cluster.dsctl(&run).await;
+    let job = nodes.next_job().await;
+    assert_eq!((job.receipt.id.to_string(), job.priority), (format!("tick@run-{}", run[6]), 3));
+    nodes.user.ack(vec![job.receipt]).await;
+    nodes.cluster.dsctl(&run).await;
+}
+
 async fn a_schedule_is_paused_run_resumed_and_deleted(nodes: Nodes) {
     let (schedules, user) = (&nodes.schedules, &nodes.user);
     let tick = || Recurring::every(SECOND, Job::new("p").priority(3));
@@ -199,13 +210,7 @@ async fn a_schedule_is_paused_run_resumed_and_deleted(nodes: Nodes) {
     schedules.pause("tick").await.unwrap();
     assert_eq!(schedules.add("tick", tick()).await, Ok(ScheduleStatus::Unchanged));
     user.moved(Command::Purge).await;
-    let run =
-        ["queue", "cron", "run", "q", "tick", "--request-id", "000000000000000000000000000000ab"];
-    nodes.cluster.dsctl(&run).await;
-    let job = nodes.next_job().await;
-    assert_eq!((job.receipt.id.to_string(), job.priority), (format!("tick@run-{}", run[6]), 3));
-    user.ack(vec![job.receipt]).await;
-    nodes.cluster.dsctl(&run).await;
+    run_twice_under_one_id(&nodes).await;
     assert_eq!(user.pop(1, LEASE, 2 * SECOND).await, [], "it is paused, and has run once");
     let resumed = now_s();
     schedules.resume("tick").await.unwrap();
@@ -269,4 +274,17 @@ on_both! {
     a_schedule_is_paused_run_resumed_and_deleted
     many_schedules_are_listed_and_all_fire
     an_instant_passes_while_all_nodes_are_down
+}
+
+/// Such a store stays at the first format, so the node sends it the earlier form of each command.
+#[tokio::test]
+async fn a_new_redis_takes_jobs_although_a_node_has_never_started() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
+    let mut cluster = Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() });
+    cluster.node(0).spawn();
+    let user = QueueTestClient::new(cluster.client("user"), "q");
+    let (producer, job) = (Producer::new(user.client(), "q").unwrap(), Job::new("p"));
+    cluster.wait_until("the push", async || producer.push(&job).await.ok()).await;
+    assert_eq!(user.take(Duration::ZERO, Duration::ZERO).await.payload, b"p");
 }

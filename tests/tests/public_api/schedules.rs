@@ -1,0 +1,92 @@
+//! Schedules, and their messages.
+
+use std::time::Duration;
+
+use dsync::message::queue::{
+    NewSchedule, QueueReply, QueueRequest, Schedule, ScheduleChange, ScheduleReply,
+    ScheduleRequest, Timing,
+};
+use dsync::queue::{
+    Job, JobId, Missed, QueueError, Recurring, ScheduleStatus, ScheduleView, Schedules, Submission,
+};
+use dsync::{Client, Name};
+
+use super::any;
+
+async fn manage(client: &Client) -> Result<(), QueueError> {
+    let schedules = Schedules::new(client, "reports")?;
+    let nightly = Recurring::cron("0 3 * * *", "UTC", Job::new("sales")).missed(Missed::Skip);
+    let _: ScheduleStatus = schedules.add("nightly", nightly).await?;
+    schedules.add("ping", Recurring::every(Duration::from_secs(10), Job::new(""))).await?;
+    schedules.pause("ping").await?;
+    schedules.resume("ping").await?;
+    let _: JobId = schedules.run("ping").await?;
+    let _: bool = schedules.delete("ping").await?;
+    let _: Vec<ScheduleView> = schedules.list().await?;
+    Ok(())
+}
+
+fn missed() -> [Missed; 3] {
+    let _: [&str; 3] = Missed::ALL.map(Missed::as_str);
+    [Missed::RunOnce, Missed::Skip, Missed::All]
+}
+
+fn timing() -> [Timing; 2] {
+    [
+        Timing::Cron { expression: any::<String>(), zone: any::<String>() },
+        Timing::Every { interval_ms: any::<u64>() },
+    ]
+}
+
+fn new_schedule() -> NewSchedule {
+    NewSchedule {
+        schedule: Schedule {
+            timing: any::<Timing>(),
+            missed: any::<Missed>(),
+            job: any::<Submission>(),
+        },
+        is_paused: any::<Option<bool>>(),
+        next_ms: any::<Option<u64>>(),
+        last_ms: any::<Option<u64>>(),
+    }
+}
+
+fn change() -> [ScheduleChange; 5] {
+    use ScheduleChange::{Delete, Pause, Put, Resume, Run};
+    [Put(any::<Box<NewSchedule>>()), Pause, Resume, Run, Delete]
+}
+
+fn request() -> [QueueRequest; 3] {
+    let about = |request| QueueRequest::Schedule { queue: any::<Name>(), request };
+    [
+        about(ScheduleRequest::Change { name: any::<JobId>(), change: any::<ScheduleChange>() }),
+        about(ScheduleRequest::List { after: any::<Option<JobId>>() }),
+        QueueRequest::Clock,
+    ]
+}
+
+fn reply() -> [QueueReply; 3] {
+    let (status, schedule) = (any::<ScheduleStatus>(), any::<Option<Box<ScheduleView>>>());
+    let (items, more) = (any::<Vec<ScheduleView>>(), any::<bool>());
+    [
+        QueueReply::Schedule(ScheduleReply::Changed { status, schedule }),
+        QueueReply::Schedule(ScheduleReply::Page { items, more }),
+        QueueReply::Clock { wall_ms: any::<u64>() },
+    ]
+}
+
+fn status() -> [ScheduleStatus; 7] {
+    use ScheduleStatus::{Created, Deleted, Paused, Pushed, Replaced, Resumed, Unchanged};
+    [Created, Replaced, Unchanged, Paused, Resumed, Deleted, Pushed(any::<JobId>())]
+}
+
+fn view() -> ScheduleView {
+    ScheduleView {
+        name: any::<JobId>(),
+        schedule: any::<Schedule>(),
+        is_paused: any::<bool>(),
+        next_ms: any::<Vec<u64>>(),
+        last_ms: any::<Option<u64>>(),
+        problem: any::<Option<String>>(),
+    }
+}
