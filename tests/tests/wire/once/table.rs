@@ -78,7 +78,10 @@ fn change(queue: &Name, command: Command) -> QueueRequest {
 pub(super) async fn ask(client: &Client, queue: &Name, command: Command, id: u128) -> Outcome {
     match client.queue(change(queue, command), under(id)).await.unwrap().result.unwrap() {
         QueueReply::Outcome { outcome, .. } => outcome,
-        other => panic!("{other:?}"),
+        other @ (QueueReply::Seen { .. }
+        | QueueReply::Ring(_)
+        | QueueReply::Schedule(_)
+        | QueueReply::Clock { .. }) => panic!("{other:?}"),
     }
 }
 
