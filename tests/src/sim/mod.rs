@@ -13,6 +13,7 @@ mod hosts;
 mod invariants;
 mod net;
 mod queue;
+mod queue_groups;
 mod recovery_time;
 mod trace;
 
