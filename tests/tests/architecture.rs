@@ -140,7 +140,7 @@ const OWNERS: [Owner; 9] = [
     Owner {
         what: "asks for the wall clock",
         words: &["SystemTime::now"],
-        owners: &["daemon/src/telemetry", "shared/ops/src/human.rs"],
+        owners: &["daemon/src/telemetry", "shared/ops/src/human.rs", "shared/rpc/src/queue/job.rs"],
     },
 ];
 

@@ -1,4 +1,5 @@
 //! `dsctl queue work` with several queues, with results, and with commands that it must stop.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::File;
 use std::time::Duration;

@@ -19,7 +19,10 @@ pub(crate) async fn waiting_jobs_are_cancelled_and_moved(place: &Deployment) {
     }
     assert!(matches!(it.queue.cancel("other").await, Err(QueueError::NoSuchJob { .. })));
     assert_eq!(it.queue.lookup("other").await, Ok(JobLookup::Unknown));
+    is_moved(&it).await;
+}
 
+async fn is_moved(it: &Library) {
     it.queue.reschedule("moved", LONG).await.unwrap();
     assert!(it.has_none_ready().await);
     it.queue.reschedule_at("moved", SystemTime::now() + LONG * 10).await.unwrap();
@@ -84,9 +87,9 @@ pub(crate) async fn a_cancellation_and_a_time_limit_stop_the_handler(place: &Dep
     let limit = Duration::from_millis(300);
     let jobs = [job("endless", ""), job("slow", "").time_limit(limit).max_attempts(2)];
     it.producer.push_many(&jobs).await.unwrap();
-    let (begun, mut seen) = mpsc::unbounded_channel();
+    let (begun, mut seen) = mpsc::channel(8);
     let handler = move |job: Delivered| {
-        begun.send(job).unwrap();
+        begun.try_send(job).unwrap();
         std::future::pending::<Result<(), Failure>>()
     };
     let worker = consumer(place, 2, attentive());

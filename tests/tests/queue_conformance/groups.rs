@@ -34,7 +34,11 @@ pub(crate) async fn one_of_a_group_at_a_time_in_order(place: &Deployment) {
     it.queue.run_now("a").await.unwrap();
     it.take("a").await.reject("never").await.unwrap();
     it.take("b").await.ack().await.unwrap();
+    cancelled_jobs_free_the_group(&it).await;
+    assert_eq!(place.at(0).counts().await, [0, 0, 0, 1]);
+}
 
+async fn cancelled_jobs_free_the_group(it: &Library) {
     let cancelled = it.take("c").await;
     for id in ["c", "d"] {
         it.queue.cancel(id).await.unwrap();
@@ -44,7 +48,6 @@ pub(crate) async fn one_of_a_group_at_a_time_in_order(place: &Deployment) {
     assert!(it.has_none_ready().await, "its consumer may still be at work");
     cancelled.release().await.unwrap();
     it.take("e").await.ack().await.unwrap();
-    assert_eq!(place.at(0).counts().await, [0, 0, 0, 1]);
 }
 
 pub(crate) async fn three_of_a_group_among_many_consumers(place: &Deployment) {

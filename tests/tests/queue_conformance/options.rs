@@ -19,7 +19,12 @@ pub(crate) async fn a_taken_id_is_kept_refused_replaced_or_followed(place: &Depl
     assert!(matches!(error.error, QueueError::Exists { state: State::Ready, .. }), "{error}");
     assert_eq!(error.pushed[1].status, Status::Created);
     assert_eq!(push(IfExists::Replace, "second").await, Status::Replaced);
+    while_it_runs(&it).await;
+    after_its_end(&it).await;
+}
 
+async fn while_it_runs(it: &Library) {
+    let push = async |mode, payload| it.push(job("a", payload).if_exists(mode)).await;
     let running = it.take("a").await;
     assert_eq!(running.payload(), b"second");
     assert_eq!(push(IfExists::Replace, "lost").await, Status::Follows);
@@ -28,8 +33,11 @@ pub(crate) async fn a_taken_id_is_kept_refused_replaced_or_followed(place: &Depl
     running.ack().await.unwrap();
     let follower = it.take("a").await;
     assert_eq!((follower.payload(), follower.attempt()), (&b"third"[..], 1));
-
     follower.reject("no").await.unwrap();
+}
+
+async fn after_its_end(it: &Library) {
+    let push = async |mode, payload| it.push(job("a", payload).if_exists(mode)).await;
     assert_eq!(push(IfExists::Keep, "lost").await, Status::Duplicate(State::Dead));
     assert_eq!(push(IfExists::Again, "fourth").await, Status::Replaced);
     it.take("a").await.ack().await.unwrap();
@@ -49,7 +57,7 @@ pub(crate) async fn a_replacement_begins_the_delay_anew(place: &Deployment) {
 }
 
 pub(crate) async fn a_year_ahead_and_an_instant(place: &Deployment) {
-    const YEAR: Duration = Duration::from_hours(365 * 24);
+    const YEAR: Duration = Duration::from_secs(365 * 86_400);
     let it = Library::of(place);
     it.push(job("delay", "").delay(YEAR)).await;
     it.push(job("instant", "").at(SystemTime::now() + YEAR)).await;

@@ -112,7 +112,7 @@ pub(super) async fn work_on(
         collect(stdout, &printed),
         listen(stderr, &tail),
     );
-    let end = beside(watch_over(ctx, args, &job, &mut child, stage), talking).await;
+    let end = beside(watch_over(ctx, args, &job, &mut child, stage), Box::pin(talking)).await;
     let delivered = job.delivered();
     let end = match end {
         Ok(End::Itself(status)) if ended_with_us(status, &mut hurried).await => Ok(End::GivenBack),

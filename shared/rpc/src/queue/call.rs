@@ -49,10 +49,9 @@ pub(super) async fn ask(
 /// Sends a query.
 pub(super) async fn read(client: &Client, query: Query) -> Result<QueryResult, QueueError> {
     let options = CallOptions { timeout: client.call_timeout(), ..CallOptions::default() };
-    match client.queue(QueueRequest::Read(query), options).await?.result? {
-        QueueReply::Seen { seen, .. } => Ok(seen),
-        other => Err(unexpected(&other)),
-    }
+    let reply = client.queue(QueueRequest::Read(query), options).await?.result?;
+    let QueueReply::Seen { seen, .. } = reply else { return Err(unexpected(&reply)) };
+    Ok(seen)
 }
 
 /// The counts of a queue; `None`: it does not exist.
