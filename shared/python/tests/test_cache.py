@@ -55,7 +55,7 @@ class Values(Case):
 
     def test_an_unknown_route_is_no_miss(self) -> None:
         wrong = Client(NODES[0] + "/v1")
-        self.assertRaises(Error, wrong.cache.get, self.name)
+        self.assertRaisesRegex(Error, "has the path /v1, which is put before", wrong.cache.get, self.name)
         self.assertRaises(Error, wrong.holders, self.name)
 
 

@@ -15,7 +15,7 @@ Item = dict[str, Any]
 #: A body has at most 1 MiB.
 BYTES_MAX = 900_000
 #: The results that mean that an item was done.
-DONE = ("created", "duplicate", "done", "dead", "set", "deleted", "missing")
+DONE = ("created", "duplicate", "replaced", "follows", "done", "dead", "set", "deleted", "missing")
 #: The status and code that an item with this result would have got alone.
 _ALONE = {"refused": (429, "queue_full"), "stale": (409, "stale_receipt"), "unknown": (504, "unavailable")}
 
@@ -73,6 +73,8 @@ def _failure(results: list[Item], undone: list[int], cause: Optional[Error]) -> 
     else:
         first = next((results[at] for at in undone if results[at]["result"] != "not-tried"), results[undone[0]])
         status, code = _ALONE.get(first["result"], (200, "failed"))
+        if first.get("code") in ("job_exists", "stale_fence"):
+            status, code = 409, first["code"]
         problem = {"code": code, "detail": first.get("error") or first["result"], "retryable": status in (429, 504)}
     outcome = "done" if len(undone) < len(results) else "none"
     if any(one["result"] == "unknown" for one in results):

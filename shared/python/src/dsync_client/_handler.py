@@ -15,6 +15,9 @@ from ._signals import is_stop
 if TYPE_CHECKING:
     import asyncio
 
+#: How often a coroutine's job is looked at, to see whether it must stop.
+LOOK = 0.1
+
 _GENERATOR = "a generator cannot handle jobs: calling it runs none of its code"
 _IN_LOOP = "work() would block this event loop, and cannot run a coroutine in it: use asyncio.to_thread(queue.work, handler)"
 
@@ -47,7 +50,7 @@ class Handler:
         result: Any = self._function(job)
         while True:
             if inspect.isawaitable(result) or _is(result, "concurrent.futures", "Future"):
-                result = self._await(result)
+                result = self._await(result, job)
             elif _is(result, "multiprocessing.pool", "AsyncResult"):
                 result = result.get()
             else:
@@ -81,7 +84,7 @@ class Handler:
                 loop.run_until_complete(asyncio.wait(tasks, timeout=1))
             loop.run_until_complete(loop.shutdown_asyncgens())
 
-    def _await(self, awaitable: Any) -> object:
+    def _await(self, awaitable: Any, job: Job) -> object:
         # Most programs never get here, and need not pay for the import.
         import asyncio
 
@@ -94,6 +97,8 @@ class Handler:
         task = self._task = start(awaitable, loop=loop)
         if self._cancelled:
             task.cancel()
+        elif isinstance(task, asyncio.Task):
+            loop.call_later(LOOK, self._watch, task, job)
         try:
             return loop.run_until_complete(task)
         except BaseException as error:
@@ -103,6 +108,15 @@ class Handler:
             raise
         finally:
             self._task = None
+
+    def _watch(self, task: asyncio.Future[Any], job: Job) -> None:
+        """Cancels a coroutine whose job was cancelled or has reached its time limit."""
+        if task.done() or self._cancelled:
+            return
+        if job._why_stopped():
+            task.cancel()
+        else:
+            task.get_loop().call_later(LOOK, self._watch, task, job)
 
 
 def _end(task: asyncio.Future[Any]) -> None:

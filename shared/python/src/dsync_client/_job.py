@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import base64
+import contextlib
 import functools
+import json
+import math
 import threading
 import weakref
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Optional
 
 from . import _batch
-from ._clock import CLEAN_UP, Duration, ms, now, optional_ms
-from ._errors import Error, JobLost, local, log
+from ._clock import CLEAN_UP, Duration, delay_ms, ms, now
+from ._errors import Error, JobCancelled, JobLost, JobTimedOut, local, log
 from ._lease import Lease, Lost, Renewal
+from ._new_job import JobPayload, encoded
 from ._request import get, post, printable
 from ._retry import Limits, brief
 from ._signals import is_stop
@@ -21,6 +26,8 @@ if TYPE_CHECKING:
 
 #: Receipts in one request.
 RECEIPTS_MAX = 1000
+#: Bytes of a report of progress.
+PROGRESS_MAX = 1024
 
 
 class Delivery:
@@ -63,7 +70,7 @@ class Delivery:
                 raise
             for at in error.undone:
                 if jobs[at]._verdict is None:
-                    jobs[at].lost.set()
+                    jobs[at]._refuse()
         self.lease.renewed(sent, self.lease.length)
         self.rest()
 
@@ -104,32 +111,67 @@ class Job:
         #: Seconds from its push to this delivery.
         self.age: float = item.get("age_ms", 0) / 1000
         self.lease: float = item["lease_ms"] / 1000
+        self.group: Optional[str] = self.headers.get("dsync-group")
+        limit = self.headers.get("dsync-timeout-ms", "")
+        #: Seconds after which this delivery has failed.
+        self.time_limit: Optional[float] = int(limit) / 1000 if limit.isdecimal() and int(limit) else None
         self._queue, self._delivery = queue, delivery or Delivery(queue, self.lease, sent)
         self._delivery.jobs.append(weakref.ref(self))
         self._lost = Lost(self._delivery.lease, functools.partial(self._delivery.confirm, self.id, self.attempt))
-        #: Set when the job may be somebody else's.
+        self._lost.deadline = now() + (self.time_limit or math.inf)
+        #: Set when the work should stop: the job may be somebody else's, was cancelled, or has reached its time limit.
         self.lost: threading.Event = self._lost
         # What became of it, from when that is known here; and whether the queue has heard it.
         self._verdict: Optional[tuple[str, dict[str, Any]]] = None
         self._settled = False
+        # The nodes have refused to go on with it, and were not yet asked why; and what they have said.
+        self._is_unexplained = False
+        self._cause: Optional[type[JobLost]] = None
 
     @property
     def text(self) -> str:
         """The payload as text."""
         return self.payload.decode()
 
-    def check(self) -> None:
-        """Raises `JobLost` if the job may be somebody else's. Only a forked child asks the nodes."""
-        if self.lost.is_set():
-            raise JobLost(409, local("stale_receipt", f"the lease of job {self.id} of {self._queue.name} is over"))
+    def json(self) -> Any:
+        """The payload, read as JSON."""
+        return json.loads(self.payload)
 
-    def ack(self) -> None:
-        """It is done."""
-        settle(self._queue, "ack", [self])
+    @property
+    def cancelled(self) -> bool:
+        """Whether a renewal or a report of progress has found it cancelled."""
+        return self._why_stopped() is JobCancelled
+
+    @property
+    def timed_out(self) -> bool:
+        """Whether its time limit has passed."""
+        return self._why_stopped() is JobTimedOut
+
+    def check(self) -> None:
+        """Raises `JobLost` if `lost` is set: `JobCancelled` or `JobTimedOut` if that is the cause. Until then, only a forked
+        child asks the nodes."""
+        if self.lost.is_set():
+            raise self._loss()
+
+    def progress(self, text: str) -> None:
+        """Tells how far the work is; the first 1 KiB is kept. Raises as `check` does, by what the nodes know now."""
+        _check_process(self)
+        start = error_text(text).encode()[:PROGRESS_MAX].decode(errors="ignore")
+        try:
+            self._queue.client._call(post("queue/progress", self._queue.name, receipt=self.receipt, text=start))
+        except JobLost:
+            if not self._settled:
+                self._refuse()
+            raise self._loss() from None
+
+    def ack(self, result: Optional[JobPayload] = None) -> None:
+        """It is done. A result of up to 64 KiB is kept for the producer."""
+        data = None if result is None else base64.b64encode(encoded(result)).decode()
+        settle(self._queue, "ack", [self], result_base64=data)
 
     def nack(self, error: str = "", delay: Optional[Duration] = None) -> None:
         """It failed, and is tried again after its backoff, or after `delay`."""
-        settle(self._queue, "nack", [self], error=error_text(error), delay_ms=optional_ms("delay", delay))
+        settle(self._queue, "nack", [self], error=error_text(error), delay_ms=delay_ms(delay))
 
     def reject(self, error: str = "") -> None:
         """It failed for good, and goes to the dead letters."""
@@ -144,6 +186,7 @@ class Job:
         _check_process(self)
         if delivery.lease.is_short:
             delivery.renew(at_least=self._queue.client.timeout)
+        self._heed_stop()
         self.check()
         delivery.keep()
         return self
@@ -171,14 +214,57 @@ class Job:
         if error is not None and is_stop(error):
             self._give_back()
             return
+        if self._heed_stop():
+            if error is None:
+                raise self._loss()
+            return
         if error is not None:
             self._fail(error)
         verb, more = self._verdict or ("ack", {})
         settle(self._queue, verb, [self], **more)
 
+    def _refuse(self) -> None:
+        """Why is asked only when somebody wants to know, so that the renewal of other jobs is not delayed."""
+        self._is_unexplained = self._cause is None
+        self.lost.set()
+
+    def _why_stopped(self) -> Optional[type[JobLost]]:
+        """None unless it was cancelled or has reached its time limit."""
+        if self._is_unexplained:
+            with contextlib.suppress(Error):  # Then it counts as lost.
+                client = self._queue.client
+                job = client._call(get("queue/job-show", self._queue.name, id=self.id), brief(client.timeout))
+                if job["state"] == "cancelled" or (job.get("receipt") == self.receipt and job["cancelling"]):
+                    self._cause = JobCancelled
+                elif job.get("receipt") == self.receipt and job["time_limit_ms"]:
+                    self._cause = JobTimedOut
+            self._is_unexplained = False
+        return self._cause or (JobTimedOut if not self._settled and now() >= self._lost.deadline else None)
+
+    def _loss(self) -> JobLost:
+        job, cause = f"job {self.id} of {self._queue.name}", self._why_stopped()
+        if cause is JobCancelled:
+            return JobCancelled(409, local("job_cancelled", f"{job} was cancelled"))
+        if cause is JobTimedOut:
+            return JobTimedOut(409, local("time_limit", f"{job} has exceeded its time limit of {self.time_limit} s"))
+        return JobLost(409, local("stale_receipt", f"the lease of {job} is over"))
+
+    def _heed_stop(self) -> bool:
+        """Ends a delivery that was cancelled or has run too long, unless the program has said what became of it."""
+        cause = None if self._verdict else self._why_stopped()
+        self._cause = self._cause or cause
+        # If its lease has ended first, the nodes have done the same.
+        with contextlib.suppress(JobLost):
+            if cause is JobCancelled:
+                self.release()
+            elif cause is JobTimedOut:
+                self.nack(f"the time limit of {ms(self.time_limit or 0)} ms was exceeded")
+        return cause is not None
+
     def _fail(self, error: BaseException) -> None:
         """If the block has said what became of it, that stands: an `ack` without an answer is no failure of the job."""
-        self._verdict = self._verdict or ("nack", {"error": error_text(_described(error))})
+        if self._why_stopped() is None:
+            self._verdict = self._verdict or ("nack", {"error": error_text(_described(error))})
 
     def _give_back(self) -> None:
         """The program stops, and has no time to wait for the nodes."""
@@ -207,7 +293,7 @@ def settle(queue: Queue, verb: str, jobs: Sequence[Job], limits: Optional[Limits
                 _is_settled(job)
             elif item["result"] == "stale" and not job._settled:
                 job.lost.set()
-            elif error.status == 400:
+            elif error.status in (400, 413) or error.code in ("incompatible", "limit_reached"):
                 job._verdict = verdict
         raise
     for job in jobs:

@@ -10,9 +10,14 @@ from ._request import Request
 MARGIN = 2.0
 
 #: Seconds, by verb.
-_QUEUE = {"push": 120.0, "push-batch": 120.0, "pop": 60.0, "pause": 8.0, "resume": 8.0, "limit": 8.0}
+_QUEUE = {
+    **{"push": 120.0, "push-batch": 120.0, "pop": 60.0},
+    **dict.fromkeys(("pause", "resume", "limit", "create", "defaults", "clear-fence"), 8.0),
+    **dict.fromkeys(("job-cancel", "job-run", "job-reschedule", "job-force-release"), 8.0),
+    **dict.fromkeys(("cron-add", "cron-pause", "cron-resume", "cron-run", "cron-delete"), 8.0),
+}
 #: They name a delivery, which never comes again.
-_RECEIPTS = ("ack", "nack", "reject", "release", "extend")
+_RECEIPTS = ("ack", "nack", "reject", "release", "extend", "progress")
 #: A read, and what at worst delays the next load.
 _CACHE = ("mget", "load", "renew-load")
 #: The nodes do not know these again, and refuse an `Idempotency-Key` for them.
@@ -39,4 +44,12 @@ def known_for(request: Request) -> float:
         return 0.0
     if (noun, verb) == ("cache", "invalidate"):
         return 30.0 - MARGIN
+    if noun == "queue" and _heeds_taken_ids(request):
+        return 8.0 - MARGIN
     return _QUEUE[verb] - MARGIN if noun == "queue" and verb in _QUEUE else 0.0
+
+
+def _heeds_taken_ids(request: Request) -> bool:
+    """Such a push is known by its name alone, not by the ids of its jobs."""
+    jobs = [request.parameters, *(job for job in request.parameters.get("jobs") or () if isinstance(job, dict))]
+    return any(job.get("if_exists") not in (None, "keep") for job in jobs)

@@ -15,12 +15,21 @@ from ._retry import Limits, brief
 if TYPE_CHECKING:
     from ._queue import Queue
 
+#: A pop that was repeated tells only what is left of the queue's lease, which may be too little to ask for again.
+RENEWAL_MIN = 1.0
+
 
 class Taking:
     """The pops of one thread. After one with an unknown outcome, the next has the same key, and so finds its jobs."""
 
     def __init__(
-        self, queue: Queue, most: int, lease: float, owner: Optional[str], key: Optional[str] = None, steady: bool = False
+        self,
+        queue: Queue,
+        most: int,
+        lease: Optional[float],
+        owner: Optional[str],
+        key: Optional[str] = None,
+        steady: bool = False,
     ) -> None:
         self._limits = Limits(queue.client.timeout, steady=steady)
         self._queue, self._most, self._lease, self._owner = queue, most, lease, owner or queue.client.owner
@@ -56,7 +65,8 @@ class Taking:
     def _pop(self, wait: float, limits: Limits) -> list[Job]:
         is_repetition = self._unanswered is not None
         self._unanswered = self._unanswered or new_id()
-        given = {"max": self._most, "wait_ms": ms(wait), "lease_ms": ms(self._lease), "owner": self._owner}
+        lease_ms = None if self._lease is None else ms(self._lease)
+        given = {"max": self._most, "wait_ms": ms(wait), "lease_ms": lease_ms, "owner": self._owner}
         request = post("queue/pop", self._queue.name, **given)
         sent = now()
         try:
@@ -66,6 +76,9 @@ class Taking:
                 self._unanswered = None
             raise
         self.is_paused = answer["paused"] is not None
+        left = min((item["lease_ms"] / 1000 for item in answer["items"]), default=0.0)
+        length = max(left, RENEWAL_MIN) if self._lease is None else self._lease
+        delivery = Delivery(self._queue, length, sent, self._owner)
         # How much is left of the lease of an earlier pop is not known, so it is renewed before it is relied on.
-        delivery = Delivery(self._queue, self._lease, sent - self._lease if is_repetition else sent, self._owner)
+        delivery.lease.at_most(sent, 0.0 if is_repetition else left)
         return [Job(self._queue, item, sent, delivery) for item in answer["items"]]

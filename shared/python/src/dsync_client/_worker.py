@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, NoReturn, Optional
 
 from ._clock import CLEAN_UP, now
-from ._errors import Error, JobLost, is_missing, log
+from ._errors import Error, JobCancelled, JobLost, JobTimedOut, is_missing, log
 from ._handler import Handler, Unfit
 from ._job import Job
 from ._request import get
@@ -144,6 +144,8 @@ class Worker:
         try:
             with job:
                 self._call(handler, job)
+        except (JobCancelled, JobTimedOut) as error:
+            log.warning("%s", error)
         except JobLost as error:
             log.warning("job %s of %s was lost, and may run again: %s", job.id, self._queue.name, error)
         except Error as error:
@@ -164,7 +166,7 @@ class Worker:
                 self._failures.append(error)
                 self._give_back(job)
                 return
-            if not self._abandoned and (job._verdict is None or not isinstance(error, Error)):
+            if not self._abandoned and not job._why_stopped() and (job._verdict is None or not isinstance(error, Error)):
                 log.exception("job %s of %s failed", job.id, self._queue.name)
             job._fail(error)
         if self._pid != os.getpid():
