@@ -64,7 +64,7 @@ const QUEUE: [&str; 13] = [
     "queue audit big",
     "queue peek big -n 10000",
     "queue dlq list big -n 10000",
-    "queue export big FILE",
+    "queue export big FILE --yes",
     "queue limit big --max-in-flight 1000",
     "queue dlq redrive old --all",
     "queue dlq purge big --all",

@@ -1,17 +1,20 @@
 //! `dsctl queue export`.
 
+pub(super) mod format;
+mod pages;
+mod source;
+
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{BufWriter, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{JobId, JobView, State};
+use dsync_core::queue::JobId;
 use dsync_ops::parse;
 use dsync_ops::queue::service::get;
-use dsync_ops::queue::{Peek, is_truncated};
 use serde_json::json;
 
 use crate::error::{Failure, Result};
@@ -20,22 +23,19 @@ use crate::input::bad_data;
 use crate::output::{self, View};
 use crate::signals::{Signals, interrupted};
 
-use super::jsonl;
-use super::pages::Pages;
+use self::format::End;
+use self::source::{Copied, Source};
 use crate::ctx::Ctx;
 use crate::verbs::Execute;
 
-/// Jobs of one page.
-const PAGE: u32 = 100;
 /// Maximum number of skipped jobs that the message names.
 const NAMED: usize = 3;
 
-/// Write jobs as JSON lines, without removing them
+/// Write a queue as JSON lines, without changing it
 ///
-/// The output can be read by `queue push --jsonl`, but has no backoff, ttl or attempts. Leased
-/// jobs are skipped, because a consumer works on them. Jobs with a payload of more than 4 KiB
-/// are skipped too, and the exit code is then 65. If consumers are running, pause the queue
-/// first.
+/// It writes the jobs, limits, defaults and schedules, for `queue import`. Leased jobs are
+/// written as ready ones. Results and fences are left out. If the queue is in use, stop its
+/// producers and pause it first.
 #[derive(Debug, Args)]
 #[command(before_help = "Example:\n  dsctl queue export mails mails.jsonl")]
 #[group(skip)]
@@ -43,10 +43,10 @@ pub(crate) struct Export {
     /// Name of the queue
     #[arg(value_parser = parse::name)]
     queue: Name,
-    /// File to write; - or nothing: stdout
+    /// File to write; - or nothing: stdout. Replacing one needs a confirmation, or --yes
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Include dead letters; when imported, they are new jobs
+    /// Include dead letters
     #[arg(long)]
     dead: bool,
 }
@@ -58,29 +58,29 @@ impl Execute for Export {
 }
 
 /// The result of an export to a file.
-pub(super) fn exported(queue: &Name, file: &str, jobs: u64) -> View {
-    View::document("QueueExport", json!({"queue": queue, "file": file, "jobs": jobs}))
-        .columns("QUEUE:queue,FILE:file,JOBS:jobs")
-        .named("file")
+pub(super) fn exported(queue: &Name, file: &str, counts: End, changed: bool) -> View {
+    let End { jobs, schedules } = counts;
+    let fields = json!({"queue": queue, "file": file, "jobs": jobs, "schedules": schedules, "changed": changed});
+    View::document("QueueExport", fields).columns("QUEUE:queue,FILE:file,JOBS:jobs").named("file")
 }
 
 /// Where the lines are written.
 enum Sink {
     Stdout,
     /// A file: the open draft, its path, and the final path.
-    File(File, PathBuf, PathBuf),
+    File(BufWriter<File>, PathBuf, PathBuf),
 }
 
-/// Writes all jobs that are not leased, without removing them.
 async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
     get(ctx, &args.queue).await?;
+    let file = destination(args.file.as_deref(), ctx)?;
     let mut signals = Signals::ending()?;
-    let mut sink = Sink::open(args.file.as_deref())?;
+    let mut sink = Sink::open(file.as_deref())?;
     let copied = tokio::select! {
-        copied = copy(&args, ctx, &mut sink) => copied,
+        copied = Source::new(ctx, &args.queue, &mut sink).copy(args.dead) => copied,
         signal = signals.next_ending() => Err(interrupted(signal).on_stderr()),
     };
-    let (jobs, cut) = match copied {
+    let Copied { counts, is_partial, cut, has_changed } = match copied {
         Ok(copied) => copied,
         Err(failure) => {
             sink.remove();
@@ -88,11 +88,26 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
         }
     };
     if let Some(file) = sink.close()? {
-        ctx.out.show(&exported(&args.queue, &file.display().to_string(), jobs))?;
+        ctx.out.show(&exported(&args.queue, &file.display().to_string(), counts, has_changed))?;
     }
-    if cut.is_empty() {
-        return Ok(Exit::Done);
+    if is_partial {
+        ctx.out.note(
+            "warning: the upgrade of these nodes to format 3 is not finished, so the backoff and \
+             the time to live of jobs were left out",
+        );
     }
+    if has_changed {
+        ctx.out.note(&format!(
+            "warning: {} has changed during the export, so jobs may be missing or written twice; \
+             stop its producers, pause it, and export it again",
+            args.queue
+        ));
+    }
+    if cut.is_empty() { Ok(Exit::Done) } else { Err(left_out(&cut)) }
+}
+
+/// The failure for jobs of which nodes before format 3 show only the start.
+fn left_out(cut: &[JobId]) -> Failure {
     let names: Vec<_> = cut.iter().take(NAMED).map(JobId::to_string).collect();
     let more = if cut.len() > NAMED { ", …" } else { "" };
     let names = names.join(", ");
@@ -102,57 +117,36 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
             "{some} jobs were left out: their payloads are too long to peek at: {names}{more}"
         ),
     };
-    let failure = bad_data(why).hint("take them with `dsctl queue pop`").on_stderr();
-    Err(failure)
+    bad_data(why).hint("finish the upgrade, or take them with `dsctl queue pop`").on_stderr()
 }
 
-/// Writes one state after the other. Returns the number of jobs, and the skipped ones with
-/// incomplete payloads.
-async fn copy(args: &Export, ctx: &Ctx, sink: &mut Sink) -> Result<(u64, Vec<JobId>)> {
-    // A job that becomes due meanwhile is then found among the ready ones.
-    let states = [State::Delayed, State::Ready, State::Dead];
-    let (mut pages, mut cut, mut jobs) = (Pages::default(), Vec::new(), 0_u64);
-    for state in states.into_iter().take(if args.dead { 3 } else { 2 }) {
-        pages.begin();
-        loop {
-            ctx.renew_time();
-            let (items, more) = Peek::page(ctx, &args.queue, state, pages.skip, PAGE).await?;
-            let Some(new) = pages.read(items, more) else { continue };
-            for job in new {
-                if is_truncated(&job) {
-                    cut.push(job.id.clone());
-                } else {
-                    sink.write(ctx, &job)?;
-                    jobs += 1;
-                }
-            }
-            if pages.over {
-                break;
-            }
-        }
+/// The file to write; `None`: stdout.
+fn destination(file: Option<&Path>, ctx: &Ctx) -> Result<Option<PathBuf>> {
+    let Some(file) = file.filter(|file| *file != Path::new("-") && !output::is_stdout(file)) else {
+        return Ok(None);
+    };
+    let file = output::replaceable(file)?;
+    // An empty one has nothing to lose, and `mktemp` makes such files.
+    if fs::metadata(&file).is_ok_and(|there| there.len() > 0) {
+        output::confirm(&format!("{} exists. Replace it?", file.display()), ctx.settings.yes)?;
     }
-    Ok((jobs, cut))
+    Ok(Some(file))
 }
 
 impl Sink {
     fn open(file: Option<&Path>) -> Result<Self> {
-        let Some(file) = file.filter(|file| *file != Path::new("-") && !output::is_stdout(file))
-        else {
-            return Ok(Self::Stdout);
-        };
-        let file = &output::replaceable(file)?;
+        let Some(file) = file else { return Ok(Self::Stdout) };
         // The file is replaced only when the export is complete.
         let draft = file.with_extension(format!("part.{}", std::process::id()));
         // The file contains payloads, so only its owner may read it.
         let open = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft);
         let open = open.map_err(|error| cannot(&draft, &error))?;
-        Ok(Self::File(open, draft, file.to_owned()))
+        Ok(Self::File(BufWriter::new(open), draft, file.to_owned()))
     }
 
-    fn write(&mut self, ctx: &Ctx, job: &JobView) -> Result<()> {
-        let line = jsonl::write(job);
+    fn write(&mut self, ctx: &Ctx, line: &str) -> Result<()> {
         match self {
-            Self::Stdout => ctx.out.raw(&line),
+            Self::Stdout => ctx.out.raw(line),
             Self::File(open, draft, _) => {
                 open.write_all(line.as_bytes()).map_err(|error| cannot(draft, &error))
             }
@@ -161,8 +155,9 @@ impl Sink {
 
     /// Moves the draft to its final path, which is returned.
     fn close(self) -> Result<Option<PathBuf>> {
-        let Self::File(open, draft, file) = self else { return Ok(None) };
-        let placed = open.sync_all().and_then(|()| fs::rename(&draft, &file));
+        let Self::File(mut open, draft, file) = self else { return Ok(None) };
+        let synced = open.flush().and_then(|()| open.get_ref().sync_all());
+        let placed = synced.and_then(|()| fs::rename(&draft, &file));
         if let Err(error) = placed {
             fs::remove_file(&draft).unwrap_or_default();
             return Err(cannot(&file, &error));

@@ -1,21 +1,30 @@
 //! `dsctl queue import`.
 
-use std::io;
+use std::io::{self, BufRead as _, BufReader, Cursor, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use dsync_core::name::Name;
-use dsync_ops::parse;
-use dsync_ops::queue::JobFields;
+use dsync_core::queue::{Command, Limits, PAYLOAD_MAX};
+use dsync_core::schedule::ScheduleChange;
+use dsync_ops::queue::service::{details, execute_as, if_supported};
+use dsync_ops::queue::{JobFields, cron};
+use dsync_ops::{Call, parse};
 
-use super::lines::push_lines;
-use crate::ctx::Ctx;
-use crate::error::Result;
+use super::export::format::{HEAD, Head, Line, ScheduleLine, VERSION, for_earlier_nodes};
+use super::lines::{OtherLines, push_lines};
+use crate::ctx::{Ctx, random_id};
+use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::input::open_file;
+use crate::input::{bad_data, open_file};
 use crate::verbs::Execute;
 
-/// Push jobs that `queue export` wrote, from a file or stdin
+/// Bring back what `queue export` wrote, from a file or stdin
+///
+/// The limits and defaults in the file replace those of the queue. Jobs whose ids it has are not
+/// added again. Flags fill in what the line of a job leaves out.
 #[derive(Debug, Args)]
 #[command(before_help = "Example:\n  dsctl queue import mails mails.jsonl")]
 #[group(skip)]
@@ -32,12 +41,174 @@ pub(crate) struct Import {
 
 impl Execute for Import {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
-        let template = self.fields.template(ctx)?;
-        let from = match self.file.as_deref() {
+        self.fields.template(ctx)?;
+        let mut from = match self.file.as_deref() {
             None => Box::new(io::stdin()),
             Some(file) if file == Path::new("-") => Box::new(io::stdin()),
             Some(file) => open_file(file)?,
         };
-        push_lines(ctx, &self.queue, &template, &self.fields, from).await
+        let queue = &self.queue;
+        let are_nodes_old = if_supported(details(ctx, queue).await)?.is_none();
+        let left_out = Arc::new(AtomicBool::new(false));
+        if are_nodes_old {
+            from = Box::new(Reduced::new(from, Arc::clone(&left_out)));
+        }
+        let mut rest = Rest { ctx, queue, are_nodes_old, left_out, limits: None, is_open: false };
+        let pushed = push_lines(ctx, queue, &self.fields, from, &mut rest).await;
+        if let Err(failure) = rest.set_limits().await {
+            ctx.out.note(&format!("{queue} is left without --max-jobs: {}", failure.fault.message));
+        }
+        if rest.left_out.load(Ordering::Relaxed) {
+            ctx.out.note(LEFT_OUT);
+        }
+        let exit = pushed?;
+        // Stdout has the result.
+        if rest.is_open { Err(cut_off().on_stderr()) } else { Ok(exit) }
+    }
+}
+
+const LEFT_OUT: &str = "warning: the upgrade of these nodes to format 3 is not finished, so these \
+    were left out: defaults, schedules, dead letters, jobs that follow others, and the groups, \
+    time limits, retention, attempts and errors of jobs";
+
+fn cut_off() -> Failure {
+    bad_data("the export is cut off: its last line is missing".to_owned())
+        .hint("import the whole file; the jobs that were imported are not added again")
+}
+
+/// For `push --jsonl`, which takes only the jobs of an export.
+pub(super) struct OnlyJobs;
+
+impl OtherLines for OnlyJobs {
+    fn claims(&self, line: &str) -> bool {
+        Line::is_one(line)
+    }
+
+    async fn take(&mut self, line: &str) -> Result<()> {
+        read(line).map(drop)
+    }
+}
+
+fn read(line: &str) -> Result<Line> {
+    serde_json::from_str(line).map_err(|error| {
+        let text = error.to_string();
+        // Its position would be mistaken for a line of the file.
+        let why = text.split(" at line ").next().unwrap_or_default();
+        bad_data(format!("it is not a line of an export: {why}"))
+    })
+}
+
+/// Imports the lines that are no jobs.
+struct Rest<'a> {
+    ctx: &'a Ctx,
+    queue: &'a Name,
+    are_nodes_old: bool,
+    left_out: Arc<AtomicBool>,
+    /// The limits to set after the jobs: a queue may have more jobs than they allow.
+    limits: Option<Limits>,
+    /// An export has begun, and not ended.
+    is_open: bool,
+}
+
+impl OtherLines for Rest<'_> {
+    fn claims(&self, line: &str) -> bool {
+        Line::is_one(line)
+    }
+
+    async fn take(&mut self, line: &str) -> Result<()> {
+        match read(line)? {
+            Line::Export(_) if self.is_open => Err(cut_off()),
+            Line::Export(head) => self.begin(head).await,
+            Line::Schedule(schedule) => self.add(schedule).await,
+            Line::End(_) => {
+                self.is_open = false;
+                self.set_limits().await
+            }
+        }
+    }
+}
+
+impl Rest<'_> {
+    async fn begin(&mut self, head: Head) -> Result<()> {
+        if head.version > VERSION {
+            let why =
+                format!("the export has version {}, and this dsctl reads {VERSION}", head.version);
+            return Err(bad_data(why).hint("use the dsctl that wrote it"));
+        }
+        self.is_open = true;
+        if let Some(reason) = head.paused {
+            self.send(Command::Pause { reason }).await?;
+        }
+        if let Some(limits) = head.limits.map(Limits::from) {
+            self.send(Command::Limit { limits: Limits { max_jobs: 0, ..limits } }).await?;
+            self.limits = (limits.max_jobs > 0).then_some(limits);
+        }
+        match head.settings {
+            Some(_) if self.are_nodes_old => self.left_out.store(true, Ordering::Relaxed),
+            Some(settings) => self.send(Command::Configure { settings: settings.into() }).await?,
+            None => {}
+        }
+        Ok(())
+    }
+
+    async fn add(&mut self, schedule: ScheduleLine) -> Result<()> {
+        let (name, new) = schedule.read().map_err(bad_data)?;
+        if self.are_nodes_old {
+            self.left_out.store(true, Ordering::Relaxed);
+            return Ok(());
+        }
+        self.set_limits().await?;
+        self.ctx.renew_time();
+        cron::change(self.ctx, self.queue, &name, ScheduleChange::Put(Box::new(new))).await?;
+        Ok(())
+    }
+
+    async fn set_limits(&mut self) -> Result<()> {
+        if let Some(limits) = self.limits.clone() {
+            self.send(Command::Limit { limits }).await?;
+            self.limits = None;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, command: Command) -> Result<()> {
+        self.ctx.renew_time();
+        // Under one id, the second `Limit` would be taken for a repetition of the first.
+        let call = Call::with_id(random_id());
+        Ok(execute_as(self.ctx, self.queue, command, call, None).await?.set()?)
+    }
+}
+
+/// An export without what nodes before format 3 would refuse. Other files pass unchanged.
+struct Reduced {
+    from: BufReader<Box<dyn Read + Send>>,
+    line: Cursor<Vec<u8>>,
+    is_export: bool,
+    left_out: Arc<AtomicBool>,
+}
+
+impl Reduced {
+    fn new(from: Box<dyn Read + Send>, left_out: Arc<AtomicBool>) -> Self {
+        Self { from: BufReader::new(from), line: Cursor::default(), is_export: false, left_out }
+    }
+}
+
+impl Read for Reduced {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if self.line.fill_buf()?.is_empty() {
+            let mut line = Vec::new();
+            // No export has a longer line, even with every byte of a payload escaped.
+            let most = u64::try_from(8 * PAYLOAD_MAX).unwrap_or(u64::MAX);
+            self.from.by_ref().take(most).read_until(b'\n', &mut line)?;
+            self.is_export |= line.starts_with(HEAD.as_bytes());
+            if self.is_export
+                && let Some(reduced) = for_earlier_nodes(&line)
+            {
+                self.left_out.store(true, Ordering::Relaxed);
+                line = reduced.into_bytes();
+            }
+            self.line = Cursor::new(line);
+        }
+        self.line.read(into)
     }
 }

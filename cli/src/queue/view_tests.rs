@@ -19,6 +19,7 @@ use crate::output::{View, text_for_test};
 use crate::output_snapshots::record;
 
 use super::export::exported;
+use super::export::format::End;
 use super::lines::{Count, pushed_many};
 
 fn mails() -> Name {
@@ -150,12 +151,15 @@ fn queues_and_their_limits() {
     record("queue-stats-watch", &QueueStats::of(&seen(), Some(&rates)).view());
     let first = Rates::new();
     record("queue-list-watch", &QueueList::of(&[seen().found], false, Some(&first)).view());
-    record("queue-show", &Queue { stats: QueueStats::of(&seen(), None) }.view());
-    record("queue-limit", &QueueLimits::of(&mails(), &Limits::default()).view());
+    record("queue-show", &Queue::of(&seen(), None).view());
+    record("queue-limit", &QueueLimits::of(&mails(), &Limits::default(), None).view());
     record("queue-pause", &paused(Some("maintenance")));
     record("queue-resume", &paused(None));
     record("queue-purge", &QueueChange::of(&mails(), "purged", 17).view());
-    record("queue-export", &exported(&mails(), "mails.jsonl", 17));
+    record(
+        "queue-export",
+        &exported(&mails(), "mails.jsonl", End { jobs: 17, schedules: 1 }, false),
+    );
     record("queue-audit", &QueueAudit::of(&mails(), vec![]).view());
     record(
         "queue-audit-findings",

@@ -292,8 +292,7 @@ async fn what_is_exported_can_be_imported() {
 
     queue_fed(&cluster, &["push", "from"], &[b'x'; 5_000]).await.ok();
     let run = queue(&cluster, &["export", "from"]).await;
-    run.expect(65);
-    assert_eq!(run.stdout.lines().count(), 3, "those that are whole are written: {run}");
+    assert_eq!(run.expect(0).stdout.lines().count(), 6, "a first line, four jobs, a last line");
 }
 
 #[tokio::test]

@@ -1,0 +1,297 @@
+//! The lines of an export. Pure.
+//!
+//! The first line is a [`Head`], then come jobs and schedules, and the last line is an [`End`]. A
+//! job has the fields that `queue push --jsonl` reads. Each other line is an object with one field.
+
+use dsync_core::queue::{
+    Backoff, GROUP_HEADER, History, IfExists, JobDetails, JobId, JobOptions, JobView, Limits,
+    NewJob, Overflow, Rate, Settings, State, Submission, TIMEOUT_HEADER,
+};
+use dsync_core::schedule::{Missed, NewSchedule, Schedule, ScheduleView, Timing};
+use dsync_ops::documents::text_or_base64;
+use dsync_ops::queue::{headers, read_job};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+/// The version of this format. A later one may have what this program would lose.
+pub(crate) const VERSION: u32 = 1;
+/// How the first line begins.
+pub(crate) const HEAD: &str = "{\"export\":";
+
+/// A line that is no job.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Line {
+    Export(Head),
+    Schedule(ScheduleLine),
+    End(End),
+}
+
+impl Line {
+    /// Whether a text is meant to be such a line.
+    pub(crate) fn is_one(text: &str) -> bool {
+        [HEAD, "{\"schedule\":", "{\"end\":"].iter().any(|start| text.starts_with(start))
+    }
+
+    pub(crate) fn text(&self) -> String {
+        format!("{}\n", json!(self))
+    }
+}
+
+/// What a queue has besides jobs and schedules. What it was never given is `None`.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    pub(crate) version: u32,
+    pub(crate) queue: String,
+    pub(crate) paused: Option<String>,
+    pub(crate) limits: Option<LimitFields>,
+    pub(crate) settings: Option<SettingFields>,
+}
+
+// The file has types of its own, because the names in those of the core are not promised.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct LimitFields {
+    max_jobs: u64,
+    drop_oldest: bool,
+    max_in_flight: u32,
+    rate_per_s: u32,
+    burst: u32,
+    dedup_ms: u64,
+}
+
+impl From<Limits> for LimitFields {
+    fn from(limits: Limits) -> Self {
+        let Limits { max_jobs, overflow, max_in_flight, rate_per_s, burst, dedup_ms } = limits;
+        let drop_oldest = overflow == Overflow::DropOldest;
+        Self { max_jobs, drop_oldest, max_in_flight, rate_per_s, burst, dedup_ms }
+    }
+}
+
+impl From<LimitFields> for Limits {
+    fn from(fields: LimitFields) -> Self {
+        let LimitFields { max_jobs, max_in_flight, rate_per_s, burst, dedup_ms, .. } = fields;
+        let overflow = if fields.drop_oldest { Overflow::DropOldest } else { Overflow::Reject };
+        Self { max_jobs, overflow, max_in_flight, rate_per_s, burst, dedup_ms }
+    }
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SettingFields {
+    lease_ms: Option<u64>,
+    max_attempts: Option<u32>,
+    backoff_ms: Option<u64>,
+    backoff_max_ms: Option<u64>,
+    retention_ms: Option<u64>,
+    max_per_group: u32,
+    rate_jobs: Option<u32>,
+    rate_per_ms: Option<u64>,
+}
+
+impl From<Settings> for SettingFields {
+    fn from(settings: Settings) -> Self {
+        let Settings { lease_ms, max_attempts, backoff, retention_ms, max_per_group, rate } =
+            settings;
+        let (backoff_ms, backoff_max_ms) = backoff.map(|one| (one.base_ms, one.max_ms)).unzip();
+        let (rate_jobs, rate_per_ms) = rate.map(|one| (one.jobs, one.per_ms)).unzip();
+        Self {
+            lease_ms,
+            max_attempts,
+            backoff_ms,
+            backoff_max_ms,
+            retention_ms,
+            max_per_group,
+            rate_jobs,
+            rate_per_ms,
+        }
+    }
+}
+
+impl From<SettingFields> for Settings {
+    fn from(fields: SettingFields) -> Self {
+        let SettingFields { lease_ms, max_attempts, retention_ms, max_per_group, .. } = fields;
+        let max_ms = fields.backoff_max_ms.unwrap_or(Backoff::default().max_ms);
+        let backoff = fields.backoff_ms.map(|base_ms| Backoff { base_ms, max_ms });
+        let per_ms = fields.rate_per_ms.unwrap_or(1_000);
+        let rate = fields.rate_jobs.map(|jobs| Rate { jobs, per_ms });
+        Self { lease_ms, max_attempts, backoff, retention_ms, max_per_group, rate }
+    }
+}
+
+/// The last line. Without it, the export was cut off.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct End {
+    pub(crate) jobs: u64,
+    pub(crate) schedules: u64,
+}
+
+/// A schedule. Its times are in milliseconds since 1970.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ScheduleLine {
+    name: String,
+    expression: Option<String>,
+    tz: Option<String>,
+    every_ms: Option<u64>,
+    missed: String,
+    paused: bool,
+    next_ms: Option<u64>,
+    last_ms: Option<u64>,
+    job: Map<String, Value>,
+}
+
+impl ScheduleLine {
+    pub(crate) fn of(view: &ScheduleView) -> Self {
+        let (expression, tz, every_ms) = match view.schedule.timing.clone() {
+            Timing::Cron { expression, zone } => (Some(expression), Some(zone), None),
+            Timing::Every { interval_ms } => (None, None, Some(interval_ms)),
+        };
+        let mut job = fields(&view.schedule.job);
+        job.retain(|name, _| name != "id");
+        Self {
+            name: view.name.to_string(),
+            expression,
+            tz,
+            every_ms,
+            missed: view.schedule.missed.as_str().to_owned(),
+            paused: view.is_paused,
+            next_ms: view.next_ms.first().copied(),
+            last_ms: view.last_ms,
+            job,
+        }
+    }
+
+    /// Its name and what to add under it; or what is wrong with it.
+    pub(crate) fn read(self) -> Result<(JobId, NewSchedule), String> {
+        let name = JobId::parse(&self.name).map_err(|fault| fault.message)?;
+        let timing = match (self.expression, self.tz, self.every_ms) {
+            (Some(expression), Some(zone), None) => Timing::Cron { expression, zone },
+            (None, None, Some(interval_ms)) => Timing::Every { interval_ms },
+            _ => return Err("a schedule has either expression and tz, or every_ms".to_owned()),
+        };
+        let missed = Missed::ALL.into_iter().find(|one| one.as_str() == self.missed);
+        let missed = missed.ok_or("missed must be run-once, skip or all")?;
+        let job = read_job(&Value::Object(self.job).to_string(), &blank(), 0)
+            .map_err(|error| error.into_fault().message)?;
+        let schedule = Schedule { timing, missed, job };
+        let Self { paused, next_ms, last_ms, .. } = self;
+        Ok((name, NewSchedule { schedule, is_paused: Some(paused), next_ms, last_ms }))
+    }
+}
+
+/// A job that leaves all it can to its queue.
+fn blank() -> Submission {
+    let job = NewJob {
+        id: JobId::random(0),
+        payload: Vec::new(),
+        priority: 0,
+        delay_ms: 0,
+        max_attempts: dsync_core::queue::DEFAULT_ATTEMPTS,
+        backoff: Backoff::default(),
+        ttl_ms: 0,
+        headers: Vec::new(),
+    };
+    let options =
+        JobOptions { default_attempts: true, default_backoff: true, ..JobOptions::default() };
+    Submission { job, options }
+}
+
+/// The push that brings a job back, as far as a peek shows it.
+pub(crate) fn of_view(view: JobView) -> Submission {
+    let JobView { id, payload, priority, max_attempts, headers, state, .. } = view;
+    // A running delivery has not failed, and its consumer cannot report to another queue.
+    let attempts = view.attempts.saturating_sub(u32::from(state == State::Leased));
+    let history =
+        History { consumer: view.consumer, attempts, errors: view.errors, cause: view.cause };
+    let history = (history != History::default()).then(|| Box::new(history));
+    let delay_ms = if state == State::Delayed { view.time_ms } else { 0 };
+    let blank = blank();
+    Submission {
+        job: NewJob { id, payload, priority, delay_ms, max_attempts, headers, ..blank.job },
+        options: JobOptions { default_attempts: false, history, ..blank.options },
+    }
+}
+
+/// The push that brings a job back.
+pub(crate) fn of_details(details: JobDetails) -> Submission {
+    let ttl_ms = match details.ttl_left_ms {
+        // A redrive begins it anew.
+        _ if details.view.state == State::Dead => details.ttl_ms,
+        // 0 would mean that it has none.
+        Some(left) => left.max(1),
+        None => 0,
+    };
+    let JobDetails { view, backoff, at_ms, group, timeout_ms, retention_ms, .. } = details;
+    let Submission { job, options } = of_view(view);
+    Submission {
+        job: NewJob { backoff, ttl_ms, ..job },
+        options: JobOptions {
+            default_backoff: false,
+            at_ms,
+            group,
+            timeout_ms,
+            retention_ms,
+            ..options
+        },
+    }
+}
+
+/// A job as a line.
+pub(crate) fn job_line(job: &Submission) -> String {
+    format!("{}\n", Value::Object(fields(job)))
+}
+
+fn fields(Submission { job, options }: &Submission) -> Map<String, Value> {
+    let payload = text_or_base64(&job.payload, false);
+    let backoff = (!options.default_backoff).then_some(job.backoff);
+    let unless_0 = |number: u64| (number > 0).then_some(number);
+    // The queue adds these again. With them, the headers could be longer than a push may have.
+    let is_added = |name: &str| match name {
+        GROUP_HEADER => options.group.is_some(),
+        TIMEOUT_HEADER => options.timeout_ms > 0,
+        _ => false,
+    };
+    let mut headers = headers(&job.headers);
+    headers.retain(|name, _| !is_added(name));
+    let past = options.history.as_deref();
+    let all = json!({
+        "id": job.id.as_str(),
+        "payload": payload.as_ref().ok(),
+        "payload_base64": payload.as_ref().err(),
+        "priority": job.priority,
+        "delay_ms": unless_0(job.delay_ms).filter(|_| options.at_ms.is_none()),
+        "at_ms": options.at_ms,
+        "max_attempts": (!options.default_attempts).then_some(job.max_attempts),
+        "backoff_ms": backoff.map(|one| one.base_ms),
+        "backoff_max_ms": backoff.map(|one| one.max_ms),
+        "ttl_ms": unless_0(job.ttl_ms),
+        "headers": (!headers.is_empty()).then_some(headers),
+        "group": options.group,
+        "time_limit_ms": unless_0(options.timeout_ms),
+        "retention_ms": options.retention_ms,
+        "if_exists": (options.if_exists == IfExists::Again).then_some("again"),
+        "consumer": past.and_then(|past| past.consumer.as_ref()),
+        "attempts": past.filter(|past| past.consumer.is_some()).map(|past| past.attempts),
+        "errors": past.map(|past| &past.errors).filter(|errors| !errors.is_empty()),
+        "cause": past.and_then(|past| past.cause.as_ref()),
+    });
+    let Value::Object(mut all) = all else { return Map::new() };
+    all.retain(|_, value| !value.is_null());
+    all
+}
+
+/// What is left of the line of a job for nodes before format 3; `None`: they can take it as it is.
+/// They cannot take a job that follows another one, and a dead letter must not run.
+pub(crate) fn for_earlier_nodes(line: &[u8]) -> Option<String> {
+    const UNKNOWN: [&str; 6] =
+        ["group", "time_limit_ms", "retention_ms", "consumer", "attempts", "errors"];
+    let mut job: Map<String, Value> = serde_json::from_slice(line).ok()?;
+    if job.contains_key("if_exists") || job.contains_key("cause") {
+        // A blank line keeps the numbers of the others.
+        return Some("\n".to_owned());
+    }
+    let before = job.len();
+    job.retain(|name, _| !UNKNOWN.contains(&name.as_str()));
+    (job.len() < before).then(|| format!("{}\n", Value::Object(job)))
+}

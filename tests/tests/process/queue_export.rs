@@ -1,0 +1,235 @@
+//! `dsctl queue export` and `import`, on both stores and between them.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::io::Read as _;
+use std::process::Stdio;
+
+use dsync_core::node::Role;
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, Run, dsctl};
+use dsync_tests::released::data::Opened;
+use dsync_tests::released::releases;
+use serde_json::{Value, json};
+
+async fn on_raft() -> Cluster {
+    Cluster::start_plan(Plan { size: 1, role: Some(Role::Queue), ..Plan::default() }).await
+}
+
+async fn on_redis(redis: &Redis) -> Cluster {
+    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
+    let plan = Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() };
+    let mut cluster = Cluster::prepare(plan);
+    cluster.spawn_all().await;
+    let answers = async || (queue(&cluster, "list").await.code == 0).then_some(());
+    cluster.wait_until("the first answer", answers).await;
+    cluster
+}
+
+/// Runs `dsctl queue … -o json`. In a word, `~` stands for a blank.
+async fn queue(cluster: &Cluster, line: &str) -> Run {
+    let words: Vec<_> = line.split(' ').map(|word| word.replace('~', " ")).collect();
+    let words: Vec<_> = words.iter().map(String::as_str).collect();
+    cluster.dsctl(&[&["queue"], &words[..], &["-o", "json"]].concat()).await
+}
+
+fn file(cluster: &Cluster, name: &str) -> String {
+    cluster.folder().join(name).to_str().unwrap().to_owned()
+}
+
+fn written(cluster: &Cluster, name: &str, lines: &[Value]) -> String {
+    let (path, lines) = (file(cluster, name), lines.iter().map(|line| format!("{line}\n")));
+    fs::write(&path, lines.collect::<Vec<_>>().concat()).unwrap();
+    path
+}
+
+fn lines_in(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// Pops the next job, which must be this one, and gives its receipt.
+async fn pop(cluster: &Cluster, id: &str) -> String {
+    let job = queue(cluster, "pop q --lease 1h").await.ok()["items"][0].clone();
+    assert_eq!(job["id"], id);
+    job["receipt"].as_str().unwrap().to_owned()
+}
+
+/// Fills the queue `q` with all that a queue can have.
+async fn fill(cluster: &Cluster) {
+    let run = async |line: &str| queue(cluster, line).await.ok();
+    run("create q --lease 2m --max-attempts 7 --backoff 3s --retention 2h").await;
+    run("limit q --max-per-group 1 --dedup 5m --max-in-flight 50").await;
+    run("push q x --id dead --ttl 9h").await;
+    run(&format!("reject q {} --error broken", pop(cluster, "dead").await)).await;
+    run("push q x --id retried --group g").await;
+    run(&format!("nack q {} --error no~route --delay 5h", pop(cluster, "retried").await)).await;
+    run("push q x --id cancelled").await;
+    pop(cluster, "cancelled").await;
+    run("job cancel q cancelled").await;
+    run("push q x --id running --group h --time-limit 1h --retention 1d").await;
+    pop(cluster, "running").await;
+    run("push q next --id running --if-exists again --delay 1m").await;
+    let mut jobs = vec![
+        json!({"id": "large", "payload": "ü".repeat(256 * 1024)}),
+        json!({"id": "bytes", "payload_base64": "AP8=", "priority": 9, "headers": {"k": "v"}}),
+        json!({"id": "own", "payload": "", "max_attempts": 0, "backoff": "2h", "ttl": "3h"}),
+        json!({"id": "g-2", "payload": "x", "group": "g"}),
+        json!({"id": "g-3", "payload": "x", "group": "g", "priority": 9}),
+        json!({"id": "h-2", "payload": "x", "group": "h"}),
+        json!({"id": "instant", "payload": "x", "at": "2033-01-01T00:00:00Z"}),
+    ];
+    jobs.extend((0..1_200).map(|at| json!({"id": format!("r{at}"), "payload": at})));
+    jobs.extend(
+        (0..1_200).map(|at| json!({"id": format!("d{at}"), "payload": "", "delay": "400d"})),
+    );
+    run(&format!("push q @{} --jsonl", written(cluster, "jobs", &jobs))).await;
+    run("cron add q yearly 0~3~1~1~* --tz Europe/Berlin --missed all --group g report").await;
+    run("cron add q idle --every 300d --max-attempts 2 --header k=v tick").await;
+    run("cron pause q idle").await;
+    run("limit q --max-jobs 3 --overflow drop-oldest --rate 1/10s").await;
+    run("pause q --reason moving").await;
+}
+
+/// Exports `q`, and gives the file and its lines. Times that run are rounded up to hours.
+async fn export(cluster: &Cluster, name: &str) -> (String, Vec<Value>) {
+    let path = file(cluster, name);
+    let summary = queue(cluster, &format!("export q {path} --dead")).await.ok();
+    let told = ["jobs", "schedules", "changed"].map(|field| summary[field].clone());
+    assert_eq!(told, [json!(2_411), json!(2), json!(false)]);
+    let mut lines = lines_in(&fs::read_to_string(&path).unwrap());
+    for (name, value) in lines.iter_mut().flat_map(|line| line.as_object_mut().unwrap()) {
+        if name == "delay_ms" || name == "ttl_ms" {
+            *value = format!("{}h", value.as_u64().unwrap().div_ceil(3_600_000)).into();
+        }
+    }
+    (path, lines)
+}
+
+/// Checks the lines against what `fill` did, so that equal exports are not equally empty.
+fn has_all(lines: &[Value]) {
+    let expected = [
+        ("running", json!({"attempts": 0, "group": "h", "time_limit_ms": 3_600_000})),
+        ("running", json!({"retention_ms": 86_400_000, "max_attempts": 7, "backoff_ms": 3_000})),
+        ("retried", json!({"attempts": 1, "errors": ["no route"], "delay_ms": "5h"})),
+        ("dead", json!({"errors": ["broken"], "ttl_ms": "9h", "cause": "rejected"})),
+        ("bytes", json!({"payload_base64": "AP8=", "priority": 9, "headers": {"k": "v"}})),
+        ("own", json!({"max_attempts": 0, "backoff_ms": 7_200_000, "ttl_ms": "3h"})),
+        ("instant", json!({"at_ms": 1_988_150_400_000_u64})),
+        ("large", json!({"payload": "ü".repeat(256 * 1024)})),
+    ];
+    for (id, fields) in expected {
+        let line = lines.iter().find(|line| line["id"] == id).unwrap();
+        for (name, value) in fields.as_object().unwrap() {
+            assert!(line[name] == *value, "{name} of {id} is {:.80}", line[name].to_string());
+        }
+    }
+    assert_eq!((&lines[2]["if_exists"], &lines[2]["payload"]), (&json!("again"), &json!("next")));
+    let head = &lines[0]["export"];
+    assert_eq!((&head["paused"], &head["limits"]["max_jobs"]), (&json!("moving"), &json!(3)));
+    assert_eq!(head["settings"]["rate_per_ms"], 10_000);
+    let [idle, yearly, _] = lines.last_chunk().unwrap().each_ref().map(|line| &line["schedule"]);
+    assert_eq!((&idle["paused"], &idle["job"]["max_attempts"]), (&json!(true), &json!(2)));
+    assert!(yearly["next_ms"].is_u64() && yearly["job"]["max_attempts"].is_null(), "{yearly}");
+}
+
+/// The lines in their order. The job that was leased comes back as ready, and is then behind the
+/// one of a higher priority; so that one is put first.
+fn comparable(lines: &[Value]) -> Vec<String> {
+    let (mut moved, others): (Vec<_>, Vec<_>) =
+        lines.iter().partition(|line| line["id"] == "bytes");
+    moved.extend(others);
+    moved.into_iter().map(Value::to_string).collect()
+}
+
+async fn comes_back(from: &Cluster, to: &Cluster) {
+    fill(from).await;
+    let (path, lines) = export(from, "first").await;
+    has_all(&lines);
+    // The job that follows another one takes its own place each time.
+    for (name, created) in [("second", 2_411), ("third", 1)] {
+        let summary = queue(to, &format!("import q {path}")).await.ok();
+        assert_eq!(summary["created"], created, "{summary}");
+        let again = export(to, name).await.1;
+        for (one, other) in comparable(&lines).iter().zip(comparable(&again)) {
+            assert!(*one == other, "{one:.400} became {other:.400}");
+        }
+    }
+    let shown = queue(to, "show q").await.ok();
+    assert_eq!((&shown["waiting_for_group"], &shown["dead"]), (&json!(3), &json!(1)));
+    queue(to, "audit q").await.ok();
+}
+
+#[tokio::test]
+async fn a_queue_moves_from_raft_to_redis() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    comes_back(&on_raft().await, &on_redis(&redis).await).await;
+}
+
+#[tokio::test]
+async fn a_queue_moves_from_redis_to_raft() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    comes_back(&on_redis(&redis).await, &on_raft().await).await;
+}
+
+#[tokio::test]
+async fn files_are_neither_lost_nor_taken_for_whole() {
+    let cluster = on_raft().await;
+    let run = async |line: String| queue(&cluster, &line).await;
+    let old = [json!({"id": "a", "payload": "x", "priority": 0, "max_attempts": 5})];
+    let path = written(&cluster, "old", &old);
+    assert_eq!(run(format!("import q {path}")).await.ok()["created"], 1);
+    run("limit q --max-jobs 1".to_owned()).await.ok();
+    run(format!("export q {path}")).await.expect(64);
+    assert_eq!(lines_in(&fs::read_to_string(&path).unwrap()), old);
+    run(format!("export q {path} --yes")).await.ok();
+    assert_eq!(run(format!("push jobs @{path} --jsonl")).await.ok()["created"], 1);
+
+    let mut lines = lines_in(&fs::read_to_string(&path).unwrap());
+    let cut = run(format!("import cut {}", written(&cluster, "cut", &lines[..2]))).await;
+    assert!(cut.expect(65).stderr.contains("cut off"), "{cut}");
+    let shown = run("show cut".to_owned()).await.ok();
+    assert_eq!((&shown["ready"], &shown["limits"]["max_jobs"]), (&json!(1), &json!(1)));
+    lines[0]["export"]["version"] = 2.into();
+    let later = run(format!("import later {}", written(&cluster, "later", &lines))).await;
+    assert!(later.expect(65).stdout.contains("version 2"), "{later}");
+}
+
+#[tokio::test]
+async fn a_change_during_an_export_is_told() {
+    let cluster = on_raft().await;
+    let job = [json!({"payload": "x".repeat(400_000)})];
+    queue(&cluster, &format!("push q @{} --jsonl", written(&cluster, "job", &job))).await.ok();
+    let words = ["queue", "export", "q"];
+    let mut export = dsctl::command(&cluster.endpoints(), &words);
+    let mut export = export.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    // It has begun, and cannot end before its job is read from the pipe.
+    export.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    queue(&cluster, "push q late").await.ok();
+    let ended = export.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&ended.stderr);
+    assert!(ended.status.success() && said.contains("has changed during the export"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn before_the_upgrade_is_finished_they_say_what_is_left_out() {
+    let new = on_raft().await;
+    fill(&new).await;
+    let (path, _) = export(&new, "all").await;
+    let lines = lines_in(&fs::read_to_string(path).unwrap());
+    // Those nodes know no delay of more than 30 days.
+    let is_soon =
+        |line: &Value| line["at_ms"].is_null() && line["delay_ms"].as_u64() < Some(1 << 31);
+    let lines: Vec<_> = lines.into_iter().filter(is_soon).collect();
+    let release = releases().pop().unwrap();
+    let old = Opened::start(&release, Role::Queue, false).await;
+    let import =
+        queue(&old.cluster, &format!("import moved {}", written(&new, "soon", &lines))).await;
+    assert_eq!(import.ok()["created"], 1_208);
+    assert!(import.stderr.contains("left out: defaults, schedules"), "{import}");
+
+    let export = queue(&old.cluster, "export moved").await;
+    assert!(export.expect(65).stderr.contains("large was left out"), "{:.400}", export.stderr);
+    assert!(export.stderr.contains("backoff and the time to live"), "{:.400}", export.stderr);
+    let again = lines_in(&export.stdout);
+    assert_eq!(again[0]["export"]["limits"], lines[0]["export"]["limits"]);
+    assert_eq!(again.last().unwrap()["end"]["jobs"], 1_207);
+}
