@@ -53,11 +53,9 @@ async fn pop(cluster: &Cluster, id: &str) -> String {
     job["receipt"].as_str().unwrap().to_owned()
 }
 
-/// Fills the queue `q` with all that a queue can have.
-async fn fill(cluster: &Cluster) {
+/// Gives the queue `q` jobs that have been delivered.
+async fn deliver_some(cluster: &Cluster) {
     let run = async |line: &str| queue(cluster, line).await.ok();
-    run("create q --lease 2m --max-attempts 7 --backoff 3s --retention 2h").await;
-    run("limit q --max-per-group 1 --dedup 5m --max-in-flight 50").await;
     run("push q x --id dead --ttl 9h").await;
     run(&format!("reject q {} --error broken", pop(cluster, "dead").await)).await;
     run("push q x --id retried --group g").await;
@@ -68,6 +66,14 @@ async fn fill(cluster: &Cluster) {
     run("push q x --id running --group h --time-limit 1h --retention 1d").await;
     pop(cluster, "running").await;
     run("push q next --id running --if-exists again --delay 1m").await;
+}
+
+/// Fills the queue `q` with all that a queue can have.
+async fn fill(cluster: &Cluster) {
+    let run = async |line: &str| queue(cluster, line).await.ok();
+    run("create q --lease 2m --max-attempts 7 --backoff 3s --retention 2h").await;
+    run("limit q --max-per-group 1 --dedup 5m --max-in-flight 50").await;
+    deliver_some(cluster).await;
     let mut jobs = vec![
         json!({"id": "large", "payload": "ü".repeat(256 * 1024)}),
         json!({"id": "bytes", "payload_base64": "AP8=", "priority": 9, "headers": {"k": "v"}}),
