@@ -77,8 +77,12 @@ impl From<Error> for Failure {
             Some(Reason::NotANumber | Reason::Overflow) => {
                 Self { name, ..failure }.exit(Exit::Data)
             }
+            Some(Reason::JobDead) => Self { name, ..failure }.exit(Exit::JobDead),
+            Some(Reason::JobCancelled) => Self { name, ..failure }.exit(Exit::JobCancelled),
             Some(
                 Reason::RequestIdReused
+                | Reason::JobExists
+                | Reason::WrongState
                 | Reason::NotGranted
                 | Reason::QueueFull
                 | Reason::StaleReceipt

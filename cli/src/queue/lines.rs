@@ -1,62 +1,67 @@
 //! Pushes jobs from lines as they are read.
 
-use std::collections::VecDeque;
-use std::io::{BufRead as _, BufReader, Read};
+use std::collections::BTreeMap;
+use std::io::Read;
 use std::time::Duration;
 
 use dsync::api::Durability;
-use dsync::queue::Batcher;
 use dsync_core::Effect;
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, NewJob, Outcome, Pushed};
+use dsync_core::queue::{BATCH_BYTES_MAX, BATCH_MAX, Command, Outcome, Pushed, Submission};
 use dsync_ops::Call;
 use dsync_ops::queue::service::execute_as;
-use dsync_ops::queue::{JobFields, durability_not_reached, queue_full};
+use dsync_ops::queue::{JobFields, SentJob, delay_until, durability_not_reached, read_job};
 use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::input::{bad_data, unreadable};
+use crate::input::bad_data;
 use crate::output::ids::hex_id;
 use crate::output::{View, progress};
 use crate::signals::{INTERRUPTED, Signals, interrupted};
 
-use super::jsonl;
+use super::line_reader::{Line, read_in_background};
 use crate::ctx::Ctx;
 
-/// Maximum length of a line: the longest payload with every byte escaped, and the other fields.
-const LINE_MAX: usize = 4 * 1024 * 1024;
-/// Maximum number of lines that are read ahead of the current batch.
-const AHEAD: usize = 64;
 /// How long a job waits for others, so that they are pushed in one batch.
 const LINGER: Duration = Duration::from_millis(20);
+
+/// Takes the lines that are not jobs.
+pub(super) trait OtherLines {
+    /// Whether this line is one of them.
+    fn claims(&self, line: &str) -> bool;
+
+    /// Acts on such a line, after all jobs before it were pushed.
+    async fn take(&mut self, line: &str) -> Result<()>;
+}
 
 /// Pushes the jobs of all lines in order, and prints their number. A line that cannot be read ends
 /// the command, after all lines before it were pushed.
 pub(super) async fn push_lines(
     ctx: &Ctx,
     queue: &Name,
-    template: &NewJob,
     fields: &JobFields,
     from: Box<dyn Read + Send>,
+    others: &mut impl OtherLines,
 ) -> Result<Exit> {
+    let template = fields.template(ctx)?;
     let mut lines = read_in_background(from);
     let mut stream = Stream {
         ctx,
         queue,
         durability: fields.durability.map(Into::into),
-        fields,
-        batcher: Batcher::new(),
-        numbers: VecDeque::new(),
+        batch: Vec::new(),
+        bytes: 0,
+        noted: Vec::new(),
         under_way: false,
         count: Count::default(),
         bar: progress::spinner(&ctx.out, format!("pushing to {queue}")),
     };
     let mut signals = Signals::ending()?;
     let result = tokio::select! {
-        result = stream.all(&mut lines, template) => result,
+        result = stream.all(&mut lines, &template, others) => result,
         signal = signals.next_ending() => Err(interrupted(signal)),
     };
     stream.bar.finish_and_clear();
@@ -81,6 +86,7 @@ pub(super) async fn push_lines(
 /// How many jobs were pushed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Count {
+    /// With those that replace or follow another job.
     pub(super) created: u64,
     pub(super) duplicates: u64,
     /// The weakest durability of all batches.
@@ -117,42 +123,17 @@ fn so_far(queue: &Name, jobs: u64) -> String {
     }
 }
 
-/// A line, or the error that ended the input.
-type LineResult = std::io::Result<Vec<u8>>;
-
-/// Reads lines on a thread of its own, because a pipe may block for any time.
-fn read_in_background(from: Box<dyn Read + Send>) -> mpsc::Receiver<LineResult> {
-    let (sender, lines) = mpsc::channel(AHEAD);
-    // The thread ends with its input, or when nobody receives its lines any more.
-    drop(tokio::task::spawn_blocking(move || {
-        let mut from = BufReader::new(from);
-        loop {
-            let mut line = Vec::new();
-            let most = u64::try_from(LINE_MAX + 1).unwrap_or(u64::MAX);
-            let read = from.by_ref().take(most).read_until(b'\n', &mut line);
-            let last = !matches!(read, Ok(some) if some > 0 && line.len() <= LINE_MAX);
-            let told = match read {
-                Ok(0) => return,
-                Ok(_) => sender.blocking_send(Ok(line)),
-                Err(error) => sender.blocking_send(Err(error)),
-            };
-            if last || told.is_err() {
-                return;
-            }
-        }
-    }));
-    lines
-}
-
 /// Reads lines and pushes their jobs in batches.
 struct Stream<'a> {
     ctx: &'a Ctx,
     queue: &'a Name,
     durability: Option<Durability>,
-    fields: &'a JobFields,
-    batcher: Batcher,
-    /// The line numbers of the jobs in the batcher.
-    numbers: VecDeque<u64>,
+    /// The jobs of the next batch, each with the number of its line.
+    batch: Vec<(u64, Submission)>,
+    /// Their size.
+    bytes: usize,
+    /// The notes that were printed; each is printed only for its first line.
+    noted: Vec<&'static str>,
     /// A batch was sent and is not answered yet.
     under_way: bool,
     count: Count,
@@ -162,12 +143,13 @@ struct Stream<'a> {
 impl Stream<'_> {
     async fn all(
         &mut self,
-        lines: &mut mpsc::Receiver<LineResult>,
-        template: &NewJob,
+        lines: &mut mpsc::Receiver<Line>,
+        template: &Submission,
+        others: &mut impl OtherLines,
     ) -> Result<()> {
         let mut number = 0_u64;
         loop {
-            let line = if self.batcher.is_empty() {
+            let line = if self.batch.is_empty() {
                 lines.recv().await
             } else if let Ok(line) = tokio::time::timeout(LINGER, lines.recv()).await {
                 line
@@ -176,68 +158,67 @@ impl Stream<'_> {
                 continue;
             };
             number += 1;
-            let Some(line) = line else { return self.flush().await };
-            let line = match line {
-                Ok(line) => line,
-                Err(error) => {
+            let failure = match line {
+                None => return self.flush().await,
+                Some(Ok(line)) if line.is_empty() => continue,
+                Some(Ok(line)) if others.claims(&line) => {
                     self.flush().await?;
-                    return Err(self.stopped(unreadable(&format!("line {number}"), &error)));
+                    self.ctx.renew_time();
+                    others.take(&line).await.map_err(|why| self.stopped_at(&[number], why))?;
+                    continue;
                 }
+                Some(Ok(line)) => match read_job(&line, template, self.id_bits(&line, number)) {
+                    Ok(job) => {
+                        self.add(job, number).await?;
+                        continue;
+                    }
+                    Err(error) => {
+                        let fault = error.into_fault();
+                        fault.hint.into_iter().fold(bad_data(fault.message), Failure::hint)
+                    }
+                },
+                Some(Err(error)) => bad_data(error.to_string()),
             };
-            if line.len() <= LINE_MAX && line.trim_ascii().is_empty() {
-                continue;
-            }
-            match self.job(&line, template, number) {
-                Ok(job) => self.add(job, number).await?,
-                Err(why) => {
-                    self.flush().await?;
-                    return Err(self.stopped(bad_data(format!("line {number}: {why}"))));
-                }
-            }
+            self.flush().await?;
+            return Err(self.stopped_at(&[number], failure));
         }
     }
 
-    fn job(
-        &self,
-        line: &[u8],
-        template: &NewJob,
-        number: u64,
-    ) -> std::result::Result<NewJob, String> {
-        if line.len() > LINE_MAX {
-            return Err(format!("it is longer than {LINE_MAX} bytes"));
-        }
-        // The ids are derived from the request id, the line number and the line's content: a
-        // repetition with the same request id pushes no job twice, but a changed line is a new job.
-        let hash = xxhash_rust::xxh3::xxh3_64(line.trim_ascii());
-        let place = u128::from(number) << 64 | u128::from(hash);
-        let bits = self.ctx.request_id.wrapping_add(place);
-        let template = NewJob { delay_ms: self.fields.schedule.delay_ms(), ..template.clone() };
-        jsonl::read(line, &template, bits)
+    /// The id of a line without one follows from the request id, the line number and the content:
+    /// a repetition with the same request id pushes no job twice, but a changed line is a new job.
+    fn id_bits(&self, line: &str, number: u64) -> u128 {
+        // The jitter of retries comes from the lowest bits, so those of equal lines must differ.
+        let hash = xxhash_rust::xxh3::xxh3_64_with_seed(line.as_bytes(), number);
+        self.ctx.request_id.wrapping_add(u128::from(number) << 64 | u128::from(hash))
     }
 
-    async fn add(&mut self, job: NewJob, number: u64) -> Result<()> {
-        let full = self.batcher.add(job);
-        self.numbers.push_back(number);
-        match full {
-            Some(batch) => self.push(batch).await,
-            None => Ok(()),
+    async fn add(&mut self, job: Submission, number: u64) -> Result<()> {
+        if self.batch.len() == BATCH_MAX || self.bytes + job.size() > BATCH_BYTES_MAX {
+            self.flush().await?;
         }
+        self.bytes += job.size();
+        self.batch.push((number, job));
+        Ok(())
     }
 
     async fn flush(&mut self) -> Result<()> {
-        let batch = self.batcher.take();
-        if batch.is_empty() { Ok(()) } else { self.push(batch).await }
-    }
-
-    async fn push(&mut self, jobs: Vec<NewJob>) -> Result<()> {
+        let (numbers, mut jobs): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
+        self.bytes = 0;
+        let Some(first) = numbers.first() else { return Ok(()) };
+        // With one reading of the clock, jobs for one instant keep their order on nodes that know only delays.
+        let mut delays = BTreeMap::new();
+        for Submission { job, options } in &mut jobs {
+            if let Some(at_ms) = options.at_ms {
+                job.delay_ms = *delays.entry(at_ms).or_insert_with(|| delay_until(at_ms));
+            }
+        }
+        let sent: Vec<_> = jobs.iter().map(SentJob::of).collect();
         self.ctx.renew_time();
-        let numbers: Vec<_> = self.numbers.drain(..jobs.len().min(self.numbers.len())).collect();
         self.under_way = true;
         // Equal batches are different requests: the ids in them may be free again.
-        let first = numbers.first().copied().map_or(0, u128::from);
-        let call = Call::with_id(self.ctx.request_id.wrapping_add(first).max(1));
+        let call = Call::with_id(self.ctx.request_id.wrapping_add(u128::from(*first)).max(1));
         let pushed =
-            execute_as(self.ctx, self.queue, Command::Push { jobs }, call, self.durability).await;
+            execute_as(self.ctx, self.queue, Command::Submit { jobs }, call, self.durability).await;
         self.under_way = false;
         let done = pushed.map_err(|mut error| {
             // The id of the whole run is the one to repeat it with.
@@ -249,35 +230,36 @@ impl Stream<'_> {
             return Err(self.stopped_at(&numbers, done.unexpected().into()));
         };
         self.count.durability = Some(weaker(self.count.durability, done.durability));
-        let mut no_room = None;
-        for (state, number) in states.iter().zip(&numbers) {
-            match state {
-                Pushed::Created => self.count.created += 1,
-                Pushed::Duplicate { .. } => self.count.duplicates += 1,
-                Pushed::Refused(limit) => {
-                    no_room.get_or_insert_with(|| (*number, limit.clone(), 0_u64)).2 += 1;
-                }
+        self.tally(&numbers, &sent, states)
+    }
+
+    /// Counts the outcomes of a batch. A refused job ends the command.
+    fn tally(&mut self, numbers: &[u64], sent: &[SentJob], states: &[Pushed]) -> Result<()> {
+        let mut refused = None;
+        for ((number, job), state) in numbers.iter().zip(sent).zip(states) {
+            match job.refusal(self.queue, state) {
+                Some(error) => refused.get_or_insert((*number, error, 0_u64)).2 += 1,
+                None if state.is_accepted() => self.count.created += 1,
+                None => self.count.duplicates += 1,
+            }
+            if let Some(note) = job.note(state).filter(|note| !self.noted.contains(note)) {
+                self.noted.push(note);
+                self.bar.suspend(|| self.ctx.out.note(&format!("line {number}: {note}")));
             }
         }
         self.bar.set_message(format!("{} pushed to {}", self.count.all(), self.queue));
-        match no_room {
-            None => Ok(()),
-            Some((number, limit, lines)) => {
-                let mut failure = Failure::from(queue_full(self.queue, &limit));
-                let (message, pushed) = (&failure.fault.message, self.count.all());
-                let pushed = match pushed {
-                    1 => "1 job was pushed".to_owned(),
-                    some => format!("{some} jobs were pushed"),
-                };
-                failure.fault.message = match lines {
-                    1 => format!("{message}: line {number} was refused; {pushed}"),
-                    some => format!(
-                        "{message}: {some} lines from line {number} on were refused; {pushed}"
-                    ),
-                };
-                Err(failure)
-            }
-        }
+        let Some((number, error, lines)) = refused else { return Ok(()) };
+        let mut failure = Failure::from(error);
+        let message = &failure.fault.message;
+        let pushed = match self.count.all() {
+            1 => "1 job was pushed".to_owned(),
+            some => format!("{some} jobs were pushed"),
+        };
+        failure.fault.message = match lines {
+            1 => format!("{message}: line {number} was refused; {pushed}"),
+            some => format!("{message}: {some} lines from line {number} on were refused; {pushed}"),
+        };
+        Err(failure)
     }
 
     /// Adds the line numbers of the batch to its failure.

@@ -1,11 +1,12 @@
 //! `dsctl queue …`: the verbs that read files, wait long, stream or start programs. The others are in `dsync_ops`.
 
+mod cron;
 mod dlq;
 mod export;
 mod import;
-mod jsonl;
+mod job;
+mod line_reader;
 mod lines;
-mod pages;
 mod pop;
 mod push;
 pub(super) mod stats;
@@ -13,9 +14,11 @@ pub(super) mod stats;
 mod view_tests;
 mod work;
 
+use self::cron::Cron;
 use self::dlq::Dlq;
 use self::export::Export;
 use self::import::Import;
+use self::job::Job;
 use self::pop::Pop;
 use self::push::Push;
 use self::stats::Stats;

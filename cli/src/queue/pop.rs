@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync::api::{ACK_WAIT, POP_WAIT_MAX_MS};
-use dsync_core::queue::{Command, POP_MEMORY_MS, Receipt};
+use dsync_core::queue::{Command, POP_MEMORY_MS, QueueDetails, Receipt, Stats};
 use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
-use dsync_ops::queue::service::execute;
-use dsync_ops::queue::{self, QueueJobList};
+use dsync_ops::queue::service::{details, execute, find};
+use dsync_ops::queue::{self, QueueJobList, rate_of};
 use dsync_ops::{Answer as _, Operation as _};
 use tokio::time::Instant;
 
@@ -47,7 +47,7 @@ async fn run(args: queue::Pop, ctx: &Ctx) -> Result<Exit> {
     bar.finish_and_clear();
     let popped = popped?;
     if popped.receipts.is_empty() {
-        return Err(empty(&args, &popped));
+        return Err(empty(&args, &popped, reached_limit(&args, ctx).await));
     }
     if let Err(mut failure) = ctx.out.deliver(&popped.view()) {
         if !args.ack && give_back(&args, ctx, popped.receipts).await {
@@ -112,7 +112,30 @@ async fn give_back(args: &queue::Pop, ctx: &Ctx, receipts: Vec<Receipt>) -> bool
     execute(ctx, &args.queue, Command::Release { receipts }).await.is_ok()
 }
 
-fn empty(args: &queue::Pop, popped: &QueueJobList) -> Failure {
+/// The limit that holds jobs back, if the queue can be asked and has one.
+async fn reached_limit(args: &queue::Pop, ctx: &Ctx) -> Option<String> {
+    let stats = find(ctx, &args.queue).await.ok()??.found;
+    if stats.ready == 0 && stats.delayed == 0 {
+        return None;
+    }
+    limit_of(&stats, &details(ctx, &args.queue).await.ok().flatten().unwrap_or_default())
+}
+
+/// The limit that explains why a pop got no job.
+fn limit_of(stats: &Stats, details: &QueueDetails) -> Option<String> {
+    let (limits, settings) = (&stats.limits, details.settings.unwrap_or_default());
+    let (most, rate) = (u64::from(limits.max_in_flight), rate_of(limits, &settings));
+    if stats.ready > 0 && most > 0 && stats.leased >= most {
+        Some(format!("its limit of jobs in flight, {most} ({} ready)", stats.ready))
+    } else if stats.ready > 0 && rate.0.is_some() {
+        Some(format!("its rate of {rate} ({} ready)", stats.ready))
+    } else {
+        let (most, waiting) = (settings.max_per_group, details.waiting_for_group);
+        (waiting > 0).then(|| format!("its limit of jobs per group, {most} ({waiting} waiting)"))
+    }
+}
+
+fn empty(args: &queue::Pop, popped: &QueueJobList, limit: Option<String>) -> Failure {
     let queue = &args.queue;
     if let Some(reason) = &popped.paused {
         let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
@@ -124,7 +147,9 @@ fn empty(args: &queue::Pop, popped: &QueueJobList) -> Failure {
         Some(ms) => format!("; the next one may be available in {}", human::ms(ms)),
         None => String::new(),
     };
-    let failure = Failure::new(Code::NotFound, format!("{queue} has no available job{when}"));
+    let what =
+        limit.map_or_else(|| "no available job".to_owned(), |limit| format!("reached {limit}"));
+    let failure = Failure::new(Code::NotFound, format!("{queue} has {what}{when}"));
     let failure = failure.named("empty");
     if args.wait.is_zero() { failure.hint("wait for one with --wait 30s") } else { failure }
 }

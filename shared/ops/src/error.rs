@@ -44,9 +44,17 @@ pub enum Reason {
     StaleReceipt,
     /// The job is pushed, but less durably than was asked.
     DurabilityNotReached,
+    /// The id of a new job is taken.
+    JobExists,
+    /// A job cannot be changed like this in its state.
+    WrongState,
+    /// The job that was waited for is a dead letter.
+    JobDead,
+    /// The job that was waited for was cancelled.
+    JobCancelled,
     /// The key does not meet the condition of a change.
     ConditionUnmet,
-    /// The key has seen a larger fencing token.
+    /// The key or the queue has seen a larger fencing token.
     StaleFence,
     /// The key was changed while its value was loaded.
     Superseded,
@@ -70,6 +78,10 @@ impl Reason {
             Self::QueueFull => "queue_full",
             Self::StaleReceipt => "stale_receipt",
             Self::DurabilityNotReached => "durability_not_reached",
+            Self::JobExists => "job_exists",
+            Self::WrongState => "wrong_state",
+            Self::JobDead => "job_dead",
+            Self::JobCancelled => "job_cancelled",
             Self::ConditionUnmet => "condition_unmet",
             Self::StaleFence => "stale_fence",
             Self::Superseded => "superseded",

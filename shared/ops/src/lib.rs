@@ -44,4 +44,5 @@ pub use dsync_derive::Parameters;
 pub use error::{Error, Reason, Result};
 pub use operation::{Method, Operation, Route};
 pub use parameters::Parameters;
-pub use queue::dlq;
+pub use queue::cron;
+pub use queue::{dlq, jobs};

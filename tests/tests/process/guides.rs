@@ -7,9 +7,14 @@ use std::collections::BTreeSet;
 use super::readme::{quoted, subcommands};
 use super::transcript::{Terminal, read, shown};
 
-/// Each noun of `dsctl`, and its reference.
+/// Each noun of `dsctl`, and the pages of its reference.
 const REFERENCES: [(&str, &str); 3] =
-    [("lock", "docs/locks.md"), ("queue", "docs/queues.md"), ("cache", "docs/cache.md")];
+    [("lock", "locks"), ("queue", "queues jobs workers cron export"), ("cache", "cache")];
+
+/// The pages as one text, in which the title of each ends the section before it.
+fn reference(pages: &str) -> String {
+    pages.split(' ').flat_map(|page| ["\n#".to_owned(), read(&format!("docs/{page}.md"))]).collect()
+}
 
 #[test]
 fn the_tutorial_goes_as_printed() {
@@ -38,14 +43,14 @@ fn the_tutorial_goes_as_printed() {
     assert_eq!(started.len(), 9, "three nodes of each role; restarts use the same command");
 }
 
-/// No page touches the data of another, so they share a cluster and run side by side.
+/// No reference touches the data of another, so they share a cluster and run side by side.
 #[test]
 fn the_references_go_as_printed_with_dsd_dev() {
     let mut terminal = Terminal::new();
     terminal.start_dev();
     std::thread::scope(|scope| {
         for (_, page) in REFERENCES {
-            let (terminal, all) = (&terminal, shown(&read(page)));
+            let (terminal, all) = (&terminal, shown(&reference(page)));
             assert!(all.len() > 5, "{page} has examples");
             scope.spawn(move || all.iter().for_each(|shown| terminal.check(shown)));
         }
@@ -58,7 +63,7 @@ fn the_references_have_every_flag_and_no_other() {
     let terminal = Terminal::new();
     let mut seen = 0;
     for (noun, page) in REFERENCES {
-        let text = read(page);
+        let text = reference(page);
         let mut missing: BTreeSet<String> = commands(&terminal, noun).into_iter().collect();
         for section in text.split("\n### ").skip(1) {
             let section = section.split("\n## ").next().unwrap();

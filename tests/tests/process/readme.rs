@@ -9,13 +9,17 @@ use dsync_tests::source::root;
 
 use super::transcript::{Terminal, read};
 
-const PAGES: [&str; 13] = [
+const PAGES: [&str; 17] = [
     "README.md",
     "docs/configuration.md",
     "docs/commands.md",
     "docs/tutorial.md",
     "docs/locks.md",
     "docs/queues.md",
+    "docs/jobs.md",
+    "docs/workers.md",
+    "docs/cron.md",
+    "docs/export.md",
     "docs/cache.md",
     "docs/doctor.md",
     "docs/promises.md",

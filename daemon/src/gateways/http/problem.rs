@@ -74,6 +74,10 @@ impl From<Error> for Problem {
             | Reason::QueueFull
             | Reason::StaleReceipt
             | Reason::StaleFence
+            | Reason::JobExists
+            | Reason::WrongState
+            | Reason::JobDead
+            | Reason::JobCancelled
             | Reason::DurabilityNotReached
             | Reason::NotANumber
             | Reason::Overflow

@@ -1,14 +1,16 @@
-//! What the routes of queues add to their verbs: the status of a push, and the rollback of a pop.
+//! What the routes of queues add to their verbs: the status of a push, the limit of waits, and the rollback of a pop.
 
 use std::time::Duration;
 
 use dsync_core::Effect;
 use dsync_core::name::Name;
 use dsync_core::queue::Command;
+use dsync_ops::jobs::{QueueJobEnd, Wait};
 use dsync_ops::queue::service::execute;
 use dsync_ops::queue::{Pop, Push, QueueJobList, QueuePush};
 use dsync_ops::{Error, Operation as _, Result};
 use http::StatusCode;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::backend::NodeBackend;
 use super::context::{Context, WAIT_MAX};
@@ -30,10 +32,33 @@ impl OwnEndpoint for Push {
     }
 }
 
-async fn push(context: Context) -> Result<Reply> {
-    let answer = context.parameters::<Push>()?.run(&context.backend).await?;
+/// Lets a request wait, while the permit is held.
+fn permit(context: &mut Context, wait: Duration) -> Result<Option<OwnedSemaphorePermit>> {
+    if wait > WAIT_MAX {
+        return Err(Error::usage("wait is at most 20s").hint("ask again to wait longer"));
+    }
+    context.wait(wait)
+}
+
+async fn push(mut context: Context) -> Result<Reply> {
+    let push: Push = context.parameters()?;
+    let _permit = permit(&mut context, push.wait.unwrap_or_default())?;
+    let answer = push.run(&context.backend).await?;
     let status = if answer.status == "created" { StatusCode::CREATED } else { StatusCode::OK };
     Ok(context.reply(&answer).status(status))
+}
+
+impl OwnEndpoint for Wait {
+    fn endpoint() -> Endpoint {
+        let responses = |to: &mut Responses| to.document::<QueueJobEnd>(200);
+        Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(wait(context)))
+    }
+}
+
+async fn wait(mut context: Context) -> Result<Reply> {
+    let wait: Wait = context.parameters()?;
+    let _permit = permit(&mut context, wait.wait)?;
+    Ok(context.reply(&wait.run(&context.backend).await?))
 }
 
 impl OwnEndpoint for Pop {
@@ -45,13 +70,10 @@ impl OwnEndpoint for Pop {
 
 async fn pop(mut context: Context) -> Result<Reply> {
     let pop: Pop = context.parameters()?;
-    if pop.wait > WAIT_MAX {
-        return Err(Error::usage("wait is at most 20s").hint("ask again to wait longer"));
-    }
     if pop.ack && context.given.field()?.is_some_and(|field| field != "items") {
         return Err(Error::usage("with ack, field can only be items: nobody would have the jobs"));
     }
-    let _permit = context.wait(pop.wait)?;
+    let _permit = permit(&mut context, pop.wait)?;
     let backend = &context.backend;
     // A caller with a key may retry, and then gets the same jobs.
     let mut rollback = (!pop.ack && !backend.has_key)

@@ -133,6 +133,8 @@ pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
         let verbs = [
             dsync_ops::lock_verbs!(endpoints),
             dsync_ops::queue_verbs!(endpoints),
+            dsync_ops::cron_verbs!(endpoints),
+            dsync_ops::job_verbs!(endpoints),
             dsync_ops::dlq_verbs!(endpoints),
             dsync_ops::cache_verbs!(endpoints),
             dsync_ops::raft_verbs!(endpoints),

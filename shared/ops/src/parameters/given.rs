@@ -6,10 +6,11 @@ use std::hash::{Hash as _, Hasher};
 
 use dsync_core::text::utf8;
 use percent_encoding::percent_decode_str;
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::types::{LONGEST_MS, text, wrong};
-use super::{Location, Parameter, Shape, Spec};
+use super::{Location, Parameter, RawObject, Shape, Spec};
 use crate::{Error, Result};
 
 /// Every route takes this parameter, and then returns only that field of its document, as text.
@@ -44,7 +45,8 @@ impl Given {
         if specs.iter().any(|spec| spec.location == Location::Body) {
             given.body = body.to_vec();
         } else {
-            given.add_all(specs, object(body)?)?;
+            let body = utf8(body);
+            given.add_raw(specs, object(&body)?)?;
         }
         Ok(given)
     }
@@ -54,6 +56,20 @@ impl Given {
         let mut given = Self::default();
         given.add_all(specs, fields)?;
         Ok(given)
+    }
+
+    /// Reads an object whose fields may be verbatim.
+    pub(crate) fn of_raw_object(specs: &[Spec], fields: RawObject<'_>) -> Result<Self> {
+        let mut given = Self::default();
+        let added = if fields.has(FIELD) {
+            Err(unknown(FIELD, specs))
+        } else {
+            given.add_raw(specs, fields)
+        };
+        added.map(|()| given).map_err(|mut error| {
+            error.fault.hint = error.fault.hint.take().map(|hint| hint.replace("this route", "it"));
+            error
+        })
     }
 
     /// The value of a parameter, or its default.
@@ -101,6 +117,14 @@ impl Given {
         fields.into_iter().try_for_each(|(name, value)| self.add(specs, &name, value, false))
     }
 
+    fn add_raw(&mut self, specs: &[Spec], fields: RawObject<'_>) -> Result<()> {
+        fields.0.into_iter().try_for_each(|(name, json)| {
+            let value = of_json(specs, &name, json.get())
+                .map_err(|want| Error::usage(format!("{name} is not {want}")))?;
+            self.add(specs, &name, value, false)
+        })
+    }
+
     /// Stores a value under the name of its parameter, in the one form that its type reads.
     fn add(&mut self, specs: &[Spec], name: &str, value: Value, in_query: bool) -> Result<()> {
         let (own, shape) = find(name, specs)?;
@@ -109,7 +133,7 @@ impl Given {
             Shape::Duration if name != own => milliseconds(name, &value)?,
             Shape::List if !value.is_array() => Value::Array(vec![string(name, value)?]),
             Shape::Pairs => pairs(own, name, value)?,
-            Shape::Objects if in_query => serde_json::from_str(&text(name, &value)?)
+            Shape::Objects if in_query => of_json(specs, name, &text(name, &value)?)
                 .map_err(|_| wrong(name, &value, "a list of objects"))?,
             Shape::Scalar | Shape::Duration | Shape::List | Shape::Objects => value,
         };
@@ -127,6 +151,18 @@ impl Given {
             (Entry::Occupied(_), _) => return Err(Error::usage(format!("{own} is given twice"))),
         }
         Ok(())
+    }
+}
+
+/// The value of a parameter that is given as JSON; the error says what it should be.
+fn of_json(specs: &[Spec], name: &str, json: &str) -> std::result::Result<Value, &'static str> {
+    match specs.iter().find(|spec| spec.is_verbatim && spec.name == name) {
+        Some(spec) if spec.shape == Shape::Objects => {
+            let all: Option<Vec<&RawValue>> = serde_json::from_str(json).map_err(|_| "a list")?;
+            Ok(all.into_iter().flatten().map(RawValue::get).collect())
+        }
+        Some(_) => Ok(json.into()),
+        None => serde_json::from_str(json).map_err(|_| "JSON that can be read"),
     }
 }
 
@@ -170,7 +206,7 @@ fn string(name: &str, value: Value) -> Result<Value> {
 
 fn milliseconds(name: &str, value: &Value) -> Result<Value> {
     match u64::parse(name, value)? {
-        ms if ms > LONGEST_MS => Err(Error::usage(format!("{name} is longer than a year"))),
+        ms if ms > LONGEST_MS => Err(Error::usage(format!("{name} is longer than ten years"))),
         ms => Ok(format!("{ms}ms").into()),
     }
 }
@@ -197,15 +233,16 @@ fn pairs(own: &str, name: &str, value: Value) -> Result<Value> {
 }
 
 /// The fields of a JSON object; an empty body has none.
-fn object(body: &[u8]) -> Result<Map<String, Value>> {
-    let body = &utf8(body);
+fn object(body: &[u8]) -> Result<RawObject<'_>> {
     if body.trim_ascii().is_empty() {
-        return Ok(Map::new());
+        return Ok(RawObject::default());
     }
     let hint = "parameters are in the query, or in a JSON object such as {\"ttl\": \"30s\"}";
     match serde_json::from_slice(body) {
-        Ok(Value::Object(fields)) => Ok(fields),
-        Ok(_) => Err(Error::usage("the body is JSON, but not an object").hint(hint)),
+        Ok(fields) => Ok(fields),
+        Err(_) if serde_json::from_slice::<&RawValue>(body).is_ok() => {
+            Err(Error::usage("the body is JSON, but not an object").hint(hint))
+        }
         Err(error) => Err(Error::usage(format!("the body is not JSON: {error}")).hint(hint)),
     }
 }

@@ -1,6 +1,7 @@
 //! The parameters of a verb, as a query or a JSON object gives them.
 
 mod given;
+mod raw;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -10,6 +11,7 @@ use std::ops::RangeInclusive;
 use serde_json::{Map, Value, json};
 
 pub use self::given::Given;
+pub(crate) use self::raw::{RawObject, Verbatim};
 pub use self::types::{Base64, Object};
 pub(crate) use self::types::{word, word_parameters, words};
 use crate::Result;
@@ -48,6 +50,9 @@ pub trait Parameter: Sized {
 
     /// No value has a blank, so a `+` in a query stands for itself.
     const HAS_NO_BLANKS: bool = false;
+
+    /// It reads its JSON as it is written: as a string, or for a list as a string for each element.
+    const IS_VERBATIM: bool = false;
 
     /// Its JSON schema.
     fn schema() -> Value;
@@ -106,6 +111,7 @@ pub struct Spec {
     /// A request without it is refused.
     pub is_required: bool,
     has_no_blanks: bool,
+    is_verbatim: bool,
     default: Option<Value>,
     range: Option<RangeInclusive<i64>>,
     schema: fn() -> Value,
@@ -116,8 +122,19 @@ impl Spec {
     pub fn of<T: Parameter>(name: &'static str, about: &'static str, location: Location) -> Self {
         let (shape, is_required) = (T::SHAPE, T::absent().is_none());
         let (default, range, schema) = (None, None, T::schema);
-        let has_no_blanks = T::HAS_NO_BLANKS;
-        Self { name, about, location, shape, is_required, has_no_blanks, default, range, schema }
+        let (has_no_blanks, is_verbatim) = (T::HAS_NO_BLANKS, T::IS_VERBATIM);
+        Self {
+            name,
+            about,
+            location,
+            shape,
+            is_required,
+            has_no_blanks,
+            is_verbatim,
+            default,
+            range,
+            schema,
+        }
     }
 
     /// Sets the default.

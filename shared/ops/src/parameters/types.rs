@@ -8,15 +8,15 @@ use clap::ValueEnum;
 use dsync::cache::LongKey;
 use dsync_core::lock::{Mode, SessionId, Token};
 use dsync_core::name::Name;
-use dsync_core::queue::{JobId, Receipt};
+use dsync_core::queue::{JobId, LONG_DELAY_MAX_MS, Receipt};
 use serde_json::{Value, json};
 
 use super::{Given, Parameter, Parameters, Shape, object_schema};
 use crate::documents::joined;
 use crate::{Error, Result, human, parse};
 
-/// The longest duration, in milliseconds. More is probably a mistake.
-pub(super) const LONGEST_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
+/// The longest duration, in milliseconds. Most parameters have a lower limit, which the core checks.
+pub(super) const LONGEST_MS: u64 = LONG_DELAY_MAX_MS;
 
 /// A value as a string. A whole number counts as one, so that an id or a token can be either.
 pub(super) fn text(name: &str, value: &Value) -> Result<String> {
@@ -84,9 +84,11 @@ scalars! {
     Mode: {"type": "string", "pattern": "^[1-9][0-9]*/[1-9][0-9]*$"},
         |name, value| parsed(name, value, parse::permits);
     parse::Time: {"type": "string", "examples": ["2026-11-25T18:30:00Z"]},
-        |name, value| parsed(name, value, parse::time);
+        |name, value| parsed(name, &decimal(value), parse::time);
+    parse::RateLimit: {"type": ["string", "number"], "examples": ["1/10s", 50]},
+        |name, value| parsed(name, &decimal(value), parse::rate);
     parse::Priority: {"type": "integer", "minimum": 0, "maximum": 9},
-        |name, value| parsed(name, value, parse::priority);
+        |name, value| parsed(name, &whole(value), parse::priority);
     parse::Version: {"type": "string", "pattern": "^[0-9]+$"},
         |name, value| number(name, value).map(Self);
     Base64: {"type": "string", "contentEncoding": "base64"}, |name, value| {
@@ -95,8 +97,27 @@ scalars! {
     };
 }
 
+/// A number with a fraction as a string.
+fn decimal(value: &Value) -> Value {
+    value
+        .as_f64()
+        .filter(|_| value.is_f64())
+        .map_or_else(|| value.clone(), |it| it.to_string().into())
+}
+
+/// The same for a number that must be whole, such as the `5.0` of a table of floats. One that is
+/// too large to be exact stays as it is, and is refused.
+fn whole(value: &Value) -> Value {
+    const EXACT_BELOW: f64 = 9_007_199_254_740_992.0;
+    if value.as_f64().is_some_and(|it| it.abs() < EXACT_BELOW) {
+        decimal(value)
+    } else {
+        value.clone()
+    }
+}
+
 fn number<T: std::str::FromStr>(name: &str, value: &Value) -> Result<T> {
-    parsed(name, value, |text| {
+    parsed(name, &whole(value), |text| {
         text.parse().map_err(|_| format!("{text:?} is not a whole number in its range"))
     })
 }
@@ -162,7 +183,7 @@ impl Parameter for Duration {
     fn parse(name: &str, value: &Value) -> Result<Self> {
         parsed(name, value, |text| match humantime::parse_duration(text) {
             Ok(long) if human::millis(long) > LONGEST_MS => {
-                Err(format!("{text:?} is longer than a year"))
+                Err(format!("{text:?} is longer than ten years"))
             }
             Ok(duration) => Ok(duration),
             Err(_) => Err(format!("{text:?} is not a duration; write 500ms, 30s, 1m30s, 2h or 1d")),
@@ -173,6 +194,7 @@ impl Parameter for Duration {
 impl<T: Parameter> Parameter for Option<T> {
     const SHAPE: Shape = T::SHAPE;
     const HAS_NO_BLANKS: bool = T::HAS_NO_BLANKS;
+    const IS_VERBATIM: bool = T::IS_VERBATIM;
 
     fn schema() -> Value {
         T::schema()
@@ -193,6 +215,7 @@ impl<T: Parameter> Parameter for Vec<T> {
         Shape::Pairs | Shape::Objects => T::SHAPE,
     };
     const HAS_NO_BLANKS: bool = T::HAS_NO_BLANKS;
+    const IS_VERBATIM: bool = T::IS_VERBATIM;
 
     fn schema() -> Value {
         json!({"type": "array", "items": T::schema()})

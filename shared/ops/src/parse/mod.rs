@@ -4,6 +4,7 @@
 mod cache;
 mod lock;
 mod queue;
+mod rate;
 
 use std::time::Duration;
 
@@ -14,15 +15,24 @@ pub use cache::{Version, key, key_value, signed, ttl_of_key, version};
 pub use dsync::client::{endpoint, endpoints};
 pub use lock::{reason, session, token};
 pub use queue::{
-    Priority, Time, delay, error_text, header, job_id, lease, no_flag, priority, receipt, some,
-    time, ttl_of_job, whole,
+    Priority, Time, delay, error_text, header, job_id, lease, long_delay, no_flag, priority,
+    receipt, some, time, ttl_of_job, whole,
 };
+pub use rate::{RateLimit, rate};
 
 /// Maximum duration. Longer ones are probably typing errors.
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// A duration: `500ms`, `30s`, `1m30s`, `2h`, `1d`; a number without a unit means seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
+    match any_duration(text)? {
+        long if long > LONGEST => Err(format!("{text:?} is longer than a year")),
+        some => Ok(some),
+    }
+}
+
+/// The same, however long.
+fn any_duration(text: &str) -> Result<Duration, String> {
     let bad = || format!("{text:?} is not a duration; write 500ms, 30s, 1m30s, 2h or 1d");
     let trimmed = text.trim();
     let is_number = trimmed.ends_with(|c: char| c.is_ascii_digit());
@@ -48,11 +58,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         total = total.checked_add(part).ok_or_else(bad)?;
         rest = tail;
     }
-    match trimmed.is_empty() {
-        true => Err(bad()),
-        false if total > LONGEST => Err(format!("{text:?} is longer than a year")),
-        false => Ok(total),
-    }
+    if trimmed.is_empty() { Err(bad()) } else { Ok(total) }
 }
 
 /// Error text for a duration of 0.

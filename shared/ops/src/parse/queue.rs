@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use dsync_core::Fault;
-use dsync_core::queue::{DELAY_MAX_MS, JobId, LEASE_MIN_MS, PRIORITY_MAX, Receipt};
+use dsync_core::queue::{
+    DELAY_MAX_MS, JobId, LEASE_MIN_MS, LONG_DELAY_MAX_MS, PRIORITY_MAX, Receipt,
+};
 
-use super::{duration, positive, ttl};
+use super::{ZERO, any_duration, duration, ttl};
 
 /// Maximum length of an error message or a reason.
 const TEXT_MAX: usize = 8 * 1024;
@@ -20,10 +22,19 @@ pub fn delay(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A lifetime of a job: at most 30 days.
+/// The delay of a new job: at most ten years.
+pub fn long_delay(text: &str) -> Result<Duration, String> {
+    match any_duration(text)? {
+        long if long > Duration::from_millis(LONG_DELAY_MAX_MS) => {
+            Err(format!("{text:?} is longer than ten years, the maximum"))
+        }
+        some => Ok(some),
+    }
+}
+
+/// A lifetime of a job: at most ten years.
 pub fn ttl_of_job(text: &str) -> Result<Duration, String> {
-    positive(text)?;
-    delay(text)
+    Some(long_delay(text)?).filter(|ttl| !ttl.is_zero()).ok_or_else(|| ZERO.to_owned())
 }
 
 /// A lease of a job: 100 ms to 24 h.
@@ -112,11 +123,18 @@ pub fn time(text: &str) -> Result<Time, String> {
             "{text:?} is not a time; write 2026-11-25T18:30:00Z, 2026-11-25T19:30:00+01:00 or seconds since 1970"
         )
     };
-    if let Ok(seconds) = text.trim().trim_start_matches('@').parse::<u64>() {
-        return Ok(Time(Duration::from_secs(seconds)));
-    }
-    let seconds = rfc3339(text.trim()).and_then(|seconds| u64::try_from(seconds).ok());
-    seconds.map(Duration::from_secs).map(Time).ok_or_else(bad)
+    let (whole, ms) = without_fraction(text.trim()).ok_or_else(bad)?;
+    let seconds = whole.trim_start_matches('@').parse().ok();
+    let seconds = seconds.or_else(|| u64::try_from(rfc3339(&whole)?).ok()).ok_or_else(bad)?;
+    Ok(Time(Duration::from_secs(seconds).saturating_add(Duration::from_millis(ms))))
+}
+
+/// A time without the fraction of its seconds, and that in milliseconds.
+fn without_fraction(text: &str) -> Option<(String, u64)> {
+    let Some((before, after)) = text.split_once('.') else { return Some((text.to_owned(), 0)) };
+    let zone = after.trim_start_matches(|c: char| c.is_ascii_digit());
+    let digits = after.strip_suffix(zone).filter(|digits| !digits.is_empty())?;
+    Some((format!("{before}{zone}"), format!("{digits:0<3.3}").parse().ok()?))
 }
 
 /// Seconds since 1970.
@@ -129,7 +147,6 @@ fn rfc3339(text: &str) -> Option<i64> {
     let mut date = date.splitn(3, '-');
     let (year, month, day) =
         (number(date.next()?, 9_999)?, number(date.next()?, 12)?, number(date.next()?, 31)?);
-    let time = time.split_once('.').map_or(time, |(whole, _)| whole);
     let mut time = time.splitn(3, ':');
     let (hour, minute) = (number(time.next()?, 23)?, number(time.next()?, 59)?);
     let second = number(time.next()?, 60)?;
@@ -184,14 +201,18 @@ mod tests {
             ("2000-02-29T12:00:00Z", 951_825_600),
             ("2026-11-25T18:30:00Z", 1_795_631_400),
             ("2026-11-25T19:30:00+01:00", 1_795_631_400),
-            ("2026-11-25 13:00:00.250-05:30", 1_795_631_400),
+            ("2026-11-25 13:00:00.000-05:30", 1_795_631_400),
             ("1795631400", 1_795_631_400),
             ("@1795631400", 1_795_631_400),
         ] {
             assert_eq!(time(text), Ok(Time(Duration::from_secs(seconds))), "{text}");
         }
+        for text in ["2026-11-25 13:00:00.25-05:30", "1795631400.250999"] {
+            assert_eq!(time(text), Ok(Time(Duration::from_millis(1_795_631_400_250))), "{text}");
+        }
         for bad in [
             "",
+            "1.",
             "now",
             "2026-11-25",
             "2026-11-25T18:30:00",
@@ -214,6 +235,7 @@ mod tests {
         assert!(lease("24h").is_ok() && lease("25h").is_err() && lease("0").is_err());
         assert!(delay("0").is_ok() && delay("30d").is_ok() && delay("31d").is_err());
         assert!(ttl_of_job("0").is_err() && ttl_of_job("1ms").is_ok());
+        assert!(long_delay("3653d").is_ok() && ttl_of_job("3654d").is_err());
     }
 
     #[test]

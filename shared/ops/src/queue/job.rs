@@ -4,98 +4,184 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use dsync::api::Durability;
-use dsync_core::queue::{Backoff, DEFAULT_ATTEMPTS, DELAY_MAX_MS, JobId, NewJob};
+use dsync_core::name::Name;
+use dsync_core::queue::{
+    Backoff, Command, DEFAULT_ATTEMPTS, IfExists, JobId, JobOptions, LONG_DELAY_MAX_MS, NewJob,
+    Submission, check,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use super::fence::FenceFlags;
 use crate::documents::text_or_base64;
 use crate::parameters::word_parameters;
 use crate::parse::{Priority, Time};
 use crate::view::Cell;
 use crate::{Backend, Error, Parameters, Result, human, parse};
 
-/// When a new job is due, and how often it is tried.
+/// A job without an id or a payload yet, which leaves all that it can to its queue.
+pub(super) fn blank() -> Submission {
+    let job = NewJob {
+        id: JobId::random(0),
+        payload: Vec::new(),
+        priority: 0,
+        delay_ms: 0,
+        max_attempts: DEFAULT_ATTEMPTS,
+        backoff: Backoff::default(),
+        ttl_ms: 0,
+        headers: Vec::new(),
+    };
+    let options =
+        JobOptions { default_attempts: true, default_backoff: true, ..JobOptions::default() };
+    Submission { job, options }
+}
+
+/// The job, if it meets all rules that do not depend on a queue.
+pub(super) fn checked(job: Submission) -> Result<Submission> {
+    check(&Command::Submit { jobs: vec![job.clone()] }).map_err(Error::unsent)?;
+    Ok(job)
+}
+
+/// The backoff that begins with this delay.
+pub(super) fn backoff_from(first: Duration) -> Backoff {
+    let base_ms = human::millis(first);
+    Backoff { base_ms, max_ms: Backoff::default().max_ms.max(base_ms) }
+}
+
+/// The delay from now until an instant, by this machine's clock. Only nodes of an earlier format use it.
+pub fn delay_until(at_ms: u64) -> u64 {
+    at_ms.saturating_sub(human::millis(human::since_1970()))
+}
+
+/// When a job is due.
 #[derive(Debug, Clone, Args, Parameters)]
-pub struct Schedule {
-    /// Priority, 0 to 9; 9 is delivered first
-    #[arg(long, value_name = "0-9", default_value = "0", value_parser = parse::priority, allow_negative_numbers = true)]
-    pub priority: Priority,
-    /// Delay before the first delivery, at most 30d
-    #[arg(long, value_name = "DURATION", value_parser = parse::delay, conflicts_with = "at", allow_hyphen_values = true)]
-    pub delay: Option<Duration>,
+pub(super) struct Due {
+    /// Delay before it is delivered, at most ten years
+    #[arg(long, value_name = "DURATION", value_parser = parse::long_delay, conflicts_with = "at", allow_hyphen_values = true)]
+    delay: Option<Duration>,
     /// Time before which it is not delivered: 2026-11-25T18:30:00Z, or seconds since 1970
     #[arg(long, value_name = "TIME", value_parser = parse::time)]
-    pub at: Option<Time>,
-    /// Maximum number of deliveries, after which the job moves to the dead letters; 0: no limit
-    #[arg(long, value_name = "N", default_value_t = DEFAULT_ATTEMPTS, value_parser = clap::value_parser!(u32).range(0..), allow_negative_numbers = true)]
-    pub max_attempts: u32,
-    /// Delay before the first retry, doubled for each further one; 0: none [default: 1s]
+    at: Option<Time>,
+    /// The same in milliseconds since 1970
+    #[arg(skip)]
+    at_ms: Option<u64>,
+}
+
+impl Due {
+    /// The delay in milliseconds, and the instant if it stands in for one.
+    pub(super) fn given(&self) -> Result<Option<(u64, Option<u64>)>> {
+        let at_ms = match (self.delay, self.at, self.at_ms) {
+            (delay, None, None) => return Ok(delay.map(|delay| (human::millis(delay), None))),
+            (None, Some(Time(at)), None) => human::millis(at),
+            (None, None, Some(at_ms)) => at_ms,
+            (None, Some(_), Some(_)) => {
+                return Err(Error::usage("at and at_ms are both given: use one"));
+            }
+            (Some(_), ..) => return Err(Error::usage("delay and at are both given: use one")),
+        };
+        match delay_until(at_ms) {
+            far if far > LONG_DELAY_MAX_MS => Err(Error::usage(format!(
+                "the time is {} away, the limit is ten years",
+                human::ms(far)
+            ))),
+            delay_ms => Ok(Some((delay_ms, Some(at_ms)))),
+        }
+    }
+
+    /// Sets it, if it is given.
+    pub(super) fn apply(&self, new: &mut Submission) -> Result<()> {
+        if let Some(due) = self.given()? {
+            (new.job.delay_ms, new.options.at_ms) = due;
+        }
+        Ok(())
+    }
+}
+
+/// How a job is delivered, tried and remembered.
+#[derive(Debug, Clone, Args, Parameters)]
+pub(super) struct Properties {
+    /// Priority, 0 to 9; 9 is delivered first [default: 0]
+    #[arg(long, value_name = "0-9", value_parser = parse::priority, allow_negative_numbers = true)]
+    priority: Option<Priority>,
+    /// Maximum number of deliveries, after which the job moves to the dead letters; 0: no limit [default: the queue's, or 5]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..), allow_negative_numbers = true)]
+    max_attempts: Option<u32>,
+    /// Delay before the first retry, doubled for each further one, and varied by up to 25 %; 0: none [default: the queue's, or 1s]
     #[arg(long, value_name = "DURATION", value_parser = parse::delay, allow_hyphen_values = true)]
-    pub backoff: Option<Duration>,
+    backoff: Option<Duration>,
     /// Time to live: a job that is not done by then moves to the dead letters
     #[arg(long, value_name = "DURATION", value_parser = parse::ttl_of_job, allow_hyphen_values = true)]
     #[param(
-        about = "Time to live, at most 30d: a job that is not done by then moves to the dead letters; 0: none"
+        about = "Time to live, at most ten years: a job that is not done by then moves to the dead letters; 0: none"
     )]
-    pub ttl: Option<Duration>,
+    ttl: Option<Duration>,
+    /// Group of the job: a queue can limit how many jobs of one group run at once
+    #[arg(long, value_name = "NAME", value_parser = parse::name)]
+    group: Option<Name>,
+    /// Maximum time of one delivery, after which its lease is not extended; 0: none
+    #[arg(long, value_name = "DURATION", value_parser = parse::delay, allow_hyphen_values = true)]
+    time_limit: Option<Duration>,
+    /// How long the end and the result of the job are kept, at most 30d [default: the queue's, or 1h for a result]
+    #[arg(long, value_name = "DURATION", value_parser = parse::delay, allow_hyphen_values = true)]
+    retention: Option<Duration>,
 }
 
-impl Schedule {
-    /// The delay from now until the job is due. Nodes get durations, not times, so the clock of the program
-    /// that runs the verb counts.
-    pub fn delay_ms(&self) -> u64 {
-        let until = |Time(at): Time| at.saturating_sub(human::since_1970());
-        human::millis(self.delay.or(self.at.map(until)).unwrap_or_default())
+impl Properties {
+    /// Sets those that are given.
+    pub(super) fn apply(&self, Submission { job, options }: &mut Submission) {
+        job.priority = self.priority.map_or(job.priority, |Priority(priority)| priority);
+        if let Some(attempts) = self.max_attempts {
+            (job.max_attempts, options.default_attempts) = (attempts, false);
+        }
+        if let Some(first) = self.backoff {
+            (job.backoff, options.default_backoff) = (backoff_from(first), false);
+        }
+        job.ttl_ms = self.ttl.map_or(job.ttl_ms, human::millis);
+        options.group = self.group.clone().or_else(|| options.group.take());
+        options.timeout_ms = self.time_limit.map_or(options.timeout_ms, human::millis);
+        options.retention_ms = self.retention.map(human::millis).or(options.retention_ms);
     }
+}
 
-    /// A job with this schedule, and without an id or a payload yet.
-    pub(super) fn job(
-        &self,
-        headers: Vec<(String, String)>,
-        backend: &dyn Backend,
-    ) -> Result<NewJob> {
-        let (delay_ms, ttl_ms) = (self.delay_ms(), self.ttl.map_or(0, human::millis));
-        if self.at.is_some() && self.delay.is_some() {
-            return Err(Error::usage("delay and at are both given: use one"));
-        }
-        if self.at.is_some() && delay_ms > DELAY_MAX_MS {
-            let (at, away) = (backend.spell("at"), human::ms(delay_ms));
-            return Err(Error::usage(format!("{at} is {away} away, the limit is 30 days")));
-        }
-        let mut names: Vec<_> = headers.iter().map(|(name, _)| name).collect();
+/// Properties of a job that do not depend on when it is pushed.
+#[derive(Debug, Clone, Args, Parameters)]
+pub struct JobFlags {
+    #[command(flatten)]
+    properties: Properties,
+    /// A header for the consumer; may be repeated
+    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse::header)]
+    #[param(name = "header")]
+    headers: Vec<(String, String)>,
+}
+
+impl JobFlags {
+    /// A job with these properties, and without an id or a payload yet.
+    pub fn template(&self) -> Result<Submission> {
+        let mut names: Vec<_> = self.headers.iter().map(|(name, _)| name).collect();
         names.sort();
         if let Some((twice, _)) = names.iter().zip(names.iter().skip(1)).find(|(a, b)| a == b) {
             return Err(Error::usage(format!("header {twice} is given twice")));
         }
-        let mut backoff = Backoff::default();
-        if let Some(base) = self.backoff {
-            backoff.base_ms = human::millis(base);
-            backoff.max_ms = backoff.max_ms.max(backoff.base_ms);
-        }
-        Ok(NewJob {
-            id: JobId::random(0),
-            payload: Vec::new(),
-            priority: self.priority.0,
-            delay_ms,
-            max_attempts: self.max_attempts,
-            backoff,
-            ttl_ms,
-            headers,
-        })
+        let mut new = blank();
+        new.job.headers.clone_from(&self.headers);
+        self.properties.apply(&mut new);
+        Ok(new)
     }
 }
 
-/// Properties of a new job.
+/// Properties of a new job, and of its push.
 #[derive(Debug, Clone, Args, Parameters)]
 pub struct JobFields {
-    /// When it is due, and how often it is tried.
     #[command(flatten)]
-    pub schedule: Schedule,
-    /// A header for the consumer; may be repeated
-    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse::header)]
-    #[param(name = "header")]
-    pub headers: Vec<(String, String)>,
+    due: Due,
+    #[command(flatten)]
+    flags: JobFlags,
+    /// What happens if the id is taken
+    #[arg(long, value_enum, value_name = "HOW", default_value = "keep")]
+    if_exists: IfExistsArg,
+    #[command(flatten)]
+    fence: FenceFlags,
     /// Wait until the push is this durable; if it is not reached, the job is still pushed, and the
     /// exit code is 69
     #[arg(long, value_enum, value_name = "HOW")]
@@ -105,8 +191,38 @@ pub struct JobFields {
 
 impl JobFields {
     /// A job with these properties, and without an id or a payload yet.
-    pub fn template(&self, backend: &dyn Backend) -> Result<NewJob> {
-        self.schedule.job(self.headers.clone(), backend)
+    pub fn template(&self, backend: &dyn Backend) -> Result<Submission> {
+        let mut new = self.flags.template()?;
+        self.due.apply(&mut new)?;
+        new.options.if_exists = self.if_exists.into();
+        new.options.fence = self.fence.fence(backend)?;
+        Ok(new)
+    }
+}
+
+/// What a push does if the id is taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum IfExistsArg {
+    /// Add nothing
+    Keep,
+    /// Add nothing, and fail
+    Refuse,
+    /// Take the place of the other job, and begin the delay anew; follow it if it is leased
+    Replace,
+    /// Add the job when the other one has ended
+    Again,
+}
+
+word_parameters!(IfExistsArg);
+
+impl From<IfExistsArg> for IfExists {
+    fn from(arg: IfExistsArg) -> Self {
+        match arg {
+            IfExistsArg::Keep => Self::Keep,
+            IfExistsArg::Refuse => Self::Refuse,
+            IfExistsArg::Replace => Self::Replace,
+            IfExistsArg::Again => Self::Again,
+        }
     }
 }
 

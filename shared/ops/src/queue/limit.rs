@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Limits, Overflow};
+use dsync_core::queue::{Command, Limits, Overflow, Rate, Settings};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{execute, find};
+use super::service::{details, execute, find, if_supported};
 use crate::documents::Document;
 use crate::parameters::word_parameters;
+use crate::parse::RateLimit;
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, human, parse};
 
@@ -35,9 +36,12 @@ pub struct Limit {
     /// Maximum number of jobs leased at the same time; 0: no limit
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..), allow_negative_numbers = true)]
     max_in_flight: Option<u32>,
-    /// Maximum deliveries per second, on average; 0: no limit
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1_000_000), allow_negative_numbers = true)]
-    rate: Option<u32>,
+    /// Maximum number of jobs of one group that are ready, leased or wait for a retry; 0: no limit
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..), allow_negative_numbers = true)]
+    max_per_group: Option<u32>,
+    /// Maximum deliveries, on average: 50 or 0.5 per second, 100/m or 1/10s; 0: no limit
+    #[arg(long, value_name = "RATE", value_parser = parse::rate, allow_negative_numbers = true)]
+    rate: Option<RateLimit>,
     /// Maximum burst of deliveries above --rate after an idle time [default: a tenth of --rate]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1_000_000), allow_negative_numbers = true)]
     burst: Option<u32>,
@@ -65,14 +69,21 @@ impl Limit {
             Some(OverflowArg::DropOldest) => Overflow::DropOldest,
             None => now.overflow,
         };
+        let rate = self.rate.map(RateLimit::per_second);
         Limits {
             max_jobs: self.max_jobs.unwrap_or(now.max_jobs),
             overflow,
             max_in_flight: self.max_in_flight.unwrap_or(now.max_in_flight),
-            rate_per_s: self.rate.unwrap_or(now.rate_per_s),
-            burst: self.burst.unwrap_or_else(|| now.burst_with(self.rate)),
+            rate_per_s: rate.unwrap_or(now.rate_per_s),
+            burst: self.burst.unwrap_or_else(|| now.burst_with(rate)),
             dedup_ms: self.dedup.map_or(now.dedup_ms, human::millis),
         }
+    }
+
+    /// The same for the limits that are among the settings.
+    fn merged_settings(&self, now: Settings) -> Settings {
+        let max_per_group = self.max_per_group.unwrap_or(now.max_per_group);
+        Settings { max_per_group, rate: self.rate.map_or(now.rate, RateLimit::fraction), ..now }
     }
 }
 
@@ -81,22 +92,44 @@ impl Operation for Limit {
     type Answer = QueueLimits;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueLimits> {
-        let now = current(backend, &self.queue).await?;
-        let mut limits = self.merged(&now);
-        if limits != now {
-            let command = Command::Limit { limits: limits.clone() };
-            execute(backend, &self.queue, command).await?.set()?;
-            if backend.has_chosen_id() {
-                // A queue that knows the request id has changed nothing.
-                limits = current(backend, &self.queue).await.map_err(Error::done)?;
-            }
+        let (queue, none) = (&self.queue, Settings::default());
+        let (now, settings_now) = current(backend, queue).await?;
+        let (limits, settings) =
+            (self.merged(&now), self.merged_settings(settings_now.unwrap_or(none)));
+        let configures = settings != settings_now.unwrap_or(none);
+        if configures && settings_now.is_none() {
+            // Its error says why, before anything is changed.
+            details(backend, queue).await?;
         }
-        Ok(QueueLimits::of(&self.queue, &limits))
+        let limits_change = limits != now;
+        // First, because a change of the whole rate removes a fraction.
+        if limits_change {
+            execute(backend, queue, Command::Limit { limits: limits.clone() }).await?.set()?;
+        }
+        if configures {
+            let reply = execute(backend, queue, Command::Configure { settings }).await;
+            reply.map_err(|error| if limits_change { error.done() } else { error })?.set()?;
+        }
+        if (limits_change || configures) && backend.has_chosen_id() {
+            // A queue that knows the request id has changed nothing.
+            let (limits, settings) = current(backend, queue).await.map_err(Error::done)?;
+            return Ok(QueueLimits::of(queue, &limits, settings.as_ref()));
+        }
+        Ok(QueueLimits::of(queue, &limits, settings_now.map(|_| &settings)))
     }
 }
 
-async fn current(backend: &dyn Backend, queue: &Name) -> Result<Limits> {
-    Ok(find(backend, queue).await?.map(|reply| reply.found.limits).unwrap_or_default())
+/// The limits, and the settings unless the format of the cluster has none.
+async fn current(backend: &dyn Backend, queue: &Name) -> Result<(Limits, Option<Settings>)> {
+    let limits = find(backend, queue).await?.map(|reply| reply.found.limits).unwrap_or_default();
+    let details = if_supported(details(backend, queue).await)?;
+    Ok((limits, details.map(|found| found.and_then(|all| all.settings).unwrap_or_default())))
+}
+
+/// The rate that is in force.
+pub fn rate_of(limits: &Limits, settings: &Settings) -> RateLimit {
+    let whole = Rate { jobs: limits.rate_per_s, per_ms: 1_000 };
+    RateLimit(settings.rate.or((whole.jobs > 0).then_some(whole)))
 }
 
 /// The limits of a queue; 0 means no limit.
@@ -108,22 +141,40 @@ pub(super) struct LimitFields {
     overflow: &'static str,
     /// Maximum number of jobs leased at the same time.
     max_in_flight: u32,
-    /// Maximum deliveries per second, on average.
+    /// Maximum deliveries per second, on average; rounded up.
     rate_per_s: u32,
     /// Maximum burst of deliveries above that rate.
     burst: u32,
     /// How long the ids of acknowledged jobs are remembered.
     dedup_ms: u64,
+    #[serde(flatten)]
+    further: Option<FurtherLimits>,
+}
+
+/// The limits that `limit` and `show` add.
+#[derive(Debug, Serialize, JsonSchema)]
+struct FurtherLimits {
+    /// Maximum number of jobs of one group that are ready, leased or wait for a retry.
+    max_per_group: u32,
+    /// The exact rate, such as `50/s` or `1/10s`.
+    rate: Option<String>,
 }
 
 impl LimitFields {
-    pub(super) const fn of(limits: &Limits) -> Self {
+    pub(super) fn of(limits: &Limits, settings: Option<&Settings>) -> Self {
+        let further = settings.map(|settings| {
+            let rate = rate_of(limits, settings);
+            FurtherLimits {
+                max_per_group: settings.max_per_group,
+                rate: rate.0.map(|_| rate.to_string()),
+            }
+        });
         let Limits { max_jobs, overflow, max_in_flight, rate_per_s, burst, dedup_ms } = *limits;
         let overflow = match overflow {
             Overflow::Reject => "reject",
             Overflow::DropOldest => "drop-oldest",
         };
-        Self { max_jobs, overflow, max_in_flight, rate_per_s, burst, dedup_ms }
+        Self { max_jobs, overflow, max_in_flight, rate_per_s, burst, dedup_ms, further }
     }
 }
 
@@ -133,6 +184,16 @@ pub(super) fn limit_table(document: &Document) -> Table {
                    max in flight:limits.max_in_flight,rate per second:limits.rate_per_s,\
                    burst:limits.burst,dedup window:limits.dedup_ms";
     let mut table = Table::of(document.records(), columns);
+    let field = |name| document.fields.get("limits")?.get(name);
+    if let Some(rate) = field("rate").and_then(|rate| parse::rate(rate.as_str()?).ok())
+        && let Some(Rate { jobs, per_ms }) = rate.fraction()
+    {
+        let per_second = f64::from(jobs) / Duration::from_millis(per_ms).as_secs_f64();
+        table = table.fill("rate per second", [Cell::text(format!("{per_second:.3} ({rate})"))]);
+    }
+    if field("max_per_group").is_some() {
+        table = table.beside(Table::of(document.records(), "max per group:limits.max_per_group"));
+    }
     for (name, cell) in table.columns.iter().zip(table.rows.iter_mut().flatten()) {
         if *cell == Cell::Number(0) && *name != "burst" {
             *cell = Cell::text("no limit");
@@ -151,8 +212,8 @@ pub struct QueueLimits {
 
 impl QueueLimits {
     /// The document of these limits.
-    pub fn of(queue: &Name, limits: &Limits) -> Self {
-        Self { queue: queue.to_string(), limits: LimitFields::of(limits) }
+    pub fn of(queue: &Name, limits: &Limits, settings: Option<&Settings>) -> Self {
+        Self { queue: queue.to_string(), limits: LimitFields::of(limits, settings) }
     }
 }
 

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use clap::{Args, ValueEnum};
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{JobId, JobView, Query, QueryResult, State};
+use dsync_core::queue::{JobDetails, JobId, JobView, Query, QueryResult, Receipt, State};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::job::{Payload, headers};
-use super::service::{get, query};
+use super::service::{get, if_supported, query};
 use crate::parameters::word_parameters;
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Either, Error, Operation, Parameters, Result, Route, parse};
@@ -73,11 +73,41 @@ impl Operation for Peek {
             StateArg::Leased => State::Leased,
             StateArg::Dead => State::Dead,
         };
+        if state == State::Leased
+            && let Some(list) = if_supported(self.leased(backend).await)?
+        {
+            return Ok(Either::First(list));
+        }
         Ok(Either::First(jobs(backend, &self.queue, state, self.skip, self.max).await?))
     }
 }
 
 impl Peek {
+    /// The leased jobs with their receipts, which only a scan has.
+    async fn leased(&self, backend: &dyn Backend) -> Result<QueueJobViewList> {
+        let read = |result| {
+            if let QueryResult::Scan { items, next } = result { Some((items, next)) } else { None }
+        };
+        let count = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);
+        let max = count(if backend.is_paged() { self.max.clamp(1, PAGE) } else { self.max });
+        let (mut items, mut skip, mut next) = (Vec::new(), count(self.skip), Some(Vec::new()));
+        while let Some(cursor) = next.take_if(|_| items.len() <= max) {
+            let queue = self.queue.clone();
+            let scan = Query::Scan { queue, state: State::Leased, cursor, whole: false };
+            let page;
+            (page, next) = query(backend, scan, read).await?.found;
+            let summary = |job: &JobDetails| JobSummary::with(&job.view, JobFacts::detailed(job));
+            items.extend(page.iter().skip(skip).map(summary));
+            skip = skip.saturating_sub(page.len());
+        }
+        if items.is_empty() {
+            get(backend, &self.queue).await?;
+        }
+        let more = items.len() > max;
+        items.truncate(max);
+        Ok(QueueJobViewList { items, queue: self.queue.to_string(), more })
+    }
+
     /// One page of the jobs in a state, and whether more follow.
     pub async fn page(
         backend: &dyn Backend,
@@ -143,6 +173,23 @@ pub struct JobSummary {
     id: String,
     /// `ready`, `delayed`, `leased` or `dead`.
     state: &'static str,
+    #[serde(flatten)]
+    facts: JobFacts,
+}
+
+impl JobSummary {
+    fn of(job: &JobView) -> Self {
+        Self::with(job, JobFacts::of(job))
+    }
+
+    fn with(job: &JobView, facts: JobFacts) -> Self {
+        Self { id: job.id.to_string(), state: job.state.as_str(), facts }
+    }
+}
+
+/// What is known of a job while it is in its queue.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct JobFacts {
     /// 0 to 9.
     priority: u8,
     /// Number of deliveries so far.
@@ -160,6 +207,12 @@ pub struct JobSummary {
     /// If it is dead: time since it moved to the dead letters.
     #[serde(skip_serializing_if = "Option::is_none")]
     died_ms_ago: Option<u64>,
+    /// If it is leased, in `job show` and in the list of leased jobs: the receipt of the delivery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    receipt: Option<String>,
+    /// With the receipt: time since the delivery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leased_for_ms: Option<u64>,
     /// The consumer of its latest delivery.
     consumer: Option<String>,
     /// Why its latest deliveries failed.
@@ -176,12 +229,49 @@ pub struct JobSummary {
     payload: Payload,
 }
 
-impl JobSummary {
+impl JobFacts {
+    pub(super) fn detailed(job: &JobDetails) -> Self {
+        let receipt = job.token.map(|token| Receipt { id: job.view.id.clone(), token }.to_string());
+        Self { receipt, leased_for_ms: job.leased_for_ms, ..Self::of(&job.view) }
+    }
+
+    /// The cause of a dead letter, with its last error.
+    pub(super) fn why_dead(&self) -> String {
+        let last = self.errors.last().filter(|error| !error.is_empty());
+        self.cause.iter().chain(last).map(String::as_str).collect::<Vec<_>>().join(": ")
+    }
+
+    /// The lines for people, with `more` before the history and the content.
+    pub(super) fn fields(&self, more: Vec<(&'static str, Cell)>) -> Vec<(&'static str, Cell)> {
+        let mut fields = vec![
+            ("priority", Cell::Number(u64::from(self.priority))),
+            ("attempts", self.attempts_cell()),
+            ("age", Cell::Ms(self.age_ms)),
+        ];
+        let times = [
+            ("due in", self.due_ms),
+            ("leased for", self.leased_for_ms),
+            ("lease ends in", self.expires_in_ms),
+            ("dead for", self.died_ms_ago),
+        ];
+        fields.extend(times.into_iter().filter_map(|(name, ms)| Some((name, Cell::Ms(ms?)))));
+        fields.push(("consumer", Cell::or_none(self.consumer.as_ref(), Cell::text)));
+        fields.extend(self.receipt.iter().map(|receipt| ("receipt", Cell::text(receipt))));
+        fields.extend(more);
+        fields.push(("cause", Cell::or_none(self.cause.as_ref(), Cell::text)));
+        fields.extend(self.errors.iter().map(|error| ("error", Cell::text(error))));
+        let header = |(name, value): (&String, &Value)| {
+            ("header", Cell::text(format!("{name}={}", value.as_str().unwrap_or_default())))
+        };
+        fields.extend(self.headers.iter().map(header));
+        fields.push(("bytes", Cell::Number(u64::from(self.payload_bytes))));
+        fields.push(("payload", self.payload.cell()));
+        fields
+    }
+
     fn of(job: &JobView) -> Self {
         let time_if = |state| (job.state == state).then_some(job.time_ms);
         Self {
-            id: job.id.to_string(),
-            state: job.state.as_str(),
             priority: job.priority,
             attempts: job.attempts,
             max_attempts: job.max_attempts,
@@ -189,6 +279,8 @@ impl JobSummary {
             due_ms: time_if(State::Delayed),
             expires_in_ms: time_if(State::Leased),
             died_ms_ago: time_if(State::Dead),
+            receipt: None,
+            leased_for_ms: None,
             consumer: job.consumer.as_ref().map(Name::to_string),
             errors: job.errors.clone(),
             cause: job.cause.clone(),
@@ -232,13 +324,14 @@ impl QueueJobViewList {
 
     /// Fills the columns of a table that are not plain fields.
     pub(super) fn fill(&self, table: Table, time_column: &str) -> Table {
-        let time = |job: &JobSummary| {
+        let jobs = || self.items.iter().map(|job| &job.facts);
+        let time = |job: &JobFacts| {
             Cell::or_none(job.due_ms.or(job.expires_in_ms).or(job.died_ms_ago), Cell::Ms)
         };
         table
-            .fill(time_column, self.items.iter().map(time))
-            .fill("ATTEMPTS", self.items.iter().map(JobSummary::attempts_cell))
-            .fill("PAYLOAD", self.items.iter().map(JobSummary::payload_cell))
+            .fill(time_column, jobs().map(time))
+            .fill("ATTEMPTS", jobs().map(JobFacts::attempts_cell))
+            .fill("PAYLOAD", jobs().map(JobFacts::payload_cell))
     }
 }
 
@@ -251,6 +344,14 @@ impl Answer for QueueJobViewList {
         let columns = "ID:id,STATE:state,PRIORITY:priority,ATTEMPTS,AGE:age_ms,TIME,\
                        BYTES:payload_bytes,PAYLOAD";
         let table = self.fill(Table::of(document.records(), columns), "TIME");
+        // Last, so that the other columns of `-o plain` keep their places.
+        let delivery = "RECEIPT:receipt,CONSUMER:consumer,LEASED FOR:leased_for_ms";
+        let has_receipts = self.items.iter().any(|job| job.facts.receipt.is_some());
+        let table = if has_receipts {
+            table.beside(Table::of(document.records(), delivery))
+        } else {
+            table
+        };
         View::from(document).table(table).named("id")
     }
 }
@@ -280,25 +381,8 @@ impl Answer for QueueJobView {
             ("id", Cell::text(&job.id)),
             ("queue", Cell::text(&self.queue)),
             ("state", Cell::text(job.state)),
-            ("priority", Cell::Number(u64::from(job.priority))),
-            ("attempts", job.attempts_cell()),
-            ("age", Cell::Ms(job.age_ms)),
         ];
-        let times = [
-            ("due in", job.due_ms),
-            ("lease ends in", job.expires_in_ms),
-            ("dead for", job.died_ms_ago),
-        ];
-        fields.extend(times.into_iter().filter_map(|(name, ms)| Some((name, Cell::Ms(ms?)))));
-        fields.push(("consumer", Cell::or_none(job.consumer.as_ref(), Cell::text)));
-        fields.push(("cause", Cell::or_none(job.cause.as_ref(), Cell::text)));
-        fields.extend(job.errors.iter().map(|error| ("error", Cell::text(error))));
-        let header = |(name, value): (&String, &Value)| {
-            ("header", Cell::text(format!("{name}={}", value.as_str().unwrap_or_default())))
-        };
-        fields.extend(job.headers.iter().map(header));
-        fields.push(("bytes", Cell::Number(u64::from(job.payload_bytes))));
-        fields.push(("payload", job.payload.cell()));
+        fields.extend(job.facts.fields(Vec::new()));
         View::from(self.document()).fields(fields).named("id")
     }
 }

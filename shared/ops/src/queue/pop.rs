@@ -14,7 +14,7 @@ use super::job::{Payload, headers};
 use super::repetition;
 use super::service::execute_as;
 use crate::view::{Table, View};
-use crate::{Answer, Backend, Call, Operation, Parameters, Result, Route, human, parse};
+use crate::{Answer, Backend, Call, Error, Operation, Parameters, Result, Route, human, parse};
 
 /// Pop jobs on a lease
 ///
@@ -35,9 +35,9 @@ pub struct Pop {
     #[arg(long, value_name = "DURATION", default_value = "0", value_parser = parse::wait, allow_hyphen_values = true)]
     #[param(about = "Maximum time to wait for a job, at most 20s")]
     pub wait: Duration,
-    /// Lease: time to acknowledge the jobs, 100ms to 24h
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::lease, allow_hyphen_values = true)]
-    pub lease: Duration,
+    /// Lease: time to acknowledge the jobs, 100ms to 24h [default: the queue's, or 30s]
+    #[arg(long, value_name = "DURATION", value_parser = parse::lease, allow_hyphen_values = true)]
+    pub lease: Option<Duration>,
     /// Acknowledge immediately: a job is lost if this command or its reader fails
     #[arg(long, conflicts_with = "lease")]
     #[param(about = "Acknowledge immediately: a job is lost if the response does not arrive")]
@@ -53,11 +53,15 @@ impl Operation for Pop {
 
     /// Sends one request, so `wait` is at most what a node allows for one.
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobList> {
+        // To a node, 0 means the default.
+        if self.lease.is_some_and(|lease| human::millis(lease) == 0) {
+            return Err(Error::usage("a lease cannot be 0 ms long").hint("use 100 ms to 24 h"));
+        }
         let call = Call { id: backend.request_id(), wait: self.wait };
         let command = Command::Pop {
             request: call.id,
             max: self.max,
-            lease_ms: human::millis(self.lease),
+            lease_ms: self.lease.map_or(0, human::millis),
             ack: self.ack,
             consumer: self.owner.map_or_else(|| backend.default_owner(), Ok)?,
         };

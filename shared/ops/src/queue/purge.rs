@@ -27,7 +27,7 @@ impl Operation for Purge {
     }
 }
 
-/// Remove a queue with its jobs, dead letters, limits and counters
+/// Remove a queue with its jobs, dead letters, schedules, settings and counters
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl queue delete mails --confirm mails")]
 pub struct Delete {

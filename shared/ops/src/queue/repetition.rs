@@ -1,7 +1,10 @@
 //! Tells the repetition of a push or a pop from another request with the same request id.
 
 use dsync_core::name::Name;
-use dsync_core::queue::{JobId, JobView, NewJob, Popped, Pushed, Query, QueryResult, State};
+use dsync_core::queue::{
+    GROUP_HEADER, JobId, JobView, Popped, Pushed, Query, QueryResult, State, Submission,
+    TIMEOUT_HEADER,
+};
 use futures::future::try_join_all;
 
 use super::service::query;
@@ -12,12 +15,15 @@ use crate::{Backend, Error, Result};
 const AT_ONCE: usize = 32;
 
 /// The jobs whose id follows from a request id that the caller chose, each with its index.
-pub(super) fn named_by_request(backend: &dyn Backend, jobs: &[NewJob]) -> Vec<(usize, NewJob)> {
+pub(super) fn named_by_request(
+    backend: &dyn Backend,
+    jobs: &[Submission],
+) -> Vec<(usize, Submission)> {
     if !backend.has_chosen_id() {
         return Vec::new();
     }
     let ids = (0..).map(|at| JobId::random(backend.request_id().wrapping_add(at)));
-    let named = jobs.iter().zip(ids).enumerate().filter(|(_, (job, id))| job.id == *id);
+    let named = jobs.iter().zip(ids).enumerate().filter(|(_, (new, id))| new.job.id == *id);
     named.map(|(at, (job, _))| (at, job.clone())).collect()
 }
 
@@ -26,7 +32,7 @@ pub(super) fn named_by_request(backend: &dyn Backend, jobs: &[NewJob]) -> Vec<(u
 pub(super) async fn mistaken(
     backend: &dyn Backend,
     queue: &Name,
-    jobs: &[(usize, NewJob)],
+    jobs: &[(usize, Submission)],
     pushed: &[Pushed],
 ) -> Result<Vec<usize>> {
     let is_stored = |at: usize| matches!(pushed.get(at), Some(Pushed::Duplicate { state }) if *state != State::Done);
@@ -43,19 +49,30 @@ pub(super) async fn mistaken(
 
 /// An error that follows a push, which may have added jobs.
 pub(super) fn after(pushed: &[Pushed], error: Error) -> Error {
-    if pushed.contains(&Pushed::Created) { error.done() } else { error }
+    if pushed.iter().any(Pushed::is_accepted) { error.done() } else { error }
 }
 
-/// Whether the queue has another job under the id of this one. Times are not compared: a delay that is given as a
-/// point in time shrinks with each repetition.
-async fn differs(backend: &dyn Backend, queue: &Name, job: &NewJob) -> Result<bool> {
+/// Whether the queue has another job under the id of this one.
+async fn differs(backend: &dyn Backend, queue: &Name, new: &Submission) -> Result<bool> {
     let read = |result| if let QueryResult::Job(job) = result { Some(job) } else { None };
-    let lookup = Query::Job { queue: queue.clone(), id: job.id.clone() };
-    let is_same = |stored: &JobView| {
-        (&stored.payload, &stored.headers, stored.priority, stored.max_attempts)
-            == (&job.payload, &job.headers, job.priority, job.max_attempts)
-    };
-    Ok(query(backend, lookup, read).await?.found.is_some_and(|stored| !is_same(&stored)))
+    let lookup = Query::Job { queue: queue.clone(), id: new.job.id.clone() };
+    Ok(query(backend, lookup, read).await?.found.is_some_and(|stored| !is_same(&stored, new)))
+}
+
+/// Compares what the producer has chosen. Times are left out: a delay that stands in for an instant
+/// shrinks with each repetition.
+fn is_same(stored: &JobView, Submission { job, options }: &Submission) -> bool {
+    let is_given =
+        |header: &&(String, String)| ![GROUP_HEADER, TIMEOUT_HEADER].contains(&&*header.0);
+    let stored_group = stored.headers.iter().find(|(name, _)| name == GROUP_HEADER);
+    let has_group = |group: &Name| stored_group.is_some_and(|(_, own)| own == group.as_str());
+    // A view has only the beginning of the payload.
+    job.payload.starts_with(&stored.payload)
+        && u32::try_from(job.payload.len()) == Ok(stored.payload_bytes)
+        && stored.headers.iter().filter(is_given).eq(job.headers.iter().filter(is_given))
+        && options.group.as_ref().is_none_or(has_group)
+        && stored.priority == job.priority
+        && (options.default_attempts || stored.max_attempts == job.max_attempts)
 }
 
 /// Checks that these jobs, which a queue may have remembered for the request id, are what this pop asks for.

@@ -3,7 +3,7 @@
 use dsync::api::{Durability, QueueReply, QueueRequest};
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Outcome, Query, QueryResult, Stats, check};
+use dsync_core::queue::{Command, Outcome, Query, QueryResult, QueueDetails, Stats, check};
 
 use crate::{Backend, Call, Error, Result, Served, human};
 
@@ -97,6 +97,20 @@ pub async fn find(backend: &dyn Backend, queue: &Name) -> Result<Option<QueryRep
 /// The counts of a queue; an error if it does not exist.
 pub async fn get(backend: &dyn Backend, queue: &Name) -> Result<QueryReply<Stats>> {
     find(backend, queue).await?.ok_or_else(|| no_queue(queue))
+}
+
+/// The settings, fences and further counts of a queue; `None` if it does not exist.
+pub async fn details(backend: &dyn Backend, queue: &Name) -> Result<Option<QueueDetails>> {
+    let read = |result| if let QueryResult::Details(all) = result { Some(all) } else { None };
+    Ok(query(backend, Query::Details { queue: queue.clone() }, read).await?.found)
+}
+
+/// The result of a request; `None` if the cluster has a format that does not know it.
+pub fn if_supported<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.fault.code == Code::Incompatible => Ok(None),
+        other => other.map(Some),
+    }
 }
 
 pub(super) fn no_queue(queue: &Name) -> Error {

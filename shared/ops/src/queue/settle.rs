@@ -1,15 +1,16 @@
-//! `queue ack`, `nack`, `reject`, `release` and `extend`: end a delivery, or extend its lease.
+//! `queue ack`, `nack`, `reject`, `release`, `extend` and `progress`: the verbs that take receipts.
 
 use std::time::Duration;
 
 use clap::Args;
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{BATCH_MAX, Command, Outcome, Receipt, Settled};
+use dsync_core::queue::{BATCH_MAX, Command, JobResult, Outcome, Receipt, Settled};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::execute;
+use crate::parameters::Base64;
 use crate::view::{Cell, Severity, Table, View};
 use crate::{
     Answer, Backend, Error, Operation, Parameters, Reason, Result, Route, Verdict, batch, human,
@@ -26,6 +27,12 @@ pub struct Ack {
     /// The deliveries.
     #[command(flatten)]
     of: Receipts,
+    /// Result for the producer, at most 64 KiB; only with one receipt
+    #[arg(long, value_name = "TEXT", allow_negative_numbers = true)]
+    result: Option<String>,
+    /// The result, in base64
+    #[arg(skip)]
+    result_base64: Option<Base64>,
 }
 
 impl Operation for Ack {
@@ -33,8 +40,43 @@ impl Operation for Ack {
     type Answer = QueueReceiptList;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
-        let command = |receipts| Command::Ack { receipts };
+        if self.result.is_none() && self.result_base64.is_none() {
+            return self.of.settle(backend, "ack", &|receipts| Command::Ack { receipts }).await;
+        }
+        let result = JobResult(Base64::or_text(self.result_base64, self.result, "result")?);
+        let [receipt] = self.of.receipts.as_slice() else {
+            return Err(Error::usage("a result belongs to one job: give one receipt"));
+        };
+        let command = |_| Command::Complete { receipt: receipt.clone(), result: result.clone() };
         self.of.settle(backend, "ack", &command).await
+    }
+}
+
+/// Report how far a job is; its lease is not extended
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue progress mails order-17:4711 '40 of 90 sent'")]
+pub struct Progress {
+    /// Name of the queue
+    #[arg(value_parser = parse::name)]
+    #[param(path)]
+    queue: Name,
+    /// Receipt of the job
+    #[arg(value_parser = parse::receipt)]
+    receipt: Receipt,
+    /// Any text of at most 1 KiB, shown with the job
+    #[arg(allow_negative_numbers = true)]
+    text: String,
+}
+
+impl Operation for Progress {
+    const ROUTE: Route = Route::post("/v1/queue/progress/{name}");
+    type Answer = QueueReceiptList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
+        let Self { queue, receipt, text } = self;
+        let command = |_| Command::Progress { receipt: receipt.clone(), text: text.clone() };
+        let of = Receipts { queue, receipts: vec![receipt.clone()] };
+        of.settle(backend, "progress", &command).await
     }
 }
 
@@ -173,7 +215,7 @@ pub struct QueueReceiptList {
     items: Vec<QueueReceipt>,
     /// Name of the queue.
     queue: String,
-    /// `ack`, `nack`, `reject`, `release` or `extend`.
+    /// `ack`, `nack`, `reject`, `release`, `extend` or `progress`.
     verb: &'static str,
     /// Number of stale receipts.
     failed: usize,
@@ -223,9 +265,12 @@ impl QueueReceiptList {
             1 => format!("{queue}: the receipt {names} is stale{others}"),
             several => format!("{queue}: {several} receipts are stale: {names}{others}"),
         };
-        let error = Error::new(Code::Conflict, message).because(Reason::StaleReceipt).hint(
-            "the lease expired and the job went to another consumer, or the job no longer exists",
-        );
+        let hint = if matches!(*verb, "extend" | "progress") {
+            "the lease expired, the job was cancelled, or its time limit has passed"
+        } else {
+            "the lease expired and the job went to another consumer, or the job no longer exists"
+        };
+        let error = Error::new(Code::Conflict, message).because(Reason::StaleReceipt).hint(hint);
         Some(if done > 0 { error.done() } else { error })
     }
 }

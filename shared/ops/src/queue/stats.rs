@@ -8,11 +8,12 @@ use dsync_core::queue as core;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::defaults::{DefaultFields, default_table};
 use super::limit::{LimitFields, limit_table};
-use super::service::{QueryReply, get};
+use super::service::{QueryReply, details, get, if_supported};
 use crate::documents::{Document, tenths};
 use crate::view::{Cell, Severity, Table, View};
-use crate::{Answer, Backend, Operation, Parameters, Result, Route, human, parse};
+use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
 
 /// Count the jobs of a queue
 #[derive(Debug, Parameters)]
@@ -31,7 +32,7 @@ impl Operation for Stats {
     }
 }
 
-/// Show a queue: jobs, limits, pause, totals, and which node is in charge
+/// Show a queue: jobs, limits, defaults, fences, pause, totals, and which node is in charge
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl queue show mails")]
 pub struct Show {
@@ -46,7 +47,9 @@ impl Operation for Show {
     type Answer = Queue;
 
     async fn run(self, backend: &dyn Backend) -> Result<Queue> {
-        Ok(Queue { stats: QueueStats::of(&get(backend, &self.queue).await?, None) })
+        let stats = get(backend, &self.queue).await?;
+        let details = if_supported(details(backend, &self.queue).await)?;
+        Ok(Queue::of(&stats, details.map(Option::unwrap_or_default).as_ref()))
     }
 }
 
@@ -57,7 +60,7 @@ pub(super) struct Counts {
     queue: String,
     /// Jobs that can be delivered.
     ready: u64,
-    /// Jobs that are not due yet, or wait for a retry.
+    /// Jobs that are not due yet, or wait for a retry or for their group.
     delayed: u64,
     /// Jobs that consumers work on.
     leased: u64,
@@ -165,7 +168,7 @@ impl QueueStats {
             counts: Counts::of(stats),
             owner: owner.clone(),
             store: store.clone(),
-            limits: LimitFields::of(&stats.limits),
+            limits: LimitFields::of(&stats.limits, None),
             totals: stats.totals,
             rate: RateFields::of(stats, rates),
         }
@@ -191,7 +194,61 @@ impl Answer for QueueStats {
 pub struct Queue {
     /// The same fields as those of `queue stats`.
     #[serde(flatten)]
-    pub stats: QueueStats,
+    stats: QueueStats,
+    #[serde(flatten)]
+    details: Option<Details>,
+}
+
+/// What a queue has since format 3.
+#[derive(Debug, Serialize, JsonSchema)]
+struct Details {
+    defaults: DefaultFields,
+    /// Those of the delayed jobs that wait for another job of their group.
+    waiting_for_group: u64,
+    /// Number of its schedules.
+    schedules: u64,
+    /// The largest fencing token of each name.
+    fences: Vec<SeenFence>,
+}
+
+/// The largest fencing token that a queue has seen under a name.
+#[derive(Debug, Serialize, JsonSchema)]
+struct SeenFence {
+    name: Option<String>,
+    token: Long,
+}
+
+impl Queue {
+    /// The document of a queue; without details if the format of the cluster has none.
+    pub fn of(reply: &QueryReply<core::Stats>, details: Option<&core::QueueDetails>) -> Self {
+        let settings = details.map(|details| details.settings.unwrap_or_default());
+        let limits = LimitFields::of(&reply.found.limits, settings.as_ref());
+        let fence = |fence: &core::Fence| SeenFence {
+            name: fence.name.as_ref().map(Name::to_string),
+            token: Long(fence.token),
+        };
+        let details = details.map(|details| Details {
+            defaults: DefaultFields::of(&settings.unwrap_or_default()),
+            waiting_for_group: details.waiting_for_group,
+            schedules: details.schedules,
+            fences: details.fences.iter().map(fence).collect(),
+        });
+        Self { stats: QueueStats { limits, ..QueueStats::of(reply, None) }, details }
+    }
+}
+
+impl Details {
+    fn table(&self, document: &Document) -> Table {
+        let fence = |SeenFence { name, token: Long(token) }: &SeenFence| {
+            Cell::text(
+                name.as_ref().map_or_else(|| token.to_string(), |name| format!("{token} ({name})")),
+            )
+        };
+        let mut fences = Table::new(&vec!["fence"; self.fences.len()]);
+        fences.row(self.fences.iter().map(fence));
+        let counts = "wait for group:waiting_for_group,schedules:schedules";
+        default_table(document).beside(Table::of(document.records(), counts)).beside(fences)
+    }
 }
 
 impl Answer for Queue {
@@ -209,7 +266,8 @@ impl Answer for Queue {
             .fill("state", [state_cell(counts.paused.as_deref())])
             .fill("payloads", [Cell::text(human::bytes(counts.bytes))])
             .beside(limit_table(&document))
-            .beside(Table::of(document.records(), totals));
+            .beside(Table::of(document.records(), totals))
+            .beside(self.details.as_ref().map(|all| all.table(&document)).unwrap_or_default());
         View::from(document).upright(fields).named("queue")
     }
 }

@@ -56,7 +56,7 @@ async fn an_answer_to_a_used_key_is_true(nodes: &[String]) {
 
     post(first, "queue/limit/both?max_jobs=500", "limit", "").await.expect(200);
     let answer = post(other, "queue/limit/both?max_jobs=900", "limit", "").await.expect(200);
-    let stats = ask(other, "GET /v1/queue/stats/both", b"").await.expect(200);
+    let stats = ask(other, "GET /v1/queue/show/both", b"").await.expect(200);
     assert_eq!(answer["limits"], stats["limits"]);
 }
 

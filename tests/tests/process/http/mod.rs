@@ -7,6 +7,7 @@ mod closed;
 mod frozen;
 mod generated;
 mod input;
+mod jobs;
 mod keys;
 mod limited;
 mod lock_waits;

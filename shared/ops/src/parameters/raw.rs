@@ -1,0 +1,78 @@
+//! JSON that is kept as it is written: parsing it would round numbers and change spacing.
+
+use std::fmt;
+
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::Parameter;
+use super::types::text;
+use crate::{Error, Result};
+
+/// The fields of an object in their order, not parsed yet.
+#[derive(Debug, Default)]
+pub(crate) struct RawObject<'a>(pub(super) Vec<(String, &'a RawValue)>);
+
+impl RawObject<'_> {
+    /// Whether it has this field with another value than `null`.
+    pub(crate) fn has(&self, field: &str) -> bool {
+        self.0.iter().any(|(name, value)| name == field && value.get() != "null")
+    }
+}
+
+impl<'de> Deserialize<'de> for RawObject<'de> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
+        from.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for RawObject<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> std::result::Result<Self, A::Error> {
+        while let Some(field) = map.next_entry()? {
+            self.0.push(field);
+        }
+        Ok(self)
+    }
+}
+
+/// Any JSON value as text: a string is its content, and any other value stays as it is written.
+#[derive(Debug)]
+pub(crate) enum Verbatim {
+    Null,
+    Text(String),
+}
+
+impl Verbatim {
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
+        match self {
+            Self::Null => b"null".to_vec(),
+            Self::Text(text) => text.into_bytes(),
+        }
+    }
+}
+
+impl Parameter for Verbatim {
+    const IS_VERBATIM: bool = true;
+
+    fn schema() -> Value {
+        json!({})
+    }
+
+    fn parse(name: &str, value: &Value) -> Result<Self> {
+        match text(name, value)? {
+            json if json == "null" => Ok(Self::Null),
+            json if json.starts_with('"') => serde_json::from_str(&json)
+                .map(Self::Text)
+                .map_err(|_| Error::usage(format!("{name} has an escape that is not Unicode"))),
+            json => Ok(Self::Text(json)),
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! `queue job cancel`, `run`, `reschedule` and `force-release`.
+
+use clap::Args;
+use dsync_core::Code;
+use dsync_core::queue::{Command, JobChange, Outcome, Receipt, State};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::NamedJob;
+use super::show::status;
+use crate::queue::job::Due;
+use crate::queue::service::execute;
+use crate::view::View;
+use crate::{Answer, Backend, Error, Operation, Parameters, Reason, Result, Route, parse};
+use dsync_core::name::Name;
+
+/// Cancel a job
+///
+/// A ready or delayed job is removed. The consumer of a leased one is told when it next extends
+/// the lease or reports progress.
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue job cancel mails order-17")]
+pub struct Cancel {
+    #[command(flatten)]
+    job: NamedJob,
+}
+
+impl Operation for Cancel {
+    const ROUTE: Route =
+        Route::post("/v1/queue/job-cancel/{name}").alias("/v1/queue/job/cancel/{name}");
+    type Answer = QueueJobChange;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueJobChange> {
+        self.job.change(backend, JobChange::Cancel).await
+    }
+}
+
+/// Make a delayed job ready now
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue job run mails order-17")]
+pub struct Run {
+    #[command(flatten)]
+    job: NamedJob,
+}
+
+impl Operation for Run {
+    const ROUTE: Route = Route::post("/v1/queue/job-run/{name}").alias("/v1/queue/job/run/{name}");
+    type Answer = QueueJobChange;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueJobChange> {
+        self.job.change(backend, JobChange::Reschedule { delay_ms: 0, at_ms: None }).await
+    }
+}
+
+/// Change when a ready or delayed job is due
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue job reschedule mails order-17 --delay 2h")]
+pub struct Reschedule {
+    #[command(flatten)]
+    job: NamedJob,
+    #[command(flatten)]
+    due: Due,
+}
+
+impl Operation for Reschedule {
+    const ROUTE: Route =
+        Route::post("/v1/queue/job-reschedule/{name}").alias("/v1/queue/job/reschedule/{name}");
+    type Answer = QueueJobChange;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueJobChange> {
+        let Some((delay_ms, at_ms)) = self.due.given()? else {
+            let (delay, at) = (backend.spell("delay"), backend.spell("at"));
+            return Err(Error::usage(format!("give {delay} or {at}")));
+        };
+        // A delay that stands in for an instant would make each repetition another request.
+        let delay_ms = if at_ms.is_some() { 0 } else { delay_ms };
+        self.job.change(backend, JobChange::Reschedule { delay_ms, at_ms }).await
+    }
+}
+
+/// Take a leased job away from its consumer
+///
+/// The job is ready again, and the delivery does not count as an attempt. The consumer is told
+/// when it next uses its receipt, and may work on the job until then.
+#[derive(Debug, Args, Parameters)]
+#[command(
+    before_help = "Example:\n  dsctl queue job force-release mails order-17 --reason 'host is gone'"
+)]
+pub struct ForceRelease {
+    #[command(flatten)]
+    job: NamedJob,
+    /// Reason, kept with the errors of the job
+    #[arg(long, value_name = "TEXT", value_parser = parse::reason, allow_hyphen_values = true)]
+    reason: Name,
+    /// Only this delivery, so that a later consumer keeps the job
+    #[arg(long, value_parser = parse::receipt)]
+    receipt: Option<Receipt>,
+}
+
+impl Operation for ForceRelease {
+    const ROUTE: Route = Route::post("/v1/queue/job-force-release/{name}")
+        .alias("/v1/queue/job/force-release/{name}");
+    type Answer = QueueJobChange;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueJobChange> {
+        if let Some(other) = self.receipt.as_ref().filter(|one| one.id != self.job.id) {
+            return Err(Error::usage(format!("{other} is not a receipt of job {}", self.job.id)));
+        }
+        let token = self.receipt.map(|receipt| receipt.token);
+        self.job
+            .change(backend, JobChange::ForceRelease { reason: self.reason.into(), token })
+            .await
+    }
+}
+
+impl NamedJob {
+    async fn change(self, backend: &dyn Backend, change: JobChange) -> Result<QueueJobChange> {
+        let Self { queue, id } = self;
+        let command = Command::ChangeJob { id: id.clone(), change: change.clone() };
+        let reply = execute(backend, &queue, command).await?;
+        let Outcome::JobChanged { before, is_changed } = reply.outcome else {
+            return Err(reply.unexpected());
+        };
+        let Some(state) = before else {
+            let state = status(backend, &queue, &id, false).await?.state;
+            let text = format!("{queue}: job {id} was not in the queue; it is {state}");
+            return Err(Error::new(Code::NotFound, text).with("state", state.into()));
+        };
+        if !is_changed {
+            let text = format!("{queue}: job {id} is {}: {}", state.as_str(), rule(&change, state));
+            let error = Error::new(Code::Conflict, text).because(Reason::WrongState);
+            return Err(error.with("state", state.as_str().into()));
+        }
+        let action = match change {
+            JobChange::Cancel if state == State::Leased => "cancelling",
+            JobChange::Cancel => "cancelled",
+            JobChange::Reschedule { .. } => "rescheduled",
+            JobChange::ForceRelease { .. } => "released",
+        };
+        Ok(QueueJobChange { queue: queue.into(), id: id.into(), action, state: state.as_str() })
+    }
+}
+
+/// Why a change is not possible in a state.
+const fn rule(change: &JobChange, state: State) -> &'static str {
+    match (change, state) {
+        (JobChange::ForceRelease { .. }, State::Leased) => "that delivery has another receipt",
+        (JobChange::ForceRelease { .. }, _) => "no consumer has it",
+        (_, State::Dead) => "a dead letter can only be redriven or purged",
+        (JobChange::Cancel | JobChange::Reschedule { .. }, _) => "it must be ready or delayed",
+    }
+}
+
+/// What was done with a job.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueJobChange {
+    /// Name of the queue.
+    queue: String,
+    /// Id of the job.
+    id: String,
+    /// `cancelled`, `cancelling` (it is still leased), `rescheduled` or `released`.
+    action: &'static str,
+    /// The state that it had before.
+    state: &'static str,
+}
+
+impl Answer for QueueJobChange {
+    const KIND: &'static str = "QueueJobChange";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns("QUEUE:queue,ID:id,ACTION:action,WAS:state").named("id")
+    }
+}

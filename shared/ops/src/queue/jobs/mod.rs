@@ -1,0 +1,44 @@
+//! The verbs of one job that is named by its id.
+
+mod change;
+mod show;
+mod status;
+
+pub use change::{Cancel, ForceRelease, QueueJobChange, Reschedule, Run};
+pub(super) use show::until_ended;
+pub use show::{QueueJobEnd, Show, Wait};
+pub use status::QueueJobStatus;
+
+use clap::Args;
+use dsync_core::name::Name;
+use dsync_core::queue::JobId;
+
+use crate::{Parameters, parse};
+
+/// One job of a queue.
+#[derive(Debug, Args, Parameters)]
+struct NamedJob {
+    /// Name of the queue
+    #[arg(value_parser = parse::name)]
+    #[param(path)]
+    queue: Name,
+    /// Id of the job
+    #[arg(value_parser = parse::job_id)]
+    id: JobId,
+}
+
+/// The verbs of `queue job`, in the order of `--help`: see the [crate's documentation](crate).
+#[macro_export]
+macro_rules! job_verbs {
+    ($then:ident) => {
+        $then! { jobs:
+            // verb      dsctl    HTTP
+            Show         derived  derived;
+            Wait         own      own;
+            Cancel       derived  derived;
+            Run          derived  derived;
+            Reschedule   derived  derived;
+            ForceRelease derived  derived;
+        }
+    };
+}

@@ -1,0 +1,130 @@
+//! `queue job show` and `queue job wait`.
+
+use std::time::Duration;
+
+use clap::Args;
+use dsync_core::Code;
+use dsync_core::name::Name;
+use dsync_core::queue::{JobId, JobLookup, Query, QueryResult};
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::{NamedJob, QueueJobStatus};
+use crate::queue::service::query;
+use crate::view::View;
+use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Verdict, parse};
+
+/// The pause between two lookups of a wait doubles from the first to the longest.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+/// Show a job: its state, attempts, errors, consumer, progress and result
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue job show mails order-17")]
+pub struct Show {
+    #[command(flatten)]
+    job: NamedJob,
+    /// With the whole payload, not only its first 4 KiB
+    #[arg(long)]
+    whole: bool,
+}
+
+impl Operation for Show {
+    const ROUTE: Route = Route::get("/v1/queue/job-show/{name}").alias("/v1/queue/job/show/{name}");
+    type Answer = QueueJobStatus;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueJobStatus> {
+        status(backend, &self.job.queue, &self.job.id, self.whole).await
+    }
+}
+
+/// Wait until a job is done, dead or cancelled, and print its result
+///
+/// The exit code is 82 if the job is a dead letter, 83 if it was cancelled, and 75 if it has not
+/// ended in time.
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl queue job wait reports march --wait 10m")]
+pub struct Wait {
+    #[command(flatten)]
+    job: NamedJob,
+    /// Maximum time to wait
+    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = parse::wait, allow_hyphen_values = true)]
+    #[param(about = "Maximum time to wait, at most 20s; the answer has the state of the job then")]
+    pub wait: Duration,
+}
+
+impl Operation for Wait {
+    const ROUTE: Route = Route::get("/v1/queue/job-wait/{name}").alias("/v1/queue/job/wait/{name}");
+    type Answer = QueueJobEnd;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueJobEnd> {
+        let job = until_ended(backend, &self.job.queue, &self.job.id, self.wait).await?;
+        Ok(QueueJobEnd { job })
+    }
+}
+
+/// A job when it has ended, or when the wait for that has.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueJobEnd {
+    /// The same fields as those of `queue job show`.
+    #[serde(flatten)]
+    pub job: QueueJobStatus,
+}
+
+impl Answer for QueueJobEnd {
+    const KIND: &'static str = QueueJobStatus::KIND;
+
+    fn view(&self) -> View {
+        self.job.view()
+    }
+
+    fn verdict(&self) -> Verdict {
+        self.job.why_not_done().map_or(Verdict::Done, Verdict::Partly)
+    }
+
+    fn schemas(generator: &mut schemars::SchemaGenerator) -> crate::Schemas {
+        QueueJobStatus::schemas(generator)
+    }
+}
+
+/// What a queue knows of a job; an error if that is nothing.
+pub(super) async fn status(
+    backend: &dyn Backend,
+    queue: &Name,
+    id: &JobId,
+    whole: bool,
+) -> Result<QueueJobStatus> {
+    let read = |result| if let QueryResult::Lookup(job) = result { Some(job) } else { None };
+    let lookup = Query::Lookup { queue: queue.clone(), id: id.clone(), whole };
+    match query(backend, lookup, read).await?.found {
+        JobLookup::Present(job) => Ok(QueueJobStatus::present(queue, &job)),
+        JobLookup::Ended(end) => Ok(QueueJobStatus::ended(queue, id, end)),
+        JobLookup::Unknown => Err(Error::new(Code::NotFound, format!("{queue} has no job {id}"))
+            .hint("it was never pushed, was purged, or ended longer ago than its retention")),
+    }
+}
+
+/// The job when it has ended, or as it is after `wait`. A failover does not end the wait.
+pub(in crate::queue) async fn until_ended(
+    backend: &dyn Backend,
+    queue: &Name,
+    id: &JobId,
+    wait: Duration,
+) -> Result<QueueJobStatus> {
+    let (until, mut pause) = (Instant::now() + wait, FIRST_PAUSE);
+    loop {
+        backend.renew_time();
+        let found = status(backend, queue, id, false).await;
+        let goes_on = match &found {
+            Ok(job) => !job.has_ended(),
+            Err(error) => error.fault.retryable,
+        };
+        let left = until.saturating_duration_since(Instant::now());
+        if !goes_on || left.is_zero() {
+            return found;
+        }
+        tokio::time::sleep(pause.min(left)).await;
+        pause = LONGEST_PAUSE.min(pause * 2);
+    }
+}

@@ -1,0 +1,191 @@
+//! The document of one job, before and after its end.
+
+use dsync_core::Code;
+use dsync_core::name::Name;
+use dsync_core::queue::{JobDetails, JobEnd, JobId, JobResult};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::documents::text_or_base64;
+use crate::queue::peek::JobFacts;
+use crate::view::{Cell, View};
+use crate::{Answer, Error, Reason, human};
+
+/// All that a queue knows of a job.
+#[derive(Debug, Serialize, JsonSchema)]
+// A push has it as a field, without the version and kind of the document with this name.
+#[schemars(rename = "JobStatus")]
+pub struct QueueJobStatus {
+    /// Name of the queue.
+    queue: String,
+    /// Id of the job.
+    id: String,
+    /// `ready`, `delayed`, `leased`, `dead`, `done` or `cancelled`.
+    pub(super) state: &'static str,
+    #[serde(flatten)]
+    present: Option<Present>,
+    #[serde(flatten)]
+    ended: Option<Ended>,
+}
+
+/// Of a job that is in its queue.
+#[derive(Debug, Serialize, JsonSchema)]
+struct Present {
+    #[serde(flatten)]
+    facts: JobFacts,
+    /// What its current or last consumer has reported.
+    progress: Option<String>,
+    /// Its group.
+    group: Option<String>,
+    /// It is delayed until another job of its group has ended.
+    waits_for_group: bool,
+    /// If it is delayed until an instant: that, in UTC.
+    at: Option<String>,
+    /// Delay before the first retry.
+    backoff_ms: u64,
+    /// Maximum delay before a retry.
+    backoff_max_ms: u64,
+    /// What is left of its time to live.
+    ttl_left_ms: Option<u64>,
+    /// The time limit of a delivery.
+    time_limit_ms: Option<u64>,
+    /// How long its end is kept, unless that is left to the queue.
+    retention_ms: Option<u64>,
+    /// It was cancelled, and is still leased.
+    cancelling: bool,
+    /// Another job with its id follows when it has ended.
+    has_successor: bool,
+}
+
+/// Of a job that is done or cancelled.
+#[derive(Debug, Serialize, JsonSchema)]
+struct Ended {
+    /// Its result, if that is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<String>,
+    /// Its result in base64, if that is not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result_base64: Option<String>,
+    /// Time since it ended; null if only its id is remembered.
+    ended_ms_ago: Option<u64>,
+    /// Time until it is forgotten; null if only its id is remembered.
+    kept_ms: Option<u64>,
+    #[serde(skip)]
+    bytes: Vec<u8>,
+}
+
+impl QueueJobStatus {
+    /// The document of a job that is in its queue.
+    pub fn present(queue: &Name, job: &JobDetails) -> Self {
+        let present = Present {
+            facts: JobFacts::detailed(job),
+            progress: job.progress.clone(),
+            group: job.group.as_ref().map(Name::to_string),
+            waits_for_group: job.waits_for_group,
+            at: job.at_ms.map(human::utc),
+            backoff_ms: job.backoff.base_ms,
+            backoff_max_ms: job.backoff.max_ms,
+            ttl_left_ms: job.ttl_left_ms,
+            time_limit_ms: (job.timeout_ms > 0).then_some(job.timeout_ms),
+            retention_ms: job.retention_ms,
+            cancelling: job.is_cancelled,
+            has_successor: job.has_successor,
+        };
+        let (id, state) = (job.view.id.to_string(), job.view.state.as_str());
+        Self { queue: queue.to_string(), id, state, present: Some(present), ended: None }
+    }
+
+    /// The document of a job that is done or cancelled.
+    pub fn ended(queue: &Name, id: &JobId, end: JobEnd) -> Self {
+        let (result, result_base64) =
+            match end.result.as_ref().map(|all| text_or_base64(&all.0, false)) {
+                Some(Ok(text)) => (Some(text.to_owned()), None),
+                Some(Err(base64)) => (None, Some(base64)),
+                None => (None, None),
+            };
+        let bytes = end.result.map(|JobResult(bytes)| bytes).unwrap_or_default();
+        let ended =
+            Ended { result, result_base64, ended_ms_ago: end.ago_ms, kept_ms: end.kept_ms, bytes };
+        let state = if end.is_cancelled { "cancelled" } else { "done" };
+        Self {
+            queue: queue.to_string(),
+            id: id.to_string(),
+            state,
+            present: None,
+            ended: Some(ended),
+        }
+    }
+
+    /// Its result; empty if it has none.
+    pub fn result(&self) -> &[u8] {
+        self.ended.as_ref().map_or(&[], |ended| &ended.bytes)
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.ended.is_some() || self.state == "dead"
+    }
+
+    /// The error for a caller that has waited for the job.
+    pub fn why_not_done(&self) -> Option<Error> {
+        let Self { queue, id, state, .. } = self;
+        let error = |code, what: &str| Error::new(code, format!("{queue}: job {id} {what}"));
+        Some(match (*state, &self.present) {
+            ("done", _) => return None,
+            (_, None) => error(Code::Conflict, "was cancelled").because(Reason::JobCancelled),
+            ("dead", Some(job)) => {
+                error(Code::Conflict, &format!("is a dead letter: {}", job.facts.why_dead()))
+                    .because(Reason::JobDead)
+                    .hint("`dsctl queue dlq redrive QUEUE ID` runs it again")
+            }
+            (_, Some(_)) => error(Code::Timeout, &format!("has not ended in time: it is {state}"))
+                .hint("it stays in the queue; `dsctl queue job wait QUEUE ID` waits again"),
+        })
+    }
+}
+
+impl Present {
+    fn fields(&self) -> Vec<(&'static str, Cell)> {
+        let yes = |is: bool| is.then(|| Cell::text("yes"));
+        let fields = [
+            ("due at", self.at.as_ref().map(Cell::text)),
+            ("progress", self.progress.as_ref().map(Cell::text)),
+            ("cancelling", yes(self.cancelling)),
+            ("has successor", yes(self.has_successor)),
+            ("group", self.group.as_ref().map(Cell::text)),
+            ("waits for group", yes(self.waits_for_group)),
+            ("time limit", self.time_limit_ms.map(Cell::Ms)),
+            ("expires in", self.ttl_left_ms.map(Cell::Ms)),
+        ];
+        self.facts.fields(known(fields))
+    }
+}
+
+impl Ended {
+    fn fields(&self) -> Vec<(&'static str, Cell)> {
+        let result = Cell::text_or_base64(self.result.as_deref(), self.result_base64.as_deref());
+        known([
+            ("ended ago", self.ended_ms_ago.map(Cell::Ms)),
+            ("kept for", self.kept_ms.map(Cell::Ms)),
+            ("result", Some(result)),
+        ])
+    }
+}
+
+fn known<const N: usize>(fields: [(&'static str, Option<Cell>); N]) -> Vec<(&'static str, Cell)> {
+    fields.into_iter().filter_map(|(name, cell)| Some((name, cell?))).collect()
+}
+
+impl Answer for QueueJobStatus {
+    const KIND: &'static str = "QueueJobStatus";
+
+    fn view(&self) -> View {
+        let mut fields = vec![
+            ("id", Cell::text(&self.id)),
+            ("queue", Cell::text(&self.queue)),
+            ("state", Cell::text(self.state)),
+        ];
+        fields.extend(self.present.iter().flat_map(Present::fields));
+        fields.extend(self.ended.iter().flat_map(Ended::fields));
+        View::from(self.document()).fields(fields).named("id")
+    }
+}

@@ -1,0 +1,242 @@
+//! What became of pushed jobs: their documents, notes and errors.
+
+use dsync::api::Durability;
+use dsync_core::Code;
+use dsync_core::name::Name;
+use dsync_core::queue::{IfExists, JobId, Pushed, State, Submission};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::jobs::QueueJobStatus;
+use crate::documents::ids::hex_id;
+use crate::view::View;
+use crate::{Answer, Error, Reason, Verdict, batch};
+
+/// What is kept of a job while it is sent, to explain its outcome.
+#[derive(Debug)]
+pub struct SentJob {
+    pub(super) id: JobId,
+    refuses_duplicate: bool,
+    expires_first: bool,
+}
+
+impl SentJob {
+    /// Notes that of a job.
+    pub fn of(Submission { job, options }: &Submission) -> Self {
+        Self {
+            id: job.id.clone(),
+            refuses_duplicate: options.if_exists == IfExists::Refuse,
+            expires_first: job.ttl_ms > 0 && job.ttl_ms <= job.delay_ms,
+        }
+    }
+
+    /// The error, if the outcome is one.
+    pub fn refusal(&self, queue: &Name, pushed: &Pushed) -> Option<Error> {
+        match pushed {
+            Pushed::Refused(limit) => Some(queue_full(queue, limit)),
+            Pushed::StaleFence(largest) => Some(stale_fence(queue, *largest)),
+            Pushed::Duplicate { state } if self.refuses_duplicate => {
+                let text = format!("{queue}: job {} exists: it is {}", self.id, state.as_str());
+                let error = Error::new(Code::Conflict, text).because(Reason::JobExists);
+                Some(error.with("state", state.as_str().into()))
+            }
+            Pushed::Created | Pushed::Duplicate { .. } | Pushed::Replaced | Pushed::Follows => None,
+        }
+    }
+
+    /// A warning, if the push has succeeded but the job will not run.
+    pub fn note(&self, pushed: &Pushed) -> Option<&'static str> {
+        if *pushed == (Pushed::Duplicate { state: State::Dead }) && !self.refuses_duplicate {
+            return Some(
+                "a dead letter has this id, so nothing was added: redrive, purge or replace it",
+            );
+        }
+        (self.expires_first && pushed.is_accepted()).then_some(
+            "the time to live is over before the job is due, so nobody will get it: the ttl \
+             counts from the push",
+        )
+    }
+}
+
+/// The error for a full queue.
+pub fn queue_full(queue: &Name, limit: &str) -> Error {
+    Error::new(Code::LimitReached, format!("{queue}: {limit}"))
+        .because(Reason::QueueFull)
+        .hint(
+            "push again when there is room, or raise the limit: `dsctl queue limit QUEUE \
+             --max-jobs N`",
+        )
+        .http_hint("push again when there is room")
+        .retryable()
+}
+
+fn stale_fence(queue: &Name, largest: u64) -> Error {
+    Error::new(Code::Conflict, format!("{queue} has seen the larger fencing token {largest}"))
+        .because(Reason::StaleFence)
+        .with("fence", largest.to_string().into())
+        .hint("the lock was lost; if that token is wrong, run `dsctl queue clear-fence QUEUE`")
+        .http_hint("the lock was lost; if that token is wrong, POST /v1/queue/clear-fence/QUEUE")
+}
+
+/// The error if a push is less durable than was asked. Its jobs are in the queue nevertheless.
+pub fn durability_not_reached(
+    wanted: Option<Durability>,
+    reached: Durability,
+    what: &str,
+    request_id: u128,
+) -> Option<Error> {
+    let rank = |one: Durability| Durability::ALL.iter().position(|other| *other == one);
+    let wanted = wanted.filter(|wanted| rank(reached) < rank(*wanted))?.as_str();
+    let (reached, id) = (reached.as_str(), hex_id(request_id));
+    let why = format!("{what} pushed, but --durability {wanted} was not reached, only {reached}");
+    let hint = format!(
+        "repeat the command with --request-id {id} to wait for it again without pushing a second job"
+    );
+    let error = Error::new(Code::Unavailable, why).because(Reason::DurabilityNotReached);
+    Some(error.hint(hint).of_request(request_id).done())
+}
+
+/// A job that was pushed.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueuePush {
+    /// Name of the queue.
+    pub queue: String,
+    /// Id of the job.
+    pub id: String,
+    /// `created`, `duplicate`, `replaced`, `follows`, or in a batch `refused`.
+    pub status: &'static str,
+    /// How durable the push is: `memory`, `fsync`, `replica` or `quorum`.
+    pub durability: &'static str,
+    /// For a duplicate: the state of the job that has this id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<&'static str>,
+    /// For people: why the job will not run, although the push has succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<&'static str>,
+    /// After a wait: the job when it had ended, or when the wait had.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<Box<QueueJobStatus>>,
+    #[serde(skip)]
+    pub(super) shortfall: Option<Error>,
+}
+
+impl QueuePush {
+    /// The document of an outcome.
+    pub fn of(queue: &Name, id: &JobId, pushed: &Pushed, durability: Durability) -> Self {
+        let (status, state) = match pushed {
+            Pushed::Created => ("created", None),
+            Pushed::Duplicate { state } => ("duplicate", Some(state.as_str())),
+            Pushed::Replaced => ("replaced", None),
+            Pushed::Follows => ("follows", None),
+            Pushed::Refused(_) | Pushed::StaleFence(_) => ("refused", None),
+        };
+        let (queue, id, durability) = (queue.to_string(), id.to_string(), durability.as_str());
+        Self { queue, id, status, durability, state, note: None, job: None, shortfall: None }
+    }
+}
+
+const COLUMNS: &str = "QUEUE:queue,ID:id,STATUS:status,STATE:state,DURABILITY:durability";
+
+impl Answer for QueuePush {
+    const KIND: &'static str = "QueuePush";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns(COLUMNS).named("id")
+    }
+
+    fn verdict(&self) -> Verdict {
+        let waited = self.job.as_ref().and_then(|job| job.why_not_done());
+        waited.or_else(|| self.shortfall.clone()).map_or(Verdict::Done, Verdict::Partly)
+    }
+}
+
+/// The result for each job of a batch, in its order.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueuePushList {
+    pub(super) items: Vec<QueuePushItem>,
+    /// Name of the queue.
+    queue: String,
+    /// Number of jobs that were refused.
+    pub(super) failed: usize,
+}
+
+impl QueuePushList {
+    /// The document of these outcomes.
+    pub(super) fn of(queue: &Name, jobs: &[SentJob], all: &[Pushed], reached: Durability) -> Self {
+        let item = |(job, pushed): (&SentJob, &Pushed)| {
+            let (refusal, mut push) =
+                (job.refusal(queue, pushed), QueuePush::of(queue, &job.id, pushed, reached));
+            push.note = job.note(pushed);
+            if refusal.is_some() {
+                push.status = "refused";
+            }
+            let error = match pushed {
+                Pushed::Refused(limit) => Some(limit.clone()),
+                Pushed::Created
+                | Pushed::Duplicate { .. }
+                | Pushed::Replaced
+                | Pushed::Follows
+                | Pushed::StaleFence(_) => {
+                    refusal.as_ref().map(|error| error.fault.message.clone())
+                }
+            };
+            let code = refusal.as_ref().and_then(|error| error.reason).map(Reason::as_str);
+            QueuePushItem { push, error, code, refusal }
+        };
+        let items: Vec<_> = jobs.iter().zip(all).map(item).collect();
+        let failed = items.iter().filter(|item| item.refusal.is_some()).count();
+        Self { items, queue: queue.to_string(), failed }
+    }
+}
+
+/// The result for one job of a batch.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueuePushItem {
+    #[serde(flatten)]
+    push: QueuePush,
+    /// Why it was refused.
+    error: Option<String>,
+    /// If it was refused: `queue_full`, `job_exists`, `stale_fence` or `request_id_reused`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) code: Option<&'static str>,
+    #[serde(skip)]
+    refusal: Option<Error>,
+}
+
+impl Answer for QueuePushList {
+    const KIND: &'static str = "QueuePushList";
+    const ITEM_KIND: Option<&'static str> = Some(QueuePush::KIND);
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns(COLUMNS).named("id")
+    }
+
+    fn batch_error(&self) -> Option<Error> {
+        let first =
+            self.items.first()?.refusal.clone().filter(|_| self.failed == self.items.len())?;
+        Some(batch::with_items(first, &self.items))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dsync_core::Effect;
+
+    use super::*;
+
+    #[test]
+    fn a_push_that_is_less_durable_than_asked_is_done_and_fails() {
+        let (memory, replica) = (Durability::Memory, Durability::Replica);
+        let shortfall = |wanted, reached| durability_not_reached(wanted, reached, "the job is", 1);
+        assert_eq!(shortfall(None, memory), None);
+        assert_eq!(shortfall(Some(memory), replica), None);
+        assert_eq!(shortfall(Some(replica), replica), None);
+        assert_eq!(shortfall(Some(replica), Durability::Quorum), None);
+        let fault = shortfall(Some(replica), memory).unwrap().into_fault();
+        assert_eq!((fault.code, fault.effect), (Code::Unavailable, Effect::Done));
+        assert_eq!(
+            fault.message,
+            "the job is pushed, but --durability replica was not reached, only memory"
+        );
+    }
+}
