@@ -71,7 +71,10 @@ pub(crate) const TABLE: &[(&str, &str)] = &[
         "conflict: a stale token, fence or receipt, an unmet condition of a cached key, an expired \
          session, a job that exists or is in another state",
     ),
-    ("75", "timeout: not acquired in time, a job that has not ended in time, or no answer within --timeout"),
+    (
+        "75",
+        "timeout: not acquired in time, a job that has not ended in time, or no answer within --timeout",
+    ),
     ("76", "not a dsd, another protocol version, another cluster, or a node of another role"),
     ("77", "denied: the lock to release is someone else's, or your token does not allow it"),
     ("78", "configuration: an env file or the context file is wrong"),

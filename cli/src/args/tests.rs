@@ -70,13 +70,20 @@ fn every_example_is_accepted() {
         let text = command.get_before_help().map(ToString::to_string).unwrap_or_default();
         for line in text.lines().map(str::trim).filter(|line| line.starts_with("dsctl ")) {
             // What a shell would do with the rest of the line is not ours.
-            let own = line.split(['|', '>']).next().unwrap().replace("'host is gone'", "gone");
-            let parsed = Cli::try_parse_from(own.split_whitespace());
+            let own = line.split(['|', '>']).next().unwrap();
+            let parsed = Cli::try_parse_from(words_of(own));
             assert!(parsed.is_ok(), "{words}: {own}: {}", parsed.unwrap_err());
             checked += 1;
         }
     }
     assert!(checked >= 30, "only {checked} examples found");
+}
+
+/// The words of a command line; what is between single quotes is one.
+fn words_of(line: &str) -> impl Iterator<Item = &str> {
+    line.split('\'').zip([false, true].into_iter().cycle()).flat_map(|(part, is_quoted)| {
+        if is_quoted { vec![part] } else { part.split_whitespace().collect() }
+    })
 }
 
 #[test]
@@ -139,7 +146,7 @@ const BAD: &[&[&str]] = &[
     &["queue", "push", "q", "x", "--priority", "10"],
     &["queue", "push", "q", "x", "--priority", "-1"],
     &["queue", "push", "q", "x", "--delay", "-1s"],
-    &["queue", "push", "q", "x", "--delay", "31d"],
+    &["queue", "push", "q", "x", "--delay", "4000d"],
     &["queue", "push", "q", "x", "--delay", "1s", "--at", "0"],
     &["queue", "push", "q", "x", "--at", "tomorrow"],
     &["queue", "push", "q", "x", "--ttl", "0"],

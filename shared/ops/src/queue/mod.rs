@@ -33,7 +33,9 @@ pub use peek::{JobSummary, Peek, QueueJobView, QueueJobViewList, is_truncated};
 pub use pop::{Pop, QueueJobList};
 pub use purge::{Delete, Purge, QueueChange};
 pub use push::{Push, PushBatch};
-pub use pushed::{QueuePush, QueuePushItem, QueuePushList, SentJob, durability_not_reached, queue_full};
+pub use pushed::{
+    QueuePush, QueuePushItem, QueuePushList, SentJob, durability_not_reached, queue_full,
+};
 pub use reader::read_job;
 pub use ring::{QueueRing, Ring};
 pub use settle::{Ack, Extend, Nack, Progress, QueueReceipt, QueueReceiptList, Reject, Release};

@@ -54,7 +54,7 @@ impl Operation for Ack {
 
 /// Report how far a job is; its lease is not extended
 #[derive(Debug, Args, Parameters)]
-#[command(before_help = "Example:\n  dsctl queue progress mails order-17:4711 '40 of 90 sent'")]
+#[command(before_help = "Example:\n  dsctl queue progress mails order-17:4711 40%")]
 pub struct Progress {
     /// Name of the queue
     #[arg(value_parser = parse::name)]
