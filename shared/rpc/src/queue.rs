@@ -71,6 +71,6 @@ pub use guard::{Delivered, JobGuard};
 pub use handle::{Finished, Queue};
 pub use job::Job;
 pub use producer::{Producer, Pushed, Status};
-pub use stop::StopReason;
 pub use schedules::{Recurring, Schedules};
+pub use stop::StopReason;
 pub use worker::Failure;

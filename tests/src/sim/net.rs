@@ -191,8 +191,7 @@ impl Network for SimNetwork {
 
     /// That of the second node is an hour ahead.
     fn wall_time(&self) -> Option<Duration> {
-        let ahead =
-            Duration::from_secs(if self.host == node_name(1) { 3_600 } else { 0 });
+        let ahead = Duration::from_secs(if self.host == node_name(1) { 3_600 } else { 0 });
         Some(WALL_TIME_AT_START + ahead + turmoil::sim_elapsed().unwrap_or_default())
     }
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use dsync_core::format::Format;
 use dsync_core::queue::redis::{COMMANDS, READS};
-use dsync_core::queue::{Command, Outcome, Overflow, POP_MEMORY_MS, Pushed, ScheduleFilter, Settled};
+use dsync_core::queue::{
+    Command, Outcome, Overflow, POP_MEMORY_MS, Pushed, ScheduleFilter, Settled,
+};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::differential::STATES;
 use dsync_tests::queue::scripts::fence_all;

@@ -126,7 +126,6 @@ async fn a_limit_that_comes_after_the_backlog_keeps_its_order_and_one_that_goes_
     assert_eq!(first.iter().map(|job| job.receipt.id.as_str()).collect::<Vec<_>>(), ["0"]);
     assert_eq!(bench.scan(State::Delayed), ids[1..]);
     bench.limit_groups(0);
-    bench.run(Command::Ack { receipts: vec![first[0].receipt.clone()] });
     let (rest, most) = bench.drain();
     assert_eq!(rest, ids[1..]);
     assert!(most > 100, "{most} at once");

@@ -1,5 +1,6 @@
 //! Which rule of a queue executes a command.
 
+use super::extra::{QueueExtra, Readmission};
 use super::machine::Step;
 use super::pop::PopOptions;
 use super::state::{Bucket, Queue};
@@ -42,7 +43,7 @@ impl Queue {
                 Outcome::Pushed(jobs.iter().map(|job| self.push_one(step, job, &plain)).collect())
             }
             Command::Submit { jobs } => {
-                let pushed = jobs.iter().map(|one| self.push_one(step, &one.job, &one.options));
+                let pushed = jobs.iter().map(|one| self.submit(step, one));
                 Outcome::Pushed(pushed.collect())
             }
             Command::Pop { request, max, lease_ms, ack, consumer } => {
@@ -114,8 +115,12 @@ impl Queue {
     }
 
     fn configure(&mut self, step: &mut Step<'_>, settings: &Settings) -> Outcome {
-        let before = self.extra.settings.replace(*settings).and_then(|old| old.rate);
-        if let Some(rate) = settings.rate.filter(|rate| before != Some(*rate)) {
+        let before = self.extra.settings.replace(*settings).unwrap_or_default();
+        if before.max_per_group != settings.max_per_group {
+            self.extra.readmission = Some(Readmission::default());
+            self.readmit(step);
+        }
+        if let Some(rate) = settings.rate.filter(|rate| before.rate != Some(*rate)) {
             // Or the first job under a rate of one a day would wait for a day.
             self.bucket = Bucket::full(step.now_ms, rate, &self.limits);
         }
@@ -129,7 +134,7 @@ impl Queue {
             && self.order.done.last().is_none_or(|(until, _)| *until <= now)
             && self.paused.is_none()
             && self.limits == Limits::default()
-            && self.extra == super::extra::QueueExtra::default()
+            && self.extra == QueueExtra::default()
     }
 
     /// Whether the queue is empty, and has no data that later commands need.

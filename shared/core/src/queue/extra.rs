@@ -37,6 +37,13 @@ pub(super) enum Place {
     Waiting { rank: u8 },
 }
 
+/// Where the search for groups with room goes on.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Readmission {
+    /// The last group that has no more room, or no waiting jobs.
+    pub(super) after: Option<Name>,
+}
+
 /// How a job has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredEnd {
@@ -50,6 +57,8 @@ pub(super) struct StoredEnd {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct QueueExtra {
     pub(super) settings: Option<Settings>,
+    /// The limit of groups has changed, and not all of them have been looked at since.
+    pub(super) readmission: Option<Readmission>,
     pub(super) fences: Tree<Option<Name>, u64>,
     /// By the bits of their ids.
     pub(super) ends: Tree<u128, StoredEnd>,

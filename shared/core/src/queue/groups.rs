@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::due::NEVER;
-use super::extra::Place;
+use super::extra::{Place, Readmission};
 use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, rank};
 use crate::name::Name;
@@ -12,6 +12,9 @@ use crate::name::Name;
 /// Maximum number of jobs that are admitted when one ends. More have room only after the limit was
 /// raised, and each of them admits as many again.
 pub(super) const ADMITTED_MAX: usize = 100;
+
+/// Maximum number of groups that one command looks at after their limit has changed.
+pub(super) const READMITTED_MAX: usize = 20;
 
 /// The jobs of all groups, derived from the jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -54,6 +57,15 @@ impl Groups {
         self.admitted.get(group).copied().unwrap_or(0)
     }
 
+    /// The first group after this one that has waiting jobs.
+    fn group_after(&self, after: Option<&Name>) -> Option<&Name> {
+        let first = match after {
+            Some(group) => self.waiting.range((group.clone(), u8::MAX, 0)..).next(),
+            None => self.waiting.first(),
+        };
+        first.map(|(group, ..)| group)
+    }
+
     /// The rank and the number of the job that is admitted next.
     fn next(&self, group: &Name) -> Option<(u8, JobNo)> {
         let (of, rank, no) = self.waiting.range((group.clone(), 0, 0)..).next()?;
@@ -64,6 +76,10 @@ impl Groups {
 impl Queue {
     fn group_limit(&self) -> Option<u32> {
         self.extra.settings.map(|settings| settings.max_per_group).filter(|limit| *limit > 0)
+    }
+
+    fn has_room(&self, group: &Name) -> bool {
+        self.group_limit().is_none_or(|limit| self.order.groups.admitted(group) < limit)
     }
 
     /// One at a time, jobs run in the order of their pushes, whatever their priority.
@@ -87,8 +103,7 @@ impl Queue {
             return true;
         };
         let groups = &self.order.groups;
-        let is_full = |limit| groups.admitted(group) >= limit || groups.next(group).is_some();
-        if self.group_limit().is_some_and(is_full) {
+        if !self.has_room(group) || groups.next(group).is_some() {
             self.set_aside(no);
             return false;
         }
@@ -102,12 +117,27 @@ impl Queue {
             let Some((_, no)) = self.order.groups.next(group) else {
                 return;
             };
-            if self.group_limit().is_some_and(|limit| self.order.groups.admitted(group) >= limit) {
+            if !self.has_room(group) {
                 return;
             }
             let state = self.ready_at(End::Tail);
             self.change(no, |job| (job.state, job.extra_mut().place) = (state, Place::Admitted));
             step.woken = true;
+        }
+    }
+
+    /// Goes on to admit the jobs for which a new limit has made room. There may be millions, so each pop does a part.
+    pub(super) fn readmit(&mut self, step: &mut Step<'_>) {
+        for _ in 0..READMITTED_MAX {
+            let Some(Readmission { after }) = &self.extra.readmission else { return };
+            let Some(group) = self.order.groups.group_after(after.as_ref()).cloned() else {
+                self.extra.readmission = None;
+                return;
+            };
+            self.admit(step, &group);
+            if !self.has_room(&group) || self.order.groups.next(&group).is_none() {
+                self.extra.readmission = Some(Readmission { after: Some(group) });
+            }
         }
     }
 

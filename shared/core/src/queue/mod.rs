@@ -61,9 +61,11 @@
 //! - **Groups**: a job joins its group when it is due. It is *admitted* if fewer than
 //!   `max_per_group` are and none waits, and stays so until it ends; else it waits, as a delayed job.
 //!   Waiting jobs are admitted at the tail: by priority and push, or with a limit of 1 by push alone.
-//!   A pop sets a job aside if more than the limit are admitted, so a new limit holds for old jobs.
+//!   A pop sets a job aside if more than the limit are admitted, so a new limit holds for old jobs;
+//!   and it admits some of those for which a new limit has made room.
 //! - **Cancel** and **time limit**: the lease is no longer extended, but it is not cut short, for its
-//!   consumer believes in it. A cancelled job is removed when the lease ends, but for an ack.
+//!   consumer believes in it. A cancelled job is removed when the lease ends, but for an ack. A cancel
+//!   removes the successor too, and a later `Submit` of the id becomes one.
 //! - **Ends**: that a job was acknowledged or cancelled is kept with its result for the retention of
 //!   the job or else of the queue; without both, for [`DEFAULT_RETENTION_MS`] if there is a result or
 //!   it was cancelled. A new job with the id removes that.

@@ -32,6 +32,7 @@ impl Queue {
         if self.paused.is_some() {
             return Popped { paused: self.paused.clone(), ..Popped::default() };
         }
+        self.readmit(step);
         let allowed = self.allowed(step.now_ms).min(u64::from(options.max));
         let mut popped = Popped::default();
         let (mut taken, mut bytes, mut set_aside) = (Vec::new(), 0, 0);
@@ -64,8 +65,8 @@ impl Queue {
             taken.push((no, token));
         }
         if taken.is_empty() {
-            popped.next_ms =
-                if set_aside < SWEEP_MAX.get() { self.next_try(step) } else { Some(0) };
+            let is_finished = set_aside < SWEEP_MAX.get() && self.extra.readmission.is_none();
+            popped.next_ms = if is_finished { self.next_try(step) } else { Some(0) };
             return popped;
         }
         self.spend(u64::try_from(taken.len()).unwrap_or(0));

@@ -12,6 +12,18 @@ use super::{
 };
 
 impl Queue {
+    /// A job that is being cancelled is as good as gone, so it makes no duplicate of the next one.
+    /// Only a `Submit` can be told that its job follows.
+    pub(super) fn submit(&mut self, step: &mut Step<'_>, new: &Submission) -> Pushed {
+        let leased = (!self.order.leases.is_empty()).then(|| self.job(&new.job.id)).flatten();
+        let extra = leased.and_then(|job| job.extra.as_ref());
+        if extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none()) {
+            let options = JobOptions { if_exists: IfExists::Again, ..new.options.clone() };
+            return self.push_one(step, &new.job, &options);
+        }
+        self.push_one(step, &new.job, &new.options)
+    }
+
     pub(super) fn push_one(
         &mut self,
         step: &mut Step<'_>,

@@ -36,7 +36,7 @@ impl Queue {
         if stamp.is_none() && self.extra.schedules.len() >= SCHEDULES_MAX {
             return Outcome::LimitReached(too_many_text());
         }
-        let pushed = job.as_ref().map(|one| self.push_one(step, &one.job, &one.options));
+        let pushed = job.as_ref().map(|one| self.submit(step, one));
         if let Some(Pushed::Refused(_) | Pushed::StaleFence(_)) = pushed {
             return Outcome::LimitReached(NO_ROOM.to_owned());
         }

@@ -77,6 +77,19 @@ fn a_limit_holds_for_the_jobs_that_were_there_before() {
     assert_eq!(drained(&mut bench), ["a2", "a3", "a4"]);
 }
 
+#[test]
+fn a_limit_that_is_raised_or_removed_lets_waiting_jobs_run() {
+    let mut bench = limited(1);
+    for group in ('a'..='z').chain('A'..='Z') {
+        (1..=4).for_each(|n| push(&mut bench, &format!("{group}{n}"), 0));
+    }
+    let mut taken = |max_per_group| {
+        bench.configure(Settings { max_per_group, ..Settings::default() });
+        (0..5).map(|_| bench.pop(1_000).len()).sum::<usize>()
+    };
+    assert_eq!([taken(1), taken(3), taken(0)], [52, 104, 52]);
+}
+
 /// Ends the delivery of a job in one of the ways there are.
 fn settle(bench: &mut Bench, job: &Delivery, how: u8) {
     let receipts = vec![job.receipt.clone()];

@@ -60,6 +60,19 @@ fn a_cancelled_job_keeps_its_lease_and_is_not_tried_again() {
 }
 
 #[test]
+fn a_job_that_is_being_cancelled_makes_no_duplicate_of_the_next_one() {
+    let mut bench = Bench::default();
+    bench.push_all(&["a"]);
+    let receipts = vec![bench.pop(1).remove(0).receipt];
+    bench.change("a", JobChange::Cancel);
+    let pushed =
+        ["two", "three"].map(|text| bench.submit(with_payload("a", text), JobOptions::default()));
+    assert_eq!(pushed, [Pushed::Follows, Pushed::Duplicate { state: State::Leased }]);
+    bench.settle(Command::Release { receipts });
+    assert_eq!(bench.pop(1).remove(0).payload, b"two");
+}
+
+#[test]
 fn a_delivery_is_not_extended_beyond_its_time_limit() {
     let mut bench = Bench::default();
     bench.submit(job("a"), JobOptions { timeout_ms: 5_000, ..JobOptions::default() });

@@ -154,6 +154,7 @@ mod tests {
             format!("DEFAULT_RETENTION = {}\n", crate::queue::DEFAULT_RETENTION_MS),
             format!("RECEIPT_MS = {}\n", crate::queue::ends::RECEIPT_MS),
             format!("ADMITTED_MAX = {}\n", crate::queue::groups::ADMITTED_MAX),
+            format!("READMITTED_MAX = {}\n", crate::queue::groups::READMITTED_MAX),
             format!("ENDS_MAX = {}\n", crate::queue::ENDS_MAX),
             format!("FENCES_MAX = {}\n", crate::queue::FENCES_MAX),
             format!("SCHEDULES_MAX = {}\n", crate::queue::SCHEDULES_MAX),

@@ -147,6 +147,7 @@ const fn rule(change: &JobChange, state: State) -> &'static str {
         (JobChange::ForceRelease { .. }, State::Leased) => "that delivery has another receipt",
         (JobChange::ForceRelease { .. }, _) => "no consumer has it",
         (_, State::Dead) => "a dead letter can only be redriven or purged",
+        (JobChange::Reschedule { .. }, State::Delayed) => "it waits for another job of its group",
         (JobChange::Cancel | JobChange::Reschedule { .. }, _) => "it must be ready or delayed",
     }
 }

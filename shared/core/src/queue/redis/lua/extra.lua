@@ -5,6 +5,7 @@ parts.extra = is_rare and function()
   local U, V, NEXT = base .. 'u', base .. 'v', base .. 's'
   local H, K, J, I = base .. 'h', base .. 'k', base .. 'j', base .. 'i'
   local ADMITTED_MAX = 100
+  local READMITTED_MAX = 20
   local ENDS_MAX = 100000
   local DEFAULT_RETENTION = 3600000
 
@@ -31,6 +32,10 @@ parts.extra = is_rare and function()
     local prefix = prefix_of(group)
     local entry = call('ZRANGEBYLEX', H, '[' .. prefix, '(' .. prefix .. '\255', 'LIMIT', 0, 1)[1]
     return entry, entry and sub(entry, -23)
+  end
+
+  local function has_room(group)
+    return limits.group == 0 or admitted(group) < limits.group
   end
 
   -- One at a time, jobs run in the order of their pushes, whatever their priority.
@@ -62,7 +67,7 @@ parts.extra = is_rare and function()
   local function join(member, extra)
     if not extra.group or extra.admitted then return true end
     work = work + HANDLED * 2
-    if limits.group > 0 and (admitted(extra.group) >= limits.group or next_of(extra.group)) then
+    if not has_room(extra.group) or next_of(extra.group) then
       set_aside(member, extra)
       return false
     end
@@ -74,7 +79,7 @@ parts.extra = is_rare and function()
   local function admit(group)
     for _ = 1, ADMITTED_MAX do
       local entry, member = next_of(group)
-      if not entry or (limits.group > 0 and admitted(group) >= limits.group) then return end
+      if not entry or not has_room(group) then return end
       local id = id_of(member)
       local extra = get(id)
       leave(extra)
@@ -86,6 +91,26 @@ parts.extra = is_rare and function()
       -- More have room only after the limit was raised: each of those that are admitted admits others.
       if work >= WORK_MAX * 2 then return end
     end
+  end
+
+  -- Goes on to admit the jobs for which a new limit has made room, from there or from where the last call has stopped.
+  -- True: some may be left.
+  local function readmit(from)
+    from = from or call('HGET', C, 'w')
+    for _ = 1, READMITTED_MAX do
+      local entry = call('ZRANGEBYLEX', H, from, '+', 'LIMIT', 0, 1)[1]
+      if not entry then
+        from = nil
+        break
+      end
+      local group = sub(entry, 2, 1 + byte(entry))
+      admit(group)
+      if not has_room(group) or not next_of(group) then from = '(' .. prefix_of(group) .. '\255' end
+      if work >= WORK_MAX / 2 then break end
+    end
+    if from then call('HSET', C, 'w', from) else call('HDEL', C, 'w') end
+    flush_lists('RPUSH', 'tail')
+    return from ~= nil
   end
 
   -- Before a job is delivered. False: it was set aside instead, because its group has too many admitted jobs, or a
@@ -214,6 +239,6 @@ parts.extra = is_rare and function()
   return {
     get = get, put = put, join = join, leave = leave, deliver = deliver, exceeded_limit = exceeded_limit,
     is_renewable = is_renewable, forget_ends = forget_ends, discard_letter = discard_letter, flush = flush_ends,
-    revive = revive, take_out = take_out, discard = discard
+    revive = revive, readmit = readmit, take_out = take_out, discard = discard
   }
 end

@@ -16,6 +16,18 @@ parts.options = is_rare and function()
     }
   end
 
+  -- A job that is being cancelled is as good as gone, so it makes no duplicate of the next one.
+  local function is_leaving(id)
+    local extra = extra_of.get(id)
+    return extra.cancelled and not extra.successor
+  end
+
+  -- A JOB without OPTIONS, with empty ones.
+  local function with_options(head)
+    local delay, ttl = unpackb('>I4', head, 17), unpackb('>I4', head, 40)
+    return head .. pack('>I1I6I6I6I4I6I1I2I4I2', 0, delay, ttl, 0, 0, 0, 0, 0, 0, 0)
+  end
+
   -- Takes note of a fencing token; or the letter of the refusal, and the larger token. Tokens are compared in halves:
   -- they may be too large for a number.
   local function pass(fence)
@@ -83,7 +95,7 @@ parts.options = is_rare and function()
     end
     local state = push.state_of(id) or (need('window').done_of({ id })[1] and 'o')
     local is_pending = state == 'r' or state == 'z'
-    if state and options.exists < REPLACE then
+    if state and options.exists < REPLACE and not is_leaving(id) then
       s.duplicates = s.duplicates + 1
       return state
     elseif state == 'l' or (is_pending and options.exists == AGAIN) then
@@ -174,5 +186,8 @@ parts.options = is_rare and function()
     return 1, at + 2
   end
 
-  return { read = read, place = place, submit = submit, J = change, C = complete, O = progress }
+  return {
+    read = read, place = place, submit = submit, is_leaving = is_leaving, with_options = with_options, J = change,
+    C = complete, O = progress
+  }
 end

@@ -223,11 +223,17 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
       elseif paused then
         answers[n] = { 'paused', paused }
       else
+        local is_readmitting = extras and call('HEXISTS', C, 'w') == 1
+        if is_readmitting then
+          put_back()
+          flush()
+          is_readmitting = need('extra').readmit()
+        end
         local limit = allowed(most, leased)
         local limited = limits.in_flight > 0 or limits.rate > 0
         local answer, memory, given =
           deliver(limit, lease, at_once == 1, ARGV[at + n * 3], limited and 0 or wanted)
-        if given == 0 then answer = { 'none', next_try() } end
+        if given == 0 then answer = { 'none', is_readmitting and 0 or next_try() } end
         if #memory > 0 then
           leased = leased + given
           local keep = min(lease, POP_MEMORY_MS)

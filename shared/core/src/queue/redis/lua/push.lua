@@ -122,6 +122,10 @@ parts.push = (brings or is_rare) and function()
       local before = answered[names[command]] or ''
       local place = skipped + n - first + (items[command] or 0) + 1
       local id, head, rest = ids[n], ARGV[at + n * 2 - 1], ARGV[at + n * 2]
+      -- Only a job of format 3 can be told that it follows.
+      if extras and #head == JOB_BYTES + 1 and need('options').is_leaving(id) then
+        head = need('options').with_options(head)
+      end
       local has_options = #head > JOB_BYTES + 1
       local answer = not has_options and (here[id] or (any_dead and call('HEXISTS', D, id) == 1 and 'x')
         or (any_live and call('HEXISTS', B, id) == 1 and place_of(id)) or (done[n] and 'o'))

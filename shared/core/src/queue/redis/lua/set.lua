@@ -137,9 +137,11 @@ parts.set = is_rare and function()
 
   local function configure(at)
     local rate, before = sub(ARGV[at], -8), packed_settings and sub(packed_settings, -8)
+    local group = limits.group
     packed_settings = ARGV[at]
     call('HSET', C, 'o', packed_settings)
     set_limits(packed_limits)
+    if limits.group ~= group then need('extra').readmit('-') end
     -- Or the first job under a rate of one a day would wait for a day.
     if rate ~= NO_TOKEN and rate ~= before then s.level, s.filled = max(limits.burst, 1) * limits.per, now end
     extras, woken = extras or settings.retention, true
