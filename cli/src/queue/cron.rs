@@ -45,7 +45,7 @@ pub(crate) struct Add {
         allow_negative_numbers = true
     )]
     first: Option<String>,
-    /// The payload of its jobs; @FILE reads a file, - or nothing reads stdin
+    /// The payload of its jobs; @FILE reads a file, - reads stdin
     #[arg(value_name = "PAYLOAD", allow_negative_numbers = true)]
     second: Option<String>,
 }
@@ -61,8 +61,11 @@ impl Execute for Add {
         } else {
             first
         };
+        // A deploy script that forgets it would schedule an empty job, and succeed.
+        let missing = || Error::usage("the payload is missing").hint("give it, or - for stdin");
+        let payload = payload.ok_or_else(missing)?;
         let hint = "store it elsewhere, and give the schedule a reference to it";
-        verb.payload = bytes(payload.as_deref(), "payload", (PAYLOAD_MAX, hint))?;
+        verb.payload = bytes(Some(&payload), "payload", (PAYLOAD_MAX, hint))?;
         // Typing the payload may have taken the user some time.
         ctx.renew_time();
         verb.execute(ctx).await

@@ -48,7 +48,11 @@ pub(super) fn print_result(ctx: &Ctx, answer: &impl Answer, job: &QueueJobStatus
             // The result comes from another program, and must not control the terminal.
             let text = String::from_utf8_lossy(result);
             let lines = text.lines().map(|line| dsync_ops::human::printable(line) + "\n");
-            ctx.out.raw(&lines.collect::<String>())?;
+            let shown: String = lines.collect();
+            ctx.out.raw(&shown)?;
+            if shown.as_bytes().trim_ascii_end() != result.trim_ascii_end() {
+                ctx.out.note("the result is shown as text; `-o plain` prints its bytes unchanged");
+            }
         }
         _ => return print(ctx, answer),
     }

@@ -238,4 +238,7 @@ async fn before_the_upgrade_is_finished_they_say_what_is_left_out() {
     let again = lines_in(&export.stdout);
     assert_eq!(again[0]["export"]["limits"], lines[0]["export"]["limits"]);
     assert_eq!(again.last().unwrap()["end"]["jobs"], 1_207);
+
+    let work = old.cluster.dsctl(&["queue", "work", "moved", "--result", "--", "true"]).await;
+    assert!(work.expect(76).stderr.contains("--result needs the latest format"), "{work}");
 }

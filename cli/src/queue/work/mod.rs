@@ -26,7 +26,7 @@ use crate::signals::{Signals, exit_of};
 use self::args::Work;
 use crate::ctx::Ctx;
 use crate::verbs::Execute;
-use dsync_ops::queue::service::find;
+use dsync_ops::queue::service::{details, find, if_supported};
 use job::{Ended, work_on};
 
 /// Pause before the next pop from a queue whose limits hold back its jobs.
@@ -103,6 +103,11 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     let first = consumer.queue().clone();
     // Reports a wrong endpoint immediately.
     find(ctx, &first).await?;
+    if args.result && if_supported(details(ctx, &first).await)?.is_none() {
+        // What the commands print would be neither kept nor shown.
+        let why = "--result needs the latest format: finish the upgrade of the queue nodes first";
+        return Err(Failure::new(Code::Incompatible, why).hint("see `dsctl cluster upgrade`"));
+    }
     let mut worker = Worker {
         args: &args,
         ctx,

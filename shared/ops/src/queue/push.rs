@@ -52,6 +52,14 @@ impl Operation for Push {
     async fn run(self, backend: &dyn Backend) -> Result<QueuePush> {
         let Self { queue, payload, id, fields, wait } = self;
         let (request_id, mut new) = (backend.request_id(), fields.template(backend)?);
+        if id.is_none() && matches!(new.options.if_exists, IfExists::Replace | IfExists::Again) {
+            let (how, id) = (backend.spell("if_exists"), backend.spell("id"));
+            return Err(Error::usage(format!("{how} needs {id}: without one, every job is new")));
+        }
+        if wait.is_some() && new.options.retention_ms == Some(0) {
+            let wait = backend.spell("wait");
+            return Err(Error::usage(format!("{wait} needs a retention, or it sees no result")));
+        }
         if id.is_none() {
             // It can meet only its own repetition.
             new.options.if_exists = IfExists::Keep;
@@ -88,7 +96,7 @@ impl Operation for Push {
 /// The retention that a job needs so that a producer sees its end; `None`: the queue has one.
 async fn retention_for_a_wait(backend: &dyn Backend, queue: &Name) -> Result<Option<u64>> {
     let own = details(backend, queue).await?.and_then(|found| found.settings?.retention_ms);
-    Ok(own.is_none().then_some(DEFAULT_RETENTION_MS))
+    Ok(own.is_none_or(|ms| ms == 0).then_some(DEFAULT_RETENTION_MS))
 }
 
 /// Push several jobs, in order; the queue may refuse some of them

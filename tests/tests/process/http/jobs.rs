@@ -1,4 +1,5 @@
 //! The options of jobs and the verbs of one job, through `dsctl` and HTTP, on both stores.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
