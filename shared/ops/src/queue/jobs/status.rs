@@ -25,7 +25,7 @@ pub struct QueueJobStatus {
     #[serde(flatten)]
     present: Option<Present>,
     #[serde(flatten)]
-    ended: Option<Ended>,
+    ended: Option<End>,
 }
 
 /// Of a job that is in its queue.
@@ -59,7 +59,7 @@ struct Present {
 
 /// Of a job that is done or cancelled.
 #[derive(Debug, Serialize, JsonSchema)]
-struct Ended {
+struct End {
     /// Its result, if that is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     result: Option<String>,
@@ -105,7 +105,7 @@ impl QueueJobStatus {
             };
         let bytes = end.result.map(|JobResult(bytes)| bytes).unwrap_or_default();
         let ended =
-            Ended { result, result_base64, ended_ms_ago: end.ago_ms, kept_ms: end.kept_ms, bytes };
+            End { result, result_base64, ended_ms_ago: end.ago_ms, kept_ms: end.kept_ms, bytes };
         let state = if end.is_cancelled { "cancelled" } else { "done" };
         Self {
             queue: queue.to_string(),
@@ -160,7 +160,7 @@ impl Present {
     }
 }
 
-impl Ended {
+impl End {
     fn fields(&self) -> Vec<(&'static str, Cell)> {
         let result = Cell::text_or_base64(self.result.as_deref(), self.result_base64.as_deref());
         known([
@@ -185,7 +185,7 @@ impl Answer for QueueJobStatus {
             ("state", Cell::text(self.state)),
         ];
         fields.extend(self.present.iter().flat_map(Present::fields));
-        fields.extend(self.ended.iter().flat_map(Ended::fields));
+        fields.extend(self.ended.iter().flat_map(End::fields));
         View::from(self.document()).fields(fields).named("id")
     }
 }
