@@ -146,7 +146,9 @@ impl<'a> Differential<'a> {
         | Command::Release { receipts }
         | Command::Extend { receipts, .. } = &mut command
         {
-            receipts.iter_mut().for_each(|receipt| of_redis(&mut receipt.token));
+            for receipt in receipts {
+                of_redis(&mut receipt.token);
+            }
         } else if let Command::Complete { receipt: Receipt { token, .. }, .. }
         | Command::Progress { receipt: Receipt { token, .. }, .. }
         | Command::ChangeJob {
@@ -202,7 +204,9 @@ impl<'a> Differential<'a> {
             }
         }
         let [mut machine, redis] = both;
-        machine.iter_mut().for_each(|job| self.with_token_of_redis(job));
+        for job in &mut machine {
+            self.with_token_of_redis(job);
+        }
         same(&format!("a scan of {state:?}"), &machine, &redis)
     }
 

@@ -13,22 +13,20 @@ use dsync::{Client, Name};
 
 use super::any;
 
-async fn manage(client: &Client) -> Result<(), QueueError> {
+async fn manage(client: &Client) -> Result<(ScheduleStatus, JobId, Vec<ScheduleView>), QueueError> {
     let schedules = Schedules::new(client, "reports")?;
     let nightly = Recurring::cron("0 3 * * *", "UTC", Job::new("sales")).missed(Missed::Skip);
-    let _: ScheduleStatus = schedules.add("nightly", nightly).await?;
+    let status = schedules.add("nightly", nightly).await?;
     schedules.add("ping", Recurring::every(Duration::from_secs(10), Job::new(""))).await?;
     schedules.pause("ping").await?;
     schedules.resume("ping").await?;
-    let _: JobId = schedules.run("ping").await?;
+    let id = schedules.run("ping").await?;
     let _: bool = schedules.delete("ping").await?;
-    let _: Vec<ScheduleView> = schedules.list().await?;
-    Ok(())
+    Ok((status, id, schedules.list().await?))
 }
 
-fn missed() -> [Missed; 3] {
-    let _: [&str; 3] = Missed::ALL.map(Missed::as_str);
-    [Missed::RunOnce, Missed::Skip, Missed::All]
+fn missed() -> ([Missed; 3], [&'static str; 3]) {
+    ([Missed::RunOnce, Missed::Skip, Missed::All], Missed::ALL.map(Missed::as_str))
 }
 
 fn timing() -> [Timing; 2] {

@@ -1,5 +1,5 @@
 //! The options of jobs at sizes that take a script several calls, and at the limits of a queue.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use dsync_core::format::Format;
 use dsync_core::name::Name;

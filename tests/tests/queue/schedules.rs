@@ -215,6 +215,10 @@ async fn a_schedule_is_paused_run_resumed_and_deleted(nodes: Nodes) {
     let resumed = now_s();
     schedules.resume("tick").await.unwrap();
     assert!(time_of(&nodes.next_job().await) >= resumed, "the pause is not caught up");
+    delete_twice(&nodes).await;
+}
+
+async fn delete_twice(Nodes { schedules, user, .. }: &Nodes) {
     assert_eq!(
         [schedules.delete("tick").await, schedules.delete("tick").await],
         [Ok(true), Ok(false)]

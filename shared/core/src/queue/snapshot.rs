@@ -135,7 +135,7 @@ impl QueueMachine {
             ));
         }
         let Snapshot { index, now_ms, token, queues, answers, clock, .. } = snapshot;
-        let mut machine = Self { queues, now_ms, index, token, answers, clock, ..Self::default() };
+        let mut machine = Self { queues, now_ms, index, token, clock, answers, ..Self::default() };
         machine.rebuild();
         Ok(machine)
     }
@@ -145,7 +145,7 @@ impl QueueMachine {
     #[must_use]
     pub fn outline(&self) -> Self {
         let Self { now_ms, index, token, format, clock, .. } = *self;
-        Self { now_ms, index, token, format, clock, ..Self::default() }
+        Self { now_ms, index, token, clock, format, ..Self::default() }
     }
 
     /// Replaces this machine by the one in a backup. Time does not go backwards, and no token is

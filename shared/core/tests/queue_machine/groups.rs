@@ -43,7 +43,9 @@ fn one_at_a_time_the_order_of_pushes_counts_and_otherwise_the_priority() {
 #[test]
 fn a_retry_holds_the_group_and_a_dead_or_cancelled_job_frees_it() {
     let mut bench = limited(1);
-    ["a1", "a2", "a3"].into_iter().for_each(|text| push(&mut bench, text, 0));
+    for text in ["a1", "a2", "a3"] {
+        push(&mut bench, text, 0);
+    }
     let receipt = bench.pop(9).remove(0).receipt;
     bench.nack(&receipt, Some(5_000));
     assert_eq!(bench.pop(9), []);
@@ -68,7 +70,9 @@ fn a_large_group_is_never_in_the_way_of_a_pop() {
 #[test]
 fn a_limit_holds_for_the_jobs_that_were_there_before() {
     let mut bench = limited(0);
-    [("a1", 0), ("a2", 9), ("a3", 0)].into_iter().for_each(|(text, at)| push(&mut bench, text, at));
+    for (text, priority) in [("a1", 0), ("a2", 9), ("a3", 0)] {
+        push(&mut bench, text, priority);
+    }
     bench.configure(Settings { max_per_group: 1, ..Settings::default() });
     push(&mut bench, "a4", 9);
     let first = bench.pop(9);

@@ -222,8 +222,10 @@ async fn queues(mut place: Queues) {
             let again = place.run(&queue, command.clone(), id).await;
             assert_eq!(place.state(&queue).await, before, "{command:?} had a second effect");
             // After 8 s a push is known by the ids of its jobs, and a job that was returned has been taken again.
-            let is_push = matches!(kind, Command::Push { .. } | Command::Submit { .. });
-            let is_late = is_push && matches!(place, Queues::Machine(..));
+            let is_late = matches!(
+                (&place, kind),
+                (Queues::Machine(..), Command::Push { .. } | Command::Submit { .. })
+            );
             if !is_late && !matches!(kind, Command::Release { .. } | Command::GiveBack { .. }) {
                 assert_eq!(again, first, "{command:?}");
             }

@@ -171,7 +171,9 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
             return jobs.len();
         }
         Command::Submit { jobs } => {
-            jobs.iter().for_each(|one| encode_submission(args, one));
+            for one in jobs {
+                encode_submission(args, one);
+            }
             return jobs.len();
         }
         Command::Complete { receipt, result } => {
@@ -230,7 +232,9 @@ fn encode_change(args: &mut Vec<Vec<u8>>, id: &JobId, change: &JobChange) {
 fn encode_swap(args: &mut Vec<Vec<u8>>, ScheduleSwap { name, expected, new, job }: &ScheduleSwap) {
     let new = new.as_ref().map(schedule_bytes).unwrap_or_default();
     args.extend([name.as_str().into(), eight_bytes(*expected), new, number(job.is_some())]);
-    job.iter().for_each(|one| encode_submission(args, one));
+    if let Some(one) = job {
+        encode_submission(args, one);
+    }
 }
 
 fn eight_bytes(number: Option<u64>) -> Vec<u8> {
