@@ -9,7 +9,7 @@ use dsync_core::queue::{
 };
 use dsync_core::schedule::{Missed, NewSchedule, Schedule, ScheduleView, Timing};
 use dsync_ops::documents::text_or_base64;
-use dsync_ops::queue::{headers, read_job};
+use dsync_ops::queue::{blank, headers, read_job};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -178,23 +178,6 @@ impl ScheduleLine {
         let Self { paused, next_ms, last_ms, .. } = self;
         Ok((name, NewSchedule { schedule, is_paused: Some(paused), next_ms, last_ms }))
     }
-}
-
-/// A job that leaves all it can to its queue.
-fn blank() -> Submission {
-    let job = NewJob {
-        id: JobId::random(0),
-        payload: Vec::new(),
-        priority: 0,
-        delay_ms: 0,
-        max_attempts: dsync_core::queue::DEFAULT_ATTEMPTS,
-        backoff: Backoff::default(),
-        ttl_ms: 0,
-        headers: Vec::new(),
-    };
-    let options =
-        JobOptions { default_attempts: true, default_backoff: true, ..JobOptions::default() };
-    Submission { job, options }
 }
 
 /// The push that brings a job back, as far as a peek shows it.

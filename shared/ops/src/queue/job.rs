@@ -5,10 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use dsync::api::Durability;
 use dsync_core::name::Name;
-use dsync_core::queue::{
-    Backoff, Command, DEFAULT_ATTEMPTS, IfExists, JobId, JobOptions, LONG_DELAY_MAX_MS, NewJob,
-    Submission, check,
-};
+use dsync_core::queue::{Backoff, Command, IfExists, JobId, LONG_DELAY_MAX_MS, Submission, check};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -21,20 +18,10 @@ use crate::view::Cell;
 use crate::{Backend, Error, Parameters, Result, human, parse};
 
 /// A job without an id or a payload yet, which leaves all that it can to its queue.
-pub(super) fn blank() -> Submission {
-    let job = NewJob {
-        id: JobId::random(0),
-        payload: Vec::new(),
-        priority: 0,
-        delay_ms: 0,
-        max_attempts: DEFAULT_ATTEMPTS,
-        backoff: Backoff::default(),
-        ttl_ms: 0,
-        headers: Vec::new(),
-    };
-    let options =
-        JobOptions { default_attempts: true, default_backoff: true, ..JobOptions::default() };
-    Submission { job, options }
+pub fn blank() -> Submission {
+    let mut new = dsync::queue::Job::new(Vec::new()).into_submission();
+    new.job.id = JobId::random(0);
+    new
 }
 
 /// The job, if it meets all rules that do not depend on a queue.

@@ -25,7 +25,7 @@ mod stats;
 pub use audit::{Audit, QueueAudit};
 pub use defaults::{Create, Defaults, QueueDefaults};
 pub use fence::{ClearFence, QueueFence};
-pub use job::{IfExistsArg, JobFields, JobFlags, Payload, delay_until, headers};
+pub use job::{IfExistsArg, JobFields, JobFlags, Payload, blank, delay_until, headers};
 pub use limit::{Limit, QueueLimits, rate_of};
 pub use list::{List, QueueList};
 pub use pause::{Pause, QueuePause, Resume};
