@@ -6,7 +6,8 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
-use crate::support::{history, suite};
+use crate::support::history::{self, Event, Op};
+use crate::support::suite;
 
 /// `PROPTEST_CASES` makes it more.
 fn config() -> Config {
@@ -42,6 +43,52 @@ fn long_histories_keep_the_invariants() {
                 .map_err(|v| TestCaseError::fail(format!("{}: {}", v.checker, v.what)))
         })
         .unwrap();
+}
+
+/// A rare history: the second upgrade is no deadlock, because a wounded grant ends by itself.
+#[test]
+fn two_upgrades_may_wait_at_one_lock_if_a_holder_is_wounded() {
+    let take = |wants: &[(u8, u8)], wait, line| Op::Take {
+        wants: wants.to_vec(),
+        wait,
+        policy: 0,
+        ttl: 0,
+        line,
+        keeps: false,
+    };
+    let acquire = |session, label, mode, wait, age, hold| Op::Acquire {
+        session,
+        label,
+        wants: vec![(0, mode)],
+        wait,
+        policy: 0,
+        age,
+        hold,
+    };
+    let upgrade = |grant, wait| Op::Convert { grant, to: true, wait, detached: false };
+    let ops = [
+        take(&[(4, 45), (3, 120)], 0, Some(29)),
+        take(&[(0, 17)], 0, None),
+        take(&[(4, 4)], 16, Some(80)),
+        take(&[(2, 80)], 0, None),
+        acquire(73, 0, 65, 0, 0, 23),
+        upgrade(67, 13),
+        Op::Release { session: 0, label: 0, lock: 0, all: false },
+        acquire(1, 0, 0, 0, 0, 0),
+        acquire(0, 1, 0, 0, 0, 0),
+        take(&[(0, 0)], 1, None),
+        Op::Renew { grant: 0, ttl: 0 },
+        acquire(62, 0, 0, 1, 2, 135),
+        Op::Cancel { request: 42 },
+        Op::Retry { request: 144 },
+        take(&[(1, 161), (2, 0)], 0, None),
+        take(&[(0, 0)], 0, None),
+        take(&[(1, 33)], 0, None),
+        upgrade(227, 53),
+    ];
+    let events = ops.map(|op| Event { pause: 0, joined: false, op });
+    let seen = suite::run(&events, suite::Judge::All).unwrap().seen;
+    assert!(seen.revoked > 0 && seen.deadlocks == 0, "{seen:?}");
 }
 
 /// The same histories each time, and the failure names every invariant that one of them breaks: so

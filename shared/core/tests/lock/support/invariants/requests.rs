@@ -58,10 +58,11 @@ impl Checkers {
                 };
                 Waiting { session, owner: owner.clone() }
             }
-            Command::Convert { lock, .. } => {
-                let mut waiters =
-                    self.locks.iter().filter(|l| l.name == *lock).flat_map(|l| &l.waiters);
-                let waiter = waiters.find(|w| w.upgrade).map(|w| (w.session, &w.owner));
+            Command::Convert { lock, token, .. } => {
+                // Two upgrades can wait at one lock if one of the grants is wounded: the token tells whose it is.
+                let mut holders =
+                    self.locks.iter().filter(|l| l.name == *lock).flat_map(|l| &l.holders);
+                let waiter = holders.find(|h| h.token == *token).map(|h| (h.session, &h.owner));
                 // If none is shown, it must be settled in this entry, or it has lost its place.
                 let (session, owner) = waiter.unwrap_or((SessionId(0), lock));
                 Waiting { session, owner: owner.clone() }
