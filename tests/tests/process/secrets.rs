@@ -208,7 +208,10 @@ async fn change(heading: &str) {
     let reader = fs::read_to_string(site.file("reader.token")).unwrap();
     assert_eq!(reader, new.token(Right::Reader).expose());
     for node in &site.cluster.nodes {
-        assert!(http_get(&node.metrics, "/readyz").await.starts_with("HTTP/1.1 200"));
+        // The last restart was a moment ago.
+        let status = async || http_get(&node.metrics, "/readyz").await;
+        let is_ready = async || status().await.starts_with("HTTP/1.1 200").then_some(());
+        site.cluster.wait_until(&format!("{} to be ready", node.name), is_ready).await;
         let log = node.logged();
         let told = [&old, &new].iter().any(|secret| log.contains(&secret.print()));
         assert!(!told && !log.contains("has no effect"), "{}", node.name);
