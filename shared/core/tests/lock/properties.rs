@@ -91,6 +91,21 @@ fn two_upgrades_may_wait_at_one_lock_if_a_holder_is_wounded() {
     assert!(seen.revoked > 0 && seen.deadlocks == 0, "{seen:?}");
 }
 
+/// Another rare one: a later backup replaces a restored session that nobody has used, with a full lease.
+#[test]
+fn a_session_that_is_restored_twice_may_outlive_its_first_lease() {
+    let take =
+        Op::Take { wants: vec![(0, 0)], wait: 0, policy: 0, ttl: 222, line: None, keeps: false };
+    let [backup, restore] = [true, false].map(|take| Op::Backup { take });
+    // The second cluster opens no session, so its backup has no name and is matched by its clients.
+    let moved = [take, Op::NewCluster, restore.clone(), Op::NewCluster, restore.clone()];
+    let at_once = moved.into_iter().chain(std::iter::repeat_n(Op::Tick, 5)).chain([backup]);
+    let later = std::iter::once(restore).chain(std::iter::repeat_n(Op::Tick, 10));
+    let events = at_once.map(|op| (0, op)).chain(later.map(|op| (100, op)));
+    let events: Vec<_> = events.map(|(pause, op)| Event { pause, joined: false, op }).collect();
+    assert_eq!(suite::run(&events, suite::Judge::Invariants).unwrap().seen.restored, 2);
+}
+
 /// The same histories each time, and the failure names every invariant that one of them breaks: so
 /// `tests/mutants` can require that a known bug is caught by the right one.
 #[test]

@@ -8,7 +8,7 @@ mod leases;
 mod requests;
 mod waiting;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dsync_core::lock::{
     Applied, Batch, Command, Event, EventKind, Grant, Holder, LockMachine, LockView, LogPosition,
@@ -48,6 +48,8 @@ pub(crate) struct Checkers {
     grace_until_ms: u64,
     last_token: Token,
     leases: BTreeMap<SessionId, (u64, u64)>,
+    /// Sessions that came from a backup. A later backup may bring them anew, with a full lease.
+    brought: BTreeSet<SessionId>,
     /// Of the sessions that were live after the last entry.
     owners: BTreeMap<SessionId, Name>,
     held: Vec<Shadow>,
@@ -118,7 +120,11 @@ impl Checkers {
         (self.held, self.locks) = (now, locks);
         self.learn_owners(machine);
         for view in machine.sessions(SessionId(0), 10_000).0 {
-            self.leases.entry(view.session).or_insert((self.now_ms, view.expires_in_ms));
+            let is_anew = self.brought.contains(&view.session) && view.expires_in_ms == view.ttl_ms;
+            if is_anew || !self.leases.contains_key(&view.session) {
+                self.leases.insert(view.session, (self.now_ms, view.expires_in_ms));
+                self.brought.insert(view.session);
+            }
         }
         // Time stands still until the next entry, which begins a term.
         (self.stands_still, self.term) = (true, 0);
