@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::fault::{Code, Fault};
 
@@ -10,9 +10,14 @@ use crate::fault::{Code, Fault};
 pub const ID_MAX: usize = 128;
 
 /// Id of a job: 1 to 128 bytes of UTF-8 without control characters or white space.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct JobId(Box<str>);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "String")]
+pub struct JobId {
+    /// The first bytes, filled with zeros, which orders as the text does. A search among a million
+    /// ids compares these, and need not fetch each text from memory.
+    head: u64,
+    text: Box<str>,
+}
 
 impl JobId {
     /// Checks `text` and returns it as an id.
@@ -20,6 +25,18 @@ impl JobId {
     /// # Errors
     /// `InvalidArgument` with the violated rule.
     pub fn parse(text: &str) -> Result<Self, Fault> {
+        Self::check(text).map(|()| Self::of(text.into()))
+    }
+
+    fn of(text: Box<str>) -> Self {
+        let mut head = [0; 8];
+        for (place, byte) in head.iter_mut().zip(text.bytes()) {
+            *place = byte;
+        }
+        Self { head: u64::from_be_bytes(head), text }
+    }
+
+    fn check(text: &str) -> Result<(), Fault> {
         let bad = |why: &str| {
             let shown: String = text.chars().take(40).collect();
             Fault::new(Code::InvalidArgument, format!("job id {shown:?} {why}"))
@@ -31,28 +48,29 @@ impl JobId {
         if text.len() > ID_MAX {
             return Err(bad(&format!("is {} bytes long", text.len())));
         }
-        if text.chars().any(|c| c.is_control() || c.is_whitespace()) {
+        let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());
+        if !is_plain && text.chars().any(|c| c.is_control() || c.is_whitespace()) {
             return Err(bad("contains a control character or a space"));
         }
-        Ok(Self(text.into()))
+        Ok(())
     }
 
     /// An id from 128 random bits: 32 hexadecimal digits.
     pub fn random(bits: u128) -> Self {
-        Self(format!("{bits:032x}").into())
+        Self::of(format!("{bits:032x}").into())
     }
 
     /// The text.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// 16 bytes that represent the id in a store: the bits of a random id, or a hash of any other.
     pub fn bits(&self) -> u128 {
         let hex = |c: char| c.is_ascii_digit() || ('a'..='f').contains(&c);
-        match u128::from_str_radix(&self.0, 16) {
-            Ok(bits) if self.0.len() == 32 && self.0.chars().all(hex) => bits,
-            _ => xxhash_rust::xxh3::xxh3_128(self.0.as_bytes()),
+        match u128::from_str_radix(&self.text, 16) {
+            Ok(bits) if self.text.len() == 32 && self.text.chars().all(hex) => bits,
+            _ => xxhash_rust::xxh3::xxh3_128(self.text.as_bytes()),
         }
     }
 }
@@ -60,19 +78,31 @@ impl JobId {
 impl TryFrom<String> for JobId {
     type Error = Fault;
     fn try_from(text: String) -> Result<Self, Fault> {
-        Self::parse(&text)
+        Self::check(&text).map(|()| Self::of(text.into()))
     }
 }
 
 impl From<JobId> for String {
     fn from(id: JobId) -> Self {
-        id.0.into()
+        id.text.into()
+    }
+}
+
+impl Serialize for JobId {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&self.text)
+    }
+}
+
+impl fmt::Debug for JobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("JobId").field(&self.text).finish()
     }
 }
 
 impl fmt::Display for JobId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 
@@ -123,6 +153,13 @@ mod tests {
             assert!(Receipt::parse(text).is_err(), "{text}");
         }
         assert!(JobId::parse(&"x".repeat(129)).is_err());
+    }
+
+    #[test]
+    fn ids_are_ordered_as_their_texts() {
+        let texts = ["!", "a", "a!", "abcdefg", "abcdefgh", "abcdefgha", "abcdefgi", "b", "über"];
+        assert!(texts.is_sorted());
+        assert!(texts.map(|text| JobId::parse(text).unwrap()).is_sorted_by(|one, next| one < next));
     }
 
     #[test]
