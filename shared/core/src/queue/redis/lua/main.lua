@@ -20,14 +20,15 @@ local function save()
   -- Too short for counters: see `fence.rs`.
   if fenced and not packed then call('HSET', C, 's', 'moved in format 3') end
   local after = save_state()
-  if after ~= packed then call('HSET', C, COUNTERS, after) end
   if extras and not had_extras then call('HSET', C, 'x', 1) end
   if slices_changed then
     local all = {}
     for n, set in ipairs(slices) do
       all[n] = pack('>I8I8I8I8', set.width, set.first, set.last, set.ends)
     end
-    call('HSET', C, 'd', concat(all))
+    call('HSET', C, COUNTERS, after, 'd', concat(all))
+  elseif after ~= packed then
+    call('HSET', C, COUNTERS, after)
   end
 end
 

@@ -4,8 +4,11 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
   local BATCH_BYTES_MAX = 786432
   -- Bytes of marks after which a pop takes no further job: one that has failed often has kilobytes of errors.
   local MARKS_MAX = WORK_MAX / 2
+  -- The limit of the headers of a job.
+  local HEADERS_MAX = 8192
   -- However long a lease is, whoever has not heard the answer by then has given up.
   local POP_MEMORY_MS = 60000
+  local HEAD_FROM_LIFE = '>I6I1I4I2'
   local DEFAULT_LEASE = 30000
   -- Jobs that one pop gives where they are taken one by one.
   local GROUPED_MAX = 250
@@ -60,19 +63,25 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
         local found = call('LPOP', base .. 'r' .. priority, asked) or {}
         if #found < asked then s.lists = s.lists - mask end
         for _, id in ipairs(without_stale(priority, found)) do
-          ids[#ids + 1] = id
-          lists[#ids] = priority
+          local at = #ids + 1
+          ids[at], lists[at] = id, priority
         end
       end
     end
     if met >= STALE_MAX then s.lists = bit.bor(s.lists, UNTRIMMED) end
     -- A few large ones among many small: what is not read goes back at once.
-    local read = { unpack(ids) }
-    if #ids > 1 then cut_to_fit(read, B, room, 0) end
-    for at = #ids, #read + 1, -1 do enqueue('head', lists[at], ids[at]) end
+    -- One job fits; and all do while consumers keep up, so that the whole queue is small.
+    local read = ids
+    local do_all_fit = #ids <= 1 or (s.bytes + #ids * HEADERS_MAX <= room and call('EXISTS', M) == 0)
+    if not do_all_fit then
+      read = { unpack(ids) }
+      cut_to_fit(read, B, room, 0)
+      for at = #ids, #read + 1, -1 do enqueue('head', lists[at], ids[at]) end
+    end
     flush_lists('LPUSH', 'head')
     local records = fetch('HMGET', B, read)
-    work = work + #ids * HANDLED + (#ids == 1 and #records[1] or 0)
+    work = work + #ids * HANDLED
+    for at = 1, do_all_fit and #records or 0 do work = work + #records[at] end
     pool = { ids = read, records = records, marks = marks_of(read), next = 1 }
   end
 
@@ -141,7 +150,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
         if #pool.ids == 0 then return end
       end
       local at = pool.next
-      local _, _, life, _, size, headers = unpackb(HEAD, pool.records[at])
+      local life, _, size, headers = unpackb(HEAD_FROM_LIFE, pool.records[at], 13)
       -- The sweep has not come to it yet: the consumer is told to ask again at once.
       if life > 0 and life <= now then return end
       if not first and size + headers > room then return end

@@ -73,7 +73,7 @@ parts.push = (brings or is_rare) and function()
   end
 
   local function take_in(id, head, rest, options)
-    local delay, priority, size, _, _, _, _, ttl = unpackb('>I4I1I4I2I4I4I4I4', head, 17)
+    local delay, priority, size, _, ttl = unpackb('>I4I1I4c14I4', head, 17)
     if options then ttl = options.ttl end
     local ends = ttl > 0 and now + ttl or 0
     local no = s.no

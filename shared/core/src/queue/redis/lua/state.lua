@@ -117,11 +117,12 @@ end
 local function add(name, one, other)
   local list = later[name]
   if not list then
-    list = {}
-    later[name] = list
+    later[name] = { one, other or nil }
+    return
   end
-  list[#list + 1] = one
-  if other then list[#list + 1] = other end
+  local last = #list
+  list[last + 1] = one
+  if other then list[last + 2] = other end
 end
 
 -- The job is done, dead, cancelled or replaced: what follows from that is done when it is written.
@@ -170,7 +171,8 @@ end
 -- Remembers an acknowledged id, unless the window is 0.
 local function remember_done(id, token8)
   if limits.dedup == 0 then return end
-  add('done', id, token8 .. pack('>I8', now + limits.dedup))
+  limits.until8 = limits.until8 or pack('>I8', now + limits.dedup)
+  add('done', id, token8 .. limits.until8)
 end
 
 -- Remembers the receipt of an ack, for as long as that may be repeated.
