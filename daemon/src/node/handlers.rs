@@ -105,6 +105,20 @@ impl NodeHandler for NodeService {
         answer
     }
 
+    fn cache_at_once(
+        &self,
+        head: &RequestHeader,
+        request: &CacheRequest,
+    ) -> Option<Answer<CacheReply>> {
+        let (RunningRole::Cache(role), None) = (&self.parts.role, &head.target) else {
+            return None;
+        };
+        let begun = Instant::now();
+        let answer = role.call_at_once(request)?;
+        self.account(head, request.spec().kind, begun, &answer);
+        Some(answer)
+    }
+
     fn hit(&self, key: &str) -> Option<Hit> {
         if let RunningRole::Cache(role) = &self.parts.role { role.hit(key) } else { None }
     }

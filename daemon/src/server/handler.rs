@@ -96,6 +96,15 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         request: CacheRequest,
     ) -> impl Future<Output = Answer<CacheReply>> + Send;
 
+    /// The answer of the cache service, if this node can give it without waiting.
+    fn cache_at_once(
+        &self,
+        _head: &RequestHeader,
+        _request: &CacheRequest,
+    ) -> Option<Answer<CacheReply>> {
+        None
+    }
+
     /// Reads a key of the cache, if this node has a current copy. That is not counted as a request.
     fn hit(&self, _key: &str) -> Option<Hit> {
         None

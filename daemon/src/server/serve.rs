@@ -174,6 +174,18 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
             })
         })
     }
+
+    fn answer_at_once(&self, request: &NodeRequest) -> Option<Box<NodeResponse>> {
+        let NodeRequest::Cache { head, request } = request else { return None };
+        // Refusals and panics are left to the usual way, which reports them.
+        if self.scope.caller.admission.right < request.rules().needs {
+            return None;
+        }
+        let answer = AssertUnwindSafe(|| self.handler.cache_at_once(head, request));
+        let answer = std::panic::catch_unwind(answer).ok()??;
+        count(&self.scope.counters.requests);
+        Some(Box::new(NodeResponse::Cache(answer)))
+    }
 }
 
 /// Serves requests of nodes.

@@ -51,8 +51,8 @@ enum Attempt<T> {
 
 impl Cache {
     /// Reads a key, if this node can do so alone.
-    pub(super) fn hit(&self, key: &Key) -> Option<GetResult> {
-        let (item, state, until) = self.hit_with(key.as_str(), |item, line| {
+    pub(super) fn hit(&self, key: &str) -> Option<GetResult> {
+        let (item, state, until) = self.hit_with(key, |item, line| {
             (item.clone(), line.state(), line.kept().and_then(|(_, _, _, until)| until))
         })?;
         Some(self.got(item, from(state), until))

@@ -237,16 +237,29 @@ impl CacheRole {
         request: CacheRequest,
         within: Duration,
     ) -> Answer<CacheReply> {
-        let request = request.widened();
-        if let CacheRequest::Key(KeyRequest::Get { keys, .. }) = &request
-            && let [key] = &keys[..]
-            && let Some(got) = self.cache.hit(key)
-        {
-            return self.forwarder.answer(Ok(CacheReply::Read(vec![got])));
+        if let Some(answer) = self.call_at_once(&request) {
+            return answer;
         }
+        let request = request.widened();
         // This is large, and less frequent than a hit. The box keeps hits fast.
         let working: BoxFuture<'_, _> = Box::pin(self.work_on(head, request, within));
         working.await
+    }
+
+    /// Answers the read of one key, if this node can do so alone.
+    pub fn call_at_once(&self, request: &CacheRequest) -> Option<Answer<CacheReply>> {
+        let key = if let CacheRequest::Get { keys, .. } = request
+            && let [key] = &keys[..]
+        {
+            key.as_str()
+        } else if let CacheRequest::Key(KeyRequest::Get { keys, .. }) = request
+            && let [key] = &keys[..]
+        {
+            key.as_str()
+        } else {
+            return None;
+        };
+        Some(self.forwarder.answer(Ok(CacheReply::Read(vec![self.cache.hit(key)?]))))
     }
 
     async fn work_on(

@@ -161,7 +161,8 @@ impl CacheRole {
         max_stale_ms: Option<u64>,
         until: Instant,
     ) -> Result<Vec<GetResult>, Fault> {
-        let mut read: Vec<Option<GetResult>> = keys.iter().map(|key| self.cache.hit(key)).collect();
+        let mut read: Vec<Option<GetResult>> =
+            keys.iter().map(|key| self.cache.hit(key.as_str())).collect();
         let missing = keys.iter().zip(&read).filter(|(_, got)| got.is_none());
         let fetched = missing.map(|(key, _)| {
             let (cache, key) = (self.cache.clone(), key.clone());

@@ -15,13 +15,14 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
 use serde::de::DeserializeOwned;
 use tarpc::server::{BaseChannel, Channel as _, Config, Requests, Serve};
-use tarpc::{ChannelError, RequestName, Response, ServerError};
+use tarpc::{ChannelError, ClientMessage, RequestName, Response, ServerError};
 use tokio::time::Instant;
+use tokio_util::codec::{Decoder, Encoder};
 use tokio_util::sync::CancellationToken;
 
 use super::{InFlightLimit, InboundBudget, PollCount, StallTimeouts, Transport};
 use crate::api::{NodeRequest, NodeResponse};
-use crate::codec::{Reply, ServerCodec};
+use crate::codec::{Inbound, Reply, ServerCodec};
 use crate::connection::{DEADLINE_SLACK, whole_steps};
 use crate::net::Stream;
 use crate::peer::{PeerRequest, PeerResponse};
@@ -36,6 +37,11 @@ const FIRST_REQUEST: Duration = Duration::from_millis(250);
 pub trait Service<Req, Resp>: Sync {
     /// The reply for a caller that waits until that time. The future is dropped if the caller cancels the request.
     fn answer(&self, until: Instant, request: Box<Req>) -> BoxFuture<'_, Box<Resp>>;
+
+    /// The reply, if it needs no waiting. Then the request costs no future, timer or span.
+    fn answer_at_once(&self, _request: &Req) -> Option<Box<Resp>> {
+        None
+    }
 }
 
 /// A connection after its greeting.
@@ -114,6 +120,38 @@ impl<Req: RequestName, Resp> Serve for TarpcAdapter<'_, Req, Resp> {
     }
 }
 
+/// A codec that keeps from tarpc the requests which the service answers at once.
+struct Answering<'a, Req, Resp> {
+    codec: ServerCodec<Box<Req>, Box<Resp>>,
+    service: &'a dyn Service<Req, Resp>,
+}
+
+impl<Req: DeserializeOwned, Resp> Decoder for Answering<'_, Req, Resp> {
+    type Item = Inbound<ClientMessage<Box<Req>>, Response<Box<Resp>>>;
+    type Error = io::Error;
+
+    fn decode(&mut self, from: &mut BytesMut) -> io::Result<Option<Self::Item>> {
+        let inbound = self.codec.decode(from)?;
+        if let Some(Inbound::Message(ClientMessage::Request(request))) = &inbound
+            && let Some(reply) = self.service.answer_at_once(&request.message)
+        {
+            return Ok(Some(Inbound::Answer(Response {
+                request_id: request.id,
+                message: Ok(reply),
+            })));
+        }
+        Ok(inbound)
+    }
+}
+
+impl<Req, Resp: Reply> Encoder<Response<Box<Resp>>> for Answering<'_, Req, Resp> {
+    type Error = io::Error;
+
+    fn encode(&mut self, reply: Response<Box<Resp>>, to: &mut BytesMut) -> io::Result<()> {
+        self.codec.encode(reply, to)
+    }
+}
+
 async fn serve<Req: DeserializeOwned + RequestName, Resp: Reply>(
     link: Link,
     service: &dyn Service<Req, Resp>,
@@ -123,7 +161,7 @@ async fn serve<Req: DeserializeOwned + RequestName, Resp: Reply>(
 ) -> io::Result<()> {
     let turns = PollCount::default();
     let limit = InFlightLimit::new(room.in_flight);
-    let codec = ServerCodec::new(room.frame_max);
+    let codec = Answering { codec: ServerCodec::new(room.frame_max), service };
     let mut wire =
         Transport::new(link.stream, link.leftover, codec, link.stall_timeouts, turns.clone())
             .gated(Arc::clone(&limit));
@@ -136,10 +174,11 @@ async fn serve<Req: DeserializeOwned + RequestName, Resp: Reply>(
     turns.drive(run(channel, service, (&limit, busy), room, stop)).await
 }
 
-type Wire<Req, Resp> = BaseChannel<Req, Resp, Transport<ServerCodec<Req, Resp>, Response<Resp>>>;
+type Wire<'a, Req, Resp> =
+    BaseChannel<Box<Req>, Box<Resp>, Transport<Answering<'a, Req, Resp>, Response<Box<Resp>>>>;
 
 async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
-    channel: Wire<Box<Req>, Box<Resp>>,
+    channel: Wire<'_, Req, Resp>,
     service: &dyn Service<Req, Resp>,
     (limit, busy): (&Arc<InFlightLimit>, &(dyn Fn() + Sync)),
     room: ConnectionLimits,
@@ -208,7 +247,7 @@ pub async fn finish_within<T>(
 
 /// Ready when every request in flight was answered, or when the connection has ended.
 fn finish<Req, Resp, F>(
-    requests: &mut Pin<&mut Requests<Wire<Req, Resp>>>,
+    requests: &mut Pin<&mut Requests<Wire<'_, Req, Resp>>>,
     running: &mut FuturesUnordered<F>,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<()>>
