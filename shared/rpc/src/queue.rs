@@ -43,14 +43,19 @@
 //! # Source
 //! Visibility timeouts: Amazon SQS. Handler results that ack, retry or archive: asynq, River.
 
+mod acks;
 mod batch;
 mod call;
 mod consumer;
 mod error;
+mod gather;
 mod guard;
 mod handle;
 mod heartbeat;
+#[doc(hidden)]
+pub mod intake;
 mod job;
+mod places;
 mod producer;
 mod schedules;
 mod source;

@@ -54,6 +54,45 @@ async fn several_queues_share_a_worker_by_their_weights() {
 }
 
 #[tokio::test]
+async fn a_worker_with_a_prefetch_keeps_the_order_and_takes_no_more_than_it_runs() {
+    let (cluster, producer, queue) = start().await;
+    let ids: Vec<_> = (0..40).map(|n| n.to_string()).collect();
+    producer.push_many(&ids.iter().map(|id| job(id)).collect::<Vec<_>>()).await.unwrap();
+    let work =
+        async |options| cluster.dsctl(&worker(&cluster, options, "echo $DSYNC_JOB_ID")).await;
+    let run = work("q --prefetch 10 --max-jobs 25").await;
+    assert_eq!(run.expect(0).stdout.lines().collect::<Vec<_>>(), ids[..25], "{run}");
+    let next = queue.lookup("25").await.unwrap();
+    assert!(matches!(&next, JobLookup::Present(job) if job.token.is_none()), "{next:?}");
+    let run = work("q --prefetch 10 --drain").await;
+    assert_eq!(run.expect(0).stdout.lines().collect::<Vec<_>>(), ids[25..], "{run}");
+    assert!(run.stderr.contains("15 jobs: 15 done"), "{run}");
+}
+
+#[tokio::test]
+async fn jobs_that_were_taken_ahead_lose_no_attempt_in_an_outage() {
+    let (mut cluster, producer, _) = start().await;
+    let jobs: Vec<_> = (0..40).map(|n| job(&n.to_string()).max_attempts(1)).collect();
+    producer.push_many(&jobs).await.unwrap();
+    let script = "[ $DSYNC_JOB_ID = 20 ] || exit 0; touch \"$0/slow\"; \
+                  until [ -e \"$0/go-on\" ]; do sleep 0.1; done";
+    let log = cluster.folder().join("stderr");
+    let arguments = worker(&cluster, "q --drain --prefetch 10 --lease 10m", script);
+    let mut work = command(&cluster.endpoints(), &arguments);
+    work.stderr(File::create(&log).unwrap());
+    let mut work = tokio::process::Command::from(work).kill_on_drop(true).spawn().unwrap();
+    wait_for_file(&cluster, "slow").await;
+    cluster.kill_all();
+    // Longer than the wait of a job and the time limit of one call together.
+    tokio::time::sleep(Duration::from_secs(12)).await;
+    cluster.spawn_all().await;
+    File::create(cluster.folder().join("go-on")).unwrap();
+    assert!(work.wait().await.unwrap().success());
+    let said = std::fs::read_to_string(&log).unwrap();
+    assert!(said.contains("40 jobs: 40 done"), "{said}");
+}
+
+#[tokio::test]
 async fn a_command_knows_its_job_and_leaves_a_result() {
     let (cluster, producer, queue) = start().await;
     queue.configure(Settings { lease_ms: Some(90_000), ..Settings::default() }).await.unwrap();

@@ -42,7 +42,7 @@ async fn produce(client: &Client) -> Result<(), QueueError> {
 async fn consume(client: &Client) -> Result<(), QueueError> {
     let options = ConsumerOptions::new("mailer@host7").lease(Duration::from_secs(60));
     let options = options.concurrency(8).grace(Duration::from_secs(5));
-    let consumer = Consumer::new(client, "mails", options)?;
+    let consumer = Consumer::new(client, "mails", options)?.prefetch(16);
     let _: &Name = consumer.queue();
     let one: Option<JobGuard> = consumer.next(Duration::ZERO).await?;
     drop(one);

@@ -24,6 +24,7 @@ mod order;
 mod views;
 mod waiting;
 mod weights;
+mod workers;
 
 /// One test of each scenario for each store.
 macro_rules! suite {
@@ -70,4 +71,6 @@ suite! {
     groups: one_of_a_group_at_a_time_in_order three_of_a_group_among_many_consumers
         a_large_group_does_not_hold_up_a_small_one;
     weights: queues_are_served_by_their_weights an_idle_consumer_leases_only_what_it_gets;
+    workers: pushes_of_many_tasks_keep_their_own_answers acks_of_many_tasks_keep_their_own_answers
+        jobs_that_were_fetched_ahead_go_back_in_order;
 }

@@ -34,6 +34,9 @@ pub(crate) struct Work {
     /// Number of commands that run at the same time
     #[arg(long, short = 'c', value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256), allow_negative_numbers = true)]
     pub(crate) concurrency: u32,
+    /// Take up to this many jobs ahead while commands are quick; if dsctl dies, they lose an attempt
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000), allow_negative_numbers = true)]
+    pub(crate) prefetch: u32,
     /// Lease: if dsctl dies, other consumers get its jobs after this time [default: that of the
     /// queue, or 30s]
     #[arg(long, value_name = "DURATION", value_parser = parse::lease, allow_hyphen_values = true)]

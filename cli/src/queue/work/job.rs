@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use dsync::queue::intake::Place;
 use dsync::queue::{Delivered, JobGuard, QueueError, StopReason};
 use dsync_core::queue::RESULT_MAX;
 use dsync_core::schedule::{SCHEDULE_HEADER, SCHEDULED_AT_HEADER};
@@ -84,7 +85,7 @@ enum Verdict {
 pub(super) async fn work_on(
     ctx: &Ctx,
     args: &Work,
-    job: JobGuard,
+    (job, mut place): (JobGuard, Place),
     stage: watch::Receiver<Stage>,
 ) -> Ended {
     let how = SpawnOptions {
@@ -133,6 +134,9 @@ pub(super) async fn work_on(
         Ok(End::GivenBack) => return give_back(ctx, job).await,
         Err(failure) => Verdict::Failed(failure.fault.message),
     };
+    if matches!(verdict, Verdict::Done) {
+        place.done();
+    }
     let result = args.result.then(|| printed.take());
     // Settling is retried while the lease lasts. A second signal leaves less time for it: at once it
     // would cancel the answer of a job that is done.

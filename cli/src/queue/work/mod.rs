@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use dsync::api::POP_WAIT_MAX_MS;
+use dsync::queue::intake::Intake;
 use dsync::queue::{Consumer, ConsumerOptions, JobGuard, QueueError};
 use dsync_core::Code;
 use futures::StreamExt as _;
@@ -71,6 +72,7 @@ struct Worker<'a> {
     args: &'a Work,
     ctx: &'a Ctx,
     consumer: Consumer,
+    intake: Intake,
     stage: watch::Sender<Stage>,
     tally: Tally,
     /// The signal that stopped the running commands.
@@ -81,6 +83,8 @@ struct Worker<'a> {
     failure: Option<Failure>,
     /// The last pop found no job, and no command has ended since.
     dry: bool,
+    /// Changes when a command ends, which may let a job through a limit.
+    ends: watch::Sender<()>,
 }
 
 impl Execute for Work {
@@ -112,19 +116,28 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
         args: &args,
         ctx,
         consumer,
+        intake: Intake::new(args.concurrency, args.prefetch),
         stage: watch::Sender::new(Stage::Take),
         tally: Tally::default(),
         signal: None,
         stops_at: None,
         failure: None,
         dry: false,
+        ends: watch::Sender::new(()),
     };
     let mut signals = Signals::ending_not_stopping()?;
     tokio::select! {
         () = worker.work(&mut signals) => {}
         never = outage::watch(client, &first, &ctx.out) => match never {},
     }
-    drop(tokio::time::timeout(GIVING_BACK, worker.consumer.given_back()).await);
+    let given_back =
+        futures::future::join(worker.consumer.given_back(), worker.intake.given_back());
+    drop(tokio::time::timeout(GIVING_BACK, given_back).await);
+    if let left @ 1.. = worker.intake.not_returned() {
+        ctx.out.note(&format!(
+            "jobs that were taken ahead, and lose an attempt when their leases end: {left}"
+        ));
+    }
     ctx.out.note(&worker.tally.in_words());
     match (worker.failure, worker.signal) {
         // Stdout belongs to the commands.
@@ -140,10 +153,18 @@ impl Worker<'_> {
         let mut working = FuturesUnordered::new();
         let mut taking: Option<Taking> = None;
         loop {
+            let is_taking = *self.stage.borrow() == Stage::Take;
+            if !is_taking {
+                self.intake.give_back();
+            }
+            while let Some(job) = self.intake.start() {
+                self.tally.taken += 1;
+                working.push(work_on(self.ctx, self.args, job, self.stage.subscribe()));
+            }
             if taking.is_none() {
                 taking = self.take(working.len());
             }
-            if taking.is_none() && working.is_empty() {
+            if taking.is_none() && working.is_empty() && (self.intake.is_empty() || !is_taking) {
                 if self.is_over().await {
                     return;
                 }
@@ -172,13 +193,14 @@ impl Worker<'_> {
                     }
                     continue;
                 }
+                has_returned = self.intake.changed() => {
+                    self.dry &= !has_returned;
+                    continue;
+                }
                 taken = taken => taken,
             };
             taking = None;
-            for job in self.taken(taken) {
-                let (stage, ctx, args) = (self.stage.subscribe(), self.ctx, self.args);
-                working.push(work_on(ctx, args, job, stage));
-            }
+            self.taken(taken);
         }
     }
 
@@ -220,20 +242,19 @@ impl Worker<'_> {
 
     /// The next pop, if another command may run.
     fn take(&self, working: usize) -> Option<Taking> {
-        let working = u32::try_from(working).unwrap_or(u32::MAX);
-        let room = self.args.concurrency.saturating_sub(working);
-        let rest = self.args.max_jobs.map_or(u64::MAX, |most| most - self.tally.taken);
-        let max = room.min(u32::try_from(rest).unwrap_or(u32::MAX));
+        let taken = self.tally.taken + u64::from(self.intake.waiting());
+        let rest = self.args.max_jobs.map_or(u64::MAX, |most| most - taken);
+        let max = self.intake.room().min(u32::try_from(rest).unwrap_or(u32::MAX));
         // While commands run, a rate limit may let more jobs through, and a job may be returned to the queue.
         let pauses = self.args.drain && self.dry;
         if max == 0 || pauses && working == 0 || *self.stage.borrow() != Stage::Take {
             return None;
         }
-        let consumer = self.consumer.clone();
+        let (consumer, mut ends) = (self.consumer.clone(), self.ends.subscribe());
         let wait = if self.args.drain { 0 } else { POP_WAIT_MAX_MS };
         Some(Box::pin(async move {
             if pauses {
-                tokio::time::sleep(LIMITED).await;
+                drop(tokio::time::timeout(LIMITED, ends.changed()).await);
             }
             let taken = consumer.next_batch(max, Duration::from_millis(wait)).await;
             if taken.as_ref().is_err_and(QueueError::is_retryable) {
@@ -243,22 +264,17 @@ impl Worker<'_> {
         }))
     }
 
-    /// Handles the result of a pop, and returns its jobs.
-    fn taken(&mut self, taken: Taken) -> Vec<JobGuard> {
+    /// Handles the result of a pop.
+    fn taken(&mut self, taken: Taken) {
         match taken {
             Ok(jobs) => {
                 self.dry = jobs.is_empty();
-                self.tally.taken += u64::try_from(jobs.len()).unwrap_or(0);
-                jobs
+                self.intake.add(jobs);
             }
             Err(error) if error.is_retryable() => {
                 self.ctx.out.note_aside(format!("cannot take jobs: {error}; retrying"));
-                Vec::new()
             }
-            Err(error) => {
-                self.stop(failure(error));
-                Vec::new()
-            }
+            Err(error) => self.stop(failure(error)),
         }
     }
 
@@ -281,6 +297,7 @@ impl Worker<'_> {
 
     fn ended(&mut self, ended: Ended) {
         self.dry = false;
+        self.ends.send_replace(());
         let tally = &mut self.tally;
         match ended {
             Ended::Done => tally.done += 1,

@@ -13,7 +13,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::acks::Acks;
 use super::error::QueueError;
+use super::gather::Gatherer;
 use super::guard::JobGuard;
 use super::source::{SLICE, Source, Taken};
 use super::turns::Turns;
@@ -80,6 +82,7 @@ pub struct Consumer {
     sources: Arc<[Source]>,
     turns: Arc<Mutex<Turns>>,
     pub(super) options: ConsumerOptions,
+    pub(super) prefetch: u32,
     pub(super) stop: CancellationToken,
     /// Ends the grace period.
     pub(super) stop_now: CancellationToken,
@@ -125,7 +128,8 @@ impl Consumer {
             }
             let (consumer, unheard) = (Name::parse("consumer", &options.name)?, unheard.clone());
             let (client, lease) = (client.clone(), options.lease);
-            sources.push(Source { client, queue, consumer, lease, unheard });
+            let acks = Gatherer::new(Acks { client: client.clone(), queue: queue.clone() });
+            sources.push(Source { client, queue, consumer, acks, lease, unheard });
         }
         Ok(Self {
             client: client.clone(),
@@ -133,10 +137,23 @@ impl Consumer {
             sources: sources.into(),
             turns: Arc::new(Mutex::new(Turns::new(queues.iter().map(|(_, weight)| *weight)))),
             options,
+            prefetch: 0,
             stop: CancellationToken::new(),
             stop_now: CancellationToken::new(),
             unheard,
         })
+    }
+
+    /// Lets [`Self::run`] hold up to so many jobs beyond those that run (at most 1 000), and go on
+    /// while as many acknowledgements are on their way. This pays off if a job takes less time than
+    /// a request.
+    ///
+    /// Only a worker with quick jobs fetches ahead, and a job that has not started within a second
+    /// is returned uncounted. If the program dies, the jobs that it holds lose an attempt.
+    #[must_use]
+    pub fn prefetch(mut self, jobs: u32) -> Self {
+        self.prefetch = jobs;
+        self
     }
 
     /// The queue; of several, the first.

@@ -14,8 +14,10 @@ use dsync_core::queue::{
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::acks::Acks;
 use super::call::{CommandOptions, ask, lookup};
 use super::error::QueueError;
+use super::gather::Gatherer;
 use super::heartbeat;
 use super::stop::{StopReason, TimeLimit};
 use crate::client::Client;
@@ -59,6 +61,7 @@ pub struct Delivered(pub(super) Arc<JobLease>);
 #[must_use = "the lease is not kept up when the guard is dropped"]
 pub struct JobGuard {
     job: Delivered,
+    acks: Arc<Gatherer<Acks>>,
     /// Stops the heartbeat.
     _beating: DropGuard,
 }
@@ -297,12 +300,12 @@ impl Delivered {
 impl JobGuard {
     /// Creates a guard for a new job, whose lease was requested at `sent` and started no earlier.
     pub(super) fn new(
-        client: &Client,
-        queue: &Name,
+        acks: &Arc<Gatherer<Acks>>,
         delivery: Delivery,
         lease: Duration,
         sent: Duration,
     ) -> Self {
+        let Acks { client, queue } = acks.call();
         let left = Duration::from_millis(delivery.lease_ms).min(lease);
         // A repeated answer only has the rest of its lease.
         let confirmed = (sent + left).saturating_sub(lease);
@@ -322,20 +325,31 @@ impl JobGuard {
         let beat = heartbeat::run(Arc::clone(&held), ended.clone());
         // This task ends with the guard.
         drop(tokio::spawn(beat));
-        Self { job: Delivered(held), _beating: ended.drop_guard() }
+        Self { job: Delivered(held), acks: Arc::clone(acks), _beating: ended.drop_guard() }
     }
 
     /// Reports the result of the job, and retries while the lease is valid. The lease is renewed
     /// meanwhile, so that an outage does not cause finished work to be repeated.
     async fn say(&self, command: Command) -> Result<Settled, QueueError> {
         loop {
-            match self.job.0.settle(command.clone(), CommandOptions::default()).await {
+            match self.say_once(&command).await {
                 Err(error) if may_pass(&error) && self.job.0.now() < self.deadline() => {
                     tracing::debug!(%error, "the result of a job was not confirmed; retrying");
                     tokio::time::sleep(self.job.0.lease().retry_after()).await;
                 }
                 told => return told,
             }
+        }
+    }
+
+    async fn say_once(&self, command: &Command) -> Result<Settled, QueueError> {
+        if !matches!(command, Command::Ack { .. }) {
+            // Boxed, so that the future of an ack stays small.
+            return Box::pin(self.job.0.settle(command.clone(), CommandOptions::default())).await;
+        }
+        match self.acks.ask(self.receipt().clone()).await? {
+            Settled::Stale => Err(QueueError::Stale { receipt: self.receipt().clone() }),
+            settled @ (Settled::Done | Settled::Dead) => Ok(settled),
         }
     }
 

@@ -29,7 +29,8 @@ async fn keep(held: &JobLease) {
         if due > CLOCK_CHECK_INTERVAL {
             continue;
         }
-        match beat(held).await {
+        // Boxed: most jobs end before this, and their tasks stay small.
+        match Box::pin(beat(held)).await {
             Some(next) => not_before = next,
             None => return,
         }

@@ -1,24 +1,39 @@
 //! Pushing jobs.
 
 use std::borrow::Borrow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::name::Name;
 use dsync_core::queue::{
     self, Command, DEFAULT_RETENTION_MS, IfExists, JobId, NewJob, Outcome, State, Submission,
 };
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 
 use super::batch::SubmissionBatcher;
 use super::call::{CommandOptions, ask};
 use super::error::{PushAllError, QueueError};
+use super::gather::{Answers, Gatherer, ListCall};
 use super::handle::{Finished, Queue};
 use super::job::{Job, fill_delays};
 use crate::api::Durability;
 use crate::client::Client;
 
-/// Pushes jobs to one queue; clones share the connections of the client.
+/// Pushes jobs to one queue. Clones are the same producer: jobs that several tasks push at the same
+/// moment travel in one request.
+#[derive(Clone)]
+pub struct Producer(Arc<Gatherer<Pushes>>);
+
+impl std::fmt::Debug for Producer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Producer").field(self.0.call()).finish()
+    }
+}
+
+/// Where and how jobs are pushed.
 #[derive(Debug, Clone)]
-pub struct Producer {
+struct Pushes {
     client: Client,
     queue: Name,
     durability: Option<Durability>,
@@ -68,19 +83,18 @@ impl Producer {
     /// `InvalidArgument`: the name is not valid.
     pub fn new(client: &Client, queue: &str) -> Result<Self, QueueError> {
         let queue = Name::parse("queue", queue)?;
-        Ok(Self { client: client.clone(), queue, durability: None })
+        Ok(Self(Gatherer::new(Pushes { client: client.clone(), queue, durability: None })))
     }
 
     /// Pushes wait until they have reached this durability. The default is that of the store.
     #[must_use]
-    pub fn durability(mut self, durability: Durability) -> Self {
-        self.durability = Some(durability);
-        self
+    pub fn durability(self, durability: Durability) -> Self {
+        Self(Gatherer::new(Pushes { durability: Some(durability), ..self.0.call().clone() }))
     }
 
     /// The queue.
     pub fn queue(&self) -> &Name {
-        &self.queue
+        &self.0.call().queue
     }
 
     /// Pushes a job, unless it was pushed before. Retries within the client's timeout.
@@ -95,8 +109,14 @@ impl Producer {
     /// If the future is dropped, the job may or may not be in the queue; it is safe to push it
     /// again.
     pub async fn push(&self, job: impl Borrow<Job>) -> Result<Pushed, QueueError> {
-        let pushed = self.submit(vec![job.borrow().clone().into_submission()]).await?;
-        match pushed.into_iter().next() {
+        let job = job.borrow().clone().into_submission();
+        // What changes another job, or needs another right, shares its fate with no other push.
+        let pushed = if job.options.if_exists == IfExists::Keep {
+            Some(self.0.ask(job).await?)
+        } else {
+            self.submit(vec![job]).await?.pop()
+        };
+        match pushed {
             Some(pushed) => self.refusal(&pushed).map_or(Ok(pushed), Err),
             None => Err(QueueError::of(Outcome::Pushed(Vec::new()))),
         }
@@ -116,7 +136,7 @@ impl Producer {
         job: impl Borrow<Job>,
         wait: Duration,
     ) -> Result<Option<Finished>, QueueError> {
-        let queue = Queue::new(&self.client, self.queue.as_str())?;
+        let queue = Queue::new(&self.0.call().client, self.queue().as_str())?;
         let mut job = job.borrow().clone();
         if !job.has_retention() && queue.settings().await?.retention_ms.is_none() {
             job = job.retention(Duration::from_millis(DEFAULT_RETENTION_MS));
@@ -126,7 +146,7 @@ impl Producer {
     }
 
     fn refusal(&self, pushed: &Pushed) -> Option<QueueError> {
-        let queue = || self.queue.clone();
+        let queue = || self.queue().clone();
         Some(match &pushed.status {
             Status::Refused(limit) => QueueError::Full { queue: queue(), limit: limit.clone() },
             Status::Exists(state) => {
@@ -213,7 +233,26 @@ impl Producer {
     ///
     /// # Cancel safety
     /// See [`Self::push`].
-    pub async fn submit(&self, mut jobs: Vec<Submission>) -> Result<Vec<Pushed>, QueueError> {
+    pub async fn submit(&self, jobs: Vec<Submission>) -> Result<Vec<Pushed>, QueueError> {
+        self.0.call().send(jobs).await
+    }
+}
+
+impl ListCall for Pushes {
+    type Item = Submission;
+    type Answer = Pushed;
+
+    fn size(job: &Submission) -> usize {
+        job.size()
+    }
+
+    fn send(&self, jobs: Vec<Submission>) -> BoxFuture<'_, Answers<Pushed>> {
+        self.submit(jobs).boxed()
+    }
+}
+
+impl Pushes {
+    async fn submit(&self, mut jobs: Vec<Submission>) -> Answers<Pushed> {
         fill_delays(&mut jobs);
         let ids: Vec<_> =
             jobs.iter().map(|one| (one.job.id.clone(), one.options.if_exists)).collect();

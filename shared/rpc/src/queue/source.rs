@@ -9,8 +9,10 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::acks::Acks;
 use super::call::{CommandOptions, ask};
 use super::error::QueueError;
+use super::gather::Gatherer;
 use super::guard::JobGuard;
 use crate::client::Client;
 use crate::dial::millis;
@@ -30,6 +32,7 @@ pub(super) struct Source {
     pub(super) client: Client,
     pub(super) queue: Name,
     pub(super) consumer: Name,
+    pub(super) acks: Arc<Gatherer<Acks>>,
     /// Zero: that of the queue.
     pub(super) lease: Duration,
     /// Number of the consumer's abandoned pops that may have leased jobs.
@@ -62,6 +65,8 @@ impl Source {
 
     /// Pops once.
     pub(super) async fn take(&self, max: u32, wait: Duration) -> Result<Taken, QueueError> {
+        // Behind the acknowledgements, which may let further jobs through a limit.
+        self.acks.departure().await;
         let sent = self.client.net().boot_time();
         let (popped, mut unheard) = self.pop(max, wait).await?;
         let jobs = self.still_held(popped.jobs, sent).await?;
@@ -101,7 +106,7 @@ impl Source {
             held = settled;
         }
         let held = jobs.into_iter().zip(held).filter(|(_, held)| *held == Settled::Done);
-        let guard = |(job, _)| JobGuard::new(&self.client, &self.queue, job, lease, sent);
+        let guard = |(job, _)| JobGuard::new(&self.acks, job, lease, sent);
         Ok(held.map(guard).collect())
     }
 

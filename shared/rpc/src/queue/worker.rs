@@ -15,6 +15,7 @@ use super::call::stats;
 use super::consumer::Consumer;
 use super::error::QueueError;
 use super::guard::{Delivered, JobGuard};
+use super::intake::{Intake, Place};
 use super::stop::StopReason;
 
 /// Pause after a failed pop; doubled each time.
@@ -82,6 +83,54 @@ enum WhenEmpty {
     End,
 }
 
+/// The pops of a worker, one at a time.
+struct Pops<'a> {
+    consumer: &'a Consumer,
+    when_empty: WhenEmpty,
+    in_flight: Option<PopInFlight>,
+    pause: Duration,
+    /// The last pop found nothing ready.
+    is_empty: bool,
+    /// A job has ended or gone back since the last pop began, which may have made one ready.
+    has_changed: bool,
+}
+
+impl<'a> Pops<'a> {
+    fn new(consumer: &'a Consumer, when_empty: WhenEmpty) -> Self {
+        let (in_flight, pause) = (None, RETRY_MIN);
+        Self { consumer, when_empty, in_flight, pause, is_empty: false, has_changed: false }
+    }
+
+    const fn is_drained(&self) -> bool {
+        self.is_empty && !self.has_changed
+    }
+
+    /// The jobs of the pop in flight, or of a new one for `room` jobs; never, if there is no reason
+    /// for one. Cancel safe.
+    async fn next(&mut self, room: u32) -> Result<Vec<JobGuard>, QueueError> {
+        if self.in_flight.is_none() && room > 0 && !self.is_drained() {
+            (self.is_empty, self.has_changed) = (false, false);
+            self.in_flight = Some(self.consumer.take(room, self.when_empty));
+        }
+        let Some(pop) = &mut self.in_flight else { return std::future::pending().await };
+        let taken = pop.await;
+        self.in_flight = None;
+        match taken {
+            Ok(jobs) => {
+                (self.is_empty, self.pause) = (jobs.is_none(), RETRY_MIN);
+                Ok(jobs.unwrap_or_default())
+            }
+            Err(error) if error.is_retryable() => {
+                tracing::warn!(%error, "cannot take jobs; retrying");
+                self.in_flight = Some(later(self.pause));
+                self.pause = (self.pause * 2).min(RETRY_MAX);
+                Ok(Vec::new())
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
 impl Consumer {
     /// Runs until [`shutdown`](Consumer::shutdown): pops jobs and calls `handler` for each, with up
     /// to `concurrency` jobs at the same time.
@@ -132,59 +181,46 @@ impl Consumer {
         // Cancels the handlers that are still running after the grace period.
         let hurry = CancellationToken::new();
         let mut working = JoinSet::new();
-        let mut taking: Option<PopInFlight> = None;
-        let mut pause = RETRY_MIN;
-        // A handler that has ended since the last pop began may have made a job ready.
-        let (mut is_empty, mut has_ended) = (false, false);
+        let mut intake = Intake::new(self.options.concurrency, self.prefetch);
+        let mut pops = Pops::new(self, when_empty);
+        let mut stopped = std::pin::pin!(self.stop.cancelled());
         let result = loop {
-            let busy = u32::try_from(working.len()).unwrap_or(u32::MAX);
-            if is_empty && !has_ended {
-                if busy == 0 {
-                    break Ok(());
-                }
-            } else if taking.is_none() && busy < self.options.concurrency {
-                (is_empty, has_ended) = (false, false);
-                taking = Some(self.take(self.options.concurrency - busy, when_empty));
+            while !self.stop.is_cancelled()
+                && let Some((job, place)) = intake.start()
+            {
+                let (handler, delivered) = (Arc::clone(&handler), job.delivered());
+                // The call itself may panic before it returns a future.
+                let handling = tokio::spawn(async move { handler(delivered).await });
+                working.spawn(see_through(job, place, handling, hurry.clone()));
             }
-            let taken = async {
-                match &mut taking {
-                    Some(taking) => taking.await,
-                    None => std::future::pending().await,
-                }
-            };
-            let taken = tokio::select! {
+            if pops.is_drained() && working.is_empty() && intake.is_empty() {
+                break Ok(());
+            }
+            let room = intake.room();
+            tokio::select! {
                 biased;
-                () = self.stop.cancelled() => break Ok(()),
+                () = &mut stopped => break Ok(()),
                 Some(ended) = working.join_next() => {
                     note_end(ended);
-                    has_ended = true;
-                    continue;
+                    pops.has_changed = true;
                 }
-                taken = taken => taken,
-            };
-            taking = None;
-            match taken {
-                Ok(None) => is_empty = true,
-                Ok(Some(jobs)) => {
-                    pause = RETRY_MIN;
-                    start(jobs, &handler, &mut working, &hurry);
-                }
-                Err(error) if error.is_retryable() => {
-                    tracing::warn!(%error, "cannot take jobs; retrying");
-                    taking = Some(later(pause));
-                    pause = (pause * 2).min(RETRY_MAX);
-                }
-                Err(error) => break Err(error),
+                has_returned = intake.changed() => pops.has_changed |= has_returned,
+                jobs = pops.next(room) => match jobs {
+                    Ok(jobs) => intake.add(jobs),
+                    Err(error) => break Err(error),
+                },
             }
         };
-        drop(taking);
+        drop(pops);
+        intake.give_back();
         self.finish(working, &hurry).await;
+        drop(tokio::time::timeout(GIVING_BACK, intake.given_back()).await);
         drop(tokio::time::timeout(self.options.grace, self.given_back()).await);
         result
     }
 
     fn take(&self, max: u32, when_empty: WhenEmpty) -> PopInFlight {
-        let (consumer, max) = (self.clone(), max.min(1_000));
+        let consumer = self.clone();
         Box::pin(async move {
             match when_empty {
                 WhenEmpty::Wait => consumer.next_batch(max, Duration::MAX).await.map(Some),
@@ -225,24 +261,6 @@ impl Consumer {
     }
 }
 
-/// Calls the handler for each job, in a task of its own.
-fn start<H, F>(
-    jobs: Vec<JobGuard>,
-    handler: &Arc<H>,
-    working: &mut JoinSet<()>,
-    hurry: &CancellationToken,
-) where
-    H: Fn(Delivered) -> F + Send + Sync + 'static,
-    F: Future<Output = Result<(), Failure>> + Send + 'static,
-{
-    for job in jobs {
-        let (handler, delivered) = (Arc::clone(handler), job.delivered());
-        // The call itself may panic before it returns a future.
-        let handling = tokio::spawn(async move { handler(delivered).await });
-        working.spawn(see_through(job, handling, hurry.clone()));
-    }
-}
-
 /// Returns no jobs, after a pause.
 fn later(pause: Duration) -> PopInFlight {
     tokio::time::sleep(pause).map(|()| Ok(Some(Vec::new()))).boxed()
@@ -257,6 +275,7 @@ fn note_end(ended: Result<(), JoinError>) {
 /// Waits for the handler, and reports the result of the job.
 async fn see_through(
     job: JobGuard,
+    mut place: Place,
     handling: JoinHandle<Result<(), Failure>>,
     hurry: CancellationToken,
 ) {
@@ -287,6 +306,9 @@ async fn see_through(
             };
         }
     };
+    if matches!(said, Ok(Ok(()))) {
+        place.done();
+    }
     // Giving up at once would cancel the acknowledgement of a job that is done.
     let too_late = hurry.cancelled().then(|()| tokio::time::sleep(LAST_WORD));
     tokio::select! {

@@ -249,6 +249,8 @@ impl Task {
                 Some(()) = confirming.next(), if !confirming.is_empty() => {}
                 request = self.asks.recv(), if in_flight.len() < IN_FLIGHT && !self.closed => match request {
                     Some(request) => {
+                        // A pop that came with an ack has a task of its own, and is a step behind.
+                        tokio::task::yield_now().await;
                         let (long, short): (Vec<Job>, Vec<Job>) =
                             self.collect(request).into_iter().partition(Job::is_long);
                         for jobs in [short, long].into_iter().filter(|jobs| !jobs.is_empty()) {

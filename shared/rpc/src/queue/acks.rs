@@ -1,0 +1,39 @@
+//! Acknowledgements, which the jobs of one consumer send together.
+
+use dsync_core::name::Name;
+use dsync_core::queue::{Command, Outcome, Receipt, Settled};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::call::{CommandOptions, ask};
+use super::error::QueueError;
+use super::gather::{Answers, ListCall};
+use crate::client::Client;
+
+/// The token of a receipt, and the length of its id.
+const RECEIPT_BYTES: usize = 16;
+
+/// Where acknowledgements go.
+pub(super) struct Acks {
+    pub(super) client: Client,
+    pub(super) queue: Name,
+}
+
+impl ListCall for Acks {
+    type Item = Receipt;
+    type Answer = Settled;
+
+    fn size(receipt: &Receipt) -> usize {
+        receipt.id.as_str().len() + RECEIPT_BYTES
+    }
+
+    fn send(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Answers<Settled>> {
+        let count = receipts.len();
+        let command = Command::Ack { receipts };
+        let answers = move |asked: Result<_, QueueError>| match asked? {
+            (Outcome::Settled(all), _) if all.len() == count => Ok(all),
+            (other, _) => Err(QueueError::of(other)),
+        };
+        ask(&self.client, &self.queue, command, CommandOptions::default()).map(answers).boxed()
+    }
+}

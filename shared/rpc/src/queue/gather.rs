@@ -1,0 +1,281 @@
+//! Sends what many tasks ask for at the same moment as one command.
+//!
+//! Nothing waits for company: a request is sent at once, unless earlier calls are still in flight.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_core::queue::{BATCH_BYTES_MAX, BATCH_MAX};
+use dsync_core::{Code, Effect, Fault};
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, oneshot};
+
+use super::error::QueueError;
+
+/// Calls in flight before requests wait: one is executed while the other travels.
+const IN_FLIGHT: usize = 2;
+/// Longest wait for earlier calls: if they hang, later ones must not use up their time too.
+const PATIENCE: Duration = Duration::from_millis(20);
+
+/// A command that takes a list, and answers for each item.
+pub(super) trait ListCall: Send + Sync + 'static {
+    type Item: Clone + Send + Sync;
+    type Answer: Send;
+
+    /// The bytes of an item in a request, or more.
+    fn size(item: &Self::Item) -> usize;
+
+    /// Gives one answer for each item, in their order.
+    fn send(&self, items: Vec<Self::Item>) -> BoxFuture<'_, Answers<Self::Answer>>;
+}
+
+pub(super) type Answers<T> = Result<Vec<T>, QueueError>;
+type Reply<C> = oneshot::Sender<Result<<C as ListCall>::Answer, QueueError>>;
+type Request<C> = (<C as ListCall>::Item, Reply<C>);
+
+/// Gathers the items of one kind of command for one queue.
+pub(super) struct Gatherer<C: ListCall> {
+    call: C,
+    /// While there are any, one task is on its way to send them.
+    waiting: Mutex<Vec<Request<C>>>,
+    turns: Semaphore,
+    left: Notify,
+}
+
+impl<C: ListCall> fmt::Debug for Gatherer<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Gatherer").finish_non_exhaustive()
+    }
+}
+
+impl<C: ListCall> Gatherer<C> {
+    pub(super) fn new(call: C) -> Arc<Self> {
+        let turns = Semaphore::new(IN_FLIGHT);
+        Arc::new(Self { call, waiting: Mutex::default(), turns, left: Notify::new() })
+    }
+
+    /// The call, for items that must go alone.
+    pub(super) const fn call(&self) -> &C {
+        &self.call
+    }
+
+    /// Sends an item with those of other tasks.
+    ///
+    /// # Cancel safety
+    /// An item that still waits is not sent. A call goes on while somebody waits for its answer.
+    pub(super) async fn ask(self: &Arc<Self>, item: C::Item) -> Result<C::Answer, QueueError> {
+        let (reply, answer) = oneshot::channel();
+        let is_first = {
+            let mut waiting = self.waiting.lock();
+            waiting.push((item, reply));
+            waiting.len() == 1
+        };
+        if is_first {
+            // A task of its own, because this caller may give up while the others still wait.
+            drop(tokio::spawn(Departure { of: Arc::clone(self), has_left: false }.run()));
+        }
+        answer.await.unwrap_or_else(|_| Err(Fault::unknown("the call was abandoned").into()))
+    }
+
+    /// Returns when the items that wait now are being sent, so that a request can follow them in
+    /// the same write.
+    pub(super) async fn departure(&self) {
+        let left = self.left.notified();
+        if !self.waiting.lock().is_empty() {
+            left.await;
+        }
+    }
+
+    async fn send(&self, mut requests: Vec<Request<C>>) {
+        if requests.len() == 1 {
+            if let Some(only) = requests.pop() {
+                self.send_alone(only).await;
+            }
+            return;
+        }
+        let (items, mut replies): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
+        let deserted = async {
+            for reply in &mut replies {
+                reply.closed().await;
+            }
+        };
+        let answers = tokio::select! {
+            biased;
+            answers = self.call.send(items.clone()) => answers,
+            () = deserted => return,
+        };
+        match answers {
+            Ok(answers) => {
+                for (reply, answer) in replies.into_iter().zip(answers) {
+                    drop(reply.send(Ok(answer)));
+                }
+            }
+            Err(error) if may_be_about_one(&error) => {
+                join_all(items.into_iter().zip(replies).map(|one| self.send_alone(one))).await;
+            }
+            Err(error) => {
+                for reply in replies {
+                    drop(reply.send(Err(error.clone())));
+                }
+            }
+        }
+    }
+
+    async fn send_alone(&self, (item, mut reply): Request<C>) {
+        let answers = tokio::select! {
+            biased;
+            () = reply.closed() => return,
+            answers = self.call.send(vec![item]) => answers,
+        };
+        if let Some(answer) = answers.map(|mut answers| answers.pop()).transpose() {
+            drop(reply.send(answer));
+        }
+    }
+}
+
+/// The duty to send what waits.
+struct Departure<C: ListCall> {
+    of: Arc<Gatherer<C>>,
+    has_left: bool,
+}
+
+impl<C: ListCall> Departure<C> {
+    async fn run(mut self) {
+        let of = Arc::clone(&self.of);
+        let _turn = tokio::time::timeout(PATIENCE, of.turns.acquire()).await;
+        join_all(parts::<C>(self.take()).into_iter().map(|part| of.send(part))).await;
+    }
+
+    fn take(&mut self) -> Vec<Request<C>> {
+        self.has_left = true;
+        let requests = std::mem::take(&mut *self.of.waiting.lock());
+        self.of.left.notify_waiters();
+        requests
+    }
+}
+
+impl<C: ListCall> Drop for Departure<C> {
+    /// If its runtime ends, callers on other runtimes must not wait for ever.
+    fn drop(&mut self) {
+        if !self.has_left {
+            drop(self.take());
+        }
+    }
+}
+
+/// The requests that somebody still waits for, in lists that fit into a command.
+fn parts<C: ListCall>(requests: Vec<Request<C>>) -> Vec<Vec<Request<C>>> {
+    let (mut parts, mut bytes) = (Vec::<Vec<_>>::new(), 0);
+    for request in requests.into_iter().filter(|(_, reply)| !reply.is_closed()) {
+        let size = C::size(&request.0);
+        match parts.last_mut() {
+            Some(part) if part.len() < BATCH_MAX && bytes + size <= BATCH_BYTES_MAX => {
+                bytes += size;
+                part.push(request);
+            }
+            _ => {
+                bytes = size;
+                parts.push(vec![request]);
+            }
+        }
+    }
+    parts
+}
+
+/// Whether nothing was done, for a reason that a single item may have given.
+fn may_be_about_one(error: &QueueError) -> bool {
+    let QueueError::Fault(Fault { code, effect: Effect::None, .. }) = error else { return false };
+    matches!(code, Code::InvalidArgument | Code::LimitReached | Code::Incompatible)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    const INVALID: usize = 13;
+    const DOUBTFUL: usize = 14;
+    const HANGS: usize = 15;
+
+    /// Doubles numbers, which are also their sizes, in a millisecond; remembers its calls.
+    #[derive(Default)]
+    struct Double(Mutex<Vec<Vec<usize>>>);
+
+    impl ListCall for Double {
+        type Item = usize;
+        type Answer = usize;
+
+        fn size(item: &usize) -> usize {
+            *item
+        }
+
+        fn send(&self, items: Vec<usize>) -> BoxFuture<'_, Answers<usize>> {
+            self.0.lock().push(items.clone());
+            let time = Duration::from_millis(if items.contains(&HANGS) { 60_000 } else { 1 });
+            let answers = if items.contains(&INVALID) {
+                Err(Fault::new(Code::InvalidArgument, "invalid").into())
+            } else if items.contains(&DOUBTFUL) {
+                Err(Fault::unknown("no answer").into())
+            } else {
+                Ok(items.iter().map(|item| item * 2).collect())
+            };
+            sleep(time).map(|()| answers).boxed()
+        }
+    }
+
+    async fn ask_all(items: &[usize]) -> (Vec<Option<usize>>, Vec<Vec<usize>>) {
+        let gatherer = Gatherer::new(Double::default());
+        let answers = join_all(items.iter().map(|item| gatherer.ask(*item))).await;
+        let calls = gatherer.call.0.lock().clone();
+        (answers.into_iter().map(Result::ok).collect(), calls)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_of_one_moment_share_a_call_and_get_their_own_answers() {
+        let (answers, calls) = ask_all(&[1, 2, 3]).await;
+        assert_eq!((answers, calls), (vec![Some(2), Some(4), Some(6)], vec![vec![1, 2, 3]]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_is_full_by_number_or_by_bytes() {
+        let lengths = |calls: Vec<Vec<usize>>| calls.iter().map(Vec::len).collect::<Vec<_>>();
+        assert_eq!(lengths(ask_all(&[1; 2_001]).await.1), [1_000, 1_000, 1]);
+        assert_eq!(lengths(ask_all(&[BATCH_BYTES_MAX / 2; 3]).await.1), [2, 1]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_invalid_item_fails_alone_but_a_call_in_doubt_is_not_repeated() {
+        assert_eq!(ask_all(&[1, INVALID, 3]).await.0, [Some(2), None, Some(6)]);
+        assert_eq!(ask_all(&[1, DOUBTFUL]).await, (vec![None, None], vec![vec![1, DOUBTFUL]]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_caller_that_gives_up_takes_only_its_own_item_along() {
+        let gatherer = Gatherer::new(Double::default());
+        assert!(gatherer.ask(1).now_or_never().is_none());
+        assert_eq!(gatherer.ask(2).await, Ok(4));
+        assert_eq!(*gatherer.call.0.lock(), [[2]]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_that_hang_delay_the_next_only_briefly_and_end_with_their_callers() {
+        let gatherer = Gatherer::new(Double::default());
+        let mut hanging = Vec::new();
+        for _ in 0..IN_FLIGHT {
+            let mut asking = gatherer.ask(HANGS).boxed();
+            assert!(futures::poll!(&mut asking).is_pending());
+            gatherer.departure().await;
+            hanging.push(asking);
+        }
+        let begun = Instant::now();
+        assert_eq!(gatherer.ask(1).await, Ok(2));
+        assert_eq!(begun.elapsed(), PATIENCE + Duration::from_millis(1));
+        drop(hanging);
+        sleep(PATIENCE).await;
+        assert_eq!(gatherer.turns.available_permits(), IN_FLIGHT);
+    }
+}

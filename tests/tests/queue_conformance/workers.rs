@@ -1,0 +1,79 @@
+//! Requests that the tasks of one program share, and jobs that a worker fetches ahead.
+
+use std::sync::Arc;
+
+use dsync::queue::{ConsumerOptions, Job, QueueError, State, Status};
+use dsync_core::Code;
+use futures::future::join_all;
+use tokio::sync::{Notify, mpsc};
+
+use crate::cluster::{Deployment, SOON};
+use crate::library::{Library, consumer, job};
+
+pub(crate) async fn pushes_of_many_tasks_keep_their_own_answers(place: &Deployment) {
+    let it = Library::of(place);
+    let push_all = async |jobs: &[Job]| {
+        let answers = join_all(jobs.iter().map(|job| it.producer.push(job))).await;
+        let status = |answer: Result<dsync::queue::Pushed, _>| match answer {
+            Ok(pushed) => Ok((pushed.id.to_string(), pushed.status)),
+            Err(QueueError::Fault(fault)) => Err(fault.code),
+            Err(other) => panic!("{other}"),
+        };
+        answers.into_iter().map(status).collect::<Vec<_>>()
+    };
+    let created = |id: &str| Ok((id.to_owned(), Status::Created));
+    let again = Ok(("a".to_owned(), Status::Duplicate(State::Ready)));
+    let answers = push_all(&[job("a", ""), job("b", ""), job("a", "")]).await;
+    assert_eq!(answers, [created("a"), created("b"), again]);
+    let answers = push_all(&[job("c", ""), job("d", "").header("", "no name"), job("e", "")]).await;
+    assert_eq!(answers, [created("c"), Err(Code::InvalidArgument), created("e")]);
+    let large: Vec<_> = (0..4).map(|_| Job::new(vec![7; 500_000])).collect();
+    assert!(push_all(&large).await.iter().all(Result::is_ok));
+    assert_eq!(place.at(0).counts().await, [8, 0, 0, 0]);
+}
+
+pub(crate) async fn acks_of_many_tasks_keep_their_own_answers(place: &Deployment) {
+    let it = Library::of(place);
+    it.producer.push_many(&[job("a", ""), job("b", ""), job("c", "")]).await.unwrap();
+    let jobs = it.consumer.next_batch(3, SOON).await.unwrap();
+    let taken_away = jobs[1].receipt().clone();
+    it.queue.force_release("b", "a test").await.unwrap();
+    let answers = join_all(jobs.into_iter().map(|job| job.ack())).await;
+    assert_eq!(answers, [Ok(()), Err(QueueError::Stale { receipt: taken_away }), Ok(())]);
+    assert_eq!(place.at(0).counts().await, [1, 0, 0, 0]);
+}
+
+pub(crate) async fn jobs_that_were_fetched_ahead_go_back_in_order(place: &Deployment) {
+    let it = Library::of(place);
+    let jobs: Vec<_> = (0..60).map(|n| job(&n.to_string(), "")).collect();
+    it.producer.push_many(&jobs).await.unwrap();
+    let worker = consumer(place, 1, ConsumerOptions::new("eager")).prefetch(8);
+    let (go_on, (started, mut starts)) = (Arc::new(Notify::new()), mpsc::unbounded_channel());
+    let waits_for = Arc::clone(&go_on);
+    let working = worker.run(move |job| {
+        started.send(job.id().to_string()).unwrap();
+        let go_on = Arc::clone(&waits_for);
+        async move {
+            if job.id().as_str() == "40" {
+                go_on.notified().await;
+            }
+            Ok(())
+        }
+    });
+    let watching = async {
+        for n in 0..=40 {
+            assert_eq!(starts.recv().await, Some(n.to_string()));
+        }
+        // The slow job keeps none from others, and those before it are acknowledged meanwhile.
+        let is_alone = async || (place.at(0).counts().await == [19, 0, 1, 0]).then_some(());
+        place.cluster.wait_until("the return of the other jobs", is_alone).await;
+        worker.shutdown();
+        go_on.notify_one();
+    };
+    tokio::join!(working, watching).0.unwrap();
+    let rest = it.consumer.next_batch(100, SOON).await.unwrap();
+    let rest: Vec<_> = rest.iter().map(|job| (job.id().to_string(), job.attempt())).collect();
+    assert_eq!(rest, (41..60).map(|n| (n.to_string(), 1)).collect::<Vec<_>>());
+    let stats = place.at(0).stats().await;
+    assert!(stats.totals.delivered > 60, "some were fetched ahead: {stats:?}");
+}
