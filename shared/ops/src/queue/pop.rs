@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Delivery, Outcome, Popped, Receipt};
+use dsync_core::queue::{BATCH_MAX, Command, Delivery, Outcome, Popped, Receipt};
+use futures::future::join;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -13,6 +14,7 @@ use serde_json::{Map, Value};
 use super::job::{Payload, headers};
 use super::repetition;
 use super::service::execute_as;
+use super::settle::{QueueReceipt, acknowledge};
 use crate::view::{Table, View};
 use crate::{Answer, Backend, Call, Error, Operation, Parameters, Result, Route, human, parse};
 
@@ -45,6 +47,9 @@ pub struct Pop {
     /// Name of this consumer, shown to others [default: the caller's token and address]
     #[arg(skip)]
     pub owner: Option<Name>,
+    /// Receipts of jobs that are done, at most 1000: they are acknowledged on the way, also if the pop fails
+    #[arg(skip)]
+    pub done: Vec<Receipt>,
 }
 
 impl Operation for Pop {
@@ -65,10 +70,15 @@ impl Operation for Pop {
             ack: self.ack,
             consumer: self.owner.map_or_else(|| backend.default_owner(), Ok)?,
         };
-        let reply = execute_as(backend, &self.queue, command, call, None).await?;
+        if self.done.len() > BATCH_MAX {
+            return Err(Error::usage(format!("done has more than {BATCH_MAX} receipts")));
+        }
+        let acks = acknowledge(backend, &self.queue, self.done);
+        let (done, reply) = join(acks, execute_as(backend, &self.queue, command, call, None)).await;
+        let reply = reply?;
         let Outcome::Popped(popped) = &reply.outcome else { return Err(reply.unexpected()) };
         repetition::check_pop(&self.queue, self.max, self.ack, popped)?;
-        Ok(QueueJobList::of(&self.queue, popped))
+        Ok(QueueJobList { done, ..QueueJobList::of(&self.queue, popped) })
     }
 }
 
@@ -82,6 +92,9 @@ pub struct QueueJobList {
     pub next_ms: Option<u64>,
     /// If the queue is paused: the reason.
     pub paused: Option<String>,
+    /// The result for each receipt of `done`; missing if they are not confirmed, and should be acknowledged again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    done: Option<Vec<QueueReceipt>>,
     /// The receipts of the jobs.
     #[serde(skip)]
     pub receipts: Vec<Receipt>,
@@ -132,6 +145,7 @@ impl QueueJobList {
             queue: queue.to_string(),
             next_ms: popped.next_ms,
             paused: popped.paused.clone(),
+            done: None,
             receipts: popped.jobs.iter().map(|job| job.receipt.clone()).collect(),
         }
     }

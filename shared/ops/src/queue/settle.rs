@@ -209,6 +209,19 @@ impl Receipts {
     }
 }
 
+/// Acknowledges jobs beside another command; `None`: there are none, or nothing is confirmed.
+pub(super) async fn acknowledge(
+    backend: &dyn Backend,
+    queue: &Name,
+    receipts: Vec<Receipt>,
+) -> Option<Vec<QueueReceipt>> {
+    if receipts.is_empty() {
+        return None;
+    }
+    let all = Receipts { queue: queue.clone(), receipts };
+    Some(all.settle(backend, "ack", &|receipts| Command::Ack { receipts }).await.ok()?.items)
+}
+
 /// The result for each receipt, in their order.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct QueueReceiptList {

@@ -9,7 +9,7 @@ import json
 import math
 import threading
 import weakref
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Optional
 
 from . import _batch
@@ -127,6 +127,8 @@ class Job:
         # The nodes have refused to go on with it, and were not yet asked why; and what they have said.
         self._is_unexplained = False
         self._cause: Optional[type[JobLost]] = None
+        # Takes over the acknowledgement at the end of its block.
+        self._on_success: Optional[Callable[[Job], None]] = None
 
     @property
     def text(self) -> str:
@@ -220,6 +222,10 @@ class Job:
             return
         if error is not None:
             self._fail(error)
+        elif self._verdict is None and self._on_success:
+            self._verdict = "ack", {}
+            self._on_success(self)
+            return
         verb, more = self._verdict or ("ack", {})
         settle(self._queue, verb, [self], **more)
 
@@ -290,14 +296,20 @@ def settle(queue: Queue, verb: str, jobs: Sequence[Job], limits: Optional[Limits
     except Error as error:
         for job, item, verdict in zip(jobs, error.items, earlier):
             if item["result"] in _batch.DONE:
-                _is_settled(job)
+                confirmed(job)
             elif item["result"] == "stale" and not job._settled:
                 job.lost.set()
             elif error.status in (400, 413) or error.code in ("incompatible", "limit_reached"):
                 job._verdict = verdict
         raise
     for job in jobs:
-        _is_settled(job)
+        confirmed(job)
+
+
+def confirmed(job: Job) -> None:
+    """The queue has heard what became of it."""
+    job._settled, job._lost.lease = True, None
+    job._delivery.rest()
 
 
 def tell(queue: Queue, verb: str, jobs: Sequence[Job], limits: Limits, **more: Any) -> None:
@@ -322,11 +334,6 @@ def _described(error: BaseException) -> str:
 
 def _is_open(job: Optional[Job]) -> bool:
     return job is not None and not job._settled and not job._lost.was_set()
-
-
-def _is_settled(job: Job) -> None:
-    job._settled, job._lost.lease = True, None
-    job._delivery.rest()
 
 
 def _check_process(job: Job) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Optional
 
@@ -37,11 +38,17 @@ class Taking:
         self._unanswered = key
         #: Whether the last pop found the queue paused, and so did not wait.
         self.is_paused = False
+        #: The receipts that the last pop has acknowledged.
+        self.acknowledged: set[str] = set()
 
-    def take(self, wait: float) -> list[Job]:
+    def take(self, wait: float, most: Optional[int] = None, done: Sequence[Job] = ()) -> list[Job]:
+        """`most` replaces the number of jobs, unless this repeats a pop. The jobs that are `done` are acknowledged, if the
+        node can do that."""
         client = self._queue.client
+        if most is not None and self._unanswered is None:
+            self._most = most
         try:
-            jobs = self._pop(wait, self._limits)
+            jobs = self._pop(wait, self._limits, done)
             if jobs and jobs[0]._delivery.lease.is_short:
                 jobs[0]._delivery.renew(at_least=client.timeout)
         except Error as error:
@@ -62,19 +69,20 @@ class Taking:
                 settle(self._queue, "release", self._pop(0, limits), limits)
             self._unanswered = None
 
-    def _pop(self, wait: float, limits: Limits) -> list[Job]:
+    def _pop(self, wait: float, limits: Limits, done: Sequence[Job] = ()) -> list[Job]:
         is_repetition = self._unanswered is not None
         self._unanswered = self._unanswered or new_id()
         lease_ms = None if self._lease is None else ms(self._lease)
         given = {"max": self._most, "wait_ms": ms(wait), "lease_ms": lease_ms, "owner": self._owner}
-        request = post("queue/pop", self._queue.name, **given)
+        request = post("queue/pop", self._queue.name, done=[job.receipt for job in done] or None, **given)
         sent = now()
         try:
-            answer = self._queue.client._call(replace(request, key=self._unanswered, wait=wait), limits)
+            answer = self._queue.client._call(replace(request, key=self._unanswered, wait=wait, optional=("done",)), limits)
         except Error as error:
             if error.outcome == "none" and not is_repetition:
                 self._unanswered = None
             raise
+        self.acknowledged = {one["receipt"] for one in answer.get("done", ()) if one["result"] == "done"}
         self.is_paused = answer["paused"] is not None
         left = min((item["lease_ms"] / 1000 for item in answer["items"]), default=0.0)
         length = max(left, RENEWAL_MIN) if self._lease is None else self._lease

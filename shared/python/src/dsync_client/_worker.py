@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, NoReturn, Optional
 from ._clock import CLEAN_UP, now
 from ._errors import Error, JobCancelled, JobLost, JobTimedOut, is_missing, log
 from ._handler import Handler, Unfit
+from ._intake import Intake
 from ._job import Job
 from ._request import get
-from ._retry import Limits
+from ._retry import Limits, brief
 from ._signals import Signals, interruption, is_stop
-from ._taking import Taking
 
 if TYPE_CHECKING:
     from ._queue import Queue
@@ -35,15 +35,16 @@ class Worker:
     """The calling thread is one of its threads, so that with one the function runs where `work` was called."""
 
     def __init__(
-        self, queue: Queue, function: Callable[[Job], object], taking: Callable[[], Taking], drain: bool, stop: threading.Event
+        self, queue: Queue, function: Callable[[Job], object], intake: Callable[[], Intake], drain: bool, stop: threading.Event
     ) -> None:
-        self._queue, self._function, self._taking, self._drain, self._stop = queue, function, taking, drain, stop
+        self._queue, self._function, self._intake, self._drain, self._stop = queue, function, intake, drain, stop
         self._signals = Signals(wanted=False)
         self._pid = os.getpid()
         self._caller = threading.current_thread()
         self._others: list[threading.Thread] = []
         self._running: dict[threading.Thread, Job] = {}
         self._handlers: list[Handler] = []
+        self._intakes: dict[threading.Thread, Intake] = {}
         # Why it ends: no job can be taken or done, now or later.
         self._failures: list[BaseException] = []
         self._abandoned = self._ended = False
@@ -102,11 +103,21 @@ class Worker:
 
     def _work(self, handler: Handler) -> None:
         self._handlers.append(handler)
-        taking, wait, pause = self._taking(), 0.0 if self._drain else IDLE, 0.1
+        intake = self._intakes[threading.current_thread()] = self._intake()
+        try:
+            self._serve(handler, intake)
+            intake.flush(brief(self._queue.client.timeout) if self._abandoned else None)
+        except BaseException:
+            intake.flush(brief(self._queue.client.timeout))
+            raise
+        intake.taking.withdraw()
+
+    def _serve(self, handler: Handler, intake: Intake) -> None:
+        wait, pause = 0.0 if self._drain else IDLE, 0.1
         while not self._is_stopping():
             try:
-                jobs = taking.take(wait)
-                if self._drain and not jobs and not self._has_ready():
+                job = intake.take(wait)
+                if self._drain and not job and not self._has_ready():
                     break
             except Error as error:
                 if self._drain or not error.retryable:
@@ -118,12 +129,14 @@ class Worker:
                 continue
             pause = 0.1
             if self._drain:
-                wait = 0.0 if jobs else LIMITED
-            elif taking.is_paused:
+                wait = 0.0 if job else LIMITED
+            elif intake.taking.is_paused:
                 self._sleep(1.0)
-            for job in jobs:
-                self._do(handler, job)
-        taking.withdraw()
+            if job:
+                try:
+                    self._do(handler, job, intake)
+                finally:
+                    job._delivery.let_go()
 
     def _has_ready(self) -> bool:
         """A pop also finds nothing while a limit of the queue holds jobs back."""
@@ -136,7 +149,7 @@ class Worker:
             raise
         return bool(stats["ready"]) and stats["paused"] is None
 
-    def _do(self, handler: Handler, job: Job) -> None:
+    def _do(self, handler: Handler, job: Job, intake: Intake) -> None:
         if self._is_stopping():
             self._give_back(job)
             return
@@ -144,6 +157,7 @@ class Worker:
         try:
             with job:
                 self._call(handler, job)
+                intake.ran(job)
         except (JobCancelled, JobTimedOut) as error:
             log.warning("%s", error)
         except JobLost as error:
@@ -181,9 +195,10 @@ class Worker:
         until = now() + grace
         while not self._ended and now() < until:
             time.sleep(GLANCE)
-        if not self._ended and self._running:
+        owing = [thread for thread, intake in list(self._intakes.items()) if intake.has_jobs]
+        if not self._ended and (self._running or owing):
             self._abandon()
-            if self._caller in self._running and not self._ended:
+            if (self._caller in self._running or self._caller in owing) and not self._ended:
                 self._signals.repeat()
             self._cancel()
 
@@ -201,7 +216,9 @@ class Worker:
                 job.lost.set()
         for job in jobs:
             if not self._give_back(job):
-                break
+                return
+        for intake in list(self._intakes.values()):
+            intake.flush(brief(self._queue.client.timeout))
 
     def _give_back(self, job: Job) -> bool:
         """False if no node has answered."""
