@@ -1,4 +1,4 @@
-//! Figures of the queue service: `queue_measure rate|wake|waiters|ready STORE …`.
+//! Figures of the queue service: `queue_measure wake|waiters|ready STORE …`.
 //!
 //! Run by `tests/bench`, in a release build. Each run has a cluster (and a Redis) of its own, and
 //! prints one line per figure.
@@ -9,8 +9,6 @@
 mod deployment;
 #[path = "queue_measure/load.rs"]
 mod load;
-#[path = "queue_measure/rate.rs"]
-mod rate;
 #[path = "queue_measure/ready.rs"]
 mod ready;
 #[path = "queue_measure/wait.rs"]
@@ -31,11 +29,6 @@ async fn main() {
         _ => usage(),
     };
     match word(0) {
-        Some("rate") => {
-            let clients = number(2, 64);
-            let connections = number(5, clients);
-            rate::run(store, (clients, connections), number(3, 5), number(4, 1)).await;
-        }
         Some("wake") => wait::wake(store, number(2, 200)).await,
         Some("waiters") => wait::waiters(store, number(2, 1_000), number(3, 1)).await,
         Some("ready") => ready::run(store, number(2, 1_000_000), number(3, 5)).await,
@@ -45,8 +38,7 @@ async fn main() {
 
 fn usage() -> ! {
     println!(
-        "usage: queue_measure rate    redis|raft [CLIENTS] [SECONDS] [BATCH] [CONNECTIONS]\n       \
-         queue_measure wake    redis|raft [ROUNDS]\n       \
+        "usage: queue_measure wake    redis|raft [ROUNDS]\n       \
          queue_measure waiters redis|raft [WAITERS] [QUEUES]\n       \
          queue_measure ready   redis|raft [JOBS] [SECONDS]"
     );

@@ -20,9 +20,11 @@ pub(crate) enum Bench {
     Lock(BenchLock),
     /// Measure the job queue
     ///
-    /// Each client pushes jobs into a queue that all clients share, pops as many, and acknowledges
-    /// them, in a loop; push, pop and ack of one job are one operation, and its latency is that of
-    /// the whole cycle. The queue is used by nothing else, and is purged at the end.
+    /// Each client pushes jobs into a queue that all clients share, and waits until workers have got
+    /// as many, in a loop; push, pop and ack of one job are one operation. Each connection has a
+    /// producer and a worker of the Rust library, which gather their requests. --plain: each client
+    /// pushes, pops and acknowledges by three calls of its own, and the latency includes the ack.
+    /// The queue is used by nothing else, and is deleted at the end.
     #[command(
         before_help = "Example:\n  dsctl bench queue --clients 32 --duration 10s --size 200 --batch 10"
     )]
@@ -63,7 +65,13 @@ pub(crate) struct BenchQueue {
     /// Size of each payload in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 200, value_parser = clap::value_parser!(u32).range(0..=524_288), allow_negative_numbers = true)]
     pub(crate) size: u32,
-    /// Jobs per push, pop and ack
+    /// Three calls for each cycle, as a client without the library makes them
+    #[arg(long)]
+    pub(crate) plain: bool,
+    /// With --plain: spread the cycles over this many queues
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "plain", value_parser = clap::value_parser!(u32).range(1..=10_000), allow_negative_numbers = true)]
+    pub(crate) queues: u32,
+    /// Jobs of one cycle
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000), allow_negative_numbers = true)]
     pub(crate) batch: u32,
     /// Limits: maximum p50=, p99= and errors=, minimum rate=; exit code 1 when missed

@@ -7,6 +7,7 @@ mod pairs;
 mod queue;
 mod sessions;
 pub(crate) mod view;
+mod workers;
 
 use std::cell::RefCell;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use dsync_core::queue::{
     Backoff, Command, DEFAULT_LEASE_MS, JobId, NewJob, Outcome, Pushed, Receipt, Settled,
 };
 use dsync_core::{Code, Fault};
-use futures::stream::FuturesUnordered;
+use futures::StreamExt as _;
 
 use crate::ctx::random_id;
 use crate::error::{Failure, Result};
@@ -18,7 +18,8 @@ use crate::signals::Signals;
 
 use super::args::BenchQueue;
 use super::counters::Report;
-use super::{CLEANUP_TIMEOUT, Ctx, Measured, spread};
+use super::workers::Workers;
+use super::{CLEANUP_TIMEOUT, Ctx, Measured, TOGETHER, spread};
 
 /// Maximum wait for a job when other clients were faster.
 const WAIT: Duration = Duration::from_secs(1);
@@ -26,6 +27,8 @@ const WAIT: Duration = Duration::from_secs(1);
 /// What all clients share.
 struct Plan {
     queue: Name,
+    /// With `--queues`: all but the first.
+    others: Vec<Name>,
     consumer: Name,
     payload: Vec<u8>,
     batch: u32,
@@ -36,31 +39,61 @@ struct Plan {
 pub(super) async fn run(args: &BenchQueue, ctx: &Ctx) -> Result<Report> {
     let mut signals = Signals::ending()?;
     let clients = spread(args.run.connections, ctx);
-    let queue = Name::parse("queue", &format!("bench/{:032x}", random_id()))?;
+    let first = format!("bench/{:032x}", random_id());
+    let others = (1..args.queues).map(|at| Name::parse("queue", &format!("{first}/{at}")));
     let plan = Plan {
         consumer: ctx.settings.owner(None)?,
         payload: vec![b'x'; usize::try_from(args.size).unwrap_or(0)],
         batch: args.batch,
         timeout: ctx.settings.timeout,
-        queue,
+        queue: Name::parse("queue", &first)?,
+        others: others.collect::<std::result::Result<_, _>>()?,
     };
     check(&plan)?;
     // The first call finds the node in charge. If there is none, its error is the result.
     let Some(first) = clients.first() else { return Err(Failure::usage("no connections")) };
-    plan.change(first, Command::Resume).await.map_err(Failure::from)?;
+    plan.change(first, &plan.queue, Command::Resume).await.map_err(Failure::from)?;
 
     let measured = Measured::begin(args.run, WAIT + CLEANUP_TIMEOUT);
-    let loops: FuturesUnordered<_> = (0..args.clients)
-        .zip(clients.iter().cycle())
-        .map(|(_, client)| measured.repeat(async || plan.cycle(client).await))
-        .collect();
-    let (left, elapsed) = measured.drive(loops, "jobs", ctx, &mut signals).await;
+    let driven = if args.plain {
+        let loops = (0..args.clients)
+            .zip(clients.iter().cycle())
+            .map(|(_, client)| measured.repeat(async || plan.cycle(client).await));
+        Ok(measured.drive(loops.collect(), "jobs", ctx, &mut signals).await)
+    } else {
+        with_workers(&plan, &clients, args.clients, &measured, (ctx, &mut signals)).await
+    };
     let interrupted = signals.ended_by();
-    measured.give_up(left);
     clean_up(ctx, &plan, first).await;
+    let (left, elapsed) = driven?;
+    measured.give_up(left);
     let report =
         measured.counters.borrow().report("queue", args.clients, args.run.connections, elapsed);
     Ok(Report { interrupted, ..report })
+}
+
+/// Drives so many clients that leave the pops and acks to workers.
+async fn with_workers(
+    plan: &Plan,
+    connections: &[Client],
+    clients: u32,
+    measured: &Measured,
+    (ctx, signals): (&Ctx, &mut Signals),
+) -> std::result::Result<(usize, Duration), Fault> {
+    let used = connections.get(..usize::try_from(clients).unwrap_or(0)).unwrap_or(connections);
+    let names = (plan.queue.as_str(), plan.consumer.as_str());
+    let workers = &Workers::new(used, names, clients * plan.batch, plan.timeout)?;
+    let loops = (0..clients).zip(workers.producers.iter().cycle()).map(|(_, producer)| {
+        measured.repeat(async || workers.cycle(producer, &plan.payload, plan.batch).await)
+    });
+    let mut working = std::pin::pin!(workers.run());
+    let driven = tokio::select! {
+        Err(fault) = &mut working => return Err(fault),
+        driven = measured.drive(loops.collect(), "jobs", ctx, signals) => driven,
+    };
+    workers.stop();
+    drop(tokio::time::timeout(CLEANUP_TIMEOUT, working).await);
+    Ok(driven)
 }
 
 /// Refuses sizes that no node accepts, before the measurement starts.
@@ -68,20 +101,30 @@ fn check(plan: &Plan) -> Result<()> {
     Ok(dsync_core::queue::check(&Command::Push { jobs: plan.jobs() })?)
 }
 
-/// Deletes the queue.
+/// Deletes the queues.
 async fn clean_up(ctx: &Ctx, plan: &Plan, client: &Client) {
-    let purged =
-        tokio::time::timeout(2 * CLEANUP_TIMEOUT, plan.change(client, Command::Delete)).await;
-    if !matches!(purged, Ok(Ok(_))) {
-        ctx.out.note(&format!("{} could not be removed; `dsctl queue delete` does it", plan.queue));
+    let delete = |queue| plan.change(client, queue, Command::Delete);
+    let all = std::iter::once(&plan.queue).chain(&plan.others).map(delete);
+    let mut all = futures::stream::iter(all).buffer_unordered(TOGETHER);
+    loop {
+        match tokio::time::timeout(2 * CLEANUP_TIMEOUT, all.next()).await {
+            Ok(Some(Ok(_))) => {}
+            Ok(None) => return,
+            Ok(Some(Err(_))) | Err(_) => break,
+        }
     }
+    let more = if plan.others.is_empty() { "" } else { " and the queues below it" };
+    let queue = &plan.queue;
+    ctx.out.note(&format!("{queue}{more} could not be removed; `dsctl queue delete` does it"));
 }
 
 impl Plan {
     /// Pushes, pops and acknowledges one batch. Returns the number of acknowledged jobs, which can
     /// differ from the number of pushed ones, because the clients share the queue.
     async fn cycle(&self, client: &Client) -> std::result::Result<usize, Fault> {
-        match self.change(client, Command::Push { jobs: self.jobs() }).await? {
+        let queue = self.others.get(rand::random_range(0..=self.others.len()));
+        let queue = queue.unwrap_or(&self.queue);
+        match self.change(client, queue, Command::Push { jobs: self.jobs() }).await? {
             Outcome::Pushed(all) if all.iter().all(|one| *one == Pushed::Created) => {}
             other => return Err(unlike("push", &other)),
         }
@@ -89,12 +132,12 @@ impl Plan {
         let mut rest = self.batch;
         // The jobs of one batch may not fit into one answer.
         while rest > 0 {
-            let receipts = self.take(client, rest).await?;
+            let receipts = self.take(client, queue, rest).await?;
             if receipts.is_empty() {
                 break;
             }
             rest -= rest.min(u32::try_from(receipts.len()).unwrap_or(rest));
-            match self.change(client, Command::Ack { receipts }).await? {
+            match self.change(client, queue, Command::Ack { receipts }).await? {
                 Outcome::Settled(all) if all.iter().all(|one| *one == Settled::Done) => {
                     acked += all.len();
                 }
@@ -104,7 +147,12 @@ impl Plan {
         Ok(acked)
     }
 
-    async fn take(&self, client: &Client, max: u32) -> std::result::Result<Vec<Receipt>, Fault> {
+    async fn take(
+        &self,
+        client: &Client,
+        queue: &Name,
+        max: u32,
+    ) -> std::result::Result<Vec<Receipt>, Fault> {
         let command = Command::Pop {
             request: random_id(),
             max,
@@ -112,7 +160,7 @@ impl Plan {
             ack: false,
             consumer: self.consumer.clone(),
         };
-        match self.change(client, command).await? {
+        match self.change(client, queue, command).await? {
             Outcome::Popped(popped) => Ok(popped.jobs.into_iter().map(|job| job.receipt).collect()),
             other => Err(unlike("pop", &other)),
         }
@@ -136,11 +184,12 @@ impl Plan {
     async fn change(
         &self,
         client: &Client,
+        queue: &Name,
         command: Command,
     ) -> std::result::Result<Outcome, Fault> {
         let wait = if matches!(command, Command::Pop { .. }) { WAIT } else { Duration::ZERO };
         let wait_ms = human::millis(wait).min(POP_WAIT_MAX_MS);
-        let queue = self.queue.clone();
+        let queue = queue.clone();
         let request = QueueRequest::Do { queue, command, wait_ms, durability: None };
         let options = CallOptions { timeout: self.timeout + wait, ..CallOptions::default() };
         match client.queue(request, options).await?.result? {

@@ -320,6 +320,8 @@ async fn the_bench_measures_and_leaves_nothing() {
     shape::document(&report, "", &fields);
     assert_eq!((&report["what"], &report["errors"]), (&"queue".into(), &0.into()));
     assert!(report["rate"].as_f64().unwrap() > 1.0);
+    let plain = cluster.dsctl(&[&arguments[..], &["--plain", "--queues", "7"]].concat()).await.ok();
+    assert!(plain["rate"].as_f64().unwrap() > 1.0 && plain["errors"] == 0, "{plain}");
     let missed = cluster.dsctl(&[&arguments[..], &["--slo", "rate=1000000000"]].concat()).await;
     missed.expect(1);
     for stats in items(&queue(&cluster, &["stats"]).await.ok()) {

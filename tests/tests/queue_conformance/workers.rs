@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dsync::queue::{ConsumerOptions, Job, QueueError, State, Status};
+use dsync::queue::{ConsumerOptions, Job, JobGuard, QueueError, State, Status};
 use dsync_core::Code;
 use futures::future::join_all;
 use tokio::sync::{Notify, mpsc};
@@ -38,7 +38,7 @@ pub(crate) async fn acks_of_many_tasks_keep_their_own_answers(place: &Deployment
     let jobs = it.consumer.next_batch(3, SOON).await.unwrap();
     let taken_away = jobs[1].receipt().clone();
     it.queue.force_release("b", "a test").await.unwrap();
-    let answers = join_all(jobs.into_iter().map(|job| job.ack())).await;
+    let answers = join_all(jobs.into_iter().map(JobGuard::ack)).await;
     assert_eq!(answers, [Ok(()), Err(QueueError::Stale { receipt: taken_away }), Ok(())]);
     assert_eq!(place.at(0).counts().await, [1, 0, 0, 0]);
 }
@@ -48,10 +48,10 @@ pub(crate) async fn jobs_that_were_fetched_ahead_go_back_in_order(place: &Deploy
     let jobs: Vec<_> = (0..60).map(|n| job(&n.to_string(), "")).collect();
     it.producer.push_many(&jobs).await.unwrap();
     let worker = consumer(place, 1, ConsumerOptions::new("eager")).prefetch(8);
-    let (go_on, (started, mut starts)) = (Arc::new(Notify::new()), mpsc::unbounded_channel());
+    let (go_on, (started, mut starts)) = (Arc::new(Notify::new()), mpsc::channel(100));
     let waits_for = Arc::clone(&go_on);
     let working = worker.run(move |job| {
-        started.send(job.id().to_string()).unwrap();
+        started.try_send(job.id().to_string()).unwrap();
         let go_on = Arc::clone(&waits_for);
         async move {
             if job.id().as_str() == "40" {

@@ -1,0 +1,87 @@
+//! Cycles of jobs as a program makes them with the library: producers, and workers beside them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync::Client;
+use dsync::queue::{Consumer, ConsumerOptions, Job, Producer, QueueError};
+use dsync_core::{Code, Fault};
+use futures::future::try_join_all;
+use tokio::sync::Semaphore;
+
+use super::CLEANUP_TIMEOUT;
+
+/// A producer and a worker for each connection.
+pub(super) struct Workers {
+    pub(super) producers: Vec<Producer>,
+    consumers: Vec<Consumer>,
+    /// A permit for each job that a worker has got.
+    handled: Arc<Semaphore>,
+    timeout: Duration,
+}
+
+impl Workers {
+    /// Together they have a place for each of so many jobs.
+    pub(super) fn new(
+        clients: &[Client],
+        (queue, owner): (&str, &str),
+        jobs: u32,
+        timeout: Duration,
+    ) -> Result<Self, Fault> {
+        let places = jobs.div_ceil(u32::try_from(clients.len()).unwrap_or(1).max(1));
+        let options = ConsumerOptions::new(owner).concurrency(places).grace(CLEANUP_TIMEOUT);
+        let (mut producers, mut consumers) = (Vec::new(), Vec::new());
+        for client in clients {
+            let client = client.clone().timeout(timeout);
+            producers.push(Producer::new(&client, queue).map_err(fault_of)?);
+            consumers.push(Consumer::new(&client, queue, options.clone()).map_err(fault_of)?);
+        }
+        Ok(Self { producers, consumers, handled: Arc::new(Semaphore::new(0)), timeout })
+    }
+
+    /// Works until [`Self::stop`].
+    pub(super) async fn run(&self) -> Result<(), Fault> {
+        let runs = self.consumers.iter().map(|consumer| {
+            let handled = Arc::clone(&self.handled);
+            consumer.run(move |_| {
+                handled.add_permits(1);
+                std::future::ready(Ok(()))
+            })
+        });
+        try_join_all(runs).await.map(drop).map_err(fault_of)
+    }
+
+    pub(super) fn stop(&self) {
+        self.consumers.iter().for_each(Consumer::shutdown);
+    }
+
+    /// Pushes jobs, and waits until the workers have got as many. A worker starts no job in a place
+    /// whose last one is not acknowledged, so acknowledgements cannot fall behind.
+    pub(super) async fn cycle(
+        &self,
+        producer: &Producer,
+        payload: &[u8],
+        count: u32,
+    ) -> Result<usize, Fault> {
+        let jobs: Vec<_> = (0..count).map(|_| Job::new(payload)).collect();
+        if let [only] = jobs.as_slice() {
+            producer.push(only).await.map_err(fault_of)?;
+        } else {
+            producer.push_many(&jobs).await.map_err(|failed| fault_of(failed.error))?;
+        }
+        let handled = tokio::time::timeout(self.timeout, self.handled.acquire_many(count)).await;
+        let Ok(Ok(handled)) = handled else {
+            return Err(Fault::new(Code::Timeout, "a job that was pushed was not delivered"));
+        };
+        handled.forget();
+        Ok(jobs.len())
+    }
+}
+
+fn fault_of(error: QueueError) -> Fault {
+    if let QueueError::Fault(fault) = error {
+        fault
+    } else {
+        Fault::new(Code::Conflict, error.to_string())
+    }
+}
