@@ -27,10 +27,6 @@ pub(crate) struct Figures {
 pub(crate) struct Load {
     pub(crate) queue: Name,
     pub(crate) clients: usize,
-    /// Connections that they share.
-    pub(crate) connections: usize,
-    /// Jobs per command.
-    pub(crate) batch: usize,
     /// Bytes of a payload.
     pub(crate) bytes: usize,
     pub(crate) warm_up: Duration,
@@ -106,16 +102,11 @@ pub(crate) async fn ack(client: &Client, queue: &Name, receipts: Vec<Receipt>) {
     }
 }
 
-/// Lets all clients work, spread over the nodes, in turn on the connections.
+/// Lets all clients work, spread over the nodes, each on its own connection.
 pub(crate) async fn run(place: &Deployment, load: &Load) -> Figures {
     let from = Instant::now() + load.warm_up;
-    let shared: Vec<Client> = (0..load.connections).map(|at| place.client_from(at)).collect();
-    let clients: Vec<_> = shared
-        .iter()
-        .cycle()
-        .take(load.clients)
-        .map(|client| tokio::spawn(work(client.clone(), load.clone(), from)))
-        .collect();
+    let start = |at| tokio::spawn(work(place.client_from(at), load.clone(), from));
+    let clients: Vec<_> = (0..load.clients).map(start).collect();
     let mut times = Vec::new();
     let mut jobs = 0;
     for client in clients {
@@ -138,27 +129,22 @@ async fn work(client: Client, load: Load, from: Instant) -> (Vec<Duration>, u64)
         if begun >= until {
             return (times, jobs);
         }
-        let done = cycle(&client, &load).await;
+        cycle(&client, &load).await;
         let ended = Instant::now();
         if begun >= from && ended <= until {
             times.push(ended - begun);
-            jobs += done;
+            jobs += 1;
         }
     }
 }
 
-/// As many jobs pushed as taken and acknowledged. Who takes finds enough: each has pushed before.
-async fn cycle(client: &Client, load: &Load) -> u64 {
+/// One job pushed, taken and acknowledged. Who takes finds one: each has pushed before.
+async fn cycle(client: &Client, load: &Load) {
     let queue = &load.queue;
-    push(client, queue, (0..load.batch).map(|_| job(load.bytes)).collect()).await;
-    let mut left = load.batch;
-    while left > 0 {
-        let taken = pop(client, queue, (left, DEFAULT_LEASE_MS), Duration::from_secs(5)).await;
-        assert!(!taken.is_empty(), "a job that was pushed is not there");
-        left -= taken.len();
-        ack(client, queue, taken.into_iter().map(|job| job.receipt).collect()).await;
-    }
-    u64::try_from(load.batch).unwrap_or(0)
+    push(client, queue, vec![job(load.bytes)]).await;
+    let taken = pop(client, queue, (1, DEFAULT_LEASE_MS), Duration::from_secs(5)).await;
+    assert!(!taken.is_empty(), "a job that was pushed is not there");
+    ack(client, queue, taken.into_iter().map(|job| job.receipt).collect()).await;
 }
 
 /// A quantile in milliseconds.

@@ -57,8 +57,6 @@ async fn measure(place: &Deployment, what: &str, queue: &str, seconds: usize) ->
     let load = Load {
         queue: name(queue),
         clients: 64,
-        connections: 64,
-        batch: 1,
         bytes: BYTES,
         warm_up: Duration::from_millis(500),
         time: Duration::from_secs(u64::try_from(seconds).expect("not so many")),
