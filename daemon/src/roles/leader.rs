@@ -163,7 +163,8 @@ impl<M: Machine> LeaderClient<M> {
                 Route::To(leader, node) => {
                     let known = (!astray).then(|| self.forwarder.address_of(&node));
                     let to = (leader, known.unwrap_or(node.address));
-                    let told = self.forward(call, to, &mut leadership, until).await;
+                    // Clients go to the leader by themselves. The box keeps their futures small.
+                    let told = Box::pin(self.forward(call, to, &mut leadership, until)).await;
                     match told {
                         Ok(answer) if !asks_elsewhere(&answer) => return answer,
                         Ok(answer) => {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Fault;
-use dsync_core::raft::{Ticks, pause_ms};
+use dsync_core::raft::{Pipeline, Ticks, pause_ms};
 use dsync_core::tunable_limit::TunableLimit;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -23,8 +23,6 @@ use crate::raft::{Engine, Leadership, Machine, ProposeError};
 use crate::task::spawn;
 use crate::telemetry::Metrics;
 
-/// Maximum number of entries in progress: one being written, and the next one.
-const IN_FLIGHT: usize = 2;
 /// Maximum requests in one entry, not counting those that linger.
 static BATCH_REQUESTS: TunableLimit = TunableLimit::new("requests of an entry", 1, 1_024);
 /// Maximum size of an entry: a full one, plus a last command with a thousand jobs.
@@ -139,6 +137,7 @@ impl<M: Batched> Proposer<M> {
             lingering_until: None,
             waiting: Vec::new(),
             bytes: 0,
+            last_requests: 0,
             opened_term: None,
             open_again: Instant::now(),
             ticks: Ticks::default(),
@@ -181,6 +180,8 @@ struct Task<M: Batched> {
     waiting: Vec<Job<M>>,
     /// Bytes of both.
     bytes: usize,
+    /// Requests in the last entry, without those that lingered.
+    last_requests: usize,
     /// The term whose first entry this node has proposed.
     opened_term: Option<u64>,
     /// Do not propose the first entry of a term again before this time.
@@ -194,9 +195,8 @@ impl<M: Batched> Task<M> {
     async fn run(mut self) {
         let mut in_flight = FuturesUnordered::new();
         loop {
-            if in_flight.len() < IN_FLIGHT
-                && let Some(jobs) = self.next_entry()
-            {
+            let may_send = self.may_send(in_flight.len());
+            if may_send && let Some(jobs) = self.next_entry() {
                 let settings = self.settings.clone();
                 let metrics = Arc::clone(&self.metrics);
                 let deadline = self.ticks.last();
@@ -204,12 +204,13 @@ impl<M: Batched> Task<M> {
                 in_flight.push(async move { (proposed.await, deadline) });
                 continue;
             }
-            let wake = self.wake_at(in_flight.len());
+            let wake = may_send.then(|| self.wake_at()).flatten();
             let open = self.is_open();
             tokio::select! {
                 biased;
                 Some((done, deadline)) = in_flight.next(), if !in_flight.is_empty() => if done {
                     self.ticks.on_commit(deadline);
+                    self.take_what_is_there();
                 } else {
                     // The first entries of a new leader may be refused. Then the first entry of the
                     // term must be proposed again.
@@ -219,6 +220,8 @@ impl<M: Batched> Task<M> {
                 job = self.jobs.recv(), if open => match job {
                     Some(job) => {
                         self.take(job);
+                        // Other connections may have requests that are not read yet.
+                        tokio::task::yield_now().await;
                         self.take_what_is_there();
                     }
                     None => return,
@@ -228,6 +231,11 @@ impl<M: Batched> Task<M> {
                 () = sleep_until(wake), if wake.is_some() => {}
             }
         }
+    }
+
+    fn may_send(&self, in_flight: usize) -> bool {
+        let (last, waiting) = (self.last_requests, self.waiting.len());
+        Pipeline { in_flight, last, waiting, is_full: !self.is_open() }.has_room()
     }
 
     fn is_open(&self) -> bool {
@@ -271,7 +279,7 @@ impl<M: Batched> Task<M> {
             self.ticks.note(t);
         }
         self.opened_term = term.or(self.opened_term);
-        self.bytes = 0;
+        (self.bytes, self.last_requests) = (0, self.waiting.len());
         self.lingering_until = None;
         let lingering = std::mem::take(&mut self.lingering);
         Some(lingering.into_iter().chain(std::mem::take(&mut self.waiting)))
@@ -284,10 +292,7 @@ impl<M: Batched> Task<M> {
     }
 
     /// When the next entry is due without a new command.
-    fn wake_at(&self, in_flight: usize) -> Option<Instant> {
-        if in_flight >= IN_FLIGHT {
-            return None;
-        }
+    fn wake_at(&self) -> Option<Instant> {
         let (term, t) = self.engine.leader_time().unzip();
         let pause = t.zip(*self.deadlines.borrow()).map(|(t, deadline)| pause_ms(deadline, t));
         let tick = pause.map(|ms| Instant::now() + Duration::from_millis(ms));

@@ -51,10 +51,26 @@ pub(crate) fn checked(
     if text.len() > most {
         return Err(bad(&format!("has {} bytes", text.len())));
     }
-    if text.chars().any(char::is_control) {
+    let is_plain = text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    if !is_plain && text.chars().any(char::is_control) {
         return Err(bad("contains a control character"));
     }
     Ok(text.into())
+}
+
+/// Reads a checked text from a borrowed string: through a `String`, it would be copied twice.
+pub(crate) struct Parsed<F>(pub(crate) F);
+
+impl<T, F: FnOnce(&str) -> Result<T, Fault>> serde::de::Visitor<'_> for Parsed<F> {
+    type Value = T;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<T, E> {
+        self.0(text).map_err(E::custom)
+    }
 }
 
 /// Makes a type that wraps an `Arc<str>`, and has a function `parse`, behave like a string.
@@ -86,20 +102,9 @@ macro_rules! checked_text {
             }
         }
 
-        /// Reads from a borrowed string: through a `String`, each text would be copied twice.
         impl<'de> serde::Deserialize<'de> for $type {
             fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                struct Text;
-                impl serde::de::Visitor<'_> for Text {
-                    type Value = $type;
-                    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                        f.write_str("a string")
-                    }
-                    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<$type, E> {
-                        $type::parse($what, text).map_err(E::custom)
-                    }
-                }
-                from.deserialize_str(Text)
+                from.deserialize_str($crate::name::Parsed(|text: &str| $type::parse($what, text)))
             }
         }
 

@@ -83,6 +83,15 @@ impl<K, V> RankMap<K, V> {
 impl<K: Ord, V> RankMap<K, V> {
     /// The block that the key belongs to, and its index or insertion point there.
     fn find(&self, key: &K) -> (usize, Result<usize, usize>) {
+        // Most keys enter at the end, and leave at the beginning.
+        if self.first().is_some_and(|(first, _)| first == key) {
+            return (0, Ok(0));
+        }
+        if let Some(block) = self.blocks.back()
+            && block.back().is_some_and(|(last, _)| last < key)
+        {
+            return (self.blocks.len() - 1, Err(block.len()));
+        }
         let begins = |block: &Block<K, V>| block.front().is_some_and(|(first, _)| first <= key);
         let place = self.blocks.partition_point(begins).saturating_sub(1);
         let at = self

@@ -68,7 +68,7 @@ pub use batch::{Batcher, SubmissionBatcher};
 pub use consumer::{Consumer, ConsumerOptions};
 pub use dsync_core::public_api::queue::{
     Backoff, IfExists, JobDetails, JobEnd, JobId, JobLookup, JobResult, NewJob, Rate, Receipt,
-    Settings, State, Submission,
+    Settings, SqsSettings, State, Submission,
 };
 pub use dsync_core::public_api::queue::{Missed, ScheduleStatus, ScheduleView};
 pub use error::{PushAllError, QueueError};

@@ -3,7 +3,7 @@
 //! - When the other side closes the connection, this is an *error*: tarpc then stops the handlers
 //!   of that client; after a clean end, it would let them continue.
 //! - A flush waits for one turn of the scheduler, so that replies that become ready together are
-//!   sent in one write.
+//!   sent in one write. The reply to the last request in flight has nothing to wait for.
 //! - Nothing is read while [`InFlightLimit`] reports too many requests in flight, or while too much data
 //!   waits to be sent. So TCP slows down a client that sends faster than it reads, and the node's
 //!   memory does not fill up. Requests that were already read but not started wait too:
@@ -320,8 +320,10 @@ where
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let now = self.turns.now();
+        let is_last = self.gate.as_ref().is_some_and(|gate| gate.in_flight() == 0);
         match self.flush {
             Flush::Clean | Flush::Running => {}
+            Flush::Due | Flush::Deferred(_) if is_last => self.flush = Flush::Running,
             Flush::Due => {
                 self.flush = Flush::Deferred(now);
                 cx.waker().wake_by_ref();

@@ -72,5 +72,6 @@ suite! {
         a_large_group_does_not_hold_up_a_small_one;
     weights: queues_are_served_by_their_weights an_idle_consumer_leases_only_what_it_gets;
     workers: pushes_of_many_tasks_keep_their_own_answers acks_of_many_tasks_keep_their_own_answers
+        each_job_of_a_pop_is_renewed_until_its_own_guard_is_gone
         jobs_that_were_fetched_ahead_go_back_in_order;
 }

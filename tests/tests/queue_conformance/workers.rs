@@ -1,6 +1,7 @@
 //! Requests that the tasks of one program share, and jobs that a worker fetches ahead.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dsync::queue::{ConsumerOptions, Job, JobGuard, QueueError, State, Status};
 use dsync_core::Code;
@@ -41,6 +42,26 @@ pub(crate) async fn acks_of_many_tasks_keep_their_own_answers(place: &Deployment
     let answers = join_all(jobs.into_iter().map(JobGuard::ack)).await;
     assert_eq!(answers, [Ok(()), Err(QueueError::Stale { receipt: taken_away }), Ok(())]);
     assert_eq!(place.at(0).counts().await, [1, 0, 0, 0]);
+}
+
+pub(crate) async fn each_job_of_a_pop_is_renewed_until_its_own_guard_is_gone(place: &Deployment) {
+    let it = Library::of(place);
+    let ids = ["acked", "dropped-at-once", "dropped-later", "kept"];
+    it.producer.push_many(&ids.map(|id| job(id, ""))).await.unwrap();
+    let worker = consumer(place, 1, ConsumerOptions::new("w").lease(Duration::from_secs(2)));
+    let jobs: [JobGuard; 4] = worker.next_batch(4, SOON).await.unwrap().try_into().unwrap();
+    let [acked, at_once, later, kept] = jobs;
+    // What is left of a job without its guard does not keep the lease up.
+    let _seen = [at_once.delivered(), later.delivered()];
+    drop(at_once);
+    acked.ack().await.unwrap();
+    for (guard, ready, leased) in [(None, 1, 2), (Some(later), 2, 1)] {
+        drop(guard);
+        let has_ended =
+            async || (place.at(0).counts().await == [ready, 0, leased, 0]).then_some(());
+        place.cluster.wait_until("the end of one lease", has_ended).await;
+    }
+    kept.ack().await.unwrap();
 }
 
 pub(crate) async fn jobs_that_were_fetched_ahead_go_back_in_order(place: &Deployment) {

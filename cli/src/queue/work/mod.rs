@@ -83,6 +83,8 @@ struct Worker<'a> {
     failure: Option<Failure>,
     /// The last pop found no job, and no command has ended since.
     dry: bool,
+    /// A command has ended since the last pop began, so its empty answer may be outdated.
+    has_ended: bool,
     /// Changes when a command ends, which may let a job through a limit.
     ends: watch::Sender<()>,
 }
@@ -123,6 +125,7 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
         stops_at: None,
         failure: None,
         dry: false,
+        has_ended: false,
         ends: watch::Sender::new(()),
     };
     let mut signals = Signals::ending_not_stopping()?;
@@ -162,7 +165,7 @@ impl Worker<'_> {
                 working.push(work_on(self.ctx, self.args, job, self.stage.subscribe()));
             }
             if taking.is_none() {
-                taking = self.take(working.len());
+                (taking, self.has_ended) = (self.take(working.len()), false);
             }
             if taking.is_none() && working.is_empty() && (self.intake.is_empty() || !is_taking) {
                 if self.is_over().await {
@@ -268,7 +271,7 @@ impl Worker<'_> {
     fn taken(&mut self, taken: Taken) {
         match taken {
             Ok(jobs) => {
-                self.dry = jobs.is_empty();
+                self.dry = jobs.is_empty() && !self.has_ended;
                 self.intake.add(jobs);
             }
             Err(error) if error.is_retryable() => {
@@ -296,7 +299,7 @@ impl Worker<'_> {
     }
 
     fn ended(&mut self, ended: Ended) {
-        self.dry = false;
+        (self.dry, self.has_ended) = (false, true);
         self.ends.send_replace(());
         let tally = &mut self.tally;
         match ended {

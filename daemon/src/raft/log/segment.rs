@@ -73,6 +73,10 @@ fn fill(
     fs.rename(temporary, path).map_err(|e| LogError::io("rename to", path, e))
 }
 
+/// Bytes of zeros in one write. Linux caches a large write in pages as large, and then goes through all blocks of
+/// such a page for each small write and sync.
+const ZEROS: usize = 32 * 1024;
+
 /// The active segment.
 #[derive(Debug)]
 pub(super) struct Segment {
@@ -129,8 +133,10 @@ impl Segment {
         let end = self.end + bytes.len();
         if end > self.allocated {
             let allocated = end.next_multiple_of(step.max(1));
-            let zeros = vec![0; allocated - self.allocated];
-            self.write_at(&zeros, self.allocated)?;
+            let zeros = vec![0; ZEROS.min(allocated - self.allocated)];
+            for at in (self.allocated..allocated).step_by(ZEROS) {
+                self.write_at(zeros.get(..allocated - at).unwrap_or(&zeros), at)?;
+            }
             self.allocated = allocated;
         }
         self.write_at(bytes, self.end)?;

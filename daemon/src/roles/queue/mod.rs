@@ -68,8 +68,8 @@ impl QueueRole {
         // A stopping node does not wait for it.
         let at_once = with_wait(&request, Duration::ZERO);
         tokio::select! {
-            answer = self.wait(head, (request, wait), within) => answer,
-            () = self.stopping().cancelled() => self.ask_last(head, at_once, within).await,
+            answer = Box::pin(self.wait(head, (request, wait), within)) => answer,
+            () = self.stopping().cancelled() => Box::pin(self.ask_last(head, at_once, within)).await,
         }
     }
 

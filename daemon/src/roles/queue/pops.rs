@@ -77,11 +77,13 @@ impl Pops {
             Ok(other) => Err(super::not_done(other)),
             Err(fault) => Err(fault),
         };
+        let taken = given.as_ref().is_ok_and(|popped| !popped.jobs.is_empty());
+        let senders = asking.end();
         let mut received = false;
-        for sender in asking.end() {
-            received |= sender.send(given.clone()).is_ok();
+        // The last one, which is usually the only one, needs no copy.
+        for (given, sender) in std::iter::repeat_n(given, senders.len()).zip(senders) {
+            received |= sender.send(given).is_ok();
         }
-        let taken = given.is_ok_and(|popped| !popped.jobs.is_empty());
         if received || !taken {
             return;
         }

@@ -47,10 +47,7 @@ impl LockMachine {
         if let Some(until) = hold_until_ms {
             self.deadlines.add(until, Deadline::Hold(want.lock.clone(), token));
         }
-        if !self.state.locks.contains_key(&want.lock) {
-            self.state.locks.insert(want.lock.clone(), super::state::Lock::default());
-        }
-        if let Some(lock) = self.state.locks.get_mut(&want.lock) {
+        self.state.locks.change(want.lock.clone(), |lock| {
             let held = HeldGrant {
                 session: to.session,
                 owner: to.owner.clone(),
@@ -65,7 +62,7 @@ impl LockMachine {
             lock.holders.insert(token, held);
             lock.occupancy.add(want.mode);
             lock.count_user(want.mode);
-        }
+        });
         if let Some(session) = self.state.sessions.get_mut(&to.session) {
             session.note_grant(to.owner, &want.lock, token);
         }

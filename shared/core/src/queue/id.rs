@@ -1,22 +1,24 @@
 //! Ids of jobs and of their deliveries.
 
 use std::fmt;
+use std::sync::Arc;
 
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::fault::{Code, Fault};
+use crate::name::Parsed;
 
 /// Maximum length of an id in bytes.
 pub const ID_MAX: usize = 128;
 
 /// Id of a job: 1 to 128 bytes of UTF-8 without control characters or white space.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId {
     /// The first bytes, filled with zeros, which orders as the text does. A search among a million
     /// ids compares these, and need not fetch each text from memory.
     head: u64,
-    text: Box<str>,
+    /// Shared, because a queue has each id in several indexes.
+    text: Arc<str>,
 }
 
 impl JobId {
@@ -28,7 +30,7 @@ impl JobId {
         Self::check(text).map(|()| Self::of(text.into()))
     }
 
-    fn of(text: Box<str>) -> Self {
+    fn of(text: Arc<str>) -> Self {
         let mut head = [0; 8];
         for (place, byte) in head.iter_mut().zip(text.bytes()) {
             *place = byte;
@@ -48,7 +50,7 @@ impl JobId {
         if text.len() > ID_MAX {
             return Err(bad(&format!("is {} bytes long", text.len())));
         }
-        let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());
+        let is_plain = text.bytes().fold(true, |all, byte| all & byte.is_ascii_graphic());
         if !is_plain && text.chars().any(|c| c.is_control() || c.is_whitespace()) {
             return Err(bad("contains a control character or a space"));
         }
@@ -67,30 +69,44 @@ impl JobId {
 
     /// 16 bytes that represent the id in a store: the bits of a random id, or a hash of any other.
     pub fn bits(&self) -> u128 {
-        let hex = |c: char| c.is_ascii_digit() || ('a'..='f').contains(&c);
-        match u128::from_str_radix(&self.text, 16) {
-            Ok(bits) if self.text.len() == 32 && self.text.chars().all(hex) => bits,
-            _ => xxhash_rust::xxh3::xxh3_128(self.text.as_bytes()),
+        self.random_bits().unwrap_or_else(|| xxhash_rust::xxh3::xxh3_128(self.text.as_bytes()))
+    }
+
+    /// The bits from which [`Self::random`] makes this id, if any.
+    pub(super) fn random_bits(&self) -> Option<u128> {
+        let digits = <&[u8; 32]>::try_from(self.text.as_bytes()).ok()?;
+        // Without a branch for each digit: the processor could not guess any of them.
+        let (mut bits, mut is_hex) = (0, true);
+        for digit in digits {
+            is_hex &= (digit.wrapping_sub(b'0') < 10) | (digit.wrapping_sub(b'a') < 6);
+            bits = bits << 4 | u128::from(((digit & 15) + 9 * (digit >> 6)) & 15);
         }
+        is_hex.then_some(bits)
     }
 }
 
 impl TryFrom<String> for JobId {
     type Error = Fault;
     fn try_from(text: String) -> Result<Self, Fault> {
-        Self::check(&text).map(|()| Self::of(text.into()))
+        Self::parse(&text)
     }
 }
 
 impl From<JobId> for String {
     fn from(id: JobId) -> Self {
-        id.text.into()
+        id.as_str().to_owned()
     }
 }
 
 impl Serialize for JobId {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(&self.text)
+    }
+}
+
+impl<'de> Deserialize<'de> for JobId {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_str(Parsed(Self::parse))
     }
 }
 
@@ -142,6 +158,17 @@ impl fmt::Display for Receipt {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_32_small_hexadecimal_digits_are_their_own_bits() {
+        for bits in [0, 0x0123_4567_89ab_cdef_fedc_ba98_7654_3210, u128::MAX] {
+            assert_eq!(JobId::random(bits).bits(), bits);
+        }
+        for last in ["", "00", "/", ":", "`", "g", "A", "+"] {
+            let id = JobId::parse(&format!("{}{last}", "0".repeat(31))).unwrap();
+            assert_eq!(id.random_bits(), None, "{id}");
+        }
+    }
 
     #[test]
     fn ids_and_receipts_come_back_as_they_were() {

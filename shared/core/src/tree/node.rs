@@ -1,6 +1,7 @@
 //! The nodes of a tree: all leaves are equally deep.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// Maximum number of keys in a leaf, and of children in an inner node. While a copy exists, a
@@ -8,6 +9,8 @@ use std::sync::Arc;
 const WIDTH: usize = 32;
 /// A node with fewer entries is merged with a neighbour if both fit in one.
 const NARROW: usize = WIDTH / 4;
+/// Keys that a search passes in one step.
+const STRIDE: usize = 5;
 
 /// A node with its first key.
 pub(super) type Sibling<K, V> = (K, Arc<Node<K, V>>);
@@ -49,11 +52,24 @@ fn child_mut<'a, K, V>(
 
 /// The position of the child that contains a key.
 pub(super) fn place<K: Borrow<Q>, V, Q: Ord + ?Sized>(rest: &[Sibling<K, V>], key: &Q) -> usize {
-    rest.partition_point(|(begin, _)| key >= Borrow::<Q>::borrow(begin))
+    find(rest, key).map_or_else(|at| at, |at| at + 1)
 }
 
+/// The position of a key, or the one where it belongs. It goes through the node in strides: that
+/// takes about as many comparisons as a binary search, but the processor can fetch their keys ahead.
+/// A search in a large tree mostly waits for memory.
 fn find<K: Borrow<Q>, V, Q: Ord + ?Sized>(items: &[(K, V)], key: &Q) -> Result<usize, usize> {
-    items.binary_search_by(|(known, _)| Borrow::<Q>::borrow(known).cmp(key))
+    let mut at = 0;
+    for stride in [STRIDE, 1] {
+        while let Some((known, _)) = items.get(at + stride - 1) {
+            match Borrow::<Q>::borrow(known).cmp(key) {
+                Ordering::Less => at += stride,
+                Ordering::Equal => return Ok(at + stride - 1),
+                Ordering::Greater => break,
+            }
+        }
+    }
+    Err(at)
 }
 
 impl<K, V> Node<K, V> {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::ops::Deref;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,13 +13,13 @@ use dsync_core::queue::{
     Command, Delivery, GROUP_HEADER, JobId, JobResult, Outcome, Receipt, Settled, check,
 };
 use parking_lot::Mutex;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio::sync::Notify;
 
 use super::acks::Acks;
 use super::call::{CommandOptions, ask, lookup};
 use super::error::QueueError;
 use super::gather::Gatherer;
-use super::heartbeat;
+use super::heartbeat::{self, Heartbeat};
 use super::stop::{StopReason, TimeLimit};
 use crate::client::Client;
 use crate::dial::millis;
@@ -38,9 +39,11 @@ pub(super) struct JobLease {
     lease: Mutex<Lease>,
     /// Locked while the lease is being extended.
     pub(super) extending: tokio::sync::Mutex<()>,
-    /// Cancelled when `stop` is set.
-    lost: CancellationToken,
     stop: OnceLock<StopReason>,
+    /// Set when the guard is dropped.
+    pub(super) is_dropped: AtomicBool,
+    /// Notified when one of these two is set.
+    pub(super) changed: Notify,
     limit: Option<TimeLimit>,
     /// What the ack will leave for the producer.
     result: Mutex<Option<JobResult>>,
@@ -62,8 +65,7 @@ pub struct Delivered(pub(super) Arc<JobLease>);
 pub struct JobGuard {
     job: Delivered,
     acks: Arc<Gatherer<Acks>>,
-    /// Stops the heartbeat.
-    _beating: DropGuard,
+    _heartbeat: Heartbeat,
 }
 
 impl fmt::Debug for Delivered {
@@ -109,7 +111,7 @@ impl JobLease {
     pub(super) fn stop(&self, reason: StopReason) {
         let reason = self.stop_reason().unwrap_or(reason);
         self.stop.get_or_init(|| reason);
-        self.lost.cancel();
+        self.changed.notify_waiters();
     }
 
     pub(super) fn stop_reason(&self) -> Option<StopReason> {
@@ -119,7 +121,7 @@ impl JobLease {
 
     /// The time for which the work may go on without another extension.
     pub(super) fn time_left(&self) -> Duration {
-        if self.lost.is_cancelled() {
+        if self.stop.get().is_some() {
             return Duration::ZERO;
         }
         let limit = self.limit.map_or(Duration::MAX, |limit| limit.end);
@@ -285,47 +287,47 @@ impl Delivered {
     /// Cancel safe.
     pub async fn lost(&self) {
         loop {
+            let changed = self.0.changed.notified();
             let left = self.0.time_left();
             if left.is_zero() {
                 return;
             }
-            tokio::select! {
-                () = self.0.lost.cancelled() => return,
-                () = tokio::time::sleep(left.min(CLOCK_CHECK_INTERVAL)) => {}
-            }
+            drop(tokio::time::timeout(left.min(CLOCK_CHECK_INTERVAL), changed).await);
         }
     }
 }
 
 impl JobGuard {
-    /// Creates a guard for a new job, whose lease was requested at `sent` and started no earlier.
-    pub(super) fn new(
+    /// Creates the guards for the jobs of a pop, whose leases were requested at `sent` and started
+    /// no earlier.
+    pub(super) fn of_pop(
         acks: &Arc<Gatherer<Acks>>,
-        delivery: Delivery,
+        deliveries: impl Iterator<Item = Delivery>,
         lease: Duration,
         sent: Duration,
-    ) -> Self {
+    ) -> Vec<Self> {
         let Acks { client, queue } = acks.call();
-        let left = Duration::from_millis(delivery.lease_ms).min(lease);
-        // A repeated answer only has the rest of its lease.
-        let confirmed = (sent + left).saturating_sub(lease);
-        let limit = TimeLimit::of(&delivery.headers, client.net().boot_time());
-        let held = Arc::new(JobLease {
-            client: client.clone(),
-            queue: queue.clone(),
-            delivery,
-            lease: Mutex::new(Lease { confirmed, ttl: lease }),
-            extending: tokio::sync::Mutex::new(()),
-            lost: CancellationToken::new(),
-            stop: OnceLock::new(),
-            limit,
-            result: Mutex::new(None),
+        let now = client.net().boot_time();
+        let held = deliveries.map(|delivery| {
+            let left = Duration::from_millis(delivery.lease_ms).min(lease);
+            // A repeated answer only has the rest of its lease.
+            let confirmed = (sent + left).saturating_sub(lease);
+            Arc::new(JobLease {
+                client: client.clone(),
+                queue: queue.clone(),
+                limit: TimeLimit::of(&delivery.headers, now),
+                delivery,
+                lease: Mutex::new(Lease { confirmed, ttl: lease }),
+                extending: tokio::sync::Mutex::new(()),
+                stop: OnceLock::new(),
+                is_dropped: AtomicBool::new(false),
+                changed: Notify::new(),
+                result: Mutex::new(None),
+            })
         });
-        let ended = CancellationToken::new();
-        let beat = heartbeat::run(Arc::clone(&held), ended.clone());
-        // This task ends with the guard.
-        drop(tokio::spawn(beat));
-        Self { job: Delivered(held), acks: Arc::clone(acks), _beating: ended.drop_guard() }
+        let guard =
+            |(held, beat)| Self { job: Delivered(held), acks: Arc::clone(acks), _heartbeat: beat };
+        heartbeat::start(held.collect(), now).map(guard).collect()
     }
 
     /// Reports the result of the job, and retries while the lease is valid. The lease is renewed

@@ -1,10 +1,11 @@
 //! Renews the lease of a job in the background.
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dsync_core::queue::Command;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::oneshot;
 
 use super::call::CommandOptions;
 use super::error::QueueError;
@@ -12,11 +13,58 @@ use super::guard::{CLOCK_CHECK_INTERVAL, JobLease};
 use super::stop::StopReason;
 use crate::dial::millis;
 
+/// Keeps up the lease of a job until it is dropped.
+pub(super) struct Heartbeat {
+    held: Arc<JobLease>,
+    /// Shared by the jobs of a pop: the last one ends their common wait.
+    _pop: Arc<oneshot::Sender<()>>,
+}
+
+impl Drop for Heartbeat {
+    fn drop(&mut self) {
+        self.held.is_dropped.store(true, Ordering::SeqCst);
+        self.held.changed.notify_waiters();
+    }
+}
+
+/// Starts the heartbeats for the jobs of a pop. They wait together for the first look at the clock,
+/// so a quick job needs no task or timer of its own.
+pub(super) fn start(
+    jobs: Vec<Arc<JobLease>>,
+    now: Duration,
+) -> impl Iterator<Item = (Arc<JobLease>, Heartbeat)> {
+    let (pop, all_dropped) = oneshot::channel();
+    if let Some(due) = jobs.iter().map(|held| held.lease().renew_in(now, Duration::ZERO)).min() {
+        let jobs: Vec<_> = jobs.iter().map(Arc::downgrade).collect();
+        drop(tokio::spawn(async move {
+            if tokio::time::timeout(due.min(CLOCK_CHECK_INTERVAL), all_dropped).await.is_err() {
+                for held in jobs.iter().filter_map(Weak::upgrade) {
+                    drop(tokio::spawn(run(held)));
+                }
+            }
+        }));
+    }
+    let pop = Arc::new(pop);
+    jobs.into_iter()
+        .map(move |held| (Arc::clone(&held), Heartbeat { held, _pop: Arc::clone(&pop) }))
+}
+
 /// Runs until the guard is dropped or the lease is lost.
-pub(super) async fn run(held: Arc<JobLease>, ended: CancellationToken) {
+async fn run(held: Arc<JobLease>) {
     tokio::select! {
-        () = ended.cancelled() => {}
+        biased;
+        () = dropped(&held) => {}
         () = keep(&held) => held.stop(StopReason::LeaseLost),
+    }
+}
+
+async fn dropped(held: &JobLease) {
+    loop {
+        let changed = held.changed.notified();
+        if held.is_dropped.load(Ordering::SeqCst) {
+            return;
+        }
+        changed.await;
     }
 }
 

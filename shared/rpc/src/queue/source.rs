@@ -106,8 +106,7 @@ impl Source {
             held = settled;
         }
         let held = jobs.into_iter().zip(held).filter(|(_, held)| *held == Settled::Done);
-        let guard = |(job, _)| JobGuard::new(&self.acks, job, lease, sent);
-        Ok(held.map(guard).collect())
+        Ok(JobGuard::of_pop(&self.acks, held.map(|(job, _)| job), lease, sent))
     }
 
     /// Sends one pop with its own request id, which only its repetitions share. Its jobs are

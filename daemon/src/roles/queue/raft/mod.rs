@@ -3,6 +3,7 @@
 mod state;
 mod time;
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -109,10 +110,10 @@ impl RaftQueues {
                 let wait = Duration::from_millis(*wait_ms);
                 let id = self.knows_once().then_some(id);
                 let done = self.service.execute_command(queue, (command, id), wait, until);
-                let outcome = self.while_leading(done).await?;
+                let outcome = self.while_leading(pin!(done)).await?;
                 Ok(QueueReply::Outcome { outcome, durability: Durability::Quorum })
             }
-            QueueRequest::Read(query) => self.read(query, until).await,
+            QueueRequest::Read(query) => Box::pin(self.read(query, until)).await,
             QueueRequest::Ring { queue } => Ok(QueueReply::Ring(self.ring(queue.as_ref()))),
             QueueRequest::Schedule { queue, request } => {
                 Box::pin(schedules::answer(self, queue, (request, id), until)).await
@@ -151,7 +152,7 @@ impl RaftQueues {
     /// Ends a waiting pop when this node is no longer the leader, because it would wait in vain.
     async fn while_leading(
         &self,
-        done: impl Future<Output = Result<Outcome, Fault>>,
+        done: Pin<&mut impl Future<Output = Result<Outcome, Fault>>>,
     ) -> Result<Outcome, Fault> {
         let deposed = async {
             let mut leadership = self.to_leader.leadership();
