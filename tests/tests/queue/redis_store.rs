@@ -1,6 +1,7 @@
 //! The queue's scripts in a real Redis: what random commands do not reach.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
@@ -8,11 +9,14 @@ use dsync_core::queue::{
     QueryResult, Receipt, Settled, Stats,
 };
 use dsync_tests::process::{Redis, RedisPlan};
+use dsync_tests::queue::scripts::fence_all;
 use dsync_tests::queue::{Differential, Scripts};
 
 const BEGIN_MS: u64 = 1_700_000_000_000;
 /// What a ready job with a payload of 200 bytes may take of Redis's memory.
 const JOB_BYTES_MAX: u64 = 350;
+/// What three calls for a job with a payload of 100 bytes may add to the append-only file.
+const FILE_BYTES_MAX: u64 = 1_600;
 
 fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
@@ -201,6 +205,32 @@ async fn a_ready_job_takes_little_memory() {
     let each = (fill(1_000, 1_000 + jobs) - before) / jobs;
     println!("{each} bytes per ready job with a payload of 200");
     assert!(each <= JOB_BYTES_MAX, "{each} bytes, at most {JOB_BYTES_MAX}");
+}
+
+#[tokio::test]
+async fn a_single_job_adds_little_to_the_file_and_its_stored_answers_expire() {
+    let server = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+    let mut scripts = Scripts::load(&server);
+    fence_all(scripts.connection(), Format::LATEST);
+    let written = |scripts: &mut Scripts| -> u64 {
+        let info: redis::InfoDict = redis::cmd("INFO").query(scripts.connection()).unwrap();
+        info.get::<u64>("aof_current_size").unwrap() + info.get::<u64>("aof_buffer_length").unwrap()
+    };
+    let (queue, before, jobs) = (name("mail"), written(&mut scripts), 200);
+    for n in 1..=jobs {
+        let mut run = |command| scripts.run(&queue, &[command], None).unwrap().outcomes;
+        run(push([NewJob { payload: vec![b'x'; 100], ..job(n) }]).once(&queue, n.into()));
+        let receipts = receipts(&run(pop(n.into(), 1, 30_000)));
+        assert_eq!(run(Command::Ack { receipts }), [Outcome::Settled(vec![Settled::Done])]);
+    }
+    let each = (written(&mut scripts) - before) / jobs;
+    assert!((100..=FILE_BYTES_MAX).contains(&each), "{each} bytes for a payload of 100");
+    let connection = scripts.connection();
+    let answers: Vec<String> = redis::cmd("KEYS").arg("*:mail:a*").query(connection).unwrap();
+    assert!(!answers.is_empty());
+    for key in answers {
+        assert!(redis::cmd("PTTL").arg(&key).query::<i64>(connection).unwrap() > 0, "{key}");
+    }
 }
 
 fn list(

@@ -267,8 +267,7 @@ pub(super) fn encode_job(
         headers.extend(text.as_bytes());
     }
     // The 16 bytes are sufficient if the id is their hexadecimal form.
-    let hex = JobId::random(job.id.bits()) == job.id;
-    let text = if hex { "" } else { job.id.as_str() };
+    let text = if job.id.random_bits().is_some() { "" } else { job.id.as_str() };
     let mut rest = Vec::with_capacity(3 + text.len() + headers.len() + job.payload.len());
     put_sized(&mut rest, 1, text.len());
     rest.extend(text.as_bytes());

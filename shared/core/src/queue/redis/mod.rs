@@ -66,6 +66,7 @@ pub const COMMANDS: &str = concat!(
     include_str!("lua/push.lua"),
     include_str!("lua/pop.lua"),
     include_str!("lua/set.lua"),
+    include_str!("lua/single.lua"),
     include_str!("lua/main.lua"),
 );
 

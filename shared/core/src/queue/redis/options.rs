@@ -5,8 +5,8 @@ use super::encode::{encode_job, job_head};
 use super::record::Record;
 use crate::name::Name;
 use crate::queue::{
-    Backoff, DELAY_MAX_MS, History, IfExists, JobOptions, NewJob, Rate, Settings, StoredSchedule,
-    Submission,
+    Backoff, DELAY_MAX_MS, History, IfExists, JobOptions, NewJob, Rate, Settings, SqsSettings,
+    StoredSchedule, Submission,
 };
 use crate::redis::bytes::{Bytes, put, put_sized};
 use crate::redis::reply::Read;
@@ -113,7 +113,8 @@ pub(super) fn successor(value: &[u8]) -> Read<Submission> {
 }
 
 pub(super) fn settings_bytes(settings: &Settings) -> Vec<u8> {
-    let Settings { lease_ms, max_attempts, backoff, retention_ms, max_per_group, rate } = *settings;
+    let Settings { lease_ms, max_attempts, backoff, retention_ms, max_per_group, rate, sqs } =
+        *settings;
     let mut bytes = Vec::new();
     put_option(&mut bytes, lease_ms);
     put_option(&mut bytes, max_attempts.map(u64::from));
@@ -121,6 +122,9 @@ pub(super) fn settings_bytes(settings: &Settings) -> Vec<u8> {
     put(&mut bytes, 4, backoff.map_or(0, |backoff| backoff.max_ms));
     put_option(&mut bytes, retention_ms);
     put(&mut bytes, 4, max_per_group.into());
+    for number in [sqs.delay_s, sqs.wait_s, sqs.ttl_s, sqs.message_bytes] {
+        put(&mut bytes, 4, number.into());
+    }
     put(&mut bytes, 4, rate.map_or(0, |rate| rate.jobs.into()));
     put(&mut bytes, 4, rate.map_or(0, |rate| rate.per_ms));
     bytes
@@ -136,6 +140,12 @@ pub(super) fn settings(value: &[u8]) -> Read<Settings> {
         backoff: base_ms.map(|base_ms| Backoff { base_ms, max_ms }),
         retention_ms: option(&mut bytes)?,
         max_per_group: bytes.narrow(4)?,
+        sqs: SqsSettings {
+            delay_s: bytes.narrow(4)?,
+            wait_s: bytes.narrow(4)?,
+            ttl_s: bytes.narrow(4)?,
+            message_bytes: bytes.narrow(4)?,
+        },
         rate: Some(Rate { jobs: bytes.narrow(4)?, per_ms: bytes.number(4)? })
             .filter(|rate| rate.jobs > 0),
     })

@@ -5,10 +5,10 @@
 -- partition. Numbers are big-endian, so that the order of bytes is that of numbers; Lua's are exact
 -- up to 2^53, which milliseconds and microseconds of this epoch do not reach. Ids are 16 bytes.
 --
---   c    HASH    S, before format 3 s: the counters of STATE; p: why it is paused; l: its limits, packed, unless
---                they are the default; d: the slices of time of `t`; o: its SETTINGS; x: there, if it has ever had
---                any of `u` to `i`; a: when the first schedule is due, there if it has any; w: where in `h`
---                the search for groups with room goes on, after their limit has changed
+--   c    HASH    S, before format 3 s: the counters of STATE, in S also as a list in MessagePack; p: why it is paused;
+--                l: its limits, packed, unless they are the default; d: the slices of time of `t`; o: its SETTINGS;
+--                x: there, if it has ever had any of `u` to `i`; a: when the first schedule is due, there if it has any;
+--                w: where in `h` the search for groups with room goes on, after their limit has changed
 --   b    HASH    id -> RECORD of every job that is ready, delayed or leased
 --   r0-9 LIST    ids that are ready, by priority; entries that `g` counts are passed over. The first one stands
 --                for a job, unless UNTRIMMED says that a call had to stop before it came to one
@@ -53,7 +53,7 @@
 --         MARKS (4+), `x` and the cause of a dead letter (2+). What is empty is missing.
 -- EXTRA:  a table in MessagePack: group; admitted, or waiting (its entry in `h`); timeout; retention; ttl, if too long
 --         for HEAD; at; moved (rescheduled or imported: it goes to the tail); progress; cancelled; successor.
--- SETTINGS: lease?, attempts?, first pause?, longest pause4, retention?, jobs of a group4, rate4, its ms4.
+-- SETTINGS: lease?, attempts?, first pause?, longest pause4, retention?, jobs of a group4, for SQS16, rate4, its ms4.
 -- A number with `?` has 6 bytes, and is one more than its value; 0: missing.
 
 local call, unpack = redis.call, unpack
@@ -131,8 +131,10 @@ end
 -- and the totals.
 local s
 local function load_state(packed)
+  -- STATE begins with a 0, and MessagePack does not. The step to format 3 leaves a STATE as it is.
+  local all = byte(packed) == 0 and { unpackb(STATE, packed) } or cmsgpack.unpack(packed)
   local token, no, due, bytes, dead_bytes, stale, level, filled, lists, padded, pushed, duplicates,
-    refused, delivered, acked, failed, expired, died, redriven, purged = unpackb(STATE, packed)
+    refused, delivered, acked, failed, expired, died, redriven, purged = unpack(all)
   s = {
     token = token, no = no, due = due, bytes = bytes, dead_bytes = dead_bytes, stale = stale,
     level = level, filled = filled, lists = lists, padded = padded, pushed = pushed,
@@ -141,13 +143,11 @@ local function load_state(packed)
   }
 end
 
-local function save_state()
-  return pack(STATE, s.token, s.no, s.due, s.bytes, s.dead_bytes, s.stale, s.level, s.filled, s.lists,
-    s.padded, s.pushed, s.duplicates, s.refused, s.delivered, s.acked, s.failed, s.expired, s.died,
-    s.redriven, s.purged)
-end
-
--- Ready jobs: those that are nowhere else.
-local function count_ready()
-  return call('HLEN', B) - call('ZCARD', Z) - call('ZCARD', L)
+-- As STATE, or `is_short`: every call writes them to the append-only file, and MessagePack takes a third of the bytes.
+local function save_state(is_short)
+  local all = {
+    s.token, s.no, s.due, s.bytes, s.dead_bytes, s.stale, s.level, s.filled, s.lists, s.padded, s.pushed,
+    s.duplicates, s.refused, s.delivered, s.acked, s.failed, s.expired, s.died, s.redriven, s.purged
+  }
+  return is_short and cmsgpack.pack(all) or pack(STATE, unpack(all))
 end

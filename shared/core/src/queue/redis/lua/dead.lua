@@ -6,7 +6,7 @@ parts.dead = function()
 
   -- Takes entries off the head that stand for no job, so that the first one does; or as many as a call may.
   local function trim(priority)
-    local list = base .. 'r' .. priority
+    local list = list_of(priority)
     local part = 64
     while s.stale > 0 do
       if met >= STALE_MAX then

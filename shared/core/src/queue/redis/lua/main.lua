@@ -19,7 +19,7 @@ local function save()
   if not existed then call('ZADD', NAMES, 0, ARGV[2]) end
   -- Too short for counters: see `fence.rs`.
   if fenced and not packed then call('HSET', C, 's', 'moved in format 3') end
-  local after = save_state()
+  local after = save_state(fenced)
   if extras and not had_extras then call('HSET', C, 'x', 1) end
   if slices_changed then
     local all = {}
@@ -34,47 +34,6 @@ end
 
 local PART = { P = 'push', T = 'pop', S = 'settle' }
 
--- The answer to a single command: a number. If dead letters are left to move, the call ends, and says with the number
--- where the next one goes on.
-local function answer_of(count, rest)
-  if not rest then return count end
-  local through, left = unpackb('>I4I4', rest)
-  if left == 0 then return count end
-  work = WORK_MAX
-  return { count, through, left }
-end
-
--- What may be left after a piece that a node of an earlier version has moved: it keeps only the number.
-local function rest_after(count, at)
-  local wanted, named = tonumber(ARGV[at]), tonumber(ARGV[at + 1])
-  if named > 0 then wanted = min(wanted, named) end
-  return count > 0 and pack('>I4I4', 0, max(wanted - count, 0))
-end
-
--- The key of the next piece: one more.
-local function next_key(name)
-  if name == '' then return name end
-  local head, last = sub(name, 1, -2), byte(name, -1)
-  return last == 255 and next_key(head) .. '\0' or head .. char(last + 1)
-end
-
-local function single(letter, at)
-  work = work + MOVED
-  local once = keys and need('once')
-  local name = once and once.names()[1]
-  local known = once and once.known({ name, name .. '+' })
-  if known and known[name] then
-    local count = tonumber(known[name])
-    local rest = (letter == 'D' or letter == 'X') and (known[name .. '+'] or rest_after(count, at))
-    return answer_of(count, rest), at - 1 + passed
-  end
-  local count, after, rest = (need('set')[letter] or need('options')[letter])(at)
-  if once then once.keep({ name, integer(count), rest and name .. '+', rest }) end
-  -- A node of an earlier version that repeats the command goes on until a piece has moved nothing.
-  if once and rest and unpackb('>I4', rest, 5) == 0 then once.keep({ next_key(name), '0' }) end
-  return answer_of(count, rest), after
-end
-
 -- One run: its answer, and where the next one begins.
 local function run(letter, at)
   if letter == 'K' then
@@ -84,7 +43,7 @@ local function run(letter, at)
   if letter == 'A' then return ack(at) end
   if letter == 'G' then return need('settle').give_back(at) end
   local part = PART[letter]
-  if not part then return single(letter, at) end
+  if not part then return need('single').run(letter, at) end
   return need(part).run(at)
 end
 

@@ -31,7 +31,7 @@ parts.once = function()
   local function keep(answers)
     if #answers == 0 then return end
     many('HSET', this, answers)
-    call('PEXPIRE', this, integer((slice + 2) * SLICE_MS - now + SPARE_MS))
+    if call('PTTL', this) < 0 then call('PEXPIRE', this, integer((slice + 2) * SLICE_MS - now + SPARE_MS)) end
   end
 
   -- Unlinks the slices that are over. Redis expires them later, for it would be held up by a large one.

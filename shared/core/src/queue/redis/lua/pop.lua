@@ -60,7 +60,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
       -- turn if there were too many of them.
       while want > #ids and met < STALE_MAX and bit.band(s.lists, mask) ~= 0 do
         local asked = want - #ids
-        local found = call('LPOP', base .. 'r' .. priority, asked) or {}
+        local found = call('LPOP', list_of(priority), asked) or {}
         if #found < asked then s.lists = s.lists - mask end
         for _, id in ipairs(without_stale(priority, found)) do
           local at = #ids + 1

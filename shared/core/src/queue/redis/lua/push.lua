@@ -19,7 +19,7 @@ parts.push = (brings or is_rare) and function()
 
   -- Takes the first job off that list, which may be one of this run.
   local function take_first(priority)
-    local list = base .. 'r' .. priority
+    local list = list_of(priority)
     local id = bit.band(s.lists, bit.lshift(1, priority)) ~= 0 and call('LPOP', list)
     if id or not later.tail[priority] then return id end
     flush()

@@ -12,6 +12,11 @@ local looked = 0
 -- Entries of lists that one call looks at, where some stand for no job.
 local LOOKS = 2000
 
+-- Ready jobs: those that are nowhere else.
+local function count_ready()
+  return call('HLEN', B) - call('ZCARD', Z) - call('ZCARD', L)
+end
+
 local function load_of(queue)
   return unpack(call('HMGET', queue .. 'c', COUNTERS, 'p', 'l'))
 end
@@ -38,7 +43,8 @@ local function stats_of(queue)
   if not packed then return false end
   local delayed, leased = call('ZCARD', queue .. 'z'), call('ZCARD', queue .. 'l')
   local ready = call('HLEN', queue .. 'b') - delayed - leased
-  return { ready, delayed, leased, call('HLEN', queue .. 'd'), oldest(queue), packed, paused, limits }
+  load_state(packed)
+  return { ready, delayed, leased, call('HLEN', queue .. 'd'), oldest(queue), save_state(), paused, limits }
 end
 
 -- Queues of this partition from ARGV[3] to ARGV[4], at most ARGV[5]: name and counts of each.

@@ -14,7 +14,8 @@ local function ack(at, result)
   for place = 1, count do ids[place] = sub(ARGV[at + place], 9) end
   local held, marked = fetch('HMGET', W, ids), count > 0 and call('EXISTS', M) == 1
   local gone, stale, stale_at = {}, {}, {}
-  local freed, handled = 0, 0
+  local receipts, acked, count_acked = {}, {}, 0
+  local freed, bytes, handled = 0, 0, 0
   for place = 1, count do
     if freed >= WORK_MAX * FREED then break end
     handled = place
@@ -23,9 +24,8 @@ local function ack(at, result)
     if value and not gone[id] and sub(value, 1, 8) == token8 then
       gone[id] = token8
       local size, headers = unpackb('>I4I2', value, 28)
-      s.bytes, s.acked, freed = s.bytes - size, s.acked + 1, freed + size + headers
-      add('unlease', receipt)
-      add('gone', id)
+      bytes, count_acked, freed = bytes + size, count_acked + 1, freed + size + headers
+      receipts[count_acked], acked[count_acked] = receipt, id
       remember_done(id, token8)
       if limits.dedup < RECEIPT_MS then remember_receipt(id, token8) end
       if extras then
@@ -38,6 +38,8 @@ local function ack(at, result)
       stale[#stale + 1], stale[#stale + 2], stale_at[#stale_at + 1] = id, token8 .. sub(id, 9), place
     end
   end
+  s.bytes, s.acked = s.bytes - bytes, s.acked + count_acked
+  if count_acked > 0 then later.unlease, later.gone = receipts, acked end
   work = work + handled * HANDLED + freed / FREED
   -- A place in flight is free.
   woken = woken or (later.gone and limits.in_flight > 0)
@@ -62,6 +64,24 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   -- Counts the work of so many jobs whose leases end, and of what they have moved.
   local function count_work(jobs)
     work, moving = work + jobs * MOVED + moving, 0
+  end
+
+  -- Ids that wait for the head, by priority: where the next ones begin.
+  local function heads()
+    local from = {}
+    for priority, ids in pairs(later.head) do from[priority] = #ids end
+    return from
+  end
+
+  -- What was put at the head since then stands there as it came, not the other way round.
+  local function in_order(from)
+    for priority, ids in pairs(later.head) do
+      local first, last = (from[priority] or 0) + 1, #ids
+      while first < last do
+        ids[first], ids[last] = ids[last], ids[first]
+        first, last = first + 1, last - 1
+      end
+    end
   end
 
   local function read_marks(marks)

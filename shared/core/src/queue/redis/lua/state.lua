@@ -47,7 +47,7 @@ local first_format = not fenced and string.find(ARGV[3], 'F', 1, true)
 local resumed = tonumber(string.match(ARGV[3], '%d+'))
 if first_format then STALE_MAX = math.huge end
 if brings then
-  local tried = redis.pcall('ZADD', base .. 'n', 'XX', 0, '')
+  local tried = redis.pcall('ZADD', base .. 'n', 'XX', '0', '')
   full = type(tried) == 'table' and tried.err ~= nil
   if full and not string.find(tried.err, 'OOM', 1, true) then return tried end
 end
@@ -74,7 +74,7 @@ local function set_limits(text)
   }
   settings = nil
   if not packed_settings then return end
-  local lease, attempts, first, longest, retention, group, count, per = unpackb('>I6I6I6I4I6I4I4I4', packed_settings)
+  local lease, attempts, first, longest, retention, group, _, count, per = unpackb('>I6I6I6I4I6I4c16I4I4', packed_settings)
   settings = {
     lease = lease > 0 and lease - 1, retention = retention > 0 and retention - 1,
     attempts = attempts > 0 and pack('>I4', attempts - 1), backoff = first > 0 and pack('>I4I4', first - 1, longest)
@@ -140,22 +140,9 @@ local function enqueue(at, priority, id)
   list[#list + 1] = id
 end
 
--- Ids that wait for the head, by priority: where the next ones begin.
-local function heads()
-  local from = {}
-  for priority, ids in pairs(later.head) do from[priority] = #ids end
-  return from
-end
-
--- What was put at the head since then stands there as it came, not the other way round.
-local function in_order(from)
-  for priority, ids in pairs(later.head) do
-    local first, last = (from[priority] or 0) + 1, #ids
-    while first < last do
-      ids[first], ids[last] = ids[last], ids[first]
-      first, last = first + 1, last - 1
-    end
-  end
+-- Without formatting a number, which takes Lua as long as a command takes Redis.
+local function list_of(priority)
+  return base .. 'r' .. char(48 + priority)
 end
 
 local function flush_lists(name, at)
@@ -163,7 +150,7 @@ local function flush_lists(name, at)
   if not next(lists) then return end
   later[at] = {}
   for priority, ids in pairs(lists) do
-    many(name, base .. 'r' .. priority, ids)
+    many(name, list_of(priority), ids)
     s.lists = bit.bor(s.lists, bit.lshift(1, priority))
   end
 end
@@ -239,7 +226,7 @@ local function count_live()
 end
 
 local function first_of(key, due)
-  local at = tonumber(call('ZRANGE', key, 0, 0, 'WITHSCORES')[2])
+  local at = tonumber(call('ZRANGE', key, '0', '0', 'WITHSCORES')[2])
   return (at and at < NEVER and (due == 0 or at < due)) and at or due
 end
 
