@@ -8,6 +8,7 @@ mod eviction;
 mod histories;
 mod loads;
 mod losses;
+mod lost_answers;
 mod nodes;
 mod raft_backing;
 mod redis_backing;

@@ -89,7 +89,10 @@ async fn start(dir: &Path) -> Node {
     let leadership = follow(Core::clone(&engine));
     let group =
         RaftGroup::new(&engine, &identity, (leadership.clone(), Role::Cache), 5, &noop(LIMIT));
-    group.step(&hello, &[]).await;
+    while group.voters().is_empty() {
+        group.step(&hello, &[]).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     let cluster = engine.transport().watch_cluster();
     let peers = Peers::new(Arc::clone(&host.net), own_greeting, (name(id), 1), cluster);
     let stop = CancellationToken::new();

@@ -33,6 +33,7 @@ mod report;
 mod requests;
 mod revocation;
 mod room;
+mod session_end;
 mod sessions;
 mod store_calls;
 mod table;
@@ -40,7 +41,7 @@ mod table;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use dsync::api::{
@@ -137,6 +138,7 @@ impl CacheRole {
             notifier,
             stop,
             store_mismatch,
+            ending: AtomicUsize::new(0),
             problem: Mutex::default(),
             adopted: watch::Sender::new(0),
             opening: Mutex::default(),

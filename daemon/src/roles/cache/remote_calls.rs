@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
@@ -68,6 +68,8 @@ pub(super) struct Shared {
     pub(super) stop: CancellationToken,
     /// Most other nodes use another store.
     pub(super) store_mismatch: Arc<AtomicBool>,
+    /// Dirty keys whose write was repeated, and is about to end its session.
+    pub(super) ending: AtomicUsize,
     /// Why the node has no lease, as text.
     pub(super) problem: Mutex<Option<String>>,
     /// The epoch that the node uses.
@@ -306,6 +308,7 @@ impl Cache {
         let wanted = || shared.table.awaits_write(&key, id);
         let (sent, written, repeated) = self.command(command, wanted).await;
         if repeated {
+            Box::pin(self.save_dirty_keys(flush)).await;
             // An earlier copy may still be in transit, and would take effect after later changes.
             // Ending the session makes the home node fence it off before anybody else gets the key.
             self.apply_hints(&key, session, CacheAnswer::Over);
@@ -351,12 +354,14 @@ impl Cache {
     ) -> (u64, Answered, bool) {
         let shared = &*self.shared;
         let req = StoreRequest::Do(command);
+        let leaves_doubt =
+            |done: &_| matches!(&req, StoreRequest::Do(command) if command.leaves_doubt(done));
         let (begun, mut pause, mut uncertain) = (Instant::now(), PAUSE, false);
         loop {
             let sent = self.now();
             let reply = self.ask_memory(&req, Instant::now() + ANSWER).await;
             let fault = match reply {
-                Ok(StoreReply::Done(CommandResult::Fenced)) if uncertain => {
+                Ok(StoreReply::Done(done)) if uncertain && leaves_doubt(&done) => {
                     return (sent, Answered::Unknown, true);
                 }
                 Ok(StoreReply::Done(done)) => return (sent, Answered::Done(done), uncertain),

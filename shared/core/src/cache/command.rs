@@ -150,6 +150,25 @@ pub enum CommandResult {
     Claimed(u64),
 }
 
+impl Command {
+    /// Whether this result is no proof that an earlier copy of the command, which was not answered, had no effect. That
+    /// one may have been executed, and forgotten when its key expired; or it may arrive when there is room for it.
+    pub const fn leaves_doubt(&self, result: &CommandResult) -> bool {
+        let is_change = matches!(self, Self::Write { write: WritePayload::Apply(_), .. });
+        match result {
+            CommandResult::Fenced => true,
+            CommandResult::Full { .. } | CommandResult::NoRoom(_) => is_change,
+            CommandResult::Written { outcome: Some(outcome), .. } => {
+                !matches!(outcome, Outcome::Set | Outcome::Deleted(_) | Outcome::Number(_))
+            }
+            CommandResult::Written { outcome: None, .. }
+            | CommandResult::Is(_)
+            | CommandResult::Evicted(_)
+            | CommandResult::Claimed(_) => false,
+        }
+    }
+}
+
 /// A query of the backing store.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Query {

@@ -1,0 +1,69 @@
+//! A change reaches the backing store, and its answer does not reach the node.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dsync_core::Effect;
+use dsync_core::cache::op::Condition;
+use dsync_core::node::Role;
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::cache::test_client::set_with;
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+const VALUE: &str = "the value whose answer is lost";
+
+/// Carries a connection to Redis. The first request with [`VALUE`] is executed, and then its connection ends.
+async fn carry(mut node: TcpStream, port: u16, was_lost: Arc<AtomicBool>) -> io::Result<()> {
+    let mut redis = TcpStream::connect(("127.0.0.1", port)).await?;
+    let (mut request, mut reply) = (vec![0; 1 << 20], vec![0; 1 << 20]);
+    loop {
+        tokio::select! {
+            count = node.read(&mut request) => {
+                let bytes = request.get(..count?).filter(|bytes| !bytes.is_empty());
+                let Some(bytes) = bytes else { return Ok(()) };
+                redis.write_all(bytes).await?;
+                let is_it = bytes.windows(VALUE.len()).any(|part| part == VALUE.as_bytes());
+                if is_it && !was_lost.swap(true, Ordering::SeqCst) {
+                    redis.shutdown().await?;
+                    redis.read_to_end(&mut reply).await?;
+                    // Its key expires meanwhile.
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                    return Ok(());
+                }
+            }
+            count = redis.read(&mut reply) => {
+                let bytes = reply.get(..count?).filter(|bytes| !bytes.is_empty());
+                let Some(bytes) = bytes else { return Ok(()) };
+                node.write_all(bytes).await?;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_change_that_has_expired_since_is_not_reported_as_refused() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let lines =
+        format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", listener.local_addr().unwrap().port());
+    let (port, was_lost) = (redis.port(), Arc::new(AtomicBool::new(false)));
+    tokio::spawn(async move {
+        while let Ok((node, _)) = listener.accept().await {
+            tokio::spawn(carry(node, port, Arc::clone(&was_lost)));
+        }
+    });
+    let mut cluster = Cluster::prepare(Plan { role: Some(Role::Cache), lines, ..Plan::default() });
+    cluster.spawn_all().await;
+    let nodes = Nodes { cluster, redis: Some(redis) };
+    nodes.all_serve(3).await;
+
+    let client = nodes.any();
+    client.set("k", "old").await.unwrap();
+    let changed = client.act("k", set_with(VALUE, Condition::Present, Some(1))).await;
+    assert_eq!(changed.map_err(|fault| fault.effect).map(|it| it.outcome), Err(Effect::Unknown));
+    assert_eq!(client.get("k").await.unwrap(), None, "it has replaced the old value");
+}
