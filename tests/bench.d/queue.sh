@@ -1,4 +1,4 @@
-# The sections `queue` and `growth` of tests/bench, whose functions and variables it uses.
+# The sections `queue`, `growth` and `python` of tests/bench, whose functions and variables it uses.
 
 declare -A queue_nodes queue_pids
 
@@ -162,4 +162,25 @@ section_growth() {
     done
   done
   for store in redis cluster raft; do compare "$store-1000-queues" "$store-1-queues"; done
+}
+
+section_python() {
+  local python round store kind tasks=$((seconds * 1000))
+  python=$(tests/servers task-queues)/python
+  queue_start_stores
+  rm -f "$work"/queue-*
+  measure_python() { (cd tests/bench.d && PYTHONPATH=$PWD:$PWD/../../shared/python/src "$python" -B python_workers.py "$1" "$2" "$tasks"); }
+  for round in $(seq "$rounds"); do
+    for kind in celery rq; do
+      redis-cli -p "$queue_peer" flushall >/dev/null
+      keep "$kind" "$(measure_python "$kind" "127.0.0.1:$queue_peer")"
+    done
+    for store in redis raft; do
+      for kind in "$store" "$store-prefetch"; do keep "$kind" "$(measure_python "$kind" "${queue_nodes[$store]}")"; done
+    done
+  done
+  for kind in {redis,raft}{,-prefetch}; do
+    awk -v kind="$kind" -v o="$(kept "$kind" 1)" -v c="$(kept celery 1)" -v r="$(kept rq 1)" \
+      'BEGIN { printf "ratio    %s %.0f tasks/s: %.2fx Celery (%.0f), %.2fx RQ (%.0f)\n", kind, o, o / c, c, o / r, r }'
+  done
 }

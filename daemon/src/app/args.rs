@@ -111,6 +111,15 @@ pub struct DevArgs {
         value_parser = clap::value_parser!(u16).range(1..)
     )]
     pub cache_ports: Vec<u16>,
+    /// Choose free ports, so that several clusters can run side by side
+    #[arg(long, conflicts_with_all = ["data_dir", "ports", "queue_ports", "cache_ports"])]
+    pub free_ports: bool,
+    /// Print the addresses as one line of JSON, when all nodes serve
+    #[arg(long)]
+    pub json: bool,
+    /// Stop when stdin ends, so that the cluster does not outlive the tests that started it
+    #[arg(long)]
+    pub until_eof: bool,
 }
 
 /// Arguments of `dsd backup`.

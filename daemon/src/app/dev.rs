@@ -14,6 +14,7 @@ use dsync_core::unique_numbers::CountFrom;
 
 use crate::app::args::DevArgs;
 use crate::app::bootstrap::{CannotStart, RunningNode};
+use crate::app::free_ports::{TRIES, free_ports};
 use crate::app::run::{Signals, real_host};
 use crate::app::{exit, report};
 use crate::task::join_few;
@@ -151,7 +152,6 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
         report::failure(format_args!("port {port} is given twice: each node needs its own"));
         return exit::USAGE.into();
     }
-    let data = DataDir::new(args.data_dir.as_deref());
     let mut signals = match Signals::new() {
         Ok(signals) => signals,
         Err(error) => {
@@ -159,13 +159,17 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
             return exit::INTERNAL.into();
         }
     };
-    let nodes = match start_all(&ports, &data, &recent).await {
-        Ok(nodes) => nodes,
-        Err(error) => return cannot_start(&error),
+    let (ports, data, nodes) = match start(args, ports, &recent).await {
+        Ok(started) => started,
+        Err(exit) => return exit,
     };
     let greeting = async {
         settled(&nodes).await;
-        greet(&ports, &data);
+        if args.json {
+            print_addresses(&ports);
+        } else {
+            greet(&ports, &data);
+        }
         std::future::pending::<()>().await;
     };
     let failed = futures::future::select_all(nodes.iter().map(|node| Box::pin(node.failed())));
@@ -182,11 +186,35 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
             return exit::INTERNAL.into();
         }
         () = greeting => {}
+        () = end_of_input(), if args.until_eof => {}
     }
     let stopping = join_few(nodes.into_iter().map(RunningNode::stop));
     tokio::select! {
         _ = stopping => ExitCode::SUCCESS,
         _ = signals.next() => ExitCode::from(130),
+    }
+}
+
+/// Starts the nodes on these ports, or on free ones.
+async fn start(
+    args: &DevArgs,
+    mut ports: Ports,
+    recent: &Recent,
+) -> Result<(Ports, DataDir, Vec<RunningNode>), ExitCode> {
+    let mut tries = if args.free_ports { TRIES } else { 1 };
+    loop {
+        if args.free_ports {
+            ports = free_ports(LOCK_PORTS.len()).await.map_err(|why| {
+                report::failure(why);
+                ExitCode::from(exit::UNAVAILABLE)
+            })?;
+        }
+        let data = DataDir::new(args.data_dir.as_deref());
+        match start_all(&ports, &data, recent).await {
+            Ok(nodes) => return Ok((ports, data, nodes)),
+            Err(error) if error.exit == exit::UNAVAILABLE && tries > 1 => tries -= 1,
+            Err(error) => return Err(cannot_start(&error)),
+        }
     }
 }
 
@@ -198,10 +226,26 @@ async fn start_all(
     let mut nodes = Vec::new();
     for role in ROLES {
         for number in 0..ports.of(role).len() {
-            nodes.push(start_node(node(role, number, ports, data.path()), recent).await?);
+            match start_node(node(role, number, ports, data.path()), recent).await {
+                Ok(node) => nodes.push(node),
+                Err(error) => {
+                    join_few(nodes.into_iter().map(RunningNode::stop)).await;
+                    return Err(error);
+                }
+            }
         }
     }
     Ok(nodes)
+}
+
+async fn end_of_input() {
+    let (ended, end) = tokio::sync::oneshot::channel::<()>();
+    // Not in the runtime's pool, which would wait for this read when the process ends.
+    std::thread::spawn(move || {
+        drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
+        drop(ended);
+    });
+    end.await.unwrap_or_default();
 }
 
 /// Waits until all nodes serve: what they log until then would bury the start message.
@@ -232,6 +276,13 @@ fn cannot_start(error: &CannotStart) -> ExitCode {
         report::failure(error);
     }
     error.exit.into()
+}
+
+fn print_addresses(ports: &Ports) {
+    let [lock, queue, cache] = ROLES.map(|role| {
+        ports.of(role).iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>()
+    });
+    report::line(serde_json::json!({ "lock": lock, "queue": queue, "cache": cache }));
 }
 
 /// Prints the start message.

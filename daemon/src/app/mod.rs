@@ -10,6 +10,7 @@ pub mod demo;
 pub mod dev;
 pub mod exit;
 pub mod fd_limit;
+mod free_ports;
 pub mod healthcheck;
 mod last_words;
 pub mod report;

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import concurrent.futures
+import functools
 import logging
 import os
 import socket
@@ -13,12 +15,13 @@ import threading
 import time
 import unittest
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any, Optional, TypeVar
 
 from proxy import Proxy, Rule
 
 from dsync_client import Client, Error
+from dsync_client.aio import AsyncClient
 
 NODES = os.environ["DSYNC_NODES"].split(",")
 #: Longer than anything here takes, and far shorter than `LEASE`.
@@ -85,6 +88,28 @@ class Case(unittest.TestCase):
 
     def limit(self, **limits: int) -> None:
         self.client.ask("POST", f"/v1/queue/limit/{self.name}", limits)
+
+
+class AsyncCase(Case):
+    def setUp(self) -> None:
+        super().setUp()
+        self.aio = AsyncClient(*NODES)
+
+
+def awaited(test: Callable[[T], Coroutine[Any, Any, None]]) -> Callable[[T], None]:
+    """Runs a test in an event loop of its own."""
+
+    @functools.wraps(test)
+    def run(self: T) -> None:
+        asyncio.run(asyncio.wait_for(test(self), 2 * LONG))
+
+    return run
+
+
+async def eventually(condition: Callable[[], object]) -> None:
+    """For a test that is `awaited`, which ends it if the condition never comes true."""
+    while not condition():
+        await asyncio.sleep(0.05)
 
 
 def aside(function: Callable[[], T]) -> concurrent.futures.Future[T]:

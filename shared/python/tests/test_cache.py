@@ -103,6 +103,7 @@ class Loads(Case):
         self.assertIsNone(self.cache.get(self.name))
         self.assertRaises(ValueError, self.cache.get_or_load, self.name, self.fail, ttl=0)
         self.assertRaises(ZeroDivisionError, self.cache.get_or_load, self.name, lambda: str(1 // 0))
+        self.assertRaises(StopIteration, self.cache.get_or_load, self.name, iter(()).__next__)
         self.assertEqual(self.cache.get_or_load(self.name, lambda: "new", wait=0), b"new")
 
     def test_an_expired_value_serves_while_another_loads(self) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import subprocess
@@ -15,6 +16,7 @@ from support import LONG, NODES
 
 import dsync_client as dsync
 from dsync_client import Client, Error
+from dsync_client.aio import AsyncClient
 
 NODE = f"127.0.0.1:{os.environ['DSYNC_PORT']}"
 
@@ -74,6 +76,24 @@ class Secrets(unittest.TestCase):
             with self.assertRaises(dsync.Untrusted) as refused:
                 client.lock("untrusted").acquire()
             self.assertEqual((refused.exception.outcome, refused.exception.retryable), ("none", False))
+
+    def test_asyncio_trusts_the_same(self) -> None:
+        async def hold(client: AsyncClient) -> None:
+            async with client, client.lock("asyncio", note="n" * 200) as lock:
+                await lock.check()
+                # More than one record of TLS.
+                with self.assertRaises(Error) as refused:
+                    await client.ask("POST", "/v1/lock/acquire/long", body=b"x" * 200_000)
+                self.assertGreaterEqual(refused.exception.status, 400)
+
+        asyncio.run(hold(AsyncClient(NODE, token=self.token, ca=self.ca)))
+        asyncio.run(hold(AsyncClient(NODE.replace("127.0.0.1", "localhost"), token=self.token, authority=self.authority)))
+        for client in (
+            AsyncClient(f"https://{NODE}", token=self.token),
+            AsyncClient(NODE, token=self.token, authority=f"sha256:{'A' * 43}"),
+            AsyncClient(NODES[0], token=self.token, ca=self.ca),
+        ):
+            self.assertRaises(dsync.Untrusted, asyncio.run, hold(client))
 
     def test_a_file_without_certificates_is_named(self) -> None:
         self.assertRaisesRegex(FileNotFoundError, "missing.pem", Client, NODE, ca=self.folder / "missing.pem")

@@ -16,6 +16,8 @@ pub(crate) enum Client {
     Dsctl,
     Curl,
     Python,
+    /// The same package's `AsyncClient`.
+    Asyncio,
     /// redis-py.
     Redis,
 }
@@ -38,8 +40,8 @@ pub(crate) enum Feature {
 }
 
 impl Client {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Rust, Self::Dsctl, Self::Curl, Self::Python, Self::Redis];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Rust, Self::Dsctl, Self::Curl, Self::Python, Self::Asyncio, Self::Redis];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -47,13 +49,14 @@ impl Client {
             Self::Dsctl => "dsctl",
             Self::Curl => "curl",
             Self::Python => "Python",
+            Self::Asyncio => "asyncio",
             Self::Redis => "Redis",
         }
     }
 
     /// The others speak dsync's own protocol or that of Redis, and pass a load balancer in TCP mode.
     pub(crate) const fn speaks_http(self) -> bool {
-        matches!(self, Self::Curl | Self::Python)
+        matches!(self, Self::Curl | Self::Python | Self::Asyncio)
     }
 
     /// The program of its driver, and its first argument.
@@ -64,6 +67,7 @@ impl Client {
             Self::Dsctl => ("bash".into(), file("dsctl.sh")),
             Self::Curl => ("bash".into(), file("curl.sh")),
             Self::Python => ("python3".into(), file("python.py")),
+            Self::Asyncio => ("python3".into(), file("python_asyncio.py")),
             Self::Redis => (PYTHON_WITH_REDIS.clone().into(), file("redis_py.py")),
         }
     }
@@ -89,11 +93,14 @@ impl Client {
 
     /// Why a scenario cannot apply to it.
     pub(crate) fn exemption(self, scenario: &Scenario) -> Option<&'static str> {
-        use Client::{Curl, Dsctl, Python, Rust};
+        use Client::{Asyncio, Curl, Dsctl, Python, Rust};
         match (scenario.needs?, self) {
-            (Feature::OwnIdentity, Rust | Python) => Some("it chooses each identity itself"),
+            (Feature::OwnIdentity, Rust | Python | Asyncio) => {
+                Some("it chooses each identity itself")
+            }
             (Feature::Errors, Dsctl | Curl) => Some("its errors are text"),
             (Feature::Children, Rust) => Some("safe Rust cannot fork"),
+            (Feature::Children, Asyncio) => Some("an event loop cannot be forked"),
             (Feature::Handles, Dsctl | Curl) => Some("it has no objects to share or drop"),
             (Feature::Futures, Dsctl | Curl) => Some("its handlers are commands"),
             (Feature::Grace, Dsctl | Curl) => Some("the second signal is its only time limit"),

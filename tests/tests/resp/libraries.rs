@@ -31,12 +31,7 @@ fn interpreted(interpreter: &Path, program: &str) -> Command {
 }
 
 fn python(libraries: &str, program: &str) -> Command {
-    let installed = Command::new(root().join("tests/servers")).arg(libraries).output().unwrap();
-    let why = String::from_utf8_lossy(&installed.stderr);
-    assert!(installed.status.success(), "`tests/servers {libraries}` failed: {why}");
-    let bin = String::from_utf8(installed.stdout).unwrap();
-    let bin = Path::new(bin.trim_end()).canonicalize().unwrap();
-    let mut command = interpreted(&bin.join("python"), program);
+    let mut command = interpreted(&dsync_tests::process::python::with(libraries), program);
     command.env("PYTHONDONTWRITEBYTECODE", "1");
     command
 }

@@ -6,27 +6,23 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, RaftStatus};
-use dsync::net::{Network as _, TcpNetwork};
+use dsync::net::TcpNetwork;
 use dsync::{CallOptions, Client, ClientConfig, Fault};
 use dsync_core::Code;
 use dsync_core::node::Role;
-use rand::RngExt as _;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::StepError;
 use crate::app::bootstrap::CannotStart;
 use crate::app::dev::Ports;
+use crate::app::free_ports::{TRIES, free_ports};
 use crate::app::{dev, exit};
 use crate::task::join_few;
 use crate::telemetry::Recent;
 
 /// Number of nodes in a cluster.
 pub(super) const NODES: usize = 3;
-/// Ports below the range that the system uses for outgoing connections.
-const PORTS: std::ops::Range<u16> = 21_000..32_000;
-/// Number of attempts to find free ports.
-const TRIES: usize = 5;
 /// Timeout for the election of a leader.
 const ELECTED_WITHIN: Duration = Duration::from_secs(15);
 /// Polling interval.
@@ -47,9 +43,7 @@ pub(super) struct Cluster {
 pub(super) async fn start(data: &Path, recent: &Recent) -> Result<[Cluster; 3], StepError> {
     let mut last = StepError::new("no free ports");
     for _ in 0..TRIES {
-        let mut free = free_ports(3 * NODES).await?;
-        let (cache, queue) = (free.split_off(2 * NODES), free.split_off(NODES));
-        let ports = Ports { lock: free, queue, cache };
+        let ports = free_ports(NODES).await.map_err(StepError::new)?;
         let mut all = [Role::Lock, Role::Queue, Role::Cache]
             .map(|role| Cluster::new(role, ports.clone(), data, recent.clone()));
         let started = async {
@@ -158,10 +152,6 @@ async fn status(of: &Client) -> Result<RaftStatus, Fault> {
     Ok(*status)
 }
 
-fn address(port: u16) -> String {
-    format!("127.0.0.1:{port}")
-}
-
 /// A client for a single node.
 pub(super) fn client_of(address: &str) -> Client {
     let config = ClientConfig {
@@ -170,23 +160,6 @@ pub(super) fn client_of(address: &str) -> Client {
         name: "demo".to_owned(),
     };
     Client::new(config, Arc::new(TcpNetwork)).fail_fast()
-}
-
-async fn free_ports(count: usize) -> Result<Vec<u16>, StepError> {
-    let mut ports = Vec::new();
-    // Keep all ports open until all are chosen, so that none is chosen twice.
-    let mut held = Vec::new();
-    for _ in 0..1_000 {
-        let port = rand::rng().random_range(PORTS);
-        if let Ok(listener) = TcpNetwork.listen(&address(port)).await {
-            held.push(listener);
-            ports.push(port);
-        }
-        if ports.len() == count {
-            return Ok(ports);
-        }
-    }
-    Err(StepError::new(format!("no {count} free ports from {} to {}", PORTS.start, PORTS.end)))
 }
 
 /// How a node ends.

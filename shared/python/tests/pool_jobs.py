@@ -1,0 +1,55 @@
+"""Functions for the workers of `test_pool`. A payload names what to do."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+
+from dsync_client import Client, Job, Reject, Retry
+
+# As applications do it. It must not end running jobs.
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+
+RESULTS = {"text": "é", "bytes": b"\xff", "json": {"a": (1,)}, "zero": 0, "none": None, "odd": object(), "large": "x" * 70_000}
+
+
+def handle(job: Job) -> object:
+    # In one write: the processes share the pipe.
+    os.write(1, f"{job.text} {os.getpid()}\n".encode())
+    if job.text == "retry":
+        raise Retry("later", delay=1e12)
+    if job.text == "reject":
+        raise Reject("never")
+    if job.text == "exit":
+        os._exit(0)
+    if job.text == "sleep":
+        time.sleep(600)
+    if job.text == "program":
+        with Client.from_env().lock(job.id, ttl=600):
+            # It keeps the output of the worker open.
+            subprocess.run(["sh", "-c", "echo program $$; exec sleep 600"], check=True)
+    if job.text == "await":
+        return _clean_up()
+    if job.text == "spin":
+        # It holds the GIL, so no other thread of this process runs.
+        re.match(r"(a+)+$", "a" * 64 + "b")
+    while job.text.startswith("/") and not os.path.exists(job.text):
+        time.sleep(0.05)
+    return RESULTS.get(job.text)
+
+
+async def _clean_up() -> None:
+    try:
+        os.write(1, b"awaiting 0\n")
+        await asyncio.sleep(600)
+    finally:
+        os.write(1, b"cleaned 0\n")
+
+
+def generate(job: Job) -> object:
+    return (one for one in job.text)
