@@ -86,6 +86,7 @@ impl BalancerPlan {
         if self.kind == Balancer::HaproxyTcp || self.cuts || self.bare {
             text.replace_lines("http-request ", "");
             text.replace_lines("retry-on ", "");
+            text.replace_lines("use_backend ", "");
         }
         if self.cuts {
             text.replace_lines("timeout server ", "timeout server 10s");

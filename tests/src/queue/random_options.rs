@@ -3,7 +3,7 @@
 use dsync_core::name::Name;
 use dsync_core::queue::{
     Backoff, Command, Fence, History, IfExists, JobChange, JobId, JobOptions, JobResult, Rate,
-    ScheduleSwap, Settings, StoredSchedule, Submission,
+    ScheduleSwap, Settings, SqsSettings, StoredSchedule, Submission,
 };
 
 use super::Random;
@@ -127,6 +127,7 @@ impl Random {
             retention_ms: self.one(&[None, None, Some(0), Some(2_000)]),
             max_per_group: self.one(&[0, 1, 1, 1, 2]),
             rate: self.maybe(15, |me| Rate { jobs: me.one(&[1, 3]), per_ms: me.one(&[7, 2_500]) }),
+            sqs: SqsSettings { delay_s: 1, wait_s: 2, ttl_s: 3, message_bytes: 4 },
         }
     }
 

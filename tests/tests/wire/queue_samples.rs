@@ -37,6 +37,7 @@ fn settings() -> Settings {
         retention_ms: Some(5),
         max_per_group: 6,
         rate: Some(Rate { jobs: 7, per_ms: 8 }),
+        sqs: SqsSettings { delay_s: 9, wait_s: 10, ttl_s: 11, message_bytes: 12 },
     }
 }
 

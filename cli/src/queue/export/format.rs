@@ -5,7 +5,7 @@
 
 use dsync_core::queue::{
     Backoff, GROUP_HEADER, History, IfExists, JobDetails, JobId, JobOptions, JobView, Limits,
-    NewJob, Overflow, Rate, Settings, State, Submission, TIMEOUT_HEADER,
+    NewJob, Overflow, Rate, Settings, SqsSettings, State, Submission, TIMEOUT_HEADER,
 };
 use dsync_core::schedule::{Missed, NewSchedule, Schedule, ScheduleView, Timing};
 use dsync_ops::documents::text_or_base64;
@@ -87,11 +87,13 @@ pub(crate) struct SettingFields {
     max_per_group: u32,
     rate_jobs: Option<u32>,
     rate_per_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sqs: Option<SqsSettings>,
 }
 
 impl From<Settings> for SettingFields {
     fn from(settings: Settings) -> Self {
-        let Settings { lease_ms, max_attempts, backoff, retention_ms, max_per_group, rate } =
+        let Settings { lease_ms, max_attempts, backoff, retention_ms, max_per_group, rate, sqs } =
             settings;
         let (backoff_ms, backoff_max_ms) = backoff.map(|one| (one.base_ms, one.max_ms)).unzip();
         let (rate_jobs, rate_per_ms) = rate.map(|one| (one.jobs, one.per_ms)).unzip();
@@ -104,6 +106,7 @@ impl From<Settings> for SettingFields {
             max_per_group,
             rate_jobs,
             rate_per_ms,
+            sqs: (sqs != SqsSettings::default()).then_some(sqs),
         }
     }
 }
@@ -115,7 +118,8 @@ impl From<SettingFields> for Settings {
         let backoff = fields.backoff_ms.map(|base_ms| Backoff { base_ms, max_ms });
         let per_ms = fields.rate_per_ms.unwrap_or(1_000);
         let rate = fields.rate_jobs.map(|jobs| Rate { jobs, per_ms });
-        Self { lease_ms, max_attempts, backoff, retention_ms, max_per_group, rate }
+        let sqs = fields.sqs.unwrap_or_default();
+        Self { lease_ms, max_attempts, backoff, retention_ms, max_per_group, rate, sqs }
     }
 }
 

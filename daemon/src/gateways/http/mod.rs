@@ -5,6 +5,7 @@
 //! - What a caller was given is taken back if it disconnects before the response: [`rollback`].
 //! - A token with a prefix neither changes nor learns anything outside it: [`super::node`].
 //! - Web pages of other sites cannot use a node through a browser: [`origin`].
+//! - The SDKs of AWS are answered as by Amazon SQS: [`sqs`].
 //!
 //! ```text
 //! connection ── slow_client ──▶ request: origin, route, token, body ──▶ verb, over [`backend`] ──▶ reply
@@ -26,6 +27,7 @@ mod request;
 mod rollback;
 mod route;
 mod slow_client;
+mod sqs;
 mod used_keys;
 
 use std::convert::Infallible;
@@ -51,6 +53,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::probes::is_probe;
 use self::problem::Problem;
 use self::slow_client::{Progress, TimeoutStream};
+pub(crate) use self::sqs::LastAttributes;
 pub(crate) use self::used_keys::UsedKeys;
 use crate::server::{Authenticator, Identity, Limits, MessageBudget};
 
@@ -71,6 +74,8 @@ pub(crate) struct HttpState {
     pub(crate) waits: Arc<Semaphore>,
     /// The latest idempotency keys, shared by all connections.
     pub(crate) used_keys: Arc<UsedKeys>,
+    /// What SQS requests on this connection have read.
+    pub(crate) sqs: LastAttributes,
     /// Memory for long bodies, shared by all connections.
     pub(crate) intake: MessageBudget,
     /// Whether further requests may follow the first one.

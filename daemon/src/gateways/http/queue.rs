@@ -90,7 +90,7 @@ async fn pop(mut context: Context) -> Result<Reply> {
 }
 
 /// Returns the jobs of a pop whose response did not arrive.
-async fn give_back(backend: NodeBackend, queue: Name) {
+pub(super) async fn give_back(backend: NodeBackend, queue: Name) {
     let backend = backend.renewed();
     for pause in [Duration::ZERO, POP_IN_FLIGHT] {
         tokio::time::sleep(pause).await;

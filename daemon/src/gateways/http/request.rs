@@ -26,9 +26,8 @@ use super::reply::{Body, Outgoing, failed};
 use super::route::{self, Endpoint, Handler};
 use super::slow_client::Progress;
 use super::used_keys::KeyUsage;
-use super::{HttpState, abandoned};
+use super::{HttpState, abandoned, sqs};
 use crate::gateways::node::Node;
-use crate::server::NodeAccess;
 
 /// Maximum size of a body.
 const BODY_MAX: usize = 1024 * 1024;
@@ -81,6 +80,11 @@ async fn answer(
     id: &mut u128,
 ) -> Result<Outgoing> {
     let (head, body) = request.into_parts();
+    if sqs::is_meant(&head.headers) {
+        return Box::pin(sqs::answer((state, progress), (head, body), *id))
+            .await
+            .respond(None, *id);
+    }
     let found = route::find(&head.method, head.uri.path());
     let is_probe = matches!(found, Ok((Endpoint { handler: Handler::Probe(_), .. }, _)));
     check_origin(state, &head.headers, !is_probe)?;
@@ -90,14 +94,11 @@ async fn answer(
         Handler::Public(handler) => return handler(state, &head.headers)?.respond(None, *id),
         Handler::Probe(handler) => return handler(state, &head.headers).await?.respond(None, *id),
     };
-    let token = token(&head.headers);
-    let access = admit(state, token.as_deref())?;
-    let (authenticator, stop) = (Arc::clone(&state.authenticator), state.stop.clone());
-    let node = Node { access, authenticator, token: token.map(Arc::from), stop };
+    let node = admit(state, token(&head.headers))?;
     let key = key(&head.headers)?;
     check_conditions(endpoint, &head.headers)?;
     let arrivals = state.intake.of(node.access.caller().admission.right);
-    let (body, _space) = receive(&arrivals, &head.headers, body).await?;
+    let (body, _space) = receive(&arrivals, &head.headers, body, BODY_MAX).await?;
     progress.request_received();
     // A node that was frozen finds requests whose callers have long gone on.
     if progress.is_abandoned() && endpoint.route.method != Method::Get {
@@ -144,7 +145,11 @@ pub(super) fn is_trusted(state: &HttpState, headers: &HeaderMap) -> bool {
 }
 
 /// Refuses what a web page of another site may have sent.
-fn check_origin(state: &HttpState, headers: &HeaderMap, needs_own_name: bool) -> Result<()> {
+pub(super) fn check_origin(
+    state: &HttpState,
+    headers: &HeaderMap,
+    needs_own_name: bool,
+) -> Result<()> {
     let header = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let (host, origin) = (header(header::HOST), header(header::ORIGIN));
     let checked = if needs_own_name && state.authenticator.is_open() {
@@ -167,17 +172,19 @@ fn check_origin(state: &HttpState, headers: &HeaderMap, needs_own_name: bool) ->
 }
 
 /// Authenticates the caller by its token.
-fn admit(state: &HttpState, token: Option<&str>) -> Result<Arc<dyn NodeAccess>> {
-    state.authenticator.admit(token).map_err(|refusal| {
+pub(super) fn admit(state: &HttpState, token: Option<String>) -> Result<Node> {
+    let access = state.authenticator.admit(token.as_deref()).map_err(|refusal| {
         state.authenticator.turned_away(&refusal);
         Problem::new(Code::Denied, refusal.text)
             .named(StatusCode::UNAUTHORIZED, "denied")
             .hint("send Authorization: Bearer TOKEN; `dsctl token create` makes tokens")
-    })
+    })?;
+    let (authenticator, stop) = (Arc::clone(&state.authenticator), state.stop.clone());
+    Ok(Node { access, authenticator, token: token.map(Arc::from), stop })
 }
 
 /// The bearer token, or the password of basic authentication with any user.
-fn token(headers: &HeaderMap) -> Option<String> {
+pub(super) fn token(headers: &HeaderMap) -> Option<String> {
     let shown = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, value) = shown.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
@@ -211,22 +218,31 @@ fn id_of(key: &str, context: &Context, endpoint: &Endpoint) -> Result<u128> {
     let owner = owner.or_else(|| has_owner.then(|| context.backend.caller())).unwrap_or_default();
     let who = &context.backend.node.access.caller().admission.who;
     let text = format!("{}:{who}{}:{owner}{key}", who.len(), owner.len());
-    let hash = digest::digest(&digest::SHA256, text.as_bytes());
-    let first = hash.as_ref().first_chunk::<16>();
-    let id = first.map(|bytes| u128::from_be_bytes(*bytes)).filter(|id| *id != 0);
-    id.ok_or_else(|| Problem::new(Code::Internal, "the hash of the key is 0"))
+    id_from(&[text.as_bytes()])
+        .ok_or_else(|| Problem::new(Code::Internal, "the hash of the key is 0"))
+}
+
+/// An id that only these bytes have.
+pub(super) fn id_from(parts: &[&[u8]]) -> Option<u128> {
+    let mut hash = digest::Context::new(&digest::SHA256);
+    for part in parts {
+        hash.update(part);
+    }
+    let hash = hash.finish();
+    hash.as_ref().first_chunk::<16>().map(|bytes| u128::from_be_bytes(*bytes)).filter(|id| *id != 0)
 }
 
 /// Receives the body. A long one waits until there is memory for it, which it keeps until it is answered.
-async fn receive(
+pub(super) async fn receive(
     arrivals: &InboundBudget,
     headers: &HeaderMap,
     mut body: Incoming,
+    most: usize,
 ) -> Result<(Bytes, Option<OwnedSemaphorePermit>)> {
     let length = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok());
     let length = length.and_then(|length| length.parse::<usize>().ok());
-    if length.is_some_and(|length| length > BODY_MAX) {
-        return Err(too_large());
+    if length.is_some_and(|length| length > most) {
+        return Err(too_large(most));
     }
     let mut space = None;
     if let Some(length) = length.filter(|length| *length > LONG) {
@@ -241,20 +257,20 @@ async fn receive(
         if all.is_empty() && length == Some(chunk.len()) {
             return Ok((chunk, space));
         }
-        if all.len() + chunk.len() > BODY_MAX {
-            return Err(too_large());
+        if all.len() + chunk.len() > most {
+            return Err(too_large(most));
         }
         // A chunked body has no length in advance, so the maximum is reserved.
         if space.is_none() && all.len() + chunk.len() > LONG {
-            space = arrivals.space(BODY_MAX).await;
+            space = arrivals.space(most).await;
         }
         all.extend_from_slice(&chunk);
     }
     Ok((all.freeze(), space))
 }
 
-fn too_large() -> Problem {
-    Problem::new(Code::LimitReached, format!("the body has more than {BODY_MAX} bytes"))
+fn too_large(most: usize) -> Problem {
+    Problem::new(Code::LimitReached, format!("the body has more than {most} bytes"))
         .named(StatusCode::PAYLOAD_TOO_LARGE, "too_large")
         .hint("store it elsewhere, and a reference to it here")
 }

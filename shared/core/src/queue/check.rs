@@ -6,7 +6,7 @@ use super::{
     BATCH_BYTES_MAX, BATCH_MAX, Command, DELAY_MAX_MS, ERROR_MAX, ERRORS_KEPT, HEADERS_MAX,
     INSTANT_MAX_MS, JobChange, LEASE_MAX_MS, LEASE_MIN_MS, LONG_DELAY_MAX_MS, Limits, NewJob,
     PAYLOAD_MAX, PRIORITY_MAX, PROGRESS_MAX, RESULT_MAX, SCHEDULE_BYTES_MAX, ScheduleSwap,
-    Settings, Submission,
+    Settings, SqsSettings, Submission,
 };
 use crate::fault::{Code, Fault};
 
@@ -239,6 +239,11 @@ fn check_settings(settings: &Settings) -> Result<(), Fault> {
     settings.lease_ms.map_or(Ok(()), check_lease)?;
     check_delay("the backoff", settings.backoff.map_or(0, |one| one.base_ms.max(one.max_ms)))?;
     check_delay("the retention", settings.retention_ms.unwrap_or(0))?;
+    let SqsSettings { delay_s, wait_s, ttl_s, .. } = settings.sqs;
+    check_delay("a time for SQS", u64::from(delay_s.max(ttl_s)) * 1_000)?;
+    if wait_s > 20 {
+        return Err(invalid(format!("a poll of SQS cannot wait for {wait_s} s"), "use at most 20"));
+    }
     let Some(rate) = settings.rate else {
         return Ok(());
     };

@@ -130,7 +130,7 @@ pub use outcome::*;
 pub use partition::{PARTITIONS, partition_of};
 pub(crate) use query::{JOBS_PAGE, QUEUES_PAGE};
 pub use ring::{Assignment, BEAT_LIFE_MS, Heartbeat};
-pub use settings::{DEFAULT_RETENTION_MS, Rate, Settings};
+pub use settings::{DEFAULT_RETENTION_MS, Rate, Settings, SqsSettings};
 pub(crate) use settle::kept_error;
 pub use snapshot::{SNAPSHOT_VERSION, Snapshot};
 pub use view::{JobEventCounts, Stats, Totals};

@@ -15,13 +15,14 @@ impl Queue {
     /// A job that is being cancelled is as good as gone, so it makes no duplicate of the next one.
     /// Only a `Submit` can be told that its job follows.
     pub(super) fn submit(&mut self, step: &mut Step<'_>, new: &Submission) -> Pushed {
-        let leased = (!self.order.leases.is_empty()).then(|| self.job(&new.job.id)).flatten();
-        let extra = leased.and_then(|job| job.extra.as_ref());
+        let found = self.order.find(&new.job.id);
+        let leased = found.filter(|_| !self.order.leases.is_empty());
+        let extra = leased.and_then(|no| self.jobs.get(no)?.extra.as_ref());
         if extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none()) {
             let options = JobOptions { if_exists: IfExists::Again, ..new.options.clone() };
-            return self.push_one(step, &new.job, &options);
+            return self.push_beside(step, found, &new.job, &options);
         }
-        self.push_one(step, &new.job, &new.options)
+        self.push_beside(step, found, &new.job, &new.options)
     }
 
     pub(super) fn push_one(
@@ -30,11 +31,22 @@ impl Queue {
         job: &NewJob,
         options: &JobOptions,
     ) -> Pushed {
+        self.push_beside(step, self.order.find(&job.id), job, options)
+    }
+
+    /// Pushes a job; `found` is the one that has its id.
+    fn push_beside(
+        &mut self,
+        step: &mut Step<'_>,
+        found: Option<JobNo>,
+        job: &NewJob,
+        options: &JobOptions,
+    ) -> Pushed {
         if let Some(refusal) = options.fence.as_ref().and_then(|fence| self.pass(fence)) {
             self.totals.refused += 1;
             return refusal;
         }
-        let state = self.state_of(&job.id, step.now_ms);
+        let state = self.state_of(found, &job.id, step.now_ms);
         let needs_room = match (state, options.if_exists) {
             (Some(state), IfExists::Keep | IfExists::Refuse) => {
                 self.totals.duplicates += 1;
@@ -141,8 +153,8 @@ impl Queue {
 
     /// The state of the job with this id; `None`: it does not exist. Ids that are remembered longer
     /// than required are ignored.
-    fn state_of(&self, id: &super::JobId, now: u64) -> Option<State> {
-        match self.job(id) {
+    fn state_of(&self, found: Option<JobNo>, id: &super::JobId, now: u64) -> Option<State> {
+        match found.and_then(|no| self.jobs.get(no)) {
             Some(job) => Some(job.state.state()),
             None => self.done.get(id).filter(|done| done.until_ms > now).map(|_| State::Done),
         }

@@ -22,6 +22,22 @@ pub struct Settings {
     pub max_per_group: u32,
     /// The rate of deliveries, instead of [`Limits::rate_per_s`]. A change of that removes it.
     pub rate: Option<Rate>,
+    /// What holds for SQS clients alone.
+    pub sqs: SqsSettings,
+}
+
+/// The attributes that SQS clients can give a queue besides its lease and attempts. The queue only keeps them; the
+/// node that answers SQS fills them in. 0: none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SqsSettings {
+    /// `DelaySeconds`: the delay of a message that names none.
+    pub delay_s: u32,
+    /// `ReceiveMessageWaitTimeSeconds`: the wait of a poll that names none.
+    pub wait_s: u32,
+    /// `MessageRetentionPeriod`: the time to live of a message.
+    pub ttl_s: u32,
+    /// `MaximumMessageSize`.
+    pub message_bytes: u32,
 }
 
 /// So many deliveries in so much time, on average.

@@ -18,6 +18,7 @@ mod proxies;
 mod python;
 mod queues;
 mod quick;
+mod sqs;
 mod stops;
 mod stores;
 mod verbs;

@@ -32,14 +32,18 @@ impl Nodes {
             Cluster::prepare(Plan { size, role: Some(role), lines, ..Plan::default() });
         cluster.spawn_all().await;
         let this = Self { cluster, redis };
-        for address in this.addresses() {
+        this.all_serve().await;
+        this
+    }
+
+    pub(super) async fn all_serve(&self) {
+        for address in self.addresses() {
             wait_until("a node to serve", async || {
                 tokio::net::TcpStream::connect(&address).await.ok()?;
                 (ask(&address, "GET /readyz", b"").await.status == 200).then_some(())
             })
             .await;
         }
-        this
     }
 
     pub(super) fn addresses(&self) -> Vec<String> {

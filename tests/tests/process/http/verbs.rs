@@ -19,8 +19,8 @@ use serde_json::{Value, json};
 /// Operations that no step sends, because their answer is no document.
 const NO_DOCUMENT: [&str; 7] =
     ["welcome", "livez", "readyz", "openapi", "node_ca", "lock_events", "cache_get"];
-/// It succeeds only for a node that has lost its data, so its step is one that fails.
-const NEEDS_A_WIPED_NODE: &str = "raft_replace";
+/// They succeed only for a node that has lost its data, or is one of several, so their steps are ones that fail.
+const NEED_OTHER_NODES: [&str; 2] = ["raft_replace", "cluster_remove"];
 /// Fields that differ between two clusters, or from one moment to the next: only their types are compared. So are
 /// those of times, which end in `_ms`, `_ms_ago` or `_us`.
 const VARYING: &str = "token last_token session receipt version incarnation epoch address listen pid \
@@ -188,8 +188,11 @@ fn assert_complete(contract: &Value, responses: &[Value]) {
         let mut parameters = operation["parameters"].as_array().unwrap().iter();
         let has_parameters = parameters.any(|one| one["in"] != "header");
         for (is_good, what) in [(true, "good"), (false, "bad")] {
-            let is_needed = (if is_good { id != NEEDS_A_WIPED_NODE } else { has_parameters })
-                && !NO_DOCUMENT.iter().any(|one| id == one);
+            let is_needed = (if is_good {
+                NEED_OTHER_NODES.iter().all(|one| id != one)
+            } else {
+                has_parameters
+            }) && !NO_DOCUMENT.iter().any(|one| id == one);
             if is_needed && !sent.contains(&(id.to_string(), is_good)) {
                 missing.push(format!("{id} with {what} input"));
             }

@@ -4,7 +4,7 @@ use dsync::Name;
 use dsync::message::queue::{
     Backoff, Fence, History, IfExists, JobChange, JobDetails, JobEnd, JobId, JobLookup, JobOptions,
     JobResult, JobView, NewJob, Pushed, QueueDetails, Rate, ScheduleFilter, ScheduleSwap, Settings,
-    StoredSchedule, Submission,
+    SqsSettings, StoredSchedule, Submission,
 };
 
 use crate::public_api::any;
@@ -109,6 +109,12 @@ fn settings() -> Settings {
         retention_ms: any::<Option<u64>>(),
         max_per_group: any::<u32>(),
         rate: Some(Rate { jobs: any::<u32>(), per_ms: any::<u64>() }),
+        sqs: SqsSettings {
+            delay_s: any::<u32>(),
+            wait_s: any::<u32>(),
+            ttl_s: any::<u32>(),
+            message_bytes: any::<u32>(),
+        },
     }
 }
 

@@ -1,0 +1,126 @@
+//! The attributes of a queue, as its settings.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use dsync_core::queue::{DEFAULT_LEASE_MS, LEASE_MIN_MS, PAYLOAD_MAX, Settings, Stats};
+use serde_json::{Value, json};
+
+use super::error::{Error, Kind, Result};
+use super::url;
+
+pub(super) type Attributes = BTreeMap<String, String>;
+
+/// The ranges that SQS has, in seconds.
+pub(super) const VISIBILITY: RangeInclusive<u32> = 0..=43_200;
+pub(super) const DELAY: RangeInclusive<u32> = 0..=900;
+pub(super) const WAIT: RangeInclusive<u32> = 0..=20;
+const RETENTION: RangeInclusive<u32> = 60..=1_209_600;
+
+/// Attributes that no queue of dsync has. Asking for them is no error.
+const NEVER_SET: [&str; 12] = [
+    "ContentBasedDeduplication",
+    "CreatedTimestamp",
+    "DeduplicationScope",
+    "FifoQueue",
+    "FifoThroughputLimit",
+    "KmsDataKeyReusePeriodSeconds",
+    "KmsMasterKeyId",
+    "LastModifiedTimestamp",
+    "Policy",
+    "RedriveAllowPolicy",
+    "RedrivePolicy",
+    "SqsManagedSseEnabled",
+];
+
+/// The lease for a visibility timeout.
+pub(super) fn lease_ms(seconds: u32) -> u64 {
+    (u64::from(seconds) * 1_000).max(LEASE_MIN_MS)
+}
+
+/// The maximum size of a message in a queue that says `bytes`.
+pub(super) fn size_max(bytes: u32) -> usize {
+    usize::try_from(bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(PAYLOAD_MAX).min(PAYLOAD_MAX)
+}
+
+/// The settings with these attributes; the others stay as they are.
+pub(super) fn set(mut settings: Settings, attributes: &Attributes) -> Result<Settings> {
+    for (name, value) in attributes {
+        let number = |range| number(name, value, range);
+        match name.as_str() {
+            "VisibilityTimeout" => settings.lease_ms = Some(lease_ms(number(VISIBILITY)?)),
+            "DelaySeconds" => settings.sqs.delay_s = number(DELAY)?,
+            "ReceiveMessageWaitTimeSeconds" => settings.sqs.wait_s = number(WAIT)?,
+            "MessageRetentionPeriod" => settings.sqs.ttl_s = number(RETENTION)?,
+            "MaximumMessageSize" => settings.sqs.message_bytes = number(1_024..=1_048_576)?,
+            "RedrivePolicy" => settings.max_attempts = attempts(value)?,
+            name if !NEVER_SET.contains(&name) => return Err(unknown(name)),
+            _ if value.is_empty() || value.eq_ignore_ascii_case("false") => {}
+            "FifoQueue" | "ContentBasedDeduplication" => return Err(url::no_fifo()),
+            // Whoever sets a policy or a key relies on it.
+            name => {
+                let text = format!("dsync does not have the attribute {name}: see docs/sqs.md");
+                return Err(Kind::InvalidAttributeName.because(text));
+            }
+        }
+    }
+    Ok(settings)
+}
+
+fn unknown(name: &str) -> Error {
+    Kind::InvalidAttributeName.because(format!("Unknown Attribute {name}."))
+}
+
+fn number(name: &str, value: &str, range: RangeInclusive<u32>) -> Result<u32> {
+    value.parse().ok().filter(|number| range.contains(number)).ok_or_else(|| {
+        let (least, most) = range.into_inner();
+        let text = format!("{name} is {value:?}: it must be {least} to {most}");
+        Kind::InvalidAttributeValue.because(text)
+    })
+}
+
+/// The `maxReceiveCount` of a redrive policy, which is 10 if it names none. An empty text removes the policy.
+fn attempts(policy: &str) -> Result<Option<u32>> {
+    if policy.is_empty() {
+        return Ok(None);
+    }
+    let Ok(Value::Object(fields)) = serde_json::from_str(policy) else {
+        return Err(Kind::InvalidAttributeValue.because("RedrivePolicy is not a JSON object"));
+    };
+    let count = fields.get("maxReceiveCount").map_or_else(|| "10".to_owned(), Value::to_string);
+    number("maxReceiveCount", count.trim_matches('"'), 1..=1_000).map(Some)
+}
+
+/// The attributes that follow from settings.
+pub(super) fn of_settings(settings: &Settings) -> Attributes {
+    let Settings { lease_ms, max_attempts, sqs, .. } = *settings;
+    // Without a limit, messages stay for longer than SQS can say.
+    let retention = if sqs.ttl_s == 0 { *RETENTION.end() } else { sqs.ttl_s };
+    let policy = max_attempts.filter(|count| *count > 0).map(|n| json!({ "maxReceiveCount": n }));
+    let always = [
+        ("VisibilityTimeout", (lease_ms.unwrap_or(DEFAULT_LEASE_MS) / 1_000).to_string()),
+        ("DelaySeconds", sqs.delay_s.to_string()),
+        ("ReceiveMessageWaitTimeSeconds", sqs.wait_s.to_string()),
+        ("MessageRetentionPeriod", retention.to_string()),
+        ("MaximumMessageSize", size_max(sqs.message_bytes).to_string()),
+    ];
+    let all = always.into_iter().chain(policy.map(|policy| ("RedrivePolicy", policy.to_string())));
+    all.map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// The wanted attributes of a queue.
+pub(super) fn get(stats: &Stats, settings: &Settings, wanted: &[String]) -> Result<Attributes> {
+    let mut all = of_settings(settings);
+    let counts = [("", stats.ready), ("NotVisible", stats.leased), ("Delayed", stats.delayed)];
+    for (ending, count) in counts {
+        all.insert(format!("ApproximateNumberOfMessages{ending}"), count.to_string());
+    }
+    all.insert("QueueArn".to_owned(), url::arn(&stats.queue));
+    let is_known =
+        |name: &str| name == "All" || all.contains_key(name) || NEVER_SET.contains(&name);
+    if let Some(name) = wanted.iter().find(|name| !is_known(name)) {
+        return Err(unknown(name));
+    }
+    all.retain(|name, _| wanted.iter().any(|one| one == name || one == "All"));
+    Ok(all)
+}

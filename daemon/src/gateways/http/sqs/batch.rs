@@ -1,0 +1,89 @@
+//! What the three batch actions share.
+
+use std::collections::BTreeSet;
+
+use dsync_core::name::Name;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::Call;
+use super::error::{Kind, Result};
+use super::url::QueueUrl;
+
+/// Maximum number of entries, and of the messages of one poll.
+pub(super) const ENTRIES_MAX: u32 = 10;
+
+/// The parameters of an action on one message, which are also those of an entry.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Single<T> {
+    queue_url: QueueUrl,
+    #[serde(flatten)]
+    entry: T,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Batch<T> {
+    queue_url: QueueUrl,
+    entries: Option<Vec<Entry<T>>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Entry<T> {
+    id: String,
+    #[serde(flatten)]
+    entry: T,
+}
+
+/// The queue and the parameters of an action on one message.
+pub(super) fn single<T: DeserializeOwned>(call: &Call<'_>) -> Result<(Name, T)> {
+    let Single { queue_url, entry } = call.parameters()?;
+    Ok((queue_url.queue()?, entry))
+}
+
+/// The only result of an action on one message.
+pub(super) fn only(mut results: Vec<Result<Value>>) -> Result<Value> {
+    results.pop().unwrap_or_else(|| Err(Kind::Internal.because("the queue gave no result")))
+}
+
+/// The queue of a batch, the ids of its entries, and their parameters.
+pub(super) fn read<T: DeserializeOwned>(call: &Call<'_>) -> Result<(Name, Vec<String>, Vec<T>)> {
+    let Batch { queue_url, entries } = call.parameters()?;
+    let (queue, entries) = (queue_url.queue()?, entries.unwrap_or_default());
+    let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
+    if count == 0 {
+        return Err(Kind::EmptyBatch.because("a batch needs at least one entry"));
+    }
+    if count > ENTRIES_MAX {
+        let text = format!("the batch has {count} entries: at most {ENTRIES_MAX} are possible");
+        return Err(Kind::TooManyEntries.because(text));
+    }
+    let mut seen = BTreeSet::new();
+    if let Some(Entry { id, .. }) = entries.iter().find(|entry| !seen.insert(&entry.id)) {
+        return Err(Kind::RepeatedEntryId.because(format!("Id {id} repeated.")));
+    }
+    // Any other id will do: consumers use that of the message, and a job's id need not be one of SQS.
+    if seen.contains(&String::new()) {
+        return Err(Kind::InvalidEntryId.because("the Id of an entry is empty"));
+    }
+    let (ids, entries) = entries.into_iter().map(|Entry { id, entry }| (id, entry)).unzip();
+    Ok((queue, ids, entries))
+}
+
+/// The answer to a batch. Each result is an object.
+pub(super) fn answer(ids: Vec<String>, results: Vec<Result<Value>>) -> Value {
+    let (mut successful, mut failed) = (Vec::new(), Vec::new());
+    for (id, result) in ids.into_iter().zip(results) {
+        match result {
+            Ok(mut fields) => {
+                fields.as_object_mut().map(|all| all.insert("Id".to_owned(), id.into()));
+                successful.push(fields);
+            }
+            Err(error) => failed.push(error.of_entry(&id)),
+        }
+    }
+    json!({ "Successful": successful, "Failed": failed })
+}

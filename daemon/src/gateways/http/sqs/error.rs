@@ -1,0 +1,171 @@
+//! Errors, with the names by which SDKs know them.
+
+use std::ops::RangeInclusive;
+
+use dsync_core::{Code, Fault};
+use http::{HeaderName, HeaderValue, StatusCode};
+use serde_json::{Value, json};
+
+use crate::gateways::http::problem::Problem;
+use crate::gateways::http::reply::Reply;
+
+/// SDKs take the name of an error from this header, as it was in the older protocol of SQS.
+const QUERY_ERROR: HeaderName = HeaderName::from_static("x-amzn-query-error");
+
+pub(super) type Result<T> = std::result::Result<T, Error>;
+
+/// Why an action, or one entry of a batch, failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Error {
+    pub(super) kind: Kind,
+    message: String,
+}
+
+/// The errors of SQS that dsync gives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    InvalidParameter,
+    MissingParameter,
+    InvalidAttributeName,
+    InvalidAttributeValue,
+    NoQueue,
+    QueueExists,
+    InvalidReceipt,
+    NotInFlight,
+    EmptyBatch,
+    TooManyEntries,
+    RepeatedEntryId,
+    InvalidEntryId,
+    BatchTooLong,
+    OverLimit,
+    Unsupported,
+    InvalidToken,
+    Denied,
+    /// SDKs retry this one and the next.
+    Unavailable,
+    Internal,
+}
+
+impl Kind {
+    pub(super) fn because(self, message: impl Into<String>) -> Error {
+        Error { kind: self, message: message.into() }
+    }
+
+    /// Its name in the JSON protocol, and in the older one.
+    fn names(self) -> (&'static str, String) {
+        let same = |name: &'static str| (name, name.to_owned());
+        let long = |name: &'static str| (name, format!("AWS.SimpleQueueService.{name}"));
+        match self {
+            Self::InvalidParameter => same("InvalidParameterValue"),
+            Self::MissingParameter => same("MissingParameter"),
+            Self::InvalidAttributeName => same("InvalidAttributeName"),
+            Self::InvalidAttributeValue => same("InvalidAttributeValue"),
+            Self::NoQueue => ("QueueDoesNotExist", long("NonExistentQueue").1),
+            Self::QueueExists => ("QueueNameExists", "QueueAlreadyExists".to_owned()),
+            Self::InvalidReceipt => same("ReceiptHandleIsInvalid"),
+            Self::NotInFlight => long("MessageNotInflight"),
+            Self::EmptyBatch => long("EmptyBatchRequest"),
+            Self::TooManyEntries => long("TooManyEntriesInBatchRequest"),
+            Self::RepeatedEntryId => long("BatchEntryIdsNotDistinct"),
+            Self::InvalidEntryId => long("InvalidBatchEntryId"),
+            Self::BatchTooLong => long("BatchRequestTooLong"),
+            Self::OverLimit => same("OverLimit"),
+            Self::Unsupported => long("UnsupportedOperation"),
+            Self::InvalidToken => same("InvalidClientTokenId"),
+            Self::Denied => ("AccessDeniedException", "AccessDenied".to_owned()),
+            Self::Unavailable => same("ServiceUnavailable"),
+            Self::Internal => same("InternalFailure"),
+        }
+    }
+
+    fn status(self) -> StatusCode {
+        if self == Self::Unavailable {
+            StatusCode::SERVICE_UNAVAILABLE
+        } else if self == Self::Internal {
+            StatusCode::INTERNAL_SERVER_ERROR
+        } else if matches!(self, Self::InvalidToken | Self::Denied | Self::OverLimit) {
+            StatusCode::FORBIDDEN
+        } else {
+            StatusCode::BAD_REQUEST
+        }
+    }
+
+    /// Whether the request itself is the cause, so that a retry would not help.
+    fn is_of_sender(self) -> bool {
+        self.status().is_client_error()
+    }
+}
+
+impl Error {
+    pub(super) fn reply(self) -> Reply {
+        let (name, old_name) = self.kind.names();
+        let whose = if self.kind.is_of_sender() { "Sender" } else { "Receiver" };
+        let body =
+            json!({ "__type": format!("com.amazonaws.sqs#{name}"), "message": self.message });
+        super::reply(&body)
+            .status(self.kind.status())
+            .header(QUERY_ERROR, &format!("{old_name};{whose}"))
+    }
+
+    /// The element of `Failed` for the entry of a batch.
+    pub(super) fn of_entry(&self, id: &str) -> Value {
+        let (code, is_of_sender) = (self.kind.names().1, self.kind.is_of_sender());
+        json!({ "Id": id, "Code": code, "Message": self.message, "SenderFault": is_of_sender })
+    }
+}
+
+impl From<Fault> for Error {
+    fn from(Fault { code, message, hint, retryable, .. }: Fault) -> Self {
+        let kind = match code {
+            Code::Denied => Kind::Denied,
+            Code::Unavailable | Code::Timeout => Kind::Unavailable,
+            _ if retryable => Kind::Unavailable,
+            Code::InvalidArgument | Code::Conflict => Kind::InvalidParameter,
+            Code::NotFound => Kind::NoQueue,
+            Code::LimitReached => Kind::OverLimit,
+            Code::Incompatible | Code::WrongRole => Kind::Unsupported,
+            Code::Internal
+            | Code::WrongCluster
+            | Code::NotOwner
+            | Code::Deadlock
+            | Code::Wounded
+            | Code::SessionExpired
+            | Code::WouldBlock => Kind::Internal,
+        };
+        kind.because(hint.map_or_else(|| message.clone(), |hint| format!("{message} ({hint})")))
+    }
+}
+
+impl From<dsync_ops::Error> for Error {
+    fn from(error: dsync_ops::Error) -> Self {
+        error.into_details().fault.into()
+    }
+}
+
+impl From<Problem> for Error {
+    fn from(problem: Problem) -> Self {
+        let message = &problem.fault.message;
+        match problem.status {
+            StatusCode::UNAUTHORIZED => Kind::InvalidToken
+                .because(format!("{message} (the access key must be a token of dsync)")),
+            StatusCode::PAYLOAD_TOO_LARGE => Kind::InvalidParameter.because(message),
+            _ => problem.fault.clone().into(),
+        }
+    }
+}
+
+/// A number that a caller has given, if it is within its range.
+pub(super) fn within(name: &str, value: i64, range: RangeInclusive<u32>) -> Result<u32> {
+    u32::try_from(value).ok().filter(|value| range.contains(value)).ok_or_else(|| {
+        let (least, most) = range.into_inner();
+        Kind::InvalidParameter.because(format!("{name} is {value}: it must be {least} to {most}"))
+    })
+}
+
+/// The answer to an SDK that uses the query protocol, which reads only XML.
+pub(super) fn not_json() -> Reply {
+    let body = "<ErrorResponse><Error><Type>Sender</Type><Code>InvalidAction</Code><Message>\
+                dsync answers only SQS, and only in its JSON protocol: use an SDK from 2024 or later\
+                </Message></Error></ErrorResponse>";
+    Reply::bytes(HeaderValue::from_static("text/xml"), body).status(StatusCode::BAD_REQUEST)
+}

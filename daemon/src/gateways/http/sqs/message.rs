@@ -1,0 +1,162 @@
+//! The attributes of a message, as the headers of a job.
+//!
+//! An attribute is the header of its name, so that other consumers can read it. A binary value is in base64. The types
+//! other than `String` are listed in one more header.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use md5::{Digest as _, Md5};
+use serde::{Deserialize, Serialize};
+
+use super::error::{Kind, Result};
+
+/// Headers with this beginning are dsync's own.
+const RESERVED: &str = "dsync-";
+/// A JSON object with the type of each attribute that is not a `String`.
+const TYPES_HEADER: &str = "dsync-sqs-types";
+/// The system attribute `AWSTraceHeader`.
+pub(super) const TRACE_HEADER: &str = "dsync-sqs-trace";
+const STRING: &str = "String";
+
+pub(super) type MessageAttributes = BTreeMap<String, Attribute>;
+
+/// The value of an attribute.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Attribute {
+    /// `String`, `Number` or `Binary`, perhaps followed by a dot and a label.
+    data_type: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    string_value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    binary_value: Option<String>,
+}
+
+impl Attribute {
+    fn new(data_type: &str, value: &str) -> Self {
+        let (is_binary, value) = (data_type.starts_with("Binary"), || value.to_owned());
+        Self {
+            data_type: data_type.to_owned(),
+            string_value: (!is_binary).then(value),
+            binary_value: is_binary.then(value),
+        }
+    }
+
+    fn is_binary(&self) -> bool {
+        self.data_type.starts_with("Binary")
+    }
+
+    /// The value as it is in JSON, and in the header.
+    pub(super) fn text(&self) -> &str {
+        let value = if self.is_binary() { &self.binary_value } else { &self.string_value };
+        value.as_deref().unwrap_or_default()
+    }
+
+    fn bytes(&self) -> Option<Vec<u8>> {
+        if self.is_binary() {
+            BASE64_STANDARD.decode(self.text()).ok()
+        } else {
+            Some(self.text().into())
+        }
+    }
+
+    fn check(&self, name: &str) -> Result<()> {
+        let base = self.data_type.split('.').next().unwrap_or_default();
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
+        let flaw = if name.is_empty() || name.len() > 256 || !name.chars().all(is_allowed) {
+            "its name must be 1 to 256 letters, digits, hyphens, underscores and dots"
+        } else if name.starts_with(RESERVED) {
+            "names that begin with dsync- are reserved"
+        } else if ![STRING, "Number", "Binary"].contains(&base) {
+            "its DataType must begin with String, Number or Binary"
+        } else if self.bytes().is_none_or(|bytes| bytes.is_empty()) {
+            "it needs a value of its type that is not empty"
+        } else {
+            return Ok(());
+        };
+        let text = format!("the message attribute {name:?} is not valid: {flaw}");
+        Err(Kind::InvalidParameter.because(text))
+    }
+}
+
+/// The headers of a job with these attributes.
+pub(super) fn headers(attributes: &MessageAttributes) -> Result<Vec<(String, String)>> {
+    let (mut headers, mut types) = (Vec::new(), serde_json::Map::new());
+    for (name, attribute) in attributes {
+        attribute.check(name)?;
+        headers.push((name.clone(), attribute.text().to_owned()));
+        if attribute.data_type != STRING {
+            types.insert(name.clone(), attribute.data_type.as_str().into());
+        }
+    }
+    if !types.is_empty() {
+        headers.push((TYPES_HEADER.to_owned(), serde_json::Value::from(types).to_string()));
+    }
+    Ok(headers)
+}
+
+pub(super) fn header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
+    headers.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
+}
+
+/// The attributes of a job with these headers.
+pub(super) fn attributes(headers: &[(String, String)]) -> MessageAttributes {
+    let types = header(headers, TYPES_HEADER).and_then(|types| serde_json::from_str(types).ok());
+    let types: BTreeMap<String, String> = types.unwrap_or_default();
+    let own = headers.iter().filter(|(name, _)| !name.starts_with(RESERVED));
+    own.map(|(name, value)| {
+        let typed = types.get(name).map(|data_type| Attribute::new(data_type, value));
+        // Other producers can write any header.
+        let typed = typed.filter(|attribute| attribute.check(name).is_ok());
+        (name.clone(), typed.unwrap_or_else(|| Attribute::new(STRING, value)))
+    })
+    .collect()
+}
+
+/// The body for a payload, which is in base64 if it is not text; then with the attribute that says so.
+pub(super) fn body(payload: Vec<u8>) -> (String, Option<(String, Attribute)>) {
+    String::from_utf8(payload).map_or_else(
+        |binary| {
+            let how = ("dsync-encoding".to_owned(), Attribute::new(STRING, "base64"));
+            (BASE64_STANDARD.encode(binary.as_bytes()), Some(how))
+        },
+        |text| (text, None),
+    )
+}
+
+/// Whether one of the `MessageAttributeNames` of a poll stands for this name.
+pub(super) fn is_wanted(name: &str, wanted: &[String]) -> bool {
+    wanted.iter().any(|one| {
+        let prefix = one.strip_suffix(".*").or_else(|| one.strip_suffix('*'));
+        // Celery writes ALL.
+        one == name
+            || one.eq_ignore_ascii_case("all")
+            || prefix.is_some_and(|prefix| name.starts_with(prefix))
+    })
+}
+
+fn hex(hash: Md5) -> String {
+    format!("{:032x}", u128::from_be_bytes(hash.finalize().into()))
+}
+
+pub(super) fn md5_of_body(body: &[u8]) -> String {
+    hex(Md5::new_with_prefix(body))
+}
+
+/// The checksum that SDKs compare: over name, type, kind of transport and value of each attribute, sorted by name.
+pub(super) fn md5_of_attributes(attributes: &MessageAttributes) -> String {
+    fn sized(hash: &mut Md5, bytes: &[u8]) {
+        hash.update(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
+        hash.update(bytes);
+    }
+    let mut hash = Md5::new();
+    for (name, attribute) in attributes {
+        sized(&mut hash, name.as_bytes());
+        sized(&mut hash, attribute.data_type.as_bytes());
+        hash.update([1 + u8::from(attribute.is_binary())]);
+        sized(&mut hash, &attribute.bytes().unwrap_or_default());
+    }
+    hex(hash)
+}

@@ -1,0 +1,173 @@
+//! Amazon SQS, in its JSON protocol: `POST` with `X-Amz-Target: AmazonSQS.ACTION`.
+//!
+//! A message is a job, its visibility timeout a lease, and its receipt handle a receipt. The access key is the
+//! token. The signature is not checked, because nodes keep only hashes of tokens. `docs/sqs.md` has all differences.
+
+mod attributes;
+mod batch;
+mod error;
+mod message;
+mod queues;
+mod receive;
+mod send;
+mod settle;
+mod url;
+
+use std::time::Duration;
+
+use dsync_core::name::Name;
+use dsync_core::queue::{PAYLOAD_MAX, SqsSettings};
+use dsync_ops::documents::ids::hex_id;
+use dsync_ops::queue::service::{details, if_supported};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use self::error::{Kind, Result};
+use super::backend::NodeBackend;
+use super::reply::Reply;
+use super::slow_client::Progress;
+use super::{HttpState, abandoned, request};
+
+const TARGET: &str = "x-amz-target";
+const JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
+/// Maximum size of a request: SDKs escape all that is not ASCII, which makes a batch up to three times as long.
+const BODY_MAX: usize = 7 * PAYLOAD_MAX;
+/// For this time a connection goes by the attributes that it has read.
+const ATTRIBUTES_KEPT: Duration = Duration::from_secs(1);
+
+/// The attributes that a connection has read last, so that a producer does not read them for each message.
+#[derive(Debug, Default)]
+pub(crate) struct LastAttributes(Mutex<Option<(Name, Instant, SqsSettings)>>);
+
+/// One request of a caller that was let in.
+struct Call<'a> {
+    state: &'a HttpState,
+    backend: NodeBackend,
+    head: &'a Parts,
+    body: &'a [u8],
+}
+
+impl Call<'_> {
+    fn parameters<P: DeserializeOwned>(&self) -> Result<P> {
+        let body = if self.body.is_empty() { b"{}" } else { self.body };
+        serde_json::from_slice(body).map_err(|error| {
+            let is_missing = error.to_string().starts_with("missing field");
+            let kind = if is_missing { Kind::MissingParameter } else { Kind::InvalidParameter };
+            kind.because(format!("the request is not valid: {error}"))
+        })
+    }
+
+    fn header(&self, name: &str) -> Option<&str> {
+        self.head.headers.get(name)?.to_str().ok()
+    }
+
+    /// The URL of a queue, at the address by which the caller has reached the node.
+    fn url(&self, queue: &Name) -> String {
+        let is_secure = !self.state.authenticator.is_open()
+            || self.header("x-forwarded-proto") == Some("https");
+        url::of(queue, is_secure, self.header("host").unwrap_or(&self.state.node.address))
+    }
+
+    /// What the queue fills in for SQS clients.
+    async fn settings(&self, queue: &Name) -> dsync_ops::Result<SqsSettings> {
+        let last = self.state.sqs.0.lock().clone();
+        if let Some((name, read, settings)) = last
+            && name == *queue
+            && read.elapsed() < ATTRIBUTES_KEPT
+        {
+            return Ok(settings);
+        }
+        let read = Instant::now();
+        let found = if_supported(details(&self.backend, queue).await)?.flatten();
+        let settings = found.and_then(|found| found.settings).unwrap_or_default().sqs;
+        *self.state.sqs.0.lock() = Some((queue.clone(), read, settings));
+        Ok(settings)
+    }
+
+    fn forget_settings(&self) {
+        *self.state.sqs.0.lock() = None;
+    }
+}
+
+/// Whether a request comes from an SDK of AWS.
+pub(super) fn is_meant(headers: &HeaderMap) -> bool {
+    headers.contains_key(TARGET) || access_key(headers).is_some()
+}
+
+/// The first part of the credential in `AWS4-HMAC-SHA256 Credential=KEY/DATE/…`.
+fn access_key(headers: &HeaderMap) -> Option<&str> {
+    let signed = headers.get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("AWS4-")?;
+    signed.split_once("Credential=")?.1.split('/').next()
+}
+
+/// Answers a request, also if it fails.
+pub(super) async fn answer(
+    (state, progress): (&HttpState, &Progress),
+    (head, body): (Parts, Incoming),
+    id: u128,
+) -> Reply {
+    let reply = if head.headers.contains_key(TARGET) {
+        admit((state, progress), (&head, body), id).await.unwrap_or_else(error::Error::reply)
+    } else {
+        error::not_json()
+    };
+    reply.header(REQUEST_ID, &hex_id(id))
+}
+
+async fn admit(
+    (state, progress): (&HttpState, &Progress),
+    (head, body): (&Parts, Incoming),
+    id: u128,
+) -> Result<Reply> {
+    if !state.limits.sqs {
+        return Err(Kind::Unsupported.because("this node does not answer SQS: it has SQS=false"));
+    }
+    if head.method != Method::POST {
+        return Err(Kind::Unsupported.because("SQS takes only POST"));
+    }
+    request::check_origin(state, &head.headers, true)?;
+    let token = access_key(&head.headers).map(str::to_owned);
+    let node = request::admit(state, token.or_else(|| request::token(&head.headers)))?;
+    let arrivals = state.intake.of(node.access.caller().admission.right);
+    let (body, _space) = request::receive(&arrivals, &head.headers, body, BODY_MAX).await?;
+    progress.request_received();
+    if progress.is_abandoned() {
+        return Err(abandoned().into());
+    }
+    act(Call { state, backend: NodeBackend::new(node, id), head, body: &body }).await
+}
+
+async fn act(call: Call<'_>) -> Result<Reply> {
+    let target = call.header(TARGET).unwrap_or_default();
+    let document = match target.strip_prefix("AmazonSQS.").unwrap_or(target) {
+        "ReceiveMessage" => return receive::receive(&call).await,
+        "SendMessage" => send::one(&call).await,
+        "SendMessageBatch" => send::batch(&call).await,
+        "DeleteMessage" => settle::delete(&call).await,
+        "DeleteMessageBatch" => settle::delete_batch(&call).await,
+        "ChangeMessageVisibility" => settle::change(&call).await,
+        "ChangeMessageVisibilityBatch" => settle::change_batch(&call).await,
+        "CreateQueue" => queues::create(&call).await,
+        "GetQueueUrl" => queues::find_url(&call).await,
+        "ListQueues" => queues::list(&call).await,
+        "GetQueueAttributes" => queues::get_attributes(&call).await,
+        "SetQueueAttributes" => queues::set_attributes(&call).await,
+        "PurgeQueue" => queues::purge(&call).await,
+        "DeleteQueue" => queues::delete(&call).await,
+        // Tags are for Amazon's bills. Libraries that set them would not start if they were refused.
+        "TagQueue" | "UntagQueue" | "ListQueueTags" => queues::ignore_tags(&call).await,
+        other => Err(Kind::Unsupported
+            .because(format!("dsync does not have the action {other}: see docs/sqs.md"))),
+    };
+    Ok(reply(&document?).by(call.backend.served_by()))
+}
+
+fn reply(document: &Value) -> Reply {
+    Reply::bytes(JSON, document.to_string())
+}

@@ -1,0 +1,152 @@
+//! The actions on queues as a whole.
+
+use dsync_core::name::Name;
+use dsync_core::queue::{Command, Query, QueryResult, Settings, Stats};
+use dsync_ops::queue::service::{details, execute, find, if_supported, query};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Call;
+use super::attributes::{self, Attributes};
+use super::error::{Kind, Result, within};
+use super::url::{self, QueueUrl};
+
+/// Maximum number of queues in one answer.
+const PAGE: u32 = 1_000;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ByName {
+    queue_name: String,
+    attributes: Option<Attributes>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ByUrl {
+    queue_url: QueueUrl,
+    attributes: Option<Attributes>,
+    attribute_names: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct List {
+    queue_name_prefix: Option<String>,
+    next_token: Option<String>,
+    max_results: Option<i64>,
+}
+
+async fn existing(call: &Call<'_>, queue: &Name) -> Result<Stats> {
+    let found = find(&call.backend, queue).await?;
+    let none = || Kind::NoQueue.because(format!("there is no queue {queue}"));
+    found.map(|reply| reply.found).ok_or_else(none)
+}
+
+/// The parameters of an action on a queue that must exist, and its counts.
+async fn named(call: &Call<'_>) -> Result<(ByUrl, Stats)> {
+    let given: ByUrl = call.parameters()?;
+    let stats = existing(call, &given.queue_url.queue()?).await?;
+    Ok((given, stats))
+}
+
+async fn settings_of(call: &Call<'_>, queue: &Name) -> Result<Option<Settings>> {
+    let found = if_supported(details(&call.backend, queue).await)?.flatten();
+    Ok(found.and_then(|found| found.settings))
+}
+
+async fn configure(call: &Call<'_>, queue: &Name, settings: Settings) -> Result<()> {
+    call.forget_settings();
+    Ok(execute(&call.backend, queue, Command::Configure { settings }).await?.set()?)
+}
+
+/// If the queue is there as it is asked for, nothing is written: so applications that always begin with this need no admin.
+pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
+    let ByName { queue_name, attributes } = call.parameters()?;
+    let queue = url::name(&queue_name)?;
+    let now = settings_of(call, &queue).await?;
+    let wanted = attributes::set(now.unwrap_or_default(), &attributes.unwrap_or_default())?;
+    if let Some(now) = now {
+        let (has, wants) = (attributes::of_settings(&now), attributes::of_settings(&wanted));
+        if let Some(name) = has.keys().chain(wants.keys()).find(|at| has.get(*at) != wants.get(*at))
+        {
+            let text = format!("the queue {queue} exists with another {name}");
+            return Err(Kind::QueueExists.because(text));
+        }
+    } else {
+        configure(call, &queue, wanted).await?;
+    }
+    Ok(json!({ "QueueUrl": call.url(&queue) }))
+}
+
+pub(super) async fn find_url(call: &Call<'_>) -> Result<Value> {
+    let queue = url::name(&call.parameters::<ByName>()?.queue_name)?;
+    existing(call, &queue).await?;
+    Ok(json!({ "QueueUrl": call.url(&queue) }))
+}
+
+pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
+    let List { queue_name_prefix, next_token, max_results } = call.parameters()?;
+    let most = max_results.map_or(Ok(PAGE), |most| within("MaxResults", most, 1..=PAGE))?;
+    let mut after = next_token.map(|name| Name::parse("NextToken", &name)).transpose()?;
+    let (prefix, mut urls, mut limit, mut more) =
+        (queue_name_prefix.unwrap_or_default(), Vec::new(), most, true);
+    while more && limit > 0 {
+        let page = Query::Queues { prefix: prefix.clone(), after: after.clone(), limit };
+        let read = |result| {
+            if let QueryResult::Queues { items, more } = result {
+                Some((items, more))
+            } else {
+                None
+            }
+        };
+        let (items, follow) = query(&call.backend, page, read).await?.found;
+        more = follow && !items.is_empty();
+        for Stats { queue, .. } in items {
+            urls.push(call.url(&queue));
+            (after, limit) = (Some(queue), limit.saturating_sub(1));
+        }
+    }
+    // As in SQS, only a caller that asks for pages is told of the next one.
+    Ok(match after.filter(|_| more && max_results.is_some()) {
+        Some(last) => json!({ "QueueUrls": urls, "NextToken": last.as_str() }),
+        None if urls.is_empty() => json!({}),
+        None => json!({ "QueueUrls": urls }),
+    })
+}
+
+pub(super) async fn get_attributes(call: &Call<'_>) -> Result<Value> {
+    let (given, stats) = named(call).await?;
+    let settings = settings_of(call, &stats.queue).await?.unwrap_or_default();
+    let found = attributes::get(&stats, &settings, &given.attribute_names.unwrap_or_default())?;
+    Ok(if found.is_empty() { json!({}) } else { json!({ "Attributes": found }) })
+}
+
+pub(super) async fn set_attributes(call: &Call<'_>) -> Result<Value> {
+    let (given, Stats { queue, .. }) = named(call).await?;
+    let now = settings_of(call, &queue).await?.unwrap_or_default();
+    let wanted = attributes::set(now, &given.attributes.unwrap_or_default())?;
+    if wanted != now {
+        configure(call, &queue, wanted).await?;
+    }
+    Ok(json!({}))
+}
+
+pub(super) async fn purge(call: &Call<'_>) -> Result<Value> {
+    remove(call, Command::Purge).await
+}
+
+pub(super) async fn delete(call: &Call<'_>) -> Result<Value> {
+    call.forget_settings();
+    remove(call, Command::Delete).await
+}
+
+async fn remove(call: &Call<'_>, command: Command) -> Result<Value> {
+    let (_, stats) = named(call).await?;
+    execute(&call.backend, &stats.queue, command).await?.moved()?;
+    Ok(json!({}))
+}
+
+pub(super) async fn ignore_tags(call: &Call<'_>) -> Result<Value> {
+    named(call).await.map(|_| json!({}))
+}

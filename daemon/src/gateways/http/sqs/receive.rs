@@ -1,0 +1,188 @@
+//! `ReceiveMessage`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_core::Effect;
+use dsync_core::name::Name;
+use dsync_core::queue::{Command, Delivery, GROUP_HEADER, Outcome};
+use dsync_ops::queue::service::{execute, execute_as};
+use dsync_ops::{Backend as _, human};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::attributes::{VISIBILITY, WAIT, lease_ms};
+use super::batch::ENTRIES_MAX;
+use super::error::{Error, Kind, Result, within};
+use super::message::{self, MessageAttributes, TRACE_HEADER};
+use super::send::is_uuid;
+use super::settle::visible_again;
+use super::url::{ACCOUNT, QueueUrl};
+use super::{Call, reply};
+use crate::gateways::http::queue::give_back;
+use crate::gateways::http::reply::Reply;
+use crate::gateways::http::rollback::Rollback;
+
+/// Time of a poll besides its wait. Clients give up on one of 20 s after 30 s.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A poll that could not wait for messages takes this long, because its client asks again at once.
+const PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Poll {
+    queue_url: QueueUrl,
+    max_number_of_messages: Option<i64>,
+    visibility_timeout: Option<i64>,
+    wait_time_seconds: Option<i64>,
+    /// The older name of the next one.
+    attribute_names: Option<Vec<String>>,
+    message_system_attribute_names: Option<Vec<String>>,
+    message_attribute_names: Option<Vec<String>>,
+}
+
+/// A message, as it is received.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Received {
+    message_id: String,
+    receipt_handle: String,
+    #[serde(rename = "MD5OfBody")]
+    md5_of_body: String,
+    body: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    attributes: BTreeMap<&'static str, String>,
+    #[serde(rename = "MD5OfMessageAttributes", skip_serializing_if = "Option::is_none")]
+    md5_of_attributes: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    message_attributes: MessageAttributes,
+}
+
+impl Poll {
+    fn received(&self, job: Delivery, now_ms: u64) -> Received {
+        let attributes = self.system_attributes(&job, now_ms);
+        let (body, encoding) = message::body(job.payload);
+        let mut own = message::attributes(&job.headers);
+        own.extend(encoding);
+        let wanted = self.message_attribute_names.as_deref().unwrap_or_default();
+        own.retain(|name, _| message::is_wanted(name, wanted));
+        Received {
+            message_id: job.receipt.id.to_string(),
+            receipt_handle: job.receipt.to_string(),
+            md5_of_body: message::md5_of_body(body.as_bytes()),
+            body,
+            attributes,
+            md5_of_attributes: (!own.is_empty()).then(|| message::md5_of_attributes(&own)),
+            message_attributes: own,
+        }
+    }
+
+    fn system_attributes(&self, job: &Delivery, now_ms: u64) -> BTreeMap<&'static str, String> {
+        let sent = now_ms.saturating_sub(job.age_ms);
+        // A queue does not keep the time of the first delivery.
+        let first = if job.attempt == 1 { now_ms } else { sent };
+        let header = |name| message::header(&job.headers, name).map(str::to_owned);
+        let all = [
+            ("ApproximateReceiveCount", Some(job.attempt.to_string())),
+            ("SentTimestamp", Some(sent.to_string())),
+            ("ApproximateFirstReceiveTimestamp", Some(first.to_string())),
+            ("SenderId", Some(ACCOUNT.to_owned())),
+            ("MessageGroupId", header(GROUP_HEADER)),
+            ("AWSTraceHeader", header(TRACE_HEADER)),
+        ];
+        let names = || self.attribute_names.iter().chain(&self.message_system_attribute_names);
+        let is_wanted =
+            |name| names().flatten().any(|one| one == name || one.eq_ignore_ascii_case("all"));
+        let wanted = all.into_iter().filter(|(name, _)| is_wanted(*name));
+        wanted.filter_map(|(name, value)| Some((name, value?))).collect()
+    }
+}
+
+/// While the queue cannot be reached, a poll is answered as an empty one: an error ends the workers of some libraries.
+pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
+    let poll: Poll = call.parameters()?;
+    let (queue, begun) = (poll.queue_url.queue()?, Instant::now());
+    let stop = &call.backend.node.stop;
+    let (jobs, rollback) = match stop.run_until_cancelled(pop(call, &queue, &poll)).await {
+        Some(Ok(popped)) => popped,
+        Some(Err(error)) if error.kind != Kind::Unavailable => return Err(error),
+        failed => {
+            tracing::debug!(%queue, why = ?failed.and_then(Result::err), "a poll got no messages");
+            stop.run_until_cancelled(tokio::time::sleep_until(begun + PAUSE)).await;
+            (Vec::new(), None)
+        }
+    };
+    make_visible(call, &queue, &jobs).await;
+    let now_ms = human::millis(human::since_1970());
+    let messages: Vec<_> = jobs.into_iter().map(|job| poll.received(job, now_ms)).collect();
+    let document = if messages.is_empty() { json!({}) } else { json!({ "Messages": messages }) };
+    Ok(reply(&document).by(call.backend.served_by()).with_rollback(rollback))
+}
+
+/// Returns at once the jobs whose visibility timeout is 0. Those that a late delete would not remove keep their short lease.
+async fn make_visible(call: &Call<'_>, queue: &Name, jobs: &[Delivery]) {
+    let at_once = jobs.iter().filter(|job| job.lease_ms <= lease_ms(0) && is_uuid(&job.receipt.id));
+    let receipts: Vec<_> = at_once.map(|job| job.receipt.clone()).collect();
+    if !receipts.is_empty() {
+        // If this fails, the lease ends a moment later.
+        drop(execute(&call.backend, queue, visible_again(receipts)).await);
+    }
+}
+
+/// The jobs, and what returns them if the caller does not get them.
+///
+/// # Cancel safety
+/// The jobs return to the queue.
+async fn pop(
+    call: &Call<'_>,
+    queue: &Name,
+    poll: &Poll,
+) -> Result<(Vec<Delivery>, Option<Rollback>)> {
+    let given =
+        |name, value: Option<i64>, range| value.map(|it| within(name, it, range)).transpose();
+    let max = given("MaxNumberOfMessages", poll.max_number_of_messages, 1..=ENTRIES_MAX)?;
+    let lease = given("VisibilityTimeout", poll.visibility_timeout, VISIBILITY)?;
+    let begun = Instant::now();
+    let wait_s = match given("WaitTimeSeconds", poll.wait_time_seconds, WAIT)? {
+        Some(seconds) => seconds,
+        None => call.settings(queue).await?.wait_s,
+    };
+    let wanted = Duration::from_secs(wait_s.into());
+    let permit = (wait_s > 0).then(|| Arc::clone(&call.state.waits).try_acquire_owned().ok());
+    let is_crowded = matches!(permit, Some(None));
+    let wait = if is_crowded { Duration::ZERO } else { wanted };
+
+    let mut backend = call.backend.clone();
+    backend.until = begun + wait + ANSWER_TIMEOUT;
+    let command = Command::Pop {
+        request: backend.id,
+        max: max.unwrap_or(1),
+        lease_ms: lease.map_or(0, lease_ms),
+        ack: false,
+        consumer: backend.default_owner()?,
+    };
+    let rollback = Rollback::by(give_back(backend.clone(), queue.clone()));
+    let sent = dsync_ops::Call { id: backend.id, wait };
+    let reply = match execute_as(&backend, queue, command, sent, None).await {
+        Ok(reply) => reply,
+        Err(error) => {
+            if error.fault.effect == Effect::None {
+                rollback.disarm();
+            }
+            return Err(error.into());
+        }
+    };
+    let Outcome::Popped(popped) = reply.outcome else {
+        return Err(Error::from(dsync_ops::Error::unexpected(&reply.served_by)));
+    };
+    if !popped.jobs.is_empty() {
+        return Ok((popped.jobs, Some(rollback)));
+    }
+    rollback.disarm();
+    if is_crowded {
+        return Err(Kind::Unavailable.because("too many requests wait at this node"));
+    }
+    Ok((Vec::new(), None))
+}

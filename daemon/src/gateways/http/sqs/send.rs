@@ -1,0 +1,160 @@
+//! `SendMessage` and `SendMessageBatch`.
+
+use dsync_core::name::Name;
+use dsync_core::queue::{
+    BATCH_BYTES_MAX, Command, JobId, Outcome, Pushed, SqsSettings, Submission, check,
+};
+use dsync_ops::queue::blank;
+use dsync_ops::queue::service::execute;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::attributes::{DELAY, size_max};
+use super::error::{Kind, Result, within};
+use super::message::{self, MessageAttributes, TRACE_HEADER};
+use super::{Call, batch};
+use crate::gateways::http::request::id_from;
+
+/// Maximum size of the messages of a batch, as in SQS.
+const BATCH_BYTES: usize = 1024 * 1024;
+
+/// A message, as it is sent.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Message {
+    #[serde(rename = "MessageBody")]
+    body: String,
+    delay_seconds: Option<i64>,
+    #[serde(rename = "MessageAttributes")]
+    attributes: Option<MessageAttributes>,
+    #[serde(rename = "MessageSystemAttributes")]
+    system_attributes: Option<MessageAttributes>,
+    #[serde(rename = "MessageDeduplicationId")]
+    id: Option<String>,
+    #[serde(rename = "MessageGroupId")]
+    group: Option<String>,
+}
+
+impl Message {
+    /// Its job, and the answer if the queue takes that. `bits` make its id if it has none.
+    fn into_job(self, settings: SqsSettings, bits: u128) -> Result<(Submission, Value)> {
+        if self.body.is_empty() {
+            return Err(Kind::MissingParameter.because("MessageBody must not be empty"));
+        }
+        let (bytes, most) = (self.body.len(), size_max(settings.message_bytes));
+        if bytes > most {
+            let text = format!("Message must be shorter than {most} bytes. It has {bytes}.");
+            return Err(Kind::InvalidParameter.because(text));
+        }
+        let id = JobId::parse(&self.id.unwrap_or_else(|| uuid(bits)))?;
+        let mut answer = Map::new();
+        let mut say = |name: &str, value: String| answer.insert(name.to_owned(), value.into());
+        say("MessageId", id.to_string());
+        say("MD5OfMessageBody", message::md5_of_body(self.body.as_bytes()));
+
+        let mut new = blank();
+        if let Some(attributes) = self.attributes.filter(|all| !all.is_empty()) {
+            new.job.headers = message::headers(&attributes)?;
+            say("MD5OfMessageAttributes", message::md5_of_attributes(&attributes));
+        }
+        if let Some(system) = self.system_attributes.filter(|all| !all.is_empty()) {
+            let trace = system.get("AWSTraceHeader").map(|trace| trace.text().to_owned());
+            new.job.headers.extend(trace.map(|trace| (TRACE_HEADER.to_owned(), trace)));
+            say("MD5OfMessageSystemAttributes", message::md5_of_attributes(&system));
+        }
+        let delay = self.delay_seconds.map(|delay| within("DelaySeconds", delay, DELAY));
+        new.job.delay_ms = u64::from(delay.transpose()?.unwrap_or(settings.delay_s)) * 1_000;
+        new.job.ttl_ms = u64::from(settings.ttl_s) * 1_000;
+        // Without a redrive policy, SQS delivers a message again and again.
+        new.job.max_attempts = 0;
+        new.options.group = self.group.map(|name| Name::parse("group", &name)).transpose()?;
+        new.job.id = id;
+        // Before the payload is there, which this would copy.
+        check(&Command::Submit { jobs: vec![new.clone()] })
+            .map_err(|fault| Kind::InvalidParameter.because(fault.message))?;
+        new.job.payload = self.body.into_bytes();
+        Ok((new, answer.into()))
+    }
+}
+
+/// The text of a random UUID: some clients parse the id of a message. Its first part is a checksum of the others, which tells it
+/// from a UUID that a producer has chosen.
+fn uuid(bits: u128) -> String {
+    let part = |shift: u32, width: u32| bits >> shift & ((1 << width) - 1);
+    let (second, last) = (part(80, 16), part(0, 48));
+    let (third, fourth) = (0x4000 | part(64, 12), 0x8000 | part(48, 14));
+    let rest = format!("{second:04x}-{third:04x}-{fourth:04x}-{last:012x}");
+    format!("{:08x}-{rest}", crc32c::crc32c(rest.as_bytes()))
+}
+
+/// Whether [`uuid`] has made this id. Then no other message has had it, or will have it.
+pub(super) fn is_uuid(id: &JobId) -> bool {
+    let bits = u128::from_str_radix(&id.as_str().replace('-', ""), 16);
+    bits.is_ok_and(|bits| uuid(bits) == id.as_str())
+}
+
+pub(super) async fn one(call: &Call<'_>) -> Result<Value> {
+    let (queue, message) = batch::single(call)?;
+    batch::only(send(call, &queue, vec![message]).await?)
+}
+
+pub(super) async fn batch(call: &Call<'_>) -> Result<Value> {
+    let (queue, ids, messages) = batch::read::<Message>(call)?;
+    let bytes: usize = messages.iter().map(|message| message.body.len()).sum();
+    if bytes > BATCH_BYTES {
+        let text = format!("the batch has {bytes} bytes: at most {BATCH_BYTES} are possible");
+        return Err(Kind::BatchTooLong.because(text));
+    }
+    Ok(batch::answer(ids, send(call, &queue, messages).await?))
+}
+
+/// The bits for the id of the first message. They are the same in each retry of an SDK, which so adds no second one.
+fn first_id(call: &Call<'_>) -> u128 {
+    let who = call.backend.node.access.caller().admission.who.as_bytes();
+    // The second is that of the SDK for PHP.
+    let invocation =
+        call.header("amz-sdk-invocation-id").or_else(|| call.header("aws-sdk-invocation-id"));
+    invocation.and_then(|id| id_from(&[who, id.as_bytes(), call.body])).unwrap_or(call.backend.id)
+}
+
+/// Pushes the valid messages, in order, and gives the result of each.
+async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<Vec<Result<Value>>> {
+    let (settings, first) = (call.settings(queue).await?, first_id(call));
+    let (mut results, mut jobs) = (Vec::new(), Vec::new());
+    for (message, place) in messages.into_iter().zip(0..) {
+        results.push(message.into_job(settings, first.wrapping_add(place)).map(|(job, answer)| {
+            jobs.push(job);
+            answer
+        }));
+    }
+    let pushed = push(call, queue, jobs).await?;
+    for (result, pushed) in results.iter_mut().filter(|result| result.is_ok()).zip(pushed) {
+        if let Pushed::Refused(why) = pushed {
+            *result = Err(Kind::OverLimit.because(why));
+        }
+    }
+    Ok(results)
+}
+
+/// A batch of SQS may be larger than one push.
+async fn push(call: &Call<'_>, queue: &Name, mut jobs: Vec<Submission>) -> Result<Vec<Pushed>> {
+    let mut all = Vec::with_capacity(jobs.len());
+    while !jobs.is_empty() {
+        let mut bytes = 0;
+        let fits = |job: &&Submission| {
+            bytes += job.size();
+            bytes <= BATCH_BYTES_MAX
+        };
+        let count = jobs.iter().take_while(fits).count().max(1);
+        let command = Command::Submit { jobs: jobs.drain(..count).collect() };
+        let reply = execute(&call.backend, queue, command).await?;
+        if let Outcome::Pushed(pushed) = &reply.outcome
+            && pushed.len() == count
+        {
+            all.extend_from_slice(pushed);
+        } else {
+            return Err(reply.unexpected().into());
+        }
+    }
+    Ok(all)
+}

@@ -1,0 +1,83 @@
+//! The URLs, names and ARNs of queues.
+
+use dsync_core::name::Name;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use serde::Deserialize;
+
+use super::error::{Kind, Result};
+
+/// There are no accounts. Some clients want twelve digits in their place.
+pub(super) const ACCOUNT: &str = "000000000000";
+/// With `/`: some clients take the last part of the path for the name.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+/// The parameter `QueueUrl`.
+#[derive(Debug, Deserialize)]
+pub(super) struct QueueUrl(String);
+
+impl QueueUrl {
+    /// The queue of `SCHEME://HOST/ACCOUNT/NAME`, with any host and account; or of a bare name.
+    pub(super) fn queue(&self) -> Result<Name> {
+        let Some((_, address)) = self.0.split_once("://") else { return name(&self.0) };
+        let path = address.split_once('/').map_or("", |(_, path)| path).trim_matches('/');
+        let last = path.split_once('/').map_or(path, |(_, rest)| rest);
+        let text = percent_decode_str(last)
+            .decode_utf8()
+            .map_err(|_| Kind::InvalidParameter.because("the name in QueueUrl is not UTF-8"))?;
+        name(&text)
+    }
+}
+
+/// The queue with this name.
+pub(super) fn name(text: &str) -> Result<Name> {
+    if text.rsplit_once('.').is_some_and(|(_, ending)| ending == "fifo") {
+        return Err(no_fifo());
+    }
+    Ok(Name::parse("queue", text)?)
+}
+
+pub(super) fn no_fifo() -> super::error::Error {
+    Kind::Unsupported.because(
+        "dsync has no FIFO queues. For one message of a MessageGroupId at a time, in order, use a \
+         name without .fifo and `dsctl queue limit QUEUE --max-per-group 1`",
+    )
+}
+
+pub(super) fn of(queue: &Name, is_secure: bool, host: &str) -> String {
+    let scheme = if is_secure { "https" } else { "http" };
+    format!("{scheme}://{host}/{ACCOUNT}/{}", utf8_percent_encode(queue.as_str(), ESCAPED))
+}
+
+pub(super) fn arn(queue: &Name) -> String {
+    format!("arn:aws:sqs:us-east-1:{ACCOUNT}:{queue}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn queue(url: &str) -> Result<String> {
+        QueueUrl(url.to_owned()).queue().map(String::from)
+    }
+
+    #[test]
+    fn every_name_comes_back_from_its_url() {
+        for text in ["mails", "web/mails", "50%", "ü?#", "a.b-c_d", "/x/"] {
+            assert_eq!(queue(&of(&name(text).unwrap(), false, "[::1]:9001")).as_deref(), Ok(text));
+        }
+    }
+
+    #[test]
+    fn a_url_may_be_written_by_hand() {
+        for url in
+            ["mails", "http://h/mails", "https://h:1/your-account/mails", "http://h/0/mails/"]
+        {
+            assert_eq!(queue(url).as_deref(), Ok("mails"), "{url}");
+        }
+        assert_eq!(queue("http://h/0/web/mails").as_deref(), Ok("web/mails"));
+        assert_eq!(queue("http://h/0/a.fifo").unwrap_err().kind, Kind::Unsupported);
+        for url in ["", "http://h", "http://h/", "http://h/0/%ff"] {
+            assert_eq!(queue(url).unwrap_err().kind, Kind::InvalidParameter, "{url}");
+        }
+    }
+}

@@ -1,0 +1,30 @@
+"""A closed cluster. The variables READER, WRITER and WEB_ADMIN have tokens; the last one is for names that begin with web-."""
+
+import os
+from collections.abc import Callable
+from typing import Any
+
+
+def test_the_access_key_is_a_token(connect: Callable[..., Any], code: Callable[..., str], nodes: list[str]) -> None:
+    reader, writer, web = (connect(key=os.environ[name]) for name in ("READER", "WRITER", "WEB_ADMIN"))
+    url = web.create_queue(QueueName="web-mails")["QueueUrl"]
+    assert url.startswith("https://")
+    assert writer.create_queue(QueueName="web-mails")["QueueUrl"] == url
+    pay = f"{nodes[0]}/000000000000/pay"
+    writer.send_message(QueueUrl=pay, MessageBody="x")
+    assert (reader.list_queues()["QueueUrls"], web.list_queues()["QueueUrls"]) == ([pay, url], [url])
+
+    assert code(connect(key="AKIDEXAMPLE").receive_message, QueueUrl=url) == "InvalidClientTokenId"
+    denied = [
+        code(reader.send_message, QueueUrl=url, MessageBody="x"),
+        code(reader.receive_message, QueueUrl=url),
+        code(writer.create_queue, QueueName="new"),
+        code(writer.purge_queue, QueueUrl=pay),
+        code(web.create_queue, QueueName="pay"),
+        code(web.get_queue_url, QueueName="pay"),
+        code(web.send_message, QueueUrl=pay, MessageBody="x"),
+        code(web.delete_message, QueueUrl=pay, ReceiptHandle="a:1"),
+        *(code(action, QueueUrl=pay) for action in (web.receive_message, web.get_queue_attributes, web.delete_queue)),
+    ]
+    assert denied == ["AccessDenied"] * len(denied)
+    assert writer.receive_message(QueueUrl=pay)["Messages"][0]["Body"] == "x"

@@ -1,0 +1,188 @@
+//! The SQS protocol, with boto3 and Celery. Their programs are in `tests/sqs`.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Child, Command};
+
+use dsync_core::access::Right;
+use dsync_core::node::Role;
+use dsync_tests::process::web::{Web, ask, ask_with};
+use dsync_tests::process::{Balancer, BalancerPlan, Cluster, LoadBalancer, Plan, dsctl, python};
+use dsync_tests::source::root;
+use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::closed::{closed_plan, secret};
+use super::stores::{Nodes, Store};
+
+/// Without the tester's environment and files, which could name a real account.
+fn python() -> Command {
+    let mut command = Command::new(python::with("sqs-clients"));
+    command.current_dir(root().join("tests/sqs")).env_clear();
+    command.envs([("PYTHONDONTWRITEBYTECODE", "1"), ("AWS_EC2_METADATA_DISABLED", "true")]);
+    command.envs([("AWS_CONFIG_FILE", "/dev/null"), ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null")]);
+    command
+}
+
+async fn passes(mut command: Command) {
+    let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
+    let said = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
+}
+
+fn pytest(scheme: &str, cluster: &Cluster, files: &[&str]) -> Command {
+    let urls = cluster.nodes.iter().map(|node| format!("{scheme}://{}", node.listen));
+    let mut command = python();
+    command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]).args(files);
+    command.env("SQS_NODES", urls.collect::<Vec<_>>().join(","));
+    command
+}
+
+async fn boto3_has_every_action(store: Store) {
+    let nodes = Nodes::start(Role::Queue, store, 3).await;
+    passes(pytest("http", &nodes.cluster, &["test_queues.py", "test_messages.py"])).await;
+}
+
+#[tokio::test]
+async fn boto3_has_every_action_on_raft() {
+    boto3_has_every_action(Store::Raft).await;
+}
+
+#[tokio::test]
+async fn boto3_has_every_action_on_redis() {
+    boto3_has_every_action(Store::Redis).await;
+}
+
+#[tokio::test]
+async fn tokens_hold_as_they_do_by_http() {
+    let folder = TempDir::new().unwrap();
+    let file = |name| folder.path().join(name).display().to_string();
+    let make =
+        format!("token create web --role admin --prefix web- --file {} -o json", file("tokens"));
+    let web = dsctl::run("", &make.split(' ').collect::<Vec<_>>()).await.ok();
+    let plan = closed_plan(&format!("STORE=raft\nTOKENS_FILE={}", file("tokens")));
+    let cluster = Cluster::start_plan(Plan { size: 1, role: Some(Role::Queue), ..plan }).await;
+    fs::write(file("ca.pem"), &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
+    let mut command = pytest("https", &cluster, &["test_tokens.py"]);
+    command.env("AWS_CA_BUNDLE", file("ca.pem")).env("WEB_ADMIN", web["token"].as_str().unwrap());
+    for (name, right) in [("READER", Right::Reader), ("WRITER", Right::Writer)] {
+        command.env(name, secret().token(right).expose());
+    }
+    passes(command).await;
+}
+
+const RECEIVE: [(&str, &str); 1] = [("X-Amz-Target", "AmazonSQS.ReceiveMessage")];
+
+#[tokio::test]
+async fn a_poll_is_empty_while_the_queue_is_out_of_reach() {
+    let mut nodes = Nodes::start(Role::Queue, Store::Raft, 3).await;
+    let (addresses, leader) = (nodes.addresses(), nodes.cluster.wait_for_leader().await.at);
+    let [stops, stays] = [1, 2].map(|next| (leader + next) % 3);
+    let mut polls = Vec::new();
+    for (at, wait) in [(stops, 20), (stays, 2)] {
+        let mut web = Web::open(&addresses[at]).await;
+        // So that the node has taken the connection.
+        web.ask("GET /livez", &[], b"").await;
+        web.answer().await.unwrap();
+        let poll = json!({ "QueueUrl": "q", "WaitTimeSeconds": wait }).to_string();
+        web.ask("POST /", &RECEIVE, poll.as_bytes()).await;
+        ask(&addresses[at], "GET /v1/queue/list", b"").await.expect(200);
+        polls.push(web);
+    }
+    nodes.cluster.nodes[stops].signal(Signal::TERM);
+    nodes.cluster.node(leader).kill();
+    for mut web in polls {
+        assert_eq!(web.answer().await.unwrap().expect(200), json!({}));
+    }
+    let poll = ask_with(&addresses[stays], "POST /", &RECEIVE, br#"{"QueueUrl":"q"}"#).await;
+    assert_eq!(poll.expect(200), json!({}));
+    let send = [("X-Amz-Target", "AmazonSQS.SendMessage")];
+    let message = br#"{"QueueUrl":"q","MessageBody":"x"}"#;
+    ask_with(&addresses[stays], "POST /", &send, message).await.expect(503);
+}
+
+#[tokio::test]
+async fn a_client_that_is_not_served_is_told_why() {
+    let cluster =
+        Cluster::start_plan(Plan { size: 1, lines: "SQS=false".to_owned(), ..Plan::default() })
+            .await;
+    let address = &cluster.nodes[0].listen;
+    let off = ask_with(address, "POST /", &RECEIVE, b"{}").await;
+    assert!(off.status == 400 && off.text().contains("SQS=false"), "{}", off.text());
+    let signed =
+        [("Authorization", "AWS4-HMAC-SHA256 Credential=any/20260101/us-east-1/sqs/aws4_request")];
+    let old = ask_with(address, "POST /", &signed, b"Action=ListQueues").await;
+    assert!(
+        old.status == 400 && old.text().contains("<Code>InvalidAction</Code>"),
+        "{}",
+        old.text()
+    );
+}
+
+/// A worker of Celery. When it is dropped, it is killed with its children.
+struct Worker(Child);
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        kill_process_group(Pid::from_child(&self.0), Signal::KILL).ok();
+        drop(self.0.wait());
+    }
+}
+
+fn shop(address: &str, done: &Path, arguments: &[&str]) -> Command {
+    let mut command = python();
+    command.args(arguments).env("SQS_ADDRESS", address).env("DONE", done).env("C_FORCE_ROOT", "1");
+    command
+}
+
+async fn celery_runs_every_task(store: Store) {
+    let mut nodes = Nodes::start(Role::Queue, store, 3).await;
+    let proxy = LoadBalancer::start(BalancerPlan::of(Balancer::Haproxy), &nodes.addresses()).await;
+    let (done, log) = (TempDir::new().unwrap(), nodes.cluster.folder().join("celery.log"));
+    let shop = |arguments: &[&str]| shop(&proxy.address, done.path(), arguments);
+    let [killed, mut stays] = [(); 2].map(|()| {
+        let mut worker = shop(&["-m", "celery", "-A", "shop", "worker", "--concurrency", "2"]);
+        let log = || File::options().create(true).append(true).open(&log).unwrap();
+        Worker(worker.stdout(log()).stderr(log()).process_group(0).spawn().unwrap())
+    });
+    let mut until_done = async |cluster: &Cluster, tasks: usize| {
+        let mut seen = 0;
+        while seen < tasks {
+            let more = async || {
+                let ended = stays.0.try_wait().unwrap();
+                assert!(
+                    ended.is_none(),
+                    "the worker has ended: {}",
+                    fs::read_to_string(&log).unwrap()
+                );
+                Some(fs::read_dir(done.path()).unwrap().count()).filter(|count| *count > seen)
+            };
+            seen = cluster.wait_until("a further task to be done", more).await;
+        }
+    };
+    passes(shop(&["shop.py", "0", "100"])).await;
+    until_done(&nodes.cluster, 20).await;
+    drop(killed);
+    until_done(&nodes.cluster, 100).await;
+    // Each node in turn, so that one has the poll of the worker, and one is in charge of the queue.
+    for (at, first) in [100, 110, 120].into_iter().enumerate() {
+        nodes.cluster.node(at).kill();
+        passes(shop(&["shop.py", &first.to_string(), &(first + 10).to_string()])).await;
+        until_done(&nodes.cluster, first + 10).await;
+        nodes.cluster.spawn_all().await;
+        nodes.all_serve().await;
+    }
+}
+
+#[tokio::test]
+async fn celery_runs_every_task_on_raft() {
+    celery_runs_every_task(Store::Raft).await;
+}
+
+#[tokio::test]
+async fn celery_runs_every_task_on_redis() {
+    celery_runs_every_task(Store::Redis).await;
+}
