@@ -14,6 +14,7 @@
 mod admission;
 mod https_cert;
 mod node_cert;
+mod reload;
 mod tokens;
 
 use std::sync::Arc;
@@ -33,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 pub use admission::Admission;
 
 use self::admission::PresentedToken;
+use self::reload::Reloaded;
 use self::tokens::Tokens;
 
 /// Interval at which the clock is checked for the renewal of certificates.
@@ -53,6 +55,8 @@ pub struct Security {
     member: Member,
     /// When its certificate was created; `None`: it comes from files and is not renewed.
     made: Option<OffsetDateTime>,
+    /// The operator's own files, if there are any.
+    files: Option<Reloaded>,
     tokens: Tokens,
 }
 
@@ -73,6 +77,8 @@ impl Security {
         let now = OffsetDateTime::now_utc();
         let cluster = secret.authority().short();
         let member = Member { cluster, role: config.role, node: config.node_id.clone() };
+        // Before they are used, so that no change is missed.
+        let files = given.tls.clone().map(Reloaded::new);
         let (trust, me, member) = match &given.tls {
             None => {
                 let keys = secrets.iter().map(ClusterSecret::authority).collect();
@@ -93,7 +99,18 @@ impl Security {
             // The operator's own certificate is for all callers.
             None => Arc::clone(&me),
         };
-        Ok(Some(Arc::new(Self { secret, previous, trust, me, web, names, member, made, tokens })))
+        Ok(Some(Arc::new(Self {
+            secret,
+            previous,
+            trust,
+            me,
+            web,
+            names,
+            member,
+            made,
+            files,
+            tokens,
+        })))
     }
 
     /// The certificates of the authorities by which HTTP clients know the nodes, in PEM, now and
@@ -163,10 +180,10 @@ impl Security {
         }
     }
 
-    /// Renews the certificate and reloads the list of tokens until `stop`.
+    /// Renews or reloads the certificate, and reloads the list of tokens, until `stop`.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let renewing = async {
-            let Some(mut made) = self.made else { return std::future::pending().await };
+            let Some(mut made) = self.made else { return self.follow_files().await };
             loop {
                 // Short sleeps, because the clock may be changed or the machine suspended.
                 tokio::time::sleep(POLL_INTERVAL).await;

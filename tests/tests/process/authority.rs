@@ -169,6 +169,57 @@ async fn nodes_with_certificates_of_ones_own() {
     assert!(refused.stderr.contains("names dsync://prod/lock/"), "{refused}");
 }
 
+/// Each step is what a rotation does to the files: both CAs, new certificates, the new CA alone.
+#[tokio::test]
+async fn certificates_and_their_authority_are_replaced_without_a_restart() {
+    let (old, new) = (Authority::new(), Authority::new());
+    let lines = format!("CLUSTER_SECRET={}\n", SECRET.print());
+    let mut cluster = Cluster::prepare(Plan { lines, ..Plan::default() });
+    let lines_of = |authority: &Authority, node: &Node| {
+        authority.lines(&node.name, &format!("dsync://prod/lock/{}", node.name))
+    };
+    cluster.nodes.iter().for_each(|node| add(node, &lines_of(&old, node)));
+    let (first, second) = (known(&old).await, known(&new).await);
+    Access { authorities: vec![first], ..Access::of(&[SECRET], Right::Admin) }.enter();
+    cluster.spawn_all().await;
+    cluster.wait_for_leader().await;
+    let all_say = async |text: &str, times: usize| {
+        let have = async || {
+            cluster
+                .nodes
+                .iter()
+                .all(|node| node.logged().matches(text).count() >= times)
+                .then_some(())
+        };
+        cluster.wait_until(text, have).await;
+    };
+    let replace = |name: &str| {
+        for node in &cluster.nodes {
+            let file = format!("{}.{name}", node.name);
+            std::fs::rename(new.file(&file), old.file(&file)).unwrap();
+        }
+    };
+    let both = [old.ca(), new.ca()].map(|file| std::fs::read_to_string(file).unwrap());
+    std::fs::write(old.ca(), both.concat()).unwrap();
+    all_say("were read again", 1).await;
+    cluster.nodes.iter().for_each(|node| drop(lines_of(&new, node)));
+    replace("pem");
+    all_say("the earlier certificates stay in use", 1).await;
+    cluster.dsctl(&["lock", "acquire", "a"]).await.expect(0);
+    replace("key");
+    all_say("were read again", 2).await;
+    std::fs::copy(new.ca(), old.ca()).unwrap();
+    all_say("were read again", 3).await;
+
+    // A node that has never known the old CA is trusted by the others, and trusts them.
+    Access { authorities: vec![second], ..Access::of(&[SECRET], Right::Admin) }.enter();
+    cluster.node(0).kill();
+    cluster.node(0).spawn();
+    cluster.wait_for_convergence().await;
+    cluster.dsctl(&["lock", "acquire", "b", "--timeout", "20s"]).await.expect(0);
+    assert!(cluster.nodes.iter().skip(1).all(|node| node.starts() == 1));
+}
+
 /// Neither the check of a configuration nor a start takes what the other nodes would not take.
 #[tokio::test]
 async fn certificates_that_nobody_would_take() {

@@ -53,6 +53,8 @@ fn exchanging(kx_groups: Vec<&'static dyn SupportedKxGroup>) -> Arc<CryptoProvid
 #[derive(Debug)]
 pub struct Credentials {
     current: RwLock<Arc<CertifiedKey>>,
+    /// Whom this node trusts now, if that has changed since its connectors and acceptors were made.
+    pub(super) trust: RwLock<Option<Trust>>,
 }
 
 impl Credentials {
@@ -65,12 +67,18 @@ impl Credentials {
         key: PrivateKeyDer<'static>,
     ) -> Result<Self, rustls::Error> {
         let current = RwLock::new(Arc::new(CertifiedKey::from_der(chain, key, &provider())?));
-        Ok(Self { current })
+        Ok(Self { current, trust: RwLock::new(None) })
     }
 
     /// Uses new credentials for new connections; existing connections stay open.
     pub fn renew(&self, newer: Self) {
         *self.current.write() = newer.current.into_inner();
+    }
+
+    /// Trusts other CAs in new connections with these credentials.
+    #[doc(hidden)]
+    pub fn renew_trust(&self, trust: Trust) {
+        *self.trust.write() = Some(trust);
     }
 }
 
@@ -112,7 +120,8 @@ impl SecureNetwork {
     #[expect(clippy::expect_used, reason = "ring has cipher suites of TLS 1.3")]
     pub fn new(inner: Net, trust: Trust, me: Option<Arc<Credentials>>) -> Self {
         let provider = provider();
-        let verifier = Arc::new(Verifier { trust, provider: Arc::clone(&provider) });
+        let verifier =
+            Arc::new(Verifier { trust, me: me.clone(), provider: Arc::clone(&provider) });
         let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .expect("TLS 1.3")
@@ -198,7 +207,11 @@ impl Acceptor {
     #[expect(clippy::expect_used, reason = "ring has cipher suites of TLS 1.3")]
     pub fn new(trust: Trust, me: Arc<Credentials>) -> Self {
         let provider = provider();
-        let verifier = Arc::new(Verifier { trust, provider: Arc::clone(&provider) });
+        let verifier = Arc::new(Verifier {
+            trust,
+            me: Some(Arc::clone(&me)),
+            provider: Arc::clone(&provider),
+        });
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .expect("TLS 1.3")

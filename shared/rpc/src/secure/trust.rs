@@ -16,7 +16,7 @@ use rustls::{
 };
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert, spki_for_anchor};
 
-use super::Fingerprint;
+use super::{Credentials, Fingerprint};
 
 /// The CAs that sign the certificates of a cluster's nodes.
 #[derive(Debug, Clone, Default)]
@@ -172,7 +172,16 @@ fn reason(error: &webpki::Error) -> CertificateError {
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) trust: Trust,
+    /// A node's own credentials, which may have a newer trust.
+    pub(super) me: Option<Arc<Credentials>>,
     pub(super) provider: Arc<CryptoProvider>,
+}
+
+impl Verifier {
+    fn trust(&self) -> Trust {
+        let newer = self.me.as_ref().and_then(|me| me.trust.read().clone());
+        newer.unwrap_or_else(|| self.trust.clone())
+    }
 }
 
 impl ServerCertVerifier for Verifier {
@@ -185,7 +194,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let usage = KeyUsage::server_auth();
-        self.trust.check(end_entity, intermediates, now, usage, &self.provider)?;
+        self.trust().check(end_entity, intermediates, now, usage, &self.provider)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -231,7 +240,7 @@ impl ClientCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let usage = KeyUsage::client_auth();
-        self.trust.check(end_entity, intermediates, now, usage, &self.provider)?;
+        self.trust().check(end_entity, intermediates, now, usage, &self.provider)?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -1,0 +1,77 @@
+//! Reads the operator's certificates again when their files change, as cert-manager and certbot expect.
+
+use std::time::Duration;
+
+use dsync_core::config::TlsFiles;
+use dsync_core::doctor::NodeProblem;
+use parking_lot::Mutex;
+
+use super::{Security, read_files};
+
+/// Time between two looks at the files.
+const LOOK: Duration = Duration::from_secs(2);
+
+/// The files of `TLS_CA`, `TLS_CERT` and `TLS_KEY`.
+#[derive(Debug)]
+pub(super) struct Reloaded {
+    files: TlsFiles,
+    /// A hash of what they had at the start.
+    first: u64,
+    /// Why their present contents are not used.
+    refused: Mutex<Option<String>>,
+}
+
+impl Reloaded {
+    pub(super) fn new(files: TlsFiles) -> Self {
+        Self { first: contents(&files), files, refused: Mutex::default() }
+    }
+}
+
+/// Times of modification would miss a changed link, by which Kubernetes replaces a secret.
+fn contents(files: &TlsFiles) -> u64 {
+    let all =
+        [&files.ca, &files.cert, &files.key].map(|file| std::fs::read(file).unwrap_or_default());
+    xxhash_rust::xxh3::xxh3_64(&all.concat())
+}
+
+impl Security {
+    /// Never returns. Files that do not fit together are not used: they may be half replaced.
+    pub(super) async fn follow_files(&self) {
+        let Some(Reloaded { files, first, refused }) = &self.files else {
+            return std::future::pending().await;
+        };
+        let mut used = *first;
+        loop {
+            tokio::time::sleep(LOOK).await;
+            let now = contents(files);
+            let why = if now == used { None } else { self.reload(files).err() };
+            let before = std::mem::replace(&mut *refused.lock(), why.clone());
+            match why {
+                None => used = now,
+                Some(why) if before.as_ref() == Some(&why) => {}
+                Some(why) => tracing::warn!("{why}; the earlier certificates stay in use"),
+            }
+        }
+    }
+
+    fn reload(&self, files: &TlsFiles) -> Result<(), String> {
+        let (trust, me, member) = read_files(files, &self.member)?;
+        if member != self.member {
+            return Err(format!("TLS_CERT: {} names {member}, not {}", files.cert, self.member));
+        }
+        self.me.renew_trust(trust);
+        self.me.renew(me);
+        tracing::info!("TLS_CA, TLS_CERT and TLS_KEY were read again");
+        Ok(())
+    }
+
+    /// Changed files that cannot be used: the next start would fail.
+    pub fn problem(&self) -> Option<NodeProblem> {
+        let why = self.files.as_ref()?.refused.lock().clone()?;
+        Some(NodeProblem::warning(
+            "DS-CONF-002",
+            why,
+            "correct that file; the earlier certificates stay in use",
+        ))
+    }
+}
