@@ -167,7 +167,10 @@ async fn start(dir: &Path, format: Format) -> Node {
     let identity = Arc::new(Mutex::new(identity));
     let role = (leadership.clone(), Role::Lock);
     let group = RaftGroup::new(&engine, &identity, role, 7, &Command::Change(0));
-    group.step(&me, &[]).await;
+    while group.voters().is_empty() {
+        group.step(&me, &[]).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     leadership.clone().wait_for(|now| now.mine).await.unwrap();
     // A new leader's first entries may be refused.
     while engine.propose(&Command::Change(0)).await.is_err() {

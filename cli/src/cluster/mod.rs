@@ -1,8 +1,10 @@
 //! `dsctl cluster …`: the verbs that wait or have an exit code of their own. The others are in `dsync_ops`.
 
+mod members;
 mod upgrade;
 pub(crate) mod wait;
 
+use self::members::{Add, Remove};
 use self::upgrade::Upgrade;
 use self::wait::Wait;
 use crate::verbs::subcommands;

@@ -15,6 +15,8 @@ pub const USAGE: Exit = Exit(64);
 pub const UNAVAILABLE: Exit = Exit(69);
 /// An internal error of dsync.
 pub const INTERNAL: Exit = Exit(70);
+/// The node was removed from its Raft group: starting it again does not help.
+pub const REMOVED: Exit = Exit(77);
 /// The configuration is not valid, or needs a feature that this build lacks.
 pub const CONFIG: Exit = Exit(78);
 

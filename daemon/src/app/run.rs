@@ -12,7 +12,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::app::bootstrap::{CannotStart, Host, RunningNode};
 use crate::app::config::Loaded;
-use crate::app::{data_dir, fd_limit, last_words};
+use crate::app::{data_dir, exit, fd_limit, last_words};
 use crate::raft::EngineOptions;
 use crate::raft::fs::RealFs;
 use crate::raft::log::LogOptions;
@@ -88,6 +88,8 @@ enum StopReason {
     Asked(&'static str),
     /// The node has failed.
     Failed(String),
+    /// It is no longer a member of its Raft group.
+    Removed,
     /// The others use this address for the node, which differs from the advertised one.
     Called(String),
 }
@@ -96,6 +98,7 @@ async fn end_of(node: &RunningNode, signals: &mut Signals) -> StopReason {
     tokio::select! {
         signal = signals.next() => StopReason::Asked(signal),
         why = node.failed() => StopReason::Failed(why),
+        () = node.removed() => StopReason::Removed,
         address = node.service().parts().greeter.observed_address() => StopReason::Called(address),
     }
 }
@@ -113,6 +116,21 @@ async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitC
         }
         StopReason::Failed(why) => {
             Err(CannotStart::internal(format_args!("this node has failed: {why}")))
+        }
+        StopReason::Removed => {
+            let dir = node.service().parts().me.config.data_dir.clone();
+            let members = node.service().peers_in_force().filter(|all| !all.is_empty());
+            let members = members.map_or_else(|| "…".to_owned(), |all| all.join(","));
+            tracing::info!(event = %NodeEvent::NodeStopping, "stopping: this node was removed");
+            stop(node, signals).await;
+            Err(CannotStart {
+                exit: exit::REMOVED,
+                what: format!(
+                    "this node was removed from its cluster. To add it again, name current members in \
+                     PEER_ADDRESSES={members}, or it may found a second cluster. Then move DATA_DIR {dir} away, \
+                     start it, and run `dsctl cluster add`"
+                ),
+            })
         }
         StopReason::Called(address) => Err(again(node, signals, &address).await),
     }

@@ -76,6 +76,10 @@ fn node(args: &NodeArgs) -> ExitCode {
                 Ok(code) => return code,
                 Err(CannotStart { what, exit }) => {
                     let why = data_dir::with_advice(&config, what);
+                    // Nobody misses it.
+                    if exit == exit::REMOVED {
+                        return fail(exit, &why);
+                    }
                     (fail(exit, &why), config, why)
                 }
             }

@@ -4,21 +4,31 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dsync::preamble::{ClientHello, Plane};
-use dsync_core::node::{Directory, DirectoryEntry, Role, same_node};
+use dsync_core::node::{Directory, DirectoryEntry, Hello, Role, same_node};
+use dsync_core::raft::roster::Roster;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+/// A removed node that has missed two rounds of greetings has stopped.
+const GONE_MS: u64 = 5_000;
 
 /// The directory with the clock of this process.
 #[derive(Debug)]
 pub struct Nodes {
     started: Instant,
     directory: Mutex<Directory>,
+    /// Who was removed, and who is a member still.
+    removed: Mutex<(Arc<Roster>, BTreeSet<String>)>,
 }
 
 impl Nodes {
     /// An empty directory.
     pub fn new() -> Arc<Self> {
-        Arc::new(Self { started: Instant::now(), directory: Mutex::new(Directory::default()) })
+        Arc::new(Self {
+            started: Instant::now(),
+            directory: Mutex::default(),
+            removed: Mutex::default(),
+        })
     }
 
     fn now_ms(&self) -> u64 {
@@ -44,6 +54,16 @@ impl Nodes {
         self.directory.lock().leave(self.now_ms(), node, address);
     }
 
+    /// Forgets the processes that gave these greetings, unless they are ones to keep.
+    pub fn forget(&self, gone: &[Hello]) {
+        let mut directory = self.directory.lock();
+        for Hello { node, address, incarnation, .. } in gone {
+            if directory.get(node.as_str()).is_some_and(|entry| entry.incarnation == *incarnation) {
+                directory.leave(self.now_ms(), node.as_str(), address);
+            }
+        }
+    }
+
     /// Whether the last node at that address has stopped in order.
     pub fn has_left(&self, address: &str) -> bool {
         self.directory.lock().has_left(address)
@@ -51,7 +71,16 @@ impl Nodes {
 
     /// All known nodes.
     pub fn list(&self) -> Vec<DirectoryEntry> {
-        self.directory.lock().list(self.now_ms())
+        let mut all = self.directory.lock().list(self.now_ms());
+        let (roster, members) = &*self.removed.lock();
+        let is_removed = |node: &str| roster.has_removed_node(node) && !members.contains(node);
+        all.retain(|one| one.heard_ms_ago < GONE_MS || !is_removed(one.node.as_str()));
+        all
+    }
+
+    /// From now on, nodes that were removed are listed only while they run.
+    pub fn hide(&self, roster: Arc<Roster>, members: BTreeSet<String>) {
+        *self.removed.lock() = (roster, members);
     }
 
     /// The address of a node.

@@ -52,7 +52,10 @@ struct Inner {
     own_greeting: OwnGreeting,
     /// Role and address of this node.
     me: (Role, String),
-    peers: Vec<String>,
+    /// PEER_ADDRESSES.
+    configured: Vec<String>,
+    /// The same; or the other members in the log, once one was added or removed.
+    peers: Mutex<Vec<String>>,
     others: Vec<String>,
     nodes: Arc<Nodes>,
     slots: Mutex<VecMap<String, Slot>>,
@@ -75,7 +78,8 @@ impl Greeter {
             net,
             own_greeting,
             me: (config.role, config.advertise.clone()),
-            peers: config.peers.clone(),
+            configured: config.peers.clone(),
+            peers: Mutex::new(config.peers.clone()),
             others: config.cluster.clone(),
             nodes,
             slots: Mutex::new(VecMap::new()),
@@ -98,9 +102,48 @@ impl Greeter {
         beside: BTreeSet<String>,
     ) -> Vec<PeerAnswer> {
         let moved = self.look_for(me, members, beside);
-        let all = self.inner.peers.iter().chain(&self.inner.others).chain(&moved);
-        join_few(all.map(|address| self.greet(address, me))).await;
+        let peers = self.listed();
+        let all = peers.iter().chain(&self.inner.others).chain(&moved);
+        let greeting = join_few(all.map(|address| self.greet(address, me)));
+        // If all members have moved at once, only their files know where they are. And a removed node that is started
+        // empty, with its old file, must hear of this cluster before it founds another.
+        let former = self.former();
+        futures::future::join(
+            greeting,
+            join_few(former.iter().map(|address| self.meet(address, me))),
+        )
+        .await;
         self.answers()
+    }
+
+    /// The addresses of PEER_ADDRESSES at which no member is any more.
+    pub fn former(&self) -> Vec<String> {
+        let peers = self.listed();
+        self.inner.configured.iter().filter(|it| !peers.contains(it)).cloned().collect()
+    }
+
+    fn listed(&self) -> Vec<String> {
+        self.inner.peers.lock().clone()
+    }
+
+    /// Takes these for the peers from now on. Returns the last greetings of those that no longer are.
+    pub fn follow(&self, peers: Vec<String>) -> Vec<Hello> {
+        let mut gone = self.listed();
+        gone.retain(|address| !peers.contains(address) && !self.inner.others.contains(address));
+        self.inner.moved.lock().retain(|address| !peers.contains(address));
+        *self.inner.peers.lock() = peers;
+        let mut slots = self.inner.slots.lock();
+        gone.iter().filter_map(|address| Some(slots.remove(address)?.hello?.1)).collect()
+    }
+
+    /// Greets any node once.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn meet(&self, address: &str, me: &Hello) -> PeerAnswer {
+        let answer = self.ask(address, None, me).await.inspect(|(_, hello)| self.heard(hello));
+        let format = answer.as_ref().map_or(Format::FIRST, |(connection, _)| connection.format());
+        PeerAnswer { address: address.to_owned(), hello: answer.map(|(_, hello)| hello), format }
     }
 
     /// Looks up members in the directory that do not answer at their configured address: they have
@@ -111,10 +154,10 @@ impl Greeter {
         members: &BTreeSet<String>,
         beside: BTreeSet<String>,
     ) -> BTreeSet<String> {
-        let inner = &self.inner;
+        let (inner, peers) = (&self.inner, self.listed());
         let mut before = inner.moved.lock();
         let mut slots = inner.slots.lock();
-        let listed = || inner.peers.iter().chain(&inner.others);
+        let listed = || peers.iter().chain(&inner.others);
         let here: BTreeSet<&str> = listed()
             .filter_map(|address| slots.get(address).filter(|slot| slot.error.is_none()))
             .filter_map(|slot| slot.hello.as_ref().map(|(_, hello)| hello.node.as_str()))
@@ -243,7 +286,8 @@ impl Greeter {
             None if running.iter().any(|(name, _)| name == node) => Shared::Name,
             None => Shared::Nothing,
         };
-        let mut listed = inner.peers.iter().chain(&inner.others);
+        let peers = self.listed();
+        let mut listed = peers.iter().chain(&inner.others);
         let is_known =
             inner.nodes.address_of(node).is_some() || listed.any(|one| *one == words.address);
         if is_known && shared != Shared::Name {
@@ -291,7 +335,7 @@ impl Greeter {
             let format = slot.and_then(|s| s.format).unwrap_or(Format::FIRST);
             PeerAnswer { address: address.clone(), hello, format }
         };
-        self.inner.peers.iter().chain(&*moved).map(answer).collect()
+        self.listed().iter().chain(&*moved).map(answer).collect()
     }
 
     /// NODE_ID of this node.
@@ -302,7 +346,7 @@ impl Greeter {
     /// The last announced format of each configured peer.
     pub fn peers(&self) -> Vec<Member> {
         let (role, _) = self.inner.me;
-        self.inner.peers.iter().map(|address| self.announced(role, address, address)).collect()
+        self.listed().iter().map(|address| self.announced(role, address, address)).collect()
     }
 
     /// The last announcement of a member, whether it is up or not; this also works for this node.
@@ -354,7 +398,7 @@ impl Greeter {
             }
         };
         let moved = moved.iter().filter(|address| !self.inner.nodes.has_left(address));
-        self.inner.peers.iter().chain(&self.inner.others).chain(moved).map(view).collect()
+        self.listed().iter().chain(&self.inner.others).chain(moved).map(view).collect()
     }
 }
 

@@ -121,6 +121,17 @@ impl NodeService {
         Some(node)
     }
 
+    async fn restore(&self, piece: backup::Upload, within: Duration) -> Result<AdminReply, Fault> {
+        let (parts, done) = (&*self.parts, piece.done);
+        let written = parts.raft.write_backup(piece, within).await?;
+        if done && matches!(parts.role, RunningRole::Cache(_)) {
+            // Until the nodes learn of the restore, they answer from their cache lines, for at most one lease.
+            let lease = Duration::from_millis(parts.me.config.cache.lease_ms);
+            tokio::time::sleep(lease).await;
+        }
+        Ok(AdminReply::Done(written))
+    }
+
     async fn admin_here(&self, request: AdminRequest, until: Instant) -> Result<AdminReply, Fault> {
         let parts = &*self.parts;
         let within = until.saturating_duration_since(Instant::now());
@@ -145,15 +156,7 @@ impl NodeService {
                 parts.raft.read_backup(id, offset, within).await
             }
             AdminRequest::SnapshotWrite { id, offset, data, done } => {
-                let piece = backup::Upload { id, offset, data, done };
-                let written = parts.raft.write_backup(piece, within).await?;
-                if done && matches!(parts.role, RunningRole::Cache(_)) {
-                    // Until the nodes learn of the restore, they answer from their cache lines, for
-                    // at most one lease.
-                    let lease = Duration::from_millis(parts.me.config.cache.lease_ms);
-                    tokio::time::sleep(lease).await;
-                }
-                Ok(AdminReply::Done(written))
+                self.restore(backup::Upload { id, offset, data, done }, within).await
             }
             AdminRequest::DialCheck { address } => {
                 let address = self.address_of_target(&address)?;
@@ -177,6 +180,7 @@ impl NodeService {
                 let within = within.min(Duration::from_millis(within_ms));
                 Ok(AdminReply::Probed(Box::pin(self.probe(role, within)).await.err()))
             }
+            AdminRequest::Members(request) => Box::pin(self.change_members(request)).await,
             AdminRequest::Formats => self.upgrade().await,
             AdminRequest::FinishUpgrade => self.finish_upgrade(within).await,
         }
@@ -192,6 +196,7 @@ fn needs_leader(request: &AdminRequest) -> bool {
             // The rest of a backup is where its beginning was.
             | AdminRequest::SnapshotRead { id: 0, .. }
             | AdminRequest::SnapshotWrite { .. }
+            | AdminRequest::Members(_)
             | AdminRequest::Formats
             | AdminRequest::FinishUpgrade
     )

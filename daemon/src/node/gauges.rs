@@ -76,6 +76,8 @@ async fn refresh(service: &NodeService, now: &Leadership) {
     metrics.raft_applied.set(raft.applied);
     metrics.raft_compared.set(raft.compared);
     metrics.raft_differing.set(u64::try_from(raft.differing).unwrap_or(u64::MAX));
+    metrics.raft_voters.set(u64::try_from(raft.voters).unwrap_or(u64::MAX));
+    metrics.raft_changing.set(u64::from(raft.is_changing));
     metrics.raft_state(raft.state);
     let redis_up = raft.redis.is_some_and(|redis| redis.up);
     let takes_writes = raft.redis.is_some_and(|redis| redis.has_room) && !is_refused;

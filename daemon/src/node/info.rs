@@ -56,6 +56,8 @@ impl NodeService {
             (true, true) if !parts.raft.has_caught_up() => CATCHING_UP,
             (true, true) => "serving",
         };
+        let mut settings = security::with_tokens(&me.settings, parts.security.as_deref());
+        settings.extend(self.peers_as_setting());
         NodeInfo {
             node: me.config.node_id.clone(),
             role: me.config.role,
@@ -67,7 +69,7 @@ impl NodeService {
             uptime_ms: u64::try_from(me.started.elapsed().as_millis()).unwrap_or(u64::MAX),
             state: state.to_owned(),
             problems,
-            settings: security::with_tokens(&me.settings, parts.security.as_deref()),
+            settings,
             peers: parts.greeter.view(),
             warnings: parts.telemetry.recent.list(),
             connections: u32::try_from(parts.counters.read().clients).unwrap_or(u32::MAX),

@@ -38,6 +38,7 @@ mod handlers;
 mod hidden;
 mod info;
 mod logs;
+mod members;
 mod probes;
 mod refused;
 pub mod self_report;
@@ -184,19 +185,28 @@ impl NodeService {
 
     /// Greets all nodes, and then acts on their answers.
     pub async fn greet_round(&self) {
-        let (me, answers) = self.greet().await;
+        let (me, mut answers) = self.greet().await;
         if info::guesses_address(&self.parts.me.settings) {
             self.parts.greeter.learn_address(&me, &answers).await;
         }
         self.parts.nodes.merge([self.entry_of_mine()]);
         self.parts.nodes.keep(self.belonging());
+        answers.extend(Box::pin(self.further_answers(&me, &answers)).await);
         self.parts.raft.step(&me, &answers).await;
         self.parts.raft.settle(&self.parts.greeter).await;
     }
 
     async fn greet(&self) -> (Hello, Vec<PeerAnswer>) {
         let me = self.hello_of_mine().await;
-        let members = self.parts.raft.names().into_iter().collect();
+        let members: BTreeSet<String> = self.parts.raft.names().into_iter().collect();
+        if let Some(peers) = self.peers_in_force() {
+            let (mut gone, roster) = (self.parts.greeter.follow(peers), self.parts.raft.roster());
+            // Others have moved, or wait to be added; and one that has never joined does not ask about its removal.
+            gone.retain(|hello| hello.cluster.is_some() && roster.has_removed_id(hello.raft_id));
+            self.parts.nodes.keep(self.belonging());
+            self.parts.nodes.forget(&gone);
+            self.parts.nodes.hide(roster, members.clone());
+        }
         let answers = self.parts.greeter.round(&me, &members, self.beside()).await;
         (me, answers)
     }
@@ -205,7 +215,8 @@ impl NodeService {
     fn belonging(&self) -> BTreeSet<String> {
         let config = &self.parts.me.config;
         let members = self.parts.raft.names().into_iter();
-        members.chain(config.peers.iter().chain(&config.cluster).cloned()).collect()
+        let peers = self.peers_in_force().unwrap_or_else(|| config.peers.clone());
+        members.chain(peers).chain(config.cluster.iter().cloned()).collect()
     }
 
     async fn serve_lock(
@@ -223,7 +234,7 @@ impl NodeService {
         if let RunningRole::Lock(role) = &self.parts.role {
             return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
         }
-        self.elsewhere(Role::Lock, head, request, until).await
+        Box::pin(self.elsewhere(Role::Lock, head, request, until)).await
     }
 
     async fn serve_queue(
@@ -245,7 +256,7 @@ impl NodeService {
         if let RunningRole::Queue(role) = &self.parts.role {
             return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
         }
-        self.elsewhere(Role::Queue, head, request, until).await
+        Box::pin(self.elsewhere(Role::Queue, head, request, until)).await
     }
 
     async fn serve_cache(
@@ -282,7 +293,7 @@ impl NodeService {
             let text = format!("{} is not a cache node", self.parts.me.name);
             return self.parts.forwarder.answer(Err(Fault::new(Code::WrongRole, text)));
         }
-        self.elsewhere(Role::Cache, head, request, until).await
+        Box::pin(self.elsewhere(Role::Cache, head, request, until)).await
     }
 
     /// Forwards a request to a node of another role: the first one that can be reached.

@@ -65,6 +65,8 @@ impl NodeService {
             NodeProblem { since_ms, ..problem }
         });
         problems.extend(at_start.chain(self.lost_files()).chain(self.near_limits()));
+        problems.extend(self.outdated_file());
+        problems.extend(parts.security.as_ref().and_then(|security| security.problem()));
         problems.extend(parts.telemetry.recent.repeated().map(|(text, lasting)| {
             let cause = format!("this warning keeps coming: {text}");
             let fix = "remove the cause that it names; `dsctl logs --level warn` shows each one";

@@ -124,7 +124,7 @@ impl<M: Machine> Engine<M> {
             Response::Command(response) => {
                 response.downcast().map(|response| *response).map_err(|_| core::other_answer())
             }
-            Response::Restore(_) | Response::Format => Err(core::other_answer()),
+            Response::Restore(_) | Response::Noted => Err(core::other_answer()),
         }
     }
 }

@@ -11,16 +11,19 @@ use dsync_core::Fault;
 use dsync_core::doctor::NodeProblem;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
+use dsync_core::raft::change::MemberList;
 use dsync_core::raft::formation::PeerAnswer;
+use dsync_core::raft::roster::Roster;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::backup::{Transfers, Upload};
 use super::engine::{Core, Engine, ProposeError};
 use super::identity::Identity;
 use super::machine::Machine;
-use super::membership::Members;
+use super::membership::{Members, Wanted};
 use super::metrics::EngineStats;
 use super::monitor::Leadership;
 use super::replica::{Kind, encode};
@@ -83,6 +86,25 @@ pub trait Group: fmt::Debug + Send + Sync {
     async fn transfer(&self, node: &str, within: Duration) -> Result<String, Fault>;
     /// Replaces the voter with that name by the node that now uses the name.
     async fn replace(&self, node: &str, me: &Hello, peers: &[PeerAnswer]) -> Result<String, Fault>;
+    /// Adds or removes members, and lists them.
+    async fn change(
+        &self,
+        wanted: Wanted<'_>,
+        me: &Hello,
+        peers: &[PeerAnswer],
+    ) -> Result<MemberList, Fault>;
+    /// The members by name with their addresses, if one was ever added or removed.
+    fn edited_members(&self) -> Option<VecMap<String, String>> {
+        None
+    }
+    /// What operators have asked of the members.
+    fn roster(&self) -> Arc<Roster> {
+        Arc::default()
+    }
+    /// Cancelled when this node learns that it was removed.
+    fn removal(&self) -> CancellationToken {
+        CancellationToken::new()
+    }
     /// Returns a piece of a backup.
     async fn read_backup(&self, id: u64, at: u64, within: Duration) -> Result<AdminReply, Fault>;
     /// Receives a piece of a backup.
@@ -120,7 +142,7 @@ pub trait Group: fmt::Debug + Send + Sync {
 pub struct RaftGroup {
     engine: Core,
     identity: Arc<Mutex<Identity>>,
-    members: Members,
+    members: Arc<Members>,
     service: RaftService,
     backups: Transfers,
     leadership: watch::Receiver<Leadership>,
@@ -143,7 +165,7 @@ impl RaftGroup {
         engine.peer_reports().begin(identity.lock().seen());
         Self {
             identity: Arc::clone(identity),
-            members: Members::new(engine.clone(), Arc::clone(identity), seed),
+            members: Arc::new(Members::new(engine.clone(), Arc::clone(identity), seed)),
             service: RaftService::new(engine.clone(), Arc::clone(identity)),
             engine,
             backups: Transfers::default(),
@@ -212,6 +234,7 @@ impl Group for RaftGroup {
             .iter()
             .filter_map(|peer| Some((peer.hello.as_ref().ok()?.node.to_string(), peer.format)));
         self.engine.stand_before_all(&formats.collect()).await;
+        self.engine.compare_all_rosters(peers).await;
         self.members.step(me, peers).await;
     }
 
@@ -220,11 +243,14 @@ impl Group for RaftGroup {
     }
 
     fn problems(&self) -> Vec<NodeProblem> {
-        status::problems(&self.engine, &self.members.waiting_for())
+        let mut found = status::problems(&self.engine, &self.members.waiting_for());
+        found.extend(self.members.problem());
+        found
     }
 
     fn figures(&self, initialized: bool) -> EngineStats {
-        self.engine.figures(initialized)
+        let is_changing = self.members.pending().is_some();
+        EngineStats { is_changing, ..self.engine.figures(initialized) }
     }
 
     async fn probe(&self, within: Duration) -> Result<Probe, Fault> {
@@ -237,6 +263,27 @@ impl Group for RaftGroup {
 
     async fn replace(&self, node: &str, me: &Hello, peers: &[PeerAnswer]) -> Result<String, Fault> {
         self.members.replace_named(node, me, peers).await
+    }
+
+    async fn change(
+        &self,
+        wanted: Wanted<'_>,
+        me: &Hello,
+        peers: &[PeerAnswer],
+    ) -> Result<MemberList, Fault> {
+        self.members.change(wanted, me, peers).await
+    }
+
+    fn edited_members(&self) -> Option<VecMap<String, String>> {
+        self.engine.roster().is_edited().then(|| self.members.addresses())
+    }
+
+    fn roster(&self) -> Arc<Roster> {
+        self.engine.roster()
+    }
+
+    fn removal(&self) -> CancellationToken {
+        self.engine.removal().clone()
     }
 
     async fn read_backup(&self, id: u64, at: u64, within: Duration) -> Result<AdminReply, Fault> {

@@ -171,6 +171,11 @@ pub fn raft_id(node: &str, incarnation: u64) -> RaftId {
     (xxh3_64(node.as_bytes()) << 32) | (incarnation & 0xffff_ffff)
 }
 
+/// Whether two raft ids are of one NODE_ID.
+pub(super) const fn is_same_name(one: RaftId, other: RaftId) -> bool {
+    one >> 32 == other >> 32
+}
+
 impl Identity {
     /// Opens or creates a data directory, and counts the start.
     ///

@@ -16,8 +16,8 @@ impl Core {
     /// Compares what a call shows of its leader's log with the entries that are committed here.
     ///
     /// # Errors
-    /// The two logs conflict. If the sender is a member, this node stops.
-    pub(super) fn check_leader(&self, leader: RaftId, call: &RaftCall) -> Result<(), String> {
+    /// The two logs conflict. If the sender is a member, and not one from before a change of members, this node stops.
+    pub(super) async fn check_leader(&self, leader: RaftId, call: &RaftCall) -> Result<(), String> {
         let (vote, ids, entries) = match call {
             RaftCall::Append { vote, prev, commit, entries, .. } => {
                 (vote, [*prev, *commit], entries.as_slice())
@@ -28,6 +28,7 @@ impl Core {
             RaftCall::Vote { .. }
             | RaftCall::Transfer { .. }
             | RaftCall::Standing { .. }
+            | RaftCall::Roster(_)
             | RaftCall::Hashes => return Ok(()),
         };
         // After a crash, a snapshot may cover more than the log knows to be committed.
@@ -36,7 +37,10 @@ impl Core {
             return Ok(());
         };
         let why = format!("{CONTRADICTED}: {} {how}", self.transport().name_of(leader));
-        if self.metrics().membership_config.membership().get_node(&leader).is_some() {
+        let member = self.metrics().membership_config.membership().get_node(&leader).cloned();
+        if let Some(member) = member
+            && !self.may_be_outdated(leader, &member).await
+        {
             self.end(format!(
                 "{why}. The others may have lost acknowledged writes, usually because one of them \
                  was restored from a disk image. Save what this node has (`dsctl raft snapshot save \

@@ -13,6 +13,7 @@ use dsync_core::format::Format;
 use dsync_core::lock::LogPosition;
 use dsync_core::node::ClusterId;
 use dsync_core::raft::ObservedTime;
+use dsync_core::raft::roster::Roster;
 use futures::{Stream, TryStreamExt};
 use openraft::OptionalSend;
 use openraft::entry::EntryPayload;
@@ -42,6 +43,8 @@ pub struct AppliedState {
     pub membership: StoredMembership,
     /// The active format.
     pub format: Format,
+    /// What operators have asked of the members.
+    pub roster: Arc<Roster>,
 }
 
 type Term = u64;
@@ -110,7 +113,12 @@ impl<M: Machine> Shared<M> {
         Self {
             pending: Pending::default(),
             time: Mutex::default(),
-            applied: watch::Sender::new(AppliedState { last, membership, format: Format::FIRST }),
+            applied: watch::Sender::new(AppliedState {
+                last,
+                membership,
+                format: Format::FIRST,
+                roster: Arc::default(),
+            }),
             cluster,
             snapshots: SnapshotMaintenance::new(snapshots),
             hashes: Hashes::default(),
@@ -132,7 +140,8 @@ impl Shared {
             machine.restore(snapshot.meta.last_log_id.as_ref(), &snapshot.data)?;
             (last, membership) = (snapshot.meta.last_log_id, snapshot.meta.last_membership);
         }
-        self.applied.send_replace(AppliedState { last, membership, format: machine.format() });
+        let (format, roster) = (machine.format(), Arc::clone(&machine.roster));
+        self.applied.send_replace(AppliedState { last, membership, format, roster });
         self.time.lock().applied(machine.machine.now_ms());
         Ok(())
     }
@@ -163,6 +172,7 @@ impl Shared {
         match entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Membership(members) => {
+                machine.note(&members);
                 membership = Some(StoredMembership::new(Some(id), members));
             }
             EntryPayload::Normal(Proposal { t_ms, nonce, data }) => {
@@ -187,6 +197,9 @@ impl Shared {
         self.applied.send_modify(|state| {
             state.last = Some(id);
             state.format = machine.format();
+            if !Arc::ptr_eq(&state.roster, &machine.roster) {
+                state.roster = Arc::clone(&machine.roster);
+            }
             if let Some(membership) = membership {
                 state.membership = membership;
             }
@@ -240,6 +253,7 @@ impl Shared {
             last: snapshot.meta.last_log_id,
             membership: snapshot.meta.last_membership,
             format: machine.format(),
+            roster: Arc::clone(&machine.roster),
         });
         drop(machine);
         drop_aside(former);

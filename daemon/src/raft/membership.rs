@@ -21,6 +21,14 @@ use super::replace::{MembershipFix, PendingVoter, repair, replace};
 use super::types::RaftNode;
 use crate::task::spawn;
 
+mod changes;
+
+pub use self::changes::Wanted;
+
+/// A node without peers listens for this time before it founds a cluster: a leader calls a missing member twice a second.
+const LISTENING: Duration = Duration::from_secs(1);
+/// After such a call, it waits this long for the next one.
+const MISSED: Duration = Duration::from_secs(10);
 /// A voter that answered this recently is alive, and cannot be replaced.
 const ALIVE: Duration = Duration::from_secs(3);
 /// A voter that lacks more entries than this cannot become the leader soon.
@@ -28,7 +36,7 @@ const BEHIND_MAX: u64 = 1_000;
 /// Pause after a failed replacement.
 const TRY_AGAIN: Duration = Duration::from_secs(2);
 
-/// Forms the cluster, and replaces members that lost their data.
+/// Forms the cluster, replaces members that lost their data, and adds and removes members.
 #[derive(Debug)]
 pub struct Members {
     engine: Core,
@@ -37,6 +45,10 @@ pub struct Members {
     said: Mutex<String>,
     /// Locked during a membership change: there is only one at a time.
     changing: Arc<tokio::sync::Mutex<()>>,
+    /// Locked while the request of an operator is checked and written, so that the next one is checked against it.
+    asking: tokio::sync::Mutex<()>,
+    /// Locked by the task that carries such requests out.
+    driving: Arc<tokio::sync::Mutex<()>>,
     taken_in: PendingVoter,
 }
 
@@ -44,7 +56,8 @@ impl Members {
     /// `seed` is used for the id of a cluster that this node forms.
     pub fn new(engine: Core, identity: Arc<Mutex<Identity>>, seed: u64) -> Self {
         let (said, changing) = (Mutex::new(String::new()), Arc::default());
-        Self { engine, identity, seed, said, changing, taken_in: PendingVoter::default() }
+        let (asking, driving, taken_in) = <_>::default();
+        Self { engine, identity, seed, said, changing, asking, driving, taken_in }
     }
 
     /// True once the log contains a membership.
@@ -70,10 +83,11 @@ impl Members {
     }
 
     /// Called after each round of greetings.
-    pub async fn step(&self, me: &Hello, peers: &[PeerAnswer]) {
+    pub async fn step(self: &Arc<Self>, me: &Hello, peers: &[PeerAnswer]) {
         if self.initialized().await {
             self.say(String::new());
             self.repair(me, peers);
+            self.go_on();
             return;
         }
         match formation::decide(me, peers) {
@@ -82,6 +96,18 @@ impl Members {
             Decision::Join(member) => {
                 let text = join_text(me, peers, &member, self.identity.lock().dir());
                 self.say(text);
+            }
+            Decision::Initialize if self.engine.transport().is_missed(MISSED) => {
+                self.say(format!(
+                    "a cluster has a member called {}: no second one is formed",
+                    me.node
+                ));
+            }
+            Decision::Initialize if peers.is_empty() && self.engine.uptime() < LISTENING => {
+                self.say(
+                    "PEER_ADDRESSES is empty: listening whether a cluster misses this node"
+                        .to_owned(),
+                );
             }
             Decision::Initialize => self.initialize(me, peers).await,
         }
@@ -171,8 +197,15 @@ impl Members {
             return Some(MembershipFix::Remove(ghosts));
         }
         let wiped = formation::wiped(me, &members, peers);
-        let dead = wiped.into_iter().find(|(old, _)| !self.is_alive(*old));
-        dead.map(|(old, hello)| MembershipFix::Replace(old, Box::new(hello.clone())))
+        let roster = self.engine.roster();
+        let stays = |hello: &Hello| {
+            !roster.has_removed_node(hello.node.as_str()) && !roster.has_removed_id(hello.raft_id)
+        };
+        let dead = wiped.into_iter().find(|(old, hello)| !self.is_alive(*old) && stays(hello));
+        let replace = dead.map(|(old, hello)| MembershipFix::Replace(old, Box::new(hello.clone())));
+        replace.or_else(|| {
+            Some(self.moved(peers)).filter(|all| !all.is_empty()).map(MembershipFix::Move)
+        })
     }
 
     fn is_alive(&self, id: RaftId) -> bool {
@@ -419,11 +452,12 @@ fn join_text(me: &Hello, peers: &[PeerAnswer], member: &str, dir: &Path) -> Stri
         None => {
             let names: Vec<&str> = voters.iter().map(|(name, _)| name.as_str()).collect();
             format!(
-                "{member} belongs to a cluster of [{}], and {} is not a member: to replace a lost \
-                 member, start this node with that member's NODE_ID and an empty DATA_DIR; \
-                 otherwise correct PEER_ADDRESSES. No second cluster is formed",
+                "{member} belongs to a cluster of [{}], and {} is not a member: it waits for `dsctl \
+                 cluster add {}`. To replace a lost member instead, start this node with that \
+                 member's NODE_ID and an empty DATA_DIR. No second cluster is formed",
                 names.join(", "),
-                me.node
+                me.node,
+                me.address
             )
         }
     }

@@ -21,6 +21,10 @@ pub struct EngineStats {
     pub compared: u64,
     /// Number of members that had another state.
     pub differing: usize,
+    /// Number of voters.
+    pub voters: usize,
+    /// This node leads, and is adding or removing members.
+    pub is_changing: bool,
     /// The state of this node.
     pub state: RaftState,
     /// The state of its Redis, if it uses one.
@@ -79,6 +83,8 @@ impl Core {
             applied: index(raft.last_applied.as_ref()),
             compared: self.compared_index(),
             differing: self.differences().len(),
+            voters: raft.membership_config.membership().voter_ids().count(),
+            is_changing: false,
             state,
             redis: None,
         }

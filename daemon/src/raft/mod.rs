@@ -9,6 +9,7 @@
 //! - A new leader is elected by a quorum that has all acknowledged entries.
 //! - A node stops if its disk fails; it never repeats a failed sync.
 //! - A node that lost its data gets a new raft id, so it never votes twice in a term.
+//! - A node that was removed stops once it reaches a member, and so does an old copy of a member.
 //! - A node stops if its leader contradicts what it has committed, and reports members whose state
 //!   differs from its own.
 
@@ -34,6 +35,7 @@ mod no_raft;
 pub mod offline;
 mod options;
 mod problems;
+mod removal;
 mod replace;
 mod replica;
 mod rollback_detection;
@@ -54,7 +56,7 @@ pub use engine::{Core, Engine, Metrics, Progress, ProposeError};
 pub use group::{Group, RaftGroup};
 pub use hashes::{Digest, hash_later};
 pub use machine::{AppliedState, Count, Encode, Machine, Read, encode_later};
-pub use membership::Members;
+pub use membership::{Members, Wanted};
 pub use metrics::{EngineStats, RedisStats};
 pub use monitor::{Leadership, follow};
 pub use no_raft::{NoGroup, Problems};

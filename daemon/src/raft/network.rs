@@ -301,6 +301,7 @@ fn appended(
         | RaftReply::Received(_)
         | RaftReply::Transferring
         | RaftReply::Known(_)
+        | RaftReply::Roster(_)
         | RaftReply::Hashes(_) => Err(unexpected(reply)),
     }
 }

@@ -11,6 +11,7 @@ use dsync::peer::{Destination, RaftCall, RaftReply};
 use dsync_core::doctor::NodeProblem;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
+use dsync_core::raft::change::MemberList;
 use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::redis::formats::first_format;
 use dsync_core::vec_map::VecMap;
@@ -21,6 +22,7 @@ use tokio::time::Instant;
 
 use super::backup::Upload;
 use super::group::Group;
+use super::membership::Wanted;
 use super::metrics::{EngineStats, RedisStats};
 use super::monitor::Leadership;
 use super::types::RaftNode;
@@ -196,6 +198,8 @@ impl Group for NoGroup {
             applied: 0,
             compared: 0,
             differing: 0,
+            voters: 0,
+            is_changing: false,
             state: RaftState::None,
             redis,
         }
@@ -210,6 +214,15 @@ impl Group for NoGroup {
     }
 
     async fn replace(&self, _: &str, _: &Hello, _: &[PeerAnswer]) -> Result<String, Fault> {
+        Err(Self::refusal())
+    }
+
+    async fn change(
+        &self,
+        _: Wanted<'_>,
+        _: &Hello,
+        _: &[PeerAnswer],
+    ) -> Result<MemberList, Fault> {
         Err(Self::refusal())
     }
 

@@ -1,7 +1,7 @@
 //! Replacement of a member that lost its data, and completion of changes that a previous leader
 //! started.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use super::engine::Core;
 use super::membership::members_of;
 use super::types::RaftNode;
 
-/// Timeout for a new member to catch up with the log.
-const CATCH_UP: Duration = Duration::from_secs(120);
+/// A new member that is silent for this time is given up until it answers again: other changes wait meanwhile.
+const CATCH_UP: Duration = Duration::from_secs(10);
 
 /// A pending membership change.
 #[derive(Debug)]
@@ -32,6 +32,8 @@ pub(super) enum MembershipFix {
     Remove(BTreeSet<RaftId>),
     /// A voter lost its data: its node answers with another raft id.
     Replace(RaftId, Box<Hello>),
+    /// These members have new addresses. The raft id in each call keeps another node there from passing as one of them.
+    Move(BTreeMap<RaftId, RaftNode>),
 }
 
 impl fmt::Display for MembershipFix {
@@ -39,6 +41,7 @@ impl fmt::Display for MembershipFix {
         match self {
             Self::Finish(_) => write!(f, "finish the membership change"),
             Self::Remove(_) => write!(f, "remove the old raft ids of replaced members"),
+            Self::Move(_) => write!(f, "note the new addresses of members"),
             Self::Replace(_, hello) => write!(f, "replace the wiped node {}", hello.node),
         }
     }
@@ -64,6 +67,13 @@ pub(super) async fn repair(
             let goal = ChangeMembers::RemoveNodes(ghosts.clone());
             change(engine, goal).await.map_err(Fault::unavailable)?;
             Ok(format!("removed the old raft ids of replaced members: {}", ids(ghosts)))
+        }
+        MembershipFix::Move(members) => {
+            change(engine, ChangeMembers::SetNodes(members.clone()))
+                .await
+                .map_err(Fault::unavailable)?;
+            let all: Vec<String> = members.values().map(ToString::to_string).collect();
+            Ok(format!("members have moved: {}", all.join(", ")))
         }
         MembershipFix::Replace(old, hello) => replace(engine, (*old, hello), taken_in).await,
     }
@@ -116,7 +126,9 @@ pub(super) async fn replace(
     .map_err(failed)?;
     let members = members_of(engine);
     let mut voters: BTreeSet<RaftId> = members.voters.keys().copied().collect();
-    voters.remove(&old);
+    if !voters.remove(&old) {
+        return Err(failed("it is no longer a voter".to_owned()));
+    }
     voters.insert(hello.raft_id);
     change(engine, ChangeMembers::ReplaceAllVoters(voters)).await.map_err(failed)?;
     let ghosts = formation::stale_learners(&members_of(engine), hello.node.as_str(), hello.raft_id);
@@ -130,17 +142,25 @@ pub(super) async fn replace(
 async fn catch_up(engine: &Core, hello: &Hello) -> Result<(), String> {
     let raft = engine.raft();
     let node = RaftNode { node: hello.node.to_string(), address: hello.address.clone() };
-    let late = || format!("it did not catch up within {} s", CATCH_UP.as_secs());
-    let until = Instant::now() + CATCH_UP;
-    tokio::time::timeout_at(until, raft.add_learner(hello.raft_id, node, true))
+    let late = || format!("it has not answered for {} s", CATCH_UP.as_secs());
+    let mut until = Instant::now() + CATCH_UP;
+    tokio::time::timeout_at(until, raft.add_learner(hello.raft_id, node, false))
         .await
         .map_err(|_| late())?
         .map_err(|error| error.to_string())?;
-    // openraft considers a learner up to date even if it lacks some thousand entries.
+    // openraft would consider a learner up to date even if it lacks some thousand entries.
     let wanted = engine.metrics().last_log_index.unwrap_or(0);
     while matched(engine, hello.raft_id) < wanted {
         if engine.leader_time().is_none() {
             return Err("this node no longer leads; the next leader continues by itself".to_owned());
+        }
+        // A large state takes longer than any limit.
+        let contact = engine.transport().contact(hello.raft_id);
+        if let Some(answered) = contact.and_then(|contact| contact.last_success) {
+            until = until.max(answered + CATCH_UP);
+        }
+        if engine.roster().has_removed_node(hello.node.as_str()) {
+            return Err("it is being removed".to_owned());
         }
         if Instant::now() >= until {
             return Err(late());

@@ -3,7 +3,7 @@
 //!
 //! Snapshots of the first format contain the pieces of the backup and the state of the machine.
 //! Since the second one, a [`preface`] with the format comes first. Since the third, they
-//! have the [`Origin`] before the state.
+//! have the [`Origin`] and the [`Roster`] before the state.
 
 use std::any::Any;
 use std::io;
@@ -12,13 +12,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dsync_core::format::Format;
 use dsync_core::lock::LogPosition;
+use dsync_core::raft::roster::{Intent, Roster, WITH_ROSTER};
 use dsync_core::unique_numbers::{self, Origin, SECOND_BITS, WITH_ORIGIN};
 use serde::{Deserialize, Serialize};
 
 use super::chunks::Chunks;
 use super::engine::ProposeError;
 use super::machine::{AnyMachine, AnyState, Encode, Machine, Read};
-use super::types::{Entry, EntryPayload, LogId};
+use super::types::{Entry, EntryPayload, LogId, Membership};
 
 /// What a log entry has, followed by it. Append only: the variant's number is stored on disk.
 #[derive(Serialize, Deserialize)]
@@ -31,6 +32,8 @@ pub(super) enum Kind {
     Format,
     /// An [`Origin`], and after it the data of another entry. Since [`WITH_ORIGIN`].
     Origin,
+    /// An [`Intent`]. Since [`WITH_ROSTER`].
+    Intent,
 }
 
 /// The data of a log entry.
@@ -161,7 +164,8 @@ pub(super) enum Response {
     Command(Box<dyn Any + Send>),
     /// After the last piece, how many locks, jobs or keys came back; else 0.
     Restore(Result<u64, String>),
-    Format,
+    /// A format or an intent was noted.
+    Noted,
 }
 
 /// The machine, and the backup that is being restored.
@@ -174,6 +178,7 @@ pub(super) struct Replica<M: ?Sized = dyn AnyMachine> {
     /// there.
     is_told: bool,
     origin: Option<Origin>,
+    pub(super) roster: Arc<Roster>,
     pub(super) machine: M,
 }
 
@@ -188,6 +193,7 @@ impl<M: Machine> Replica<M> {
             format: Format::FIRST,
             is_told: false,
             origin: None,
+            roster: Arc::default(),
             machine,
         }
     }
@@ -221,6 +227,14 @@ impl Replica {
             self.machine.set_format(format);
         }
         Ok(())
+    }
+
+    /// Applies a membership.
+    pub(super) fn note(&mut self, members: &Membership) {
+        if self.format >= WITH_ROSTER {
+            let names = members.nodes().map(|(id, member)| (*id, member.node.as_str()));
+            Arc::make_mut(&mut self.roster).note(names, members.get_joint_config());
+        }
     }
 
     /// Applies a log entry.
@@ -280,7 +294,12 @@ impl Replica {
                 }
                 self.enter(format)?;
                 self.is_told = true;
-                Response::Format
+                Response::Noted
+            }
+            Kind::Intent => {
+                let intent: Intent = postcard::from_bytes(rest).map_err(unreadable)?;
+                Arc::make_mut(&mut self.roster).apply(intent);
+                Response::Noted
             }
         }))
     }
@@ -341,6 +360,7 @@ impl Replica {
     /// Freezes the whole state, to be encoded while the machine continues.
     pub(super) fn frozen(&self) -> Encode {
         let (format, piece_ms, origin) = (self.format, self.piece_ms, self.origin);
+        let roster = Arc::clone(&self.roster);
         let (restoring, machine) = (Arc::clone(&self.restoring), self.machine.frozen());
         Box::new(move |mut bytes| {
             bytes.extend(preface(format)?);
@@ -349,7 +369,8 @@ impl Replica {
                 bytes = postcard::to_extend(&piece_ms, bytes).map_err(io::Error::other)?;
             }
             if format >= WITH_ORIGIN {
-                bytes = postcard::to_extend(&origin, bytes).map_err(io::Error::other)?;
+                bytes =
+                    postcard::to_extend(&(origin, &*roster), bytes).map_err(io::Error::other)?;
             }
             machine(bytes)
         })
@@ -376,7 +397,7 @@ impl Replica {
         let former = self.machine.replace_by(last.map_or(0, LogId::index), by.state)?;
         self.machine.set_format(self.format);
         (self.restoring, self.piece_ms) = (Arc::new(by.restoring), by.piece_ms);
-        self.origin = by.origin;
+        (self.origin, self.roster) = (by.origin, Arc::new(by.roster));
         if let Some(origin) = by.origin {
             self.machine.begin(origin);
         }
@@ -390,6 +411,7 @@ pub(super) struct Snapshot {
     restoring: Restoring,
     piece_ms: u64,
     origin: Option<Origin>,
+    roster: Roster,
     state: AnyState,
 }
 
@@ -406,12 +428,12 @@ pub(super) fn read(bytes: &[u8], state: Read<AnyState>) -> io::Result<Snapshot> 
     } else {
         (0, rest)
     };
-    let (origin, rest) = if format >= WITH_ORIGIN {
+    let ((origin, roster), rest) = if format >= WITH_ORIGIN {
         postcard::take_from_bytes(rest).map_err(invalid)?
     } else {
-        (None, rest)
+        ((None, Roster::default()), rest)
     };
-    Ok(Snapshot { format, restoring, piece_ms, origin, state: state(rest)? })
+    Ok(Snapshot { format, restoring, piece_ms, origin, roster, state: state(rest)? })
 }
 
 fn unreadable(index: u64, error: &postcard::Error) -> String {

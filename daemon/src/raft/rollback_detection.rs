@@ -22,6 +22,7 @@ use dsync_core::raft::disk_space::VoterDiskSpace;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::engine::Core;
 use super::fs::REJOIN;
@@ -60,10 +61,12 @@ pub(super) struct PeerReports {
     short: Mutex<Option<Instant>>,
     /// The disk space of all voters, with the time of the last check.
     pub(super) disk_space: Mutex<Option<(Instant, VoterDiskSpace)>>,
+    /// Cancelled when another node reports that this one was removed.
+    pub(super) removal: CancellationToken,
 }
 
 /// True if entries are missing.
-fn is_behind(has: LogRange, before: LogRange) -> bool {
+pub(super) fn is_behind(has: LogRange, before: LogRange) -> bool {
     has.term < before.term || has.index < before.index
 }
 
@@ -124,7 +127,7 @@ impl PeerReports {
 
 impl Core {
     /// The end of this node's log, and the committed part of it that is on disk.
-    fn extents(&self) -> (LogRange, LogRange) {
+    pub(super) fn extents(&self) -> (LogRange, LogRange) {
         let log = self.log().status();
         let term = log.vote.map_or(0, |vote| vote.leader_id().term);
         let index = |id: Option<&LogId>| id.map_or(0, LogId::index);
@@ -136,7 +139,7 @@ impl Core {
     }
 
     /// The highest position that a member is known to have had.
-    fn known_of(&self, id: RaftId) -> LogRange {
+    pub(super) fn known_of(&self, id: RaftId) -> LogRange {
         let reports =
             self.peer_reports().reports.lock().get(&id).map(|one| one.kept).unwrap_or_default();
         let metrics = self.metrics();

@@ -16,7 +16,7 @@ use tokio::task::unconstrained;
 
 use super::chunks::Chunks;
 use super::engine::Core;
-use super::identity::Identity;
+use super::identity::{Identity, is_same_name};
 use super::replica::check_format;
 use super::snapshot::Snapshot;
 use super::types::{
@@ -96,13 +96,7 @@ impl RaftService {
         self.admit(to)?;
         self.vouch(by, to.from, &call)?;
         validate::check(&call, || self.engine.own_numbers()).map_err(unusable)?;
-        if self.engine.transport().is_unfollowed(to.from) {
-            return Err(internal("no node can connect to yours: another one must lead"));
-        }
-        if matches!(call, RaftCall::Append { .. } | RaftCall::Snapshot { .. }) {
-            self.engine.may_follow(to.from).await.map_err(internal)?;
-            self.engine.check_leader(to.from, &call).map_err(unusable)?;
-        }
+        self.check_sender(to.from, &call).await?;
         match call {
             RaftCall::Append { vote, prev, commit, entries, t_ms } => {
                 let entries: Result<Vec<_>, _> = entries.into_iter().map(entry_from_peer).collect();
@@ -155,7 +149,30 @@ impl RaftService {
                 Ok(RaftReply::Known(self.engine.heard_of(to.from, kept, short)))
             }
             RaftCall::Hashes => Ok(RaftReply::Hashes(self.engine.hashes())),
+            RaftCall::Roster(told) => {
+                self.engine.is_told(to.from, told);
+                Ok(RaftReply::Roster(self.engine.knows(to.from)))
+            }
         }
+    }
+
+    /// Refuses a node that this one must not follow.
+    async fn check_sender(&self, from: u64, call: &RaftCall) -> Result<(), Fault> {
+        if self.engine.transport().is_unfollowed(from) {
+            return Err(internal("no node can connect to yours: another one must lead"));
+        }
+        let leads = matches!(call, RaftCall::Append { .. } | RaftCall::Snapshot { .. });
+        if (leads || matches!(call, RaftCall::Vote { .. })) && self.engine.is_alone() {
+            return Err(internal("this node is the only voter in its log"));
+        }
+        if matches!(call, RaftCall::Append { prev: Some(prev), .. } if prev.index > 0) {
+            self.engine.check_if_empty(from).await.map_err(internal)?;
+        }
+        if leads {
+            self.engine.may_follow(from).await.map_err(internal)?;
+            self.engine.check_leader(from, call).await.map_err(unusable)?;
+        }
+        Ok(())
     }
 
     /// Refuses calls for another destination; on first contact, adopts the id of the cluster.
@@ -163,6 +180,9 @@ impl RaftService {
         let transport = self.engine.transport();
         let me = transport.raft_id();
         if to.to != me {
+            if is_same_name(to.to, me) {
+                transport.note_missed();
+            }
             return Err(Fault::new(
                 Code::WrongCluster,
                 format!("raft call for {:016x}, this node is {me:016x}", to.to),
@@ -193,7 +213,7 @@ impl RaftService {
             | RaftCall::Vote { vote, .. }
             | RaftCall::Snapshot { vote, .. }
             | RaftCall::Transfer { from: vote, .. } => vote.node,
-            RaftCall::Standing { .. } | RaftCall::Hashes => None,
+            RaftCall::Standing { .. } | RaftCall::Hashes | RaftCall::Roster(_) => None,
         };
         let denied = |why: String| Err(Fault::new(Code::Denied, why));
         if let Some(node) = vote.filter(|node| *node != from) {

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::election::Elections;
+use super::identity::{self, is_same_name};
 use super::links::Links;
 use super::types::RaftNode;
 use crate::cluster::directory::{Nodes, OwnGreeting};
@@ -74,6 +75,8 @@ pub struct Transport {
     links: Links,
     /// A leader that no node can connect to, and until when it is not followed.
     unfollowed: Mutex<Option<(RaftId, Instant)>>,
+    /// When a cluster last called a member of this node's name that had other data.
+    missed: Mutex<Option<Instant>>,
 }
 
 impl fmt::Debug for Transport {
@@ -112,6 +115,7 @@ impl Transport {
             wrong_addresses: Mutex::default(),
             relay_route: watch::Sender::new(None),
             unfollowed: Mutex::default(),
+            missed: Mutex::default(),
             resigned: Mutex::default(),
             links: Links::default(),
         })
@@ -263,6 +267,23 @@ impl Transport {
     /// True while the leader of this term must be silent.
     pub(super) fn has_resigned(&self, term: u64) -> bool {
         self.resigned.lock().is_some_and(|(of, until)| of == term && Instant::now() < until)
+    }
+
+    /// The node of the directory that has the name of this raft id.
+    pub(super) fn namesake(&self, id: RaftId) -> Option<RaftNode> {
+        let mut all = self.nodes.list().into_iter();
+        let found = all.find(|one| is_same_name(identity::raft_id(one.node.as_str(), 0), id))?;
+        Some(RaftNode { node: found.node.to_string(), address: found.address })
+    }
+
+    /// Records a call for this node's name and other data.
+    pub(super) fn note_missed(&self) {
+        *self.missed.lock() = Some(Instant::now());
+    }
+
+    /// Whether there was such a call within this time.
+    pub(super) fn is_missed(&self, within: Duration) -> bool {
+        self.missed.lock().is_some_and(|at| at.elapsed() < within)
     }
 
     /// The connections that are kept to the other members.

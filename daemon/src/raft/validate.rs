@@ -73,7 +73,7 @@ pub(super) fn check(call: &RaftCall, own: impl Fn() -> OwnNumbers) -> Result<(),
             judge.place("the end of its log", place(has))?;
             judge.place("the start of its log", place(kept))
         }
-        RaftCall::Hashes => Ok(()),
+        RaftCall::Hashes | RaftCall::Roster(_) => Ok(()),
     }
 }
 

@@ -49,6 +49,8 @@ pub struct Limits {
     pub arriving: usize,
     /// HTTP is answered.
     pub http: bool,
+    /// SQS is answered.
+    pub sqs: bool,
     /// The Redis protocol is answered.
     pub resp: bool,
     /// How long requests may take to finish when the server stops.
@@ -74,6 +76,7 @@ impl Limits {
             in_flight_peer: IN_FLIGHT_PEER,
             arriving: config.arriving_bytes,
             http: config.http,
+            sqs: config.sqs,
             resp: config.resp,
             drain: Duration::from_secs(5),
         }

@@ -13,6 +13,7 @@ pub use crate::fault::{Code, Effect, Fault};
 pub use crate::format::{Format, Member as Upgrading, Upgrade};
 pub use crate::name::Name;
 pub use crate::node::{ClusterId, DirectoryEntry, RaftId, Role};
+pub use crate::raft::change::{MemberList, MemberRequest, MemberState, MemberView};
 
 /// Locks.
 pub mod lock {
@@ -35,7 +36,7 @@ pub mod queue {
         Backoff, Command, Delivery, Fence, History, IfExists, JobChange, JobDetails, JobEnd, JobId,
         JobLookup, JobOptions, JobResult, JobView, Limits, NewJob, Outcome, Overflow, Popped,
         Pushed, Query, QueryResult, QueueDetails, Rate, Receipt, ScheduleFilter, ScheduleSwap,
-        Settings, Settled, State, Stats, StoredSchedule, Submission, Totals,
+        Settings, Settled, SqsSettings, State, Stats, StoredSchedule, Submission, Totals,
     };
     pub use crate::schedule::{
         Missed, NewSchedule, Schedule, ScheduleChange, ScheduleReply, ScheduleRequest,

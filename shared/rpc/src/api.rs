@@ -11,6 +11,7 @@ use dsync_core::lock::{
 };
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DirectoryEntry, RaftId, Role};
+use dsync_core::raft::change::{MemberList, MemberRequest};
 use serde::{Deserialize, Serialize};
 
 mod cache;
@@ -278,6 +279,8 @@ pub enum AdminRequest {
         /// Time limit (up to 5 s).
         within_ms: u64,
     },
+    /// Shows or changes the members of the node's Raft group. Forwarded to the leader. Since format 3.
+    Members(MemberRequest),
 }
 
 /// Replies about nodes.
@@ -316,6 +319,8 @@ pub enum AdminReply {
     SelfReport(SelfReport),
     /// Reply to `ClientProbe`: the error that a client would have got, if any.
     Probed(Option<Fault>),
+    /// Reply to `Members`.
+    Members(Box<MemberList>),
 }
 
 /// A configuration value and its source.

@@ -60,7 +60,8 @@ pub mod admin {
     /// The former name of [`RedisObservation`].
     pub use dsync_core::public_api::RedisObservation as RedisSeen;
     pub use dsync_core::public_api::{
-        About, Departure, DirectoryEntry, Format, NodeProblem, RaftId, RedisClass,
-        RedisObservation, SelfReport, Upgrade, Upgrading,
+        About, Departure, DirectoryEntry, Format, MemberList, MemberRequest, MemberState,
+        MemberView, NodeProblem, RaftId, RedisClass, RedisObservation, SelfReport, Upgrade,
+        Upgrading,
     };
 }

@@ -213,6 +213,19 @@ pub enum RaftCall {
     },
     /// Asks for the latest hashes of the receiver's state. Since [`WITH_HASHES`].
     Hashes,
+    /// What the sender knows of the receiver. Since format 3.
+    Roster(Acquaintance),
+}
+
+/// What one node knows of another one of its cluster, which need not be a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Acquaintance {
+    /// The number of changes of members that it has applied itself.
+    pub changes: u64,
+    /// The maximum that the other one was ever known to have on disk.
+    pub kept: LogRange,
+    /// The other one was removed.
+    pub is_removed: bool,
 }
 
 /// The first format whose nodes know `Standing` and `ends`.
@@ -248,4 +261,6 @@ pub enum RaftReply {
     Known(LogRange),
     /// Reply to `Hashes`.
     Hashes(Vec<StateHash>),
+    /// Reply to `Roster`: the same the other way round.
+    Roster(Acquaintance),
 }

@@ -117,6 +117,17 @@ impl Cluster {
         cluster
     }
 
+    /// Starts only the first node of a plan, without peers. The files of the others name that one.
+    pub async fn start_alone(plan: Plan) -> Self {
+        let mut cluster = Self::prepare(plan);
+        let first = cluster.node(0).advertise.clone();
+        cluster.nodes.iter().for_each(|node| node.list_peers(&[&first]));
+        cluster.node(0).list_peers(&[]);
+        cluster.node(0).spawn();
+        cluster.wait_for_leader().await;
+        cluster
+    }
+
     /// Starts every node that does not run, behind its proxy if there shall be one.
     pub async fn spawn_all(&mut self) {
         if self.plan.proxied && self.proxies.is_empty() {

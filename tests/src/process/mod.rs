@@ -17,6 +17,7 @@ pub mod panics;
 pub mod ports;
 pub mod process_tree;
 pub mod proxy;
+pub mod python;
 pub mod redis;
 pub mod redis_sets;
 pub mod resp;

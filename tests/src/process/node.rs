@@ -208,6 +208,16 @@ impl Node {
         fs::write(&self.env_file, lines.replace(from, to)).expect("the test's folder is writable");
     }
 
+    /// Changes its PEER_ADDRESSES.
+    pub fn list_peers(&self, peers: &[&str]) {
+        let lines = fs::read_to_string(&self.env_file).expect("the test's folder is readable");
+        let old = lines
+            .lines()
+            .find(|line| line.starts_with("PEER_ADDRESSES="))
+            .expect("a line for them");
+        self.edit(&format!("{old}\n"), &format!("PEER_ADDRESSES={}\n", peers.join(",")));
+    }
+
     /// Moves a node that does not run and is not proxied to another port.
     pub fn move_to(&mut self, port: u16) {
         assert!(!self.is_running(), "{} runs: stop it before moving it", self.name);

@@ -19,6 +19,7 @@ use super::backups::save_and_restore;
 use super::faults::{Fault, links_schedule, schedule};
 use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation, together};
 use super::invariants::{CheckCounts, Invariants, Watched, ask_and_compare};
+use super::members::{FOUNDERS, Operator, members_schedule};
 use crate::history::{History, Recorder, SharedHistory, Us};
 use crate::load::{Mix, left, work};
 
@@ -47,6 +48,8 @@ pub struct Setup {
     pub mix: Mix,
     /// Nothing goes wrong but links of one node at a time.
     pub links: bool,
+    /// Three nodes form the cluster, and an operator adds and removes members.
+    pub members: bool,
 }
 
 impl Setup {
@@ -54,11 +57,26 @@ impl Setup {
     pub fn new(seed: u64) -> Self {
         let mix = Mix { pause_ms: 200, hold_ms: 200, locks: 6, ..Mix::default() };
         let (faults_until_ms, until_ms, links) = (20_000, 32_000, false);
-        Self { seed, nodes: 3, clients: 5, faults_until_ms, until_ms, mix, links }
+        Self { seed, nodes: 3, clients: 5, faults_until_ms, until_ms, mix, links, members: false }
+    }
+
+    /// A longer run, in which the members change.
+    pub fn with_members(seed: u64) -> Self {
+        Self {
+            nodes: 5,
+            faults_until_ms: 30_000,
+            until_ms: 45_000,
+            members: true,
+            ..Self::new(seed)
+        }
     }
 
     fn plan(&self) -> Vec<(u64, Fault)> {
-        let plan = if self.links { links_schedule } else { schedule };
+        let plan = match (self.links, self.members) {
+            (true, _) => links_schedule,
+            (false, true) => members_schedule,
+            (false, false) => schedule,
+        };
         plan(self.seed, self.nodes, self.faults_until_ms)
     }
 }
@@ -104,7 +122,11 @@ pub fn run(setup: Setup) -> Run {
     let told = NodeSettings { role: Role::Lock, cache: CacheConfig::default() };
     let world = World {
         setup,
-        hosts: Hosts::new(setup.seed, setup.nodes, told),
+        hosts: Hosts::new(setup.seed, setup.nodes, told).founded_by(if setup.members {
+            FOUNDERS
+        } else {
+            setup.nodes
+        }),
         nodes: Rc::new(RefCell::new((0..setup.nodes).map(|_| None).collect())),
     };
     for at in 0..setup.nodes {
@@ -124,6 +146,9 @@ pub fn run(setup: Setup) -> Run {
         save_and_restore(&operator, seed, &stopped, &count).await;
         Ok(())
     });
+    if setup.members {
+        world.add_operator(&mut sim, &recorder);
+    }
     let mut plan = setup.plan().into_iter().peekable();
     let mut outage = None;
     let mut invariants = Invariants::new(setup.seed, setup.nodes);
@@ -139,6 +164,7 @@ pub fn run(setup: Setup) -> Run {
         for at in world.hosts.bury(&mut sim) {
             // It begins anew.
             invariants.node(at, None);
+            world.forget(at);
         }
         let done = sim.step().unwrap_or_else(|e| panic!("seed {}: {e}", setup.seed));
         invariants.hold(&world.nodes.borrow());
@@ -174,6 +200,22 @@ impl World {
         });
     }
 
+    fn forget(&self, at: usize) {
+        if let Some(place) = self.nodes.borrow_mut().get_mut(at) {
+            *place = None;
+        }
+    }
+
+    fn add_operator(&self, sim: &mut turmoil::Sim<'_>, recorder: &SharedHistory) {
+        let Setup { seed, nodes, faults_until_ms, .. } = self.setup;
+        let (client, trace) = (self.hosts.client("changer"), self.hosts.trace().clone());
+        let operator = Operator { client, recorder: Arc::clone(recorder), trace, nodes };
+        sim.client("changer", async move {
+            operator.work(seed, Duration::from_millis(faults_until_ms)).await;
+            Ok(())
+        });
+    }
+
     fn inflict(
         &self,
         sim: &mut turmoil::Sim<'_>,
@@ -185,10 +227,10 @@ impl World {
         | Fault::PowerCut(at, _)
         | Fault::Stop(at)
         | Fault::Restart(at)
+        | Fault::Wipe(at)
         | Fault::Full(at, _) = fault
-            && let Some(place) = self.nodes.borrow_mut().get_mut(at)
         {
-            *place = None;
+            self.forget(at);
         }
         self.hosts.inflict(sim, fault);
         let now = recorder.now();

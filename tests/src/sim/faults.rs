@@ -35,6 +35,10 @@ pub enum Fault {
     /// While it is down, its disk comes back shorter, older or with other bytes. If it notices, it gets a
     /// new disk.
     Damage(usize, u64),
+    /// The process ends, and its disk is empty.
+    Wipe(usize),
+    /// It has another address from its next start on.
+    Move(usize),
     /// Each write to its disk takes so many milliseconds longer.
     Hang(usize, u64),
     /// It starts again, with room on its disk.
@@ -96,6 +100,8 @@ impl Fault {
             Self::Restart(_) => "restart",
             Self::Full(..) => "full disk",
             Self::Damage(..) => "damaged disk",
+            Self::Wipe(_) => "lost disk",
+            Self::Move(_) => "new address",
             Self::Hang(_, 1..) => "hanging disk",
             Self::Cut(..) => "cut",
             Self::CutOneWay(..) => "one-way cut",

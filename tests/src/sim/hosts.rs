@@ -14,22 +14,18 @@ use dsync::api::{AdminReply, AdminRequest, RaftStatus};
 use dsync::{CallOptions, Client, ClientConfig};
 use dsync_core::Fault as Refusal;
 use dsync_core::cache::line_events::WritePolicy;
-use dsync_core::config::{
-    CacheConfig, LimitsConfig, LogFormat, NodeConfig, Security, Store, Timers,
-};
-use dsync_core::node::Role;
 use dsync_core::tunable_limit::TunableLimit;
 use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
-use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use super::disks;
 use super::faults::Fault;
+use super::files::Files;
+pub(super) use super::files::NodeSettings;
 use super::net::{Clock, Conditions, SimNetwork};
 use super::trace::Trace;
 
-const PORT: u16 = 7_000;
 /// Bytes of a segment of the log.
 static SEGMENT: TunableLimit =
     TunableLimit::new("simulation: segment of a log", 16 << 10, 16 << 20);
@@ -74,17 +70,6 @@ pub(super) fn together(
     });
 }
 
-fn address(at: usize) -> String {
-    format!("{}:{PORT}", node_name(at))
-}
-
-/// What all nodes are told.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct NodeSettings {
-    pub(super) role: Role,
-    pub(super) cache: CacheConfig,
-}
-
 /// How a node may end by itself, in the life that it has.
 #[derive(Debug, Default)]
 struct Life {
@@ -107,7 +92,7 @@ struct Life {
 enum NodeExit {
     /// As it was told to, or for want of room.
     Ended,
-    /// It does not take its disk, and gets a new one.
+    /// It does not take its disk, or was removed, and gets a new one.
     Refused,
 }
 
@@ -116,7 +101,7 @@ enum NodeExit {
 pub(super) struct Hosts {
     seed: u64,
     nodes: usize,
-    told: NodeSettings,
+    files: Arc<Files>,
     /// The nodes' clocks show other times and go at other rates.
     clocks_differ: bool,
     trace: Trace,
@@ -124,8 +109,6 @@ pub(super) struct Hosts {
     disks: Vec<SimFs>,
     lives: Vec<Arc<Mutex<Life>>>,
     copies: Mutex<BTreeMap<usize, Image>>,
-    /// For what nodes write past their simulated disks: the notes of dirty keys.
-    folder: TempDir,
 }
 
 impl Hosts {
@@ -133,10 +116,15 @@ impl Hosts {
         let disks = (0..nodes).map(|_| SimFs::new()).collect();
         let lives = (0..nodes).map(|_| Arc::default()).collect();
         let trace = Trace::default();
-        let folder = TempDir::with_prefix("dsync-sim-").expect("a temporary folder can be made");
+        let files = Arc::new(Files::new(told, nodes, nodes));
         let copies = Mutex::default();
         let (clocks_differ, conditions) = (false, Conditions::default());
-        Self { seed, nodes, told, clocks_differ, trace, conditions, disks, lives, copies, folder }
+        Self { seed, nodes, files, clocks_differ, trace, conditions, disks, lives, copies }
+    }
+
+    /// The same, but only the first so many nodes form the cluster.
+    pub(super) fn founded_by(self, founders: usize) -> Self {
+        Self { files: Arc::new(Files::new(self.files.told, self.nodes, founders)), ..self }
     }
 
     /// The same, with clocks that show other times and go at rates that differ by up to 4 %.
@@ -149,38 +137,11 @@ impl Hosts {
     }
 
     pub(super) fn write_back(&self) -> bool {
-        self.told.cache.write == WritePolicy::Back
+        self.files.told.cache.write == WritePolicy::Back
     }
 
     pub(super) fn nodes(&self) -> usize {
         self.nodes
-    }
-
-    fn config(&self, at: usize) -> NodeConfig {
-        NodeConfig {
-            node_id: node_name(at),
-            role: self.told.role,
-            host: "0.0.0.0".to_owned(),
-            port: PORT,
-            advertise: address(at),
-            resp_public_address: None,
-            peers: (0..self.nodes).filter(|n| *n != at).map(address).collect(),
-            cluster: Vec::new(),
-            absolute_names: Vec::new(),
-            data_dir: self.folder.path().join(node_name(at)).display().to_string(),
-            store: Store::Raft,
-            count_from: dsync_core::unique_numbers::CountFrom::One,
-            timers: Timers::default(),
-            redis: None,
-            lock_delay_ms: 1_000,
-            lock_wound_grace_ms: 2_000,
-            log_format: LogFormat::Text,
-            log_level: "info".to_owned(),
-            metrics_addr: None,
-            security: Security::default(),
-            limits: LimitsConfig::default(),
-            cache: self.told.cache,
-        }
     }
 
     /// Adds a node, which tells each time that it runs.
@@ -190,7 +151,7 @@ impl Hosts {
         at: usize,
         runs: impl Fn(&RunningNode) + Clone + 'static,
     ) {
-        let config = self.config(at);
+        let files = Arc::clone(&self.files);
         let number = u64::try_from(at).unwrap_or(0);
         let clock = if self.clocks_differ { Clock::of(number) } else { Clock::default() };
         let net = SimNetwork::new(&node_name(at), self.trace.clone()).with_clock(clock);
@@ -211,7 +172,7 @@ impl Hosts {
         };
         let life = self.lives.get(at).cloned().unwrap_or_default();
         sim.host(node_name(at), move || {
-            let (config, host, runs) = (config.clone(), host.clone(), runs.clone());
+            let (config, host, runs) = (files.config(at), host.clone(), runs.clone());
             let (life, net) = (Arc::clone(&life), Arc::new(net.of_a_new_process()));
             async move {
                 let stop = CancellationToken::new();
@@ -236,6 +197,11 @@ impl Hosts {
                 runs(&node);
                 let failed = tokio::select! {
                     why = node.failed() => Some(why),
+                    () = node.removed() => {
+                        node.stop().await;
+                        life.lock().over = Some(NodeExit::Refused);
+                        return std::future::pending().await;
+                    }
                     () = stop.cancelled() => None,
                 };
                 match failed {
@@ -255,12 +221,12 @@ impl Hosts {
 
     /// A client on that host, of all nodes.
     pub(super) fn client(&self, host: &str) -> Client {
-        self.client_of(host, (0..self.nodes).map(address).collect())
+        self.client_of(host, (0..self.nodes).flat_map(|at| self.files.addresses(at)).collect())
     }
 
     /// A client on that host, of one node.
     pub(super) fn client_at(&self, host: &str, at: usize) -> Client {
-        self.client_of(host, vec![address(at)]).fail_fast()
+        self.client_of(host, self.files.addresses(at)).fail_fast()
     }
 
     fn client_of(&self, host: &str, endpoints: Vec<String>) -> Client {
@@ -280,6 +246,8 @@ impl Hosts {
                 self.may_end(sim, at, fault);
             }
             Fault::Start(at) => self.start(sim, at),
+            Fault::Move(at) => self.files.move_node(at),
+            Fault::Wipe(at) => self.wipe(sim, at),
             Fault::Copy(at) => {
                 if let Some(disk) = self.disks.get(at) {
                     self.copies.lock().insert(at, disk.image());
@@ -332,17 +300,25 @@ impl Hosts {
             | Fault::ReleaseFromLeader
             | Fault::CutFollowers
             | Fault::StartAll => {}
-            Fault::Heal => {
-                self.conditions.heal();
-                for at in 0..self.nodes {
-                    self.slow(sim, at, TRIP);
-                    for other in self.others(at) {
-                        // What was held back comes now.
-                        sim.release(node_name(at), other);
-                    }
-                }
+            Fault::Heal => self.heal(sim),
+        }
+    }
+
+    fn heal(&self, sim: &turmoil::Sim<'_>) {
+        self.conditions.heal();
+        for at in 0..self.nodes {
+            self.slow(sim, at, TRIP);
+            for other in self.others(at) {
+                // What was held back comes now.
+                sim.release(node_name(at), other);
             }
         }
+    }
+
+    fn wipe(&self, sim: &mut turmoil::Sim<'_>, at: usize) {
+        self.crash(sim, at, Crash::Process);
+        self.disks.get(at).inspect(|disk| disk.wipe());
+        self.files.renew(at);
     }
 
     fn slow(&self, sim: &turmoil::Sim<'_>, at: usize, trip: Duration) {
@@ -376,6 +352,7 @@ impl Hosts {
             {
                 self.trace.add(&format!("{} gets a new disk", node_name(at)));
                 disk.wipe();
+                self.files.renew(at);
                 life.lock().damaged = false;
                 sim.bounce(node_name(at));
                 renewed.push(at);

@@ -169,6 +169,17 @@ impl NodeHandler for Service {
     async fn cache(&self, _: Call, _: RequestHeader, _: CacheRequest) -> Answer<CacheReply> {
         self.answer(Err(Fault::new(Code::InvalidArgument, "not in this test")))
     }
+
+    fn cache_at_once(
+        &self,
+        _: &RequestHeader,
+        request: &CacheRequest,
+    ) -> Option<Answer<CacheReply>> {
+        let CacheRequest::Get { keys, .. } = request else { return None };
+        let key = keys.first()?.as_str();
+        assert_ne!(key, "panic", "as asked");
+        (key == "hit").then(|| self.answer(Ok(CacheReply::Read(Vec::new()))))
+    }
 }
 
 impl PeerHandler for Service {

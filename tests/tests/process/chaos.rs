@@ -22,7 +22,7 @@ const CLIENTS: u32 = 8;
 const ALL_OVER: Duration = Duration::from_secs(4);
 
 /// Clients at work, and what they see.
-struct Load {
+pub(super) struct Load {
     recorder: SharedHistory,
     stop: Arc<AtomicBool>,
     workers: Vec<JoinHandle<()>>,
@@ -30,7 +30,7 @@ struct Load {
 }
 
 impl Load {
-    fn start(cluster: &Cluster, seed: u64, mix: Mix, faults: &[&str]) -> Self {
+    pub(super) fn start(cluster: &Cluster, seed: u64, mix: Mix, faults: &[&str]) -> Self {
         let recorder = Recorder::on_real_time();
         recorder.lock_delay_ms(1_000);
         for fault in faults {
@@ -53,19 +53,19 @@ impl Load {
     }
 
     /// A fault begins.
-    fn begin(&self) -> Us {
+    pub(super) fn begin(&self) -> Us {
         self.recorder.now()
     }
 
     /// The fault that began then is over once there is a leader again.
-    async fn recovered(&self, cluster: &Cluster, fault: &str, begin: Us) {
+    pub(super) async fn recovered(&self, cluster: &Cluster, fault: &str, begin: Us) {
         cluster.wait_for_leader().await;
         self.recorder.fired(fault);
         self.recorder.outage(begin);
     }
 
     /// Lets the workers end, waits for the nodes to agree, and checks everything.
-    async fn finish(self, cluster: &Cluster) -> Report {
+    pub(super) async fn finish(self, cluster: &Cluster) -> Report {
         self.stop.store(true, Ordering::Relaxed);
         for worker in self.workers {
             let ended = timeout(Duration::from_secs(90), worker).await;

@@ -16,6 +16,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use dsync_core::node::Role;
+use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::node::{Node, send};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl};
 use dsync_tests::source::root;
@@ -25,6 +26,8 @@ use tokio::time::{Instant, sleep};
 
 use super::documents::{BROKEN, Block, blocks};
 
+const ADDED: &str = "members are added";
+const REMOVED: &str = "a member is removed";
 const REPLACED: &str = "a node is replaced";
 const MAJORITY: &str = "a majority is gone";
 const FORMED: &str = "a new cluster is formed";
@@ -56,7 +59,10 @@ fn every_procedure_is_followed() {
     let (blocks, _) = blocks(&page());
     let names: Vec<String> = blocks.iter().filter_map(name_of).collect();
     let redis = [&[REDIS_SAVED, REDIS_RESTORED][..], &IN_COMPOSE].concat();
-    assert_eq!(names, [&redis[..], &[REPLACED, REDIS_MOVED, MAJORITY, FORMED, RAISED]].concat());
+    assert_eq!(
+        names,
+        [&redis[..], &[ADDED, REMOVED, REPLACED, REDIS_MOVED, MAJORITY, FORMED, RAISED]].concat()
+    );
 }
 
 /// Runs commands in that folder as a shell does that stops at the first failure.
@@ -147,7 +153,7 @@ async fn a_node_is_replaced_and_then_all_are_moved() {
     let name = cluster.node(2).name.clone();
     cluster.node(2).edit(&format!("NODE_ID={name}\n"), "NODE_ID=node-lock-9\n");
     cluster.node(2).spawn();
-    let told = "to replace a lost member, start this node with that member's NODE_ID";
+    let told = "To replace a lost member instead, start this node with that member's NODE_ID";
     let says = async || cluster.nodes.get(2)?.logged().contains(told).then_some(());
     cluster.wait_until("it to be told its name", says).await;
 }
@@ -171,6 +177,37 @@ async fn is_there(cluster: &Cluster, role: Role) -> Option<()> {
     };
     let found = cluster.dsctl(look).await;
     (found.code == 0 && found.stdout.contains("kept")).then_some(())
+}
+
+#[tokio::test]
+async fn one_node_of_each_role_becomes_three_others() {
+    for role in [Role::Lock, Role::Queue, Role::Cache] {
+        let lines = if role == Role::Lock { "" } else { "STORE=raft\n" }.to_owned();
+        let mut cluster =
+            Cluster::start_alone(Plan { size: 4, role: Some(role), lines, ..Plan::default() })
+                .await;
+        put(&cluster, role).await;
+        cluster.spawn_all().await;
+        let newcomers: Vec<_> = cluster.nodes[1..].iter().map(|node| node.listen.clone()).collect();
+        let (newcomers, first) = (newcomers.join(" "), cluster.node(0).name.clone());
+        let (lock, ours) = ("--role lock", &*format!("--role {role}"));
+        follow(
+            &mut cluster,
+            0,
+            ADDED,
+            &[("10.0.0.2:8001 10.0.0.3:8001", &newcomers), (lock, ours)],
+        )
+        .await;
+        follow(&mut cluster, 0, REMOVED, &[("lock-1", &first)]).await;
+        assert_eq!(cluster.node(0).exit_code(Duration::from_secs(30)).await, 77);
+        cluster
+            .wait_until("the data at the new nodes", async || is_there(&cluster, role).await)
+            .await;
+        let rest = newcomers.replace(' ', ",");
+        Diagnosis::with(&rest, &["doctor", "cluster", "health", "--wait", "30s"])
+            .await
+            .expect_healthy();
+    }
 }
 
 async fn a_majority_is_gone(role: Role) {

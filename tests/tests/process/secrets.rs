@@ -238,5 +238,5 @@ fn the_unit_goes_on_trying() {
     assert_eq!(unit.values("StartLimitIntervalSec"), ["0"]);
     assert_eq!(unit.values("Restart"), ["on-failure"]);
     let [code] = unit.values("RestartPreventExitStatus")[..] else { panic!("one list") };
-    assert_eq!(code, "64 78", "wrong arguments, a wrong configuration");
+    assert_eq!(code, "64 77 78", "wrong arguments, a removed node, a wrong configuration");
 }

@@ -12,7 +12,7 @@ use dsync_tests::history::Report;
 use dsync_tests::sim::{CheckCounts, Run, Setup, run};
 use serde::{Deserialize, Serialize};
 
-use super::{apart, check_apart, report, seeds};
+use super::{apart, check_apart, logs, report, seeds};
 
 /// Seeds per test.
 const SEEDS: u64 = 96;
@@ -35,7 +35,11 @@ const KINDS: [&str; 11] = [
 
 /// Runs a seed and holds everything against it. To repeat one: `DSYNC_SIM_SEED=<seed>`.
 fn check(kind: &str, seed: u64) -> (Run, Report) {
-    let run = run(Setup { links: kind == "links", ..Setup::new(seed) });
+    let setup = match kind {
+        "members" => Setup::with_members(seed),
+        _ => Setup { links: kind == "links", ..Setup::new(seed) },
+    };
+    let run = run(setup);
     if let Ok(file) = std::env::var("DSYNC_SIM_TRACE_TO") {
         let asked = run.history.ops.iter().map(|op| format!("{op:?}"));
         let lines: Vec<String> = run.trace.iter().cloned().chain(asked).collect();
@@ -52,7 +56,12 @@ fn check(kind: &str, seed: u64) -> (Run, Report) {
     let nodes = &run.nodes;
     let told = run.trace.iter().filter(|line| line.contains("says at the end"));
     let told: Vec<_> = told.map(String::as_str).collect();
-    assert_eq!(nodes.len(), 3, "seed {seed}: a node did not answer:\n{}", told.join("\n"));
+    assert_eq!(
+        nodes.len(),
+        setup.nodes,
+        "seed {seed}: a node did not answer:\n{}",
+        told.join("\n")
+    );
     let states: BTreeMap<u64, u64> = nodes.iter().map(|n| (n.applied, n.state_hash)).collect();
     assert_eq!(states.len(), 1, "seed {seed}: nodes differ at the end: {states:?}");
     println!("seed {seed}: {report}; {:?} simulated, {:?}", run.simulated, run.looks);
@@ -153,6 +162,14 @@ fn with_bad_links_of_one_node_the_others_serve() {
     assert_eq!(total.faults.len(), 3, "every kind of bad link");
 }
 
+#[test]
+fn members_come_go_move_and_lose_their_disks() {
+    let total = check_all("members", 0..seeds(20));
+    for fault in ["members added", "members removed", "new address", "lost disk"] {
+        assert!(total.faults.contains_key(fault), "never seen: {fault}");
+    }
+}
+
 /// Where a run writes its trace, as (file, seed), when this very test runs itself.
 fn asked_for_a_trace() -> Option<(String, u64)> {
     let file = std::env::var("DSYNC_SIM_TRACE_TO").ok()?;
@@ -199,6 +216,7 @@ fn one_seed_that_is_asked_for() {
     // A seed that failed elsewhere is repeated by naming it; else any one will do.
     let seed = std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
     let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_default();
+    logs();
     let (run, seen) = check(&kind, seed);
     let (simulated, looks, restores) = (run.simulated, run.looks, run.restores);
     report(&Shown { report: seen, simulated, looks, restores });

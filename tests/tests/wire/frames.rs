@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use dsync::api::{
-    AdminReply, AdminRequest, LockReply, LockRequest, NodeRequest, NodeResponse, RequestHeader,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeRequest,
+    NodeResponse, RequestHeader,
 };
 use dsync::peer::{Destination, RaftCall, RaftReply, Vote};
 use dsync::preamble::Plane;
@@ -129,6 +130,22 @@ async fn a_panic_is_answered_at_once() {
     assert!(!other.is_finished(), "other calls of the connection go on");
     other.abort();
     assert_serves(&server).await;
+}
+
+#[tokio::test]
+async fn what_is_not_answered_as_it_is_read_goes_to_its_handler() {
+    let server = TestServer::start().await;
+    let connection = connect(&server).await;
+    let read = async |key: &str| {
+        let keys = vec![key.to_owned().try_into().unwrap()];
+        let get = CacheRequest::Get { keys, max_stale_ms: None };
+        let answer = connection.cache(RequestHeader::default(), get, LONG).await.unwrap();
+        answer.result.map_err(|fault| fault.code)
+    };
+    let (hit, handled) = (Ok(CacheReply::Read(Vec::new())), Err(Code::InvalidArgument));
+    let answers = futures::future::join_all(["hit", "miss", "panic", "hit"].map(read)).await;
+    assert_eq!(answers, [hit.clone(), handled.clone(), handled, hit]);
+    assert_eq!(server.counters.read().requests, 4);
 }
 
 /// Trap 5: one reply over the limit, or one unknown method, ended the connection for all.

@@ -8,6 +8,7 @@ use dsync::peer::*;
 use dsync_core::lock::*;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DirectoryEntry, Hello, Role};
+use dsync_core::raft::change::MemberRequest;
 use dsync_core::{Code, Effect, Fault};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::{golden, hex};
@@ -318,6 +319,9 @@ pub(super) fn admin_requests_all() -> Vec<AdminRequest> {
         AdminRequest::FinishUpgrade,
         AdminRequest::SelfReport,
         AdminRequest::ClientProbe { role: Role::Queue, within_ms: 1 },
+        AdminRequest::Members(MemberRequest::Show),
+        AdminRequest::Members(MemberRequest::Add(vec!["a".into()])),
+        AdminRequest::Members(MemberRequest::Remove(vec!["r".into()])),
     ]
 }
 
@@ -328,7 +332,7 @@ fn admin_requests() {
         &samples,
         variants!(AdminRequest: Ping NodeInfo Directory RaftStatus RaftProbe RaftTransfer RaftReplace
             SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade SelfReport
-            ClientProbe)
+            ClientProbe Members)
     ));
 }
 
@@ -413,11 +417,12 @@ fn admin_replies() {
         AdminReply::Formats(Box::new(golden_logs::upgrade())),
         AdminReply::SelfReport(golden_logs::self_report()),
         AdminReply::Probed(None),
+        AdminReply::Members(Box::new(golden_logs::members())),
     ];
     insta::assert_snapshot!(golden(
         &samples,
         variants!(AdminReply: Pong Node Directory Raft Probe Done Snapshot Dial Surroundings Logs
-            Formats SelfReport Probed)
+            Formats SelfReport Probed Members)
     ));
 }
 

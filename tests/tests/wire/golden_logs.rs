@@ -4,6 +4,7 @@ use dsync::api::*;
 use dsync_core::doctor::{About, Departure, NodeProblem, RedisClass, RedisObservation, SelfReport};
 use dsync_core::format::{Format, Member, Upgrade};
 use dsync_core::node::{ClusterId, Role};
+use dsync_core::raft::change::{MemberList, MemberState, MemberView};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::golden;
 
@@ -107,5 +108,24 @@ pub(super) fn surroundings() -> NodeEnvironment {
             refuses_writes: Some("w".into()),
             ping_us: Some(8),
         }),
+    }
+}
+
+pub(super) fn members() -> MemberList {
+    let member = |state| MemberView {
+        node: "n".into(),
+        address: "a".into(),
+        state,
+        is_live: true,
+        matched: Some(300),
+    };
+    MemberList {
+        members: [MemberState::Voter, MemberState::Joining, MemberState::Leaving]
+            .map(member)
+            .into(),
+        last_index: 301,
+        pending: Some("p".into()),
+        stuck: Some("s".into()),
+        advice: vec!["v".into()],
     }
 }

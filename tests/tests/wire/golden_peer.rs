@@ -26,6 +26,7 @@ fn raft_calls() {
     let payloads = [Payload::Blank, normal, Payload::Membership(membership())];
     let payload_bytes = golden(&payloads, variants!(Payload: Blank Normal Membership));
     let entries = payloads.into_iter().map(|payload| Entry { id, payload }).collect();
+    let known = Acquaintance { changes: 2, kept: extent, is_removed: true };
     let calls = [
         RaftCall::Append { vote: vote(), prev: at, commit: None, entries, t_ms: 6 },
         RaftCall::Vote { vote: vote(), last: at, pre: true, transfer: false },
@@ -42,6 +43,7 @@ fn raft_calls() {
         RaftCall::Transfer { from: vote(), to: 9, last: at },
         RaftCall::Standing { has: extent, kept: extent, short: true },
         RaftCall::Hashes,
+        RaftCall::Roster(known),
     ];
     let replies = [
         RaftReply::Appended,
@@ -53,13 +55,15 @@ fn raft_calls() {
         RaftReply::Transferring,
         RaftReply::Known(extent),
         RaftReply::Hashes(vec![StateHash { index: 300, hash: 5 }]),
+        RaftReply::Roster(known),
     ];
-    let calls = golden(&calls, variants!(RaftCall: Append Vote Snapshot Transfer Standing Hashes));
+    let calls =
+        golden(&calls, variants!(RaftCall: Append Vote Snapshot Transfer Standing Hashes Roster));
     let replies = golden(
         &replies,
         variants!(
             RaftReply: Appended AppendedUpTo Conflict HigherVote Voted Received Transferring Known
-                Hashes
+                Hashes Roster
         ),
     );
     insta::assert_snapshot!(format!("{payload_bytes}{calls}{replies}"));

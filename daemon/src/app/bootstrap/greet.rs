@@ -10,6 +10,8 @@ use crate::node::NodeService;
 const FORMING: Duration = Duration::from_millis(250);
 /// Interval of greetings afterwards.
 const STEADY: Duration = Duration::from_secs(2);
+/// That of a member whose file names former members: a node without peers listens only for a second.
+const WARNING: Duration = Duration::from_millis(500);
 /// The shortest interval, while nodes may be connected to different servers of Redis.
 const IN_DOUBT: Duration = Duration::from_millis(150);
 
@@ -24,7 +26,12 @@ pub(super) async fn keep_greeting(service: NodeService, stop: CancellationToken)
             link.needs_comparing(compared).await;
         };
         let formed = service.parts().raft.initialized().await;
-        let pause = if formed { STEADY } else { FORMING };
+        let warns = !service.parts().greeter.former().is_empty();
+        let pause = match (formed, warns) {
+            (false, _) => FORMING,
+            (true, true) => WARNING,
+            (true, false) => STEADY,
+        };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = in_doubt => {}

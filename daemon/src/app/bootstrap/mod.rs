@@ -199,6 +199,14 @@ impl RunningNode {
         stopped.ok().and_then(|now| now.stopped.clone()).unwrap_or_else(|| "raft ended".to_owned())
     }
 
+    /// Returns when the node learns that it was removed from its Raft group. It should then be stopped.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn removed(&self) {
+        self.service.parts().raft.removal().cancelled().await;
+    }
+
     /// Transfers leadership, finishes requests in flight, and stops.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         let span = self.span.clone();
@@ -226,7 +234,8 @@ impl RunningNode {
         self.background.cancel();
         let parts = self.service.parts();
         // A member of a Raft group is missed until it is back.
-        if let (Some(notice), 0) = (&self.notice, parts.me.raft_id) {
+        let is_missed = parts.me.raft_id != 0 && !parts.raft.removal().is_cancelled();
+        if let (Some(notice), false) = (&self.notice, is_missed) {
             notice.leave(parts.nodes.list()).await;
         }
         self.service.parts().raft.shutdown().await;

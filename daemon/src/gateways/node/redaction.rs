@@ -5,6 +5,7 @@
 
 use dsync::api::{AdminReply, LockReply};
 use dsync_core::config::Key;
+use dsync_core::doctor::PEERS_IN_FORCE;
 use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
 
 use super::limited::Limited;
@@ -85,12 +86,18 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
     match reply {
         AdminReply::Node(info) => {
             info.warnings.clear();
-            info.settings.retain(|one| VISIBLE_SETTINGS.iter().any(|key| key.name() == one.key));
+            info.settings.retain(|one| {
+                one.key == PEERS_IN_FORCE
+                    || VISIBLE_SETTINGS.iter().any(|key| key.name() == one.key)
+            });
             info.settings.iter_mut().for_each(|setting| setting.source.clear());
             of_problems(&mut info.problems);
         }
         AdminReply::Raft(status) => of_problems(&mut status.problems),
-        AdminReply::Pong | AdminReply::Directory(_) | AdminReply::Formats(_) => {}
+        AdminReply::Pong
+        | AdminReply::Directory(_)
+        | AdminReply::Formats(_)
+        | AdminReply::Members(_) => {}
         // The requests for these are denied.
         AdminReply::Probe(_)
         | AdminReply::Done(_)

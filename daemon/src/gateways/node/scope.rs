@@ -4,6 +4,7 @@
 use dsync::api::{AdminRequest, CacheRequest, KeyRequest, LockRequest, QueueRequest};
 use dsync::cache::Selector;
 use dsync_core::queue::Query;
+use dsync_core::raft::change::MemberRequest;
 
 /// The names that a request reads or changes.
 #[derive(Debug, PartialEq, Eq)]
@@ -127,6 +128,7 @@ pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
         | AdminRequest::NodeInfo
         | AdminRequest::Directory
         | AdminRequest::RaftStatus
+        | AdminRequest::Members(MemberRequest::Show)
         | AdminRequest::Formats => NameScope::Nothing,
         AdminRequest::Logs { .. }
         | AdminRequest::DialCheck { .. }
@@ -138,6 +140,7 @@ pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
         | AdminRequest::RaftProbe
         | AdminRequest::RaftTransfer { .. }
         | AdminRequest::RaftReplace { .. }
+        | AdminRequest::Members(MemberRequest::Add(_) | MemberRequest::Remove(_))
         | AdminRequest::FinishUpgrade => NameScope::All(""),
     }
 }

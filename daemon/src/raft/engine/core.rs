@@ -231,7 +231,7 @@ impl Core {
     pub(in crate::raft) async fn restore(&self, piece: Piece) -> Result<u64, ProposeError> {
         match self.write(encode(Kind::Restore, &piece)?).await? {
             Response::Restore(done) => done.map_err(ProposeError::Refused),
-            Response::Command(_) | Response::Format => Err(other_answer()),
+            Response::Command(_) | Response::Noted => Err(other_answer()),
         }
     }
 

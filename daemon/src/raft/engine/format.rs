@@ -42,7 +42,7 @@ impl Core {
     /// See [`Engine::propose`](super::Engine::propose).
     pub(in crate::raft) async fn set_format(&self, format: Format) -> Result<(), ProposeError> {
         match self.write(encode(Kind::Format, &format)?).await? {
-            Response::Format => Ok(()),
+            Response::Noted => Ok(()),
             Response::Command(_) | Response::Restore(_) => Err(other_answer()),
         }
     }

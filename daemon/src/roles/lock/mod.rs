@@ -112,7 +112,7 @@ impl LockRole {
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }
-            | LockRequest::Holding { .. } => self.read(request, until).await,
+            | LockRequest::Holding { .. } => Box::pin(self.read(request, until)).await,
         }
     }
 

@@ -77,6 +77,7 @@ impl Key {
             | Self::IdleTimeoutMs
             | Self::WriteStallMs
             | Self::Http
+            | Self::Sqs
             | Self::Resp => Agreement::Equal,
         }
     }

@@ -112,6 +112,8 @@ pub enum Key {
     WriteStallMs,
     /// Answer HTTP.
     Http,
+    /// Answer SQS.
+    Sqs,
     /// Answer the Redis protocol.
     Resp,
     /// The address that Redis clients from other networks are told.
@@ -126,7 +128,7 @@ pub enum Key {
 
 impl Key {
     /// All keys.
-    pub const ALL: [Self; 59] = [
+    pub const ALL: [Self; 60] = [
         Self::NodeId,
         Self::NodeType,
         Self::NodeHost,
@@ -181,6 +183,7 @@ impl Key {
         Self::IdleTimeoutMs,
         Self::WriteStallMs,
         Self::Http,
+        Self::Sqs,
         Self::Resp,
         Self::RespPublicAddress,
         Self::LogFormat,
@@ -245,6 +248,7 @@ impl Key {
             Self::IdleTimeoutMs => "IDLE_TIMEOUT_MS",
             Self::WriteStallMs => "WRITE_STALL_MS",
             Self::Http => "HTTP",
+            Self::Sqs => "SQS",
             Self::Resp => "RESP",
             Self::RespPublicAddress => "RESP_PUBLIC_ADDRESS",
             Self::LogFormat => "LOG_FORMAT",

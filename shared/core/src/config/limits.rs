@@ -31,6 +31,8 @@ pub struct LimitsConfig {
     pub write_stall_ms: u64,
     /// `HTTP`: the node answers HTTP.
     pub http: bool,
+    /// `SQS`: the node answers SQS, if it answers HTTP.
+    pub sqs: bool,
     /// `RESP`: the node answers the Redis protocol.
     pub resp: bool,
 }
@@ -49,6 +51,7 @@ impl Default for LimitsConfig {
             idle_ms: 300_000,
             write_stall_ms: 10_000,
             http: true,
+            sqs: true,
             resp: true,
         }
     }
@@ -92,6 +95,7 @@ pub(super) fn limits(values: &mut Values, peers: usize) -> LimitsConfig {
         idle_ms: milliseconds(values, Key::IdleTimeoutMs, default.idle_ms, 1_000, DAY_MS),
         write_stall_ms: milliseconds(values, Key::WriteStallMs, stall, 100, DAY_MS),
         http: switch(values, Key::Http, default.http),
+        sqs: switch(values, Key::Sqs, default.sqs),
         resp: switch(values, Key::Resp, default.resp),
     }
 }

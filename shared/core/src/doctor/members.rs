@@ -39,7 +39,7 @@ fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
     };
     let founders = group.nodes.iter().map(|(node, _)| *node).filter(|node| is_founder(node));
     let founders: Vec<&NodeObservation> = founders.collect();
-    // A whole cluster that has served is not formed anew for a latecomer.
+    // A whole cluster has not left a latecomer out by mistake.
     let is_complete = group.voters.len() >= 3 && outside.len() < group.voters.len();
     let first = founders.first().filter(|_| !is_complete)?;
     let names = |nodes: &[&NodeObservation]| {
@@ -47,15 +47,11 @@ fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
     };
     let addresses: Vec<String> = outside.iter().map(|node| node.address.clone()).collect();
     let (inside, others) = (names(&founders), names(outside));
-    let anew = format!(
-        "save the data of {inside} (dsctl raft snapshot save FILE), stop {inside}, move its \
-         DATA_DIR away and start it again: then all nodes form one empty cluster, into which you \
-         restore that data (dsctl raft snapshot restore FILE) before clients use it"
-    );
+    let add = format!("dsctl cluster add {}", addresses.join(" "));
     let fix = if founders.iter().any(|node| lacks(node)) {
-        format!("add {} to PEER_ADDRESSES of {inside}, {anew}", addresses.join(","))
+        format!("{add}; then add {} to PEER_ADDRESSES of {inside}", addresses.join(","))
     } else {
-        anew
+        add
     };
     let said = founders
         .iter()
@@ -82,10 +78,7 @@ fn stranger(group: &Group<'_>, node: &NodeObservation) -> Check {
     let text = format!("{name} is not a member of the cluster of {}", list(&voters));
     let fix = match missing.as_slice() {
         [former] => format!("NODE_ID={former} for {name}: the cluster knows it by that name"),
-        [] => format!(
-            "stop {name}: a cluster keeps the members that it has formed with; docs/operations.md \
-             has how to replace one, or to change their number"
-        ),
+        [] => format!("dsctl cluster add {}; or stop {name}", node.address),
         several => format!("give {name} its old NODE_ID, one of {}", several.join(", ")),
     };
     let mut check = Check::fail("DS-RAFT-014", text).at(name).fix(fix);

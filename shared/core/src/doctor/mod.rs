@@ -56,8 +56,9 @@ pub use docker::{
 };
 pub use host::{HostObservation, Occupied, check_host};
 pub use network::LookUp;
+pub use network::is_loopback;
 pub use observations::{
-    ClientProbe, ForwardedWrite, NodeObservation, Observations, ProbeObservation,
+    ClientProbe, ForwardedWrite, NodeObservation, Observations, PEERS_IN_FORCE, ProbeObservation,
     QueuesObservation, RaftObservation, RedisClass, RedisObservation, WriteObservation, is_missed,
 };
 pub use problem::{About, Departure, NOT_SERVING, NodeProblem, SelfReport, cause_and_advice};

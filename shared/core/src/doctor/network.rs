@@ -64,7 +64,8 @@ pub(super) fn label(observed: &Observations, address: &str) -> String {
     who(observed, address).unwrap_or_else(|| address.to_owned())
 }
 
-pub(super) fn is_loopback(address: &str) -> bool {
+/// Whether only its own machine can reach a `host:port`.
+pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.eq_ignore_ascii_case("localhost")
         || host.starts_with("127.")

@@ -12,6 +12,9 @@ use crate::name::Name;
 use crate::node::{ClusterId, Role};
 use crate::{Code, Fault};
 
+/// Among the settings of a node: the other members of its Raft group, once one was added or removed.
+pub const PEERS_IN_FORCE: &str = "PEER_ADDRESSES in force";
+
 /// The state of Raft at one node at one time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftObservation {
@@ -231,7 +234,8 @@ impl NodeObservation {
 
     /// The other nodes of its type.
     pub(super) fn peers(&self) -> Vec<String> {
-        self.addresses("PEER_ADDRESSES")
+        let is_edited = self.settings.contains_key(PEERS_IN_FORCE);
+        self.addresses(if is_edited { PEERS_IN_FORCE } else { "PEER_ADDRESSES" })
     }
 
     /// The latest observation of Raft.

@@ -215,7 +215,9 @@ fn enough(group: &Group<'_>) -> Option<Check> {
             first.node
         ));
     }
-    Some(check.fix("run three nodes, each with the other two in PEER_ADDRESSES"))
+    Some(check.fix(
+        "run three nodes: start more with a member in PEER_ADDRESSES, then `dsctl cluster add`",
+    ))
 }
 
 fn formation(group: &Group<'_>) -> Option<Check> {

@@ -1,12 +1,17 @@
-//! Decisions about Raft: cluster formation, cluster time, and periodic actions of a leader.
+//! Decisions about Raft: cluster formation, changes of members, cluster time, and periodic actions of a leader.
 
+pub mod admission;
 pub mod advertise;
+pub mod change;
 mod clock;
 pub mod disk_space;
 pub mod formation;
+mod pipeline;
 pub mod replicas;
+pub mod roster;
 pub mod stall;
 mod ticks;
 
 pub use clock::{LeaderClock, ObservedTime, moved};
+pub use pipeline::Pipeline;
 pub use ticks::{Ticks, pause_ms};

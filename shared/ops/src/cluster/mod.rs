@@ -1,6 +1,7 @@
 //! The verbs about all nodes together.
 
 mod formats;
+mod members;
 #[cfg(any(test, feature = "testing"))]
 pub mod sample;
 mod status;
@@ -9,6 +10,7 @@ mod topology;
 mod upgrade;
 mod upgrade_progress;
 
+pub use members::{Add, ClusterMembers, Members, Remove};
 pub use status::{ClusterStatus, Status, problems_cell, state_cell, summary};
 pub use topology::{ClusterTopology, Topology};
 pub use upgrade::{FinishUpgrade, Upgrade};
@@ -22,6 +24,9 @@ macro_rules! cluster_verbs {
             // verb       dsctl    HTTP
             Status        derived  derived;
             Topology      derived  derived;
+            Members       derived  derived;
+            Add           own      derived;
+            Remove        own      derived;
             Wait          own      none;
             Upgrade       own      derived;
             FinishUpgrade none     derived;

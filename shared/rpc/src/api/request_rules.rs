@@ -8,6 +8,7 @@ use dsync_core::cache::command::Selector;
 use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::op::Action;
 use dsync_core::format::Format;
+use dsync_core::raft::change::MemberRequest;
 use dsync_core::schedule::ScheduleRequest;
 use dsync_core::spec::Idempotency::{self, Deduplicated, Idempotent, NotIdempotent, ReadOnly};
 use dsync_core::spec::{RequestKind as Kind, Spec};
@@ -137,6 +138,13 @@ impl ServiceRequest for AdminRequest {
             }
             Self::RaftTransfer { .. } => spec("raft transfer", Admin, NotIdempotent, FIRST),
             Self::RaftReplace { .. } => spec("raft replace", Admin, NotIdempotent, FIRST),
+            Self::Members(MemberRequest::Show) => read("cluster members", Kind::Admin, Format(3)),
+            Self::Members(MemberRequest::Add(_)) => {
+                spec("cluster add", Admin, NotIdempotent, Format(3))
+            }
+            Self::Members(MemberRequest::Remove(_)) => {
+                spec("cluster remove", Admin, NotIdempotent, Format(3))
+            }
         }
     }
 
@@ -146,6 +154,9 @@ impl ServiceRequest for AdminRequest {
     }
 
     fn audit_subject(&self) -> Option<String> {
+        if let Self::Members(MemberRequest::Add(nodes) | MemberRequest::Remove(nodes)) = self {
+            return Some(nodes.join(" "));
+        }
         let (Self::RaftTransfer { to: node } | Self::RaftReplace { node }) = self else {
             return None;
         };

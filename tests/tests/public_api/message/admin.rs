@@ -2,9 +2,9 @@
 
 use dsync::message::admin::{
     About, AdminReply, AdminRequest, Departure, DialReport, DirectoryEntry, Format, LOGS_MAX,
-    LOGS_WAIT_MAX_MS, LogLevel, LogLine, LogPage, NodeEnvironment, NodeInfo, NodeProblem, PeerView,
-    Probe, RaftId, RaftStatus, RedisClass, RedisObservation, Replication, SelfReport, Setting,
-    Upgrade, Upgrading,
+    LOGS_WAIT_MAX_MS, LogLevel, LogLine, LogPage, MemberList, MemberRequest, MemberState,
+    MemberView, NodeEnvironment, NodeInfo, NodeProblem, PeerView, Probe, RaftId, RaftStatus,
+    RedisClass, RedisObservation, Replication, SelfReport, Setting, Upgrade, Upgrading,
 };
 use dsync::{ClusterId, Fault, Name, Role};
 
@@ -49,7 +49,26 @@ fn self_report() -> SelfReport {
     SelfReport { problems, departures: vec![departure] }
 }
 
-fn admin_reply() -> [AdminReply; 13] {
+fn members() -> MemberList {
+    let member = |state| MemberView {
+        node: any::<String>(),
+        address: any::<String>(),
+        state,
+        is_live: any::<bool>(),
+        matched: any::<Option<u64>>(),
+    };
+    MemberList {
+        members: [MemberState::Voter, MemberState::Joining, MemberState::Leaving]
+            .map(member)
+            .into(),
+        last_index: any::<u64>(),
+        pending: any::<Option<String>>(),
+        stuck: any::<Option<String>>(),
+        advice: any::<Vec<String>>(),
+    }
+}
+
+fn admin_reply() -> [AdminReply; 14] {
     [
         AdminReply::Pong,
         AdminReply::Node(any::<Box<NodeInfo>>()),
@@ -64,10 +83,11 @@ fn admin_reply() -> [AdminReply; 13] {
         AdminReply::Formats(any::<Box<Upgrade>>()),
         AdminReply::SelfReport(self_report()),
         AdminReply::Probed(any::<Option<Fault>>()),
+        AdminReply::Members(Box::new(members())),
     ]
 }
 
-fn admin_request() -> [AdminRequest; 16] {
+fn admin_request() -> [AdminRequest; 19] {
     [
         AdminRequest::Ping,
         AdminRequest::NodeInfo,
@@ -96,6 +116,9 @@ fn admin_request() -> [AdminRequest; 16] {
         AdminRequest::FinishUpgrade,
         AdminRequest::SelfReport,
         AdminRequest::ClientProbe { role: any::<Role>(), within_ms: any::<u64>() },
+        AdminRequest::Members(MemberRequest::Show),
+        AdminRequest::Members(MemberRequest::Add(any::<Vec<String>>())),
+        AdminRequest::Members(MemberRequest::Remove(any::<Vec<String>>())),
     ]
 }
 

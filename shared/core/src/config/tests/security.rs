@@ -43,6 +43,7 @@ fn limits_have_ends() {
         idle_ms: 6_000,
         write_stall_ms: 700,
         http: false,
+        sqs: true,
         resp: true,
     };
     assert_eq!(node(lines).unwrap().config.limits, meant);

@@ -281,9 +281,9 @@ pub(super) const CHECKS: &[Entry] = &[
         Raft,
         26,
         "nodes belong to the cluster of their peers",
-        "The members of a cluster are the nodes in PEER_ADDRESSES at the time it formed, \
-         identified by NODE_ID. A node whose list was too short forms a cluster without the \
-         others, and stays in it when the list is completed. A node with a new NODE_ID is not a \
+        "The members of a cluster are the nodes in PEER_ADDRESSES at the time it formed, and \
+         those that `dsctl cluster add` has added, identified by NODE_ID. A node whose list was too \
+         short forms a cluster without the others, which then wait to be added. A node with a new NODE_ID is not a \
          member of its old cluster; with NODE_ID=auto, this also happens after a change of the \
          host name.",
     ),
@@ -296,6 +296,26 @@ pub(super) const CHECKS: &[Entry] = &[
          get other answers when another node leads. The cause is a member that was restored from \
          a disk image, faulty memory, or a bug. Save the data of the node that differs from the \
          majority, and let it copy the state of the others.",
+    ),
+    check(
+        "DS-RAFT-016",
+        Raft,
+        26,
+        "no change of members is under way",
+        "`dsctl cluster add` or `cluster remove` has not ended. That is a warning while it goes \
+         on, and a failure while it needs a node that does not answer. Start that node; or give a \
+         newcomer up by `dsctl cluster remove`. A change that is half done needs a majority of \
+         the old and of the new voters, and cannot be taken back.",
+    ),
+    check(
+        "DS-RAFT-017",
+        Raft,
+        26,
+        "every member has peers in its file",
+        "The node was the only one when it was started, and others were added since. If it loses \
+         its disk, and no member reaches it in the first second after its start, it founds a \
+         second cluster, which grants the same locks. Name the other members in its \
+         PEER_ADDRESSES.",
     ),
     check(
         "DS-SEC-001",

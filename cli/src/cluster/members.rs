@@ -1,0 +1,135 @@
+//! `dsctl cluster add` and `cluster remove`: they wait for the end of the change.
+
+use std::time::Duration;
+
+use clap::Args;
+use dsync_core::{Code, Effect};
+use dsync_ops::cluster::ClusterMembers;
+use dsync_ops::{Answer as _, Error, Operation};
+use tokio::time::Instant;
+
+use crate::ctx::Ctx;
+use crate::error::{Failure, Result};
+use crate::exit::Exit;
+use crate::output::progress;
+use crate::settings::Settings;
+use crate::verbs::Execute;
+
+/// Time between two requests.
+const PAUSE: Duration = Duration::from_millis(200);
+/// A node that was just started has greeted the others after this time.
+const GREETED: Duration = Duration::from_secs(5);
+const GOES_ON: &str =
+    "the change is in the log, and goes on by itself: see `dsctl cluster members`";
+
+/// Add nodes to a Raft group, and wait until they vote
+///
+/// Start each with an empty DATA_DIR and a member in PEER_ADDRESSES. They get the data first,
+/// and then become voters together. The change goes on if this command is interrupted; the exit
+/// code is 75 if it is stuck for longer than --timeout.
+#[derive(Debug, Args)]
+#[command(before_help = "Example:\n  dsctl cluster add 10.0.0.2:8001 10.0.0.3:8001")]
+#[group(skip)]
+pub(crate) struct Add {
+    #[command(flatten)]
+    verb: dsync_ops::cluster::Add,
+}
+
+impl Execute for Add {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        finish(begin(self.verb, GREETED, ctx).await?, ctx).await
+    }
+}
+
+/// Remove members from a Raft group, and wait until they no longer vote
+///
+/// A leader hands over its lead first. Removed nodes stop, and their data can never be a member
+/// again. Exit code 73 if a majority of the remaining voters does not answer. The change goes on
+/// if this command is interrupted.
+#[derive(Debug, Args)]
+#[command(before_help = "Example:\n  dsctl cluster remove node-lock-4 node-lock-5")]
+#[group(skip)]
+pub(crate) struct Remove {
+    #[command(flatten)]
+    verb: dsync_ops::cluster::Remove,
+}
+
+impl Execute for Remove {
+    async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        finish(begin(self.verb, Duration::ZERO, ctx).await?, ctx).await
+    }
+}
+
+/// Sends the request until a leader has it; a repetition does no harm. An unknown node is waited for so long.
+async fn begin<V>(verb: V, unknown_for: Duration, ctx: &Ctx) -> Result<ClusterMembers>
+where
+    V: Operation<Answer = ClusterMembers> + Clone,
+{
+    let (begun, mut is_in_doubt) = (Instant::now(), false);
+    loop {
+        let mut error = match verb.clone().run(ctx).await {
+            Ok(members) => return Ok(members),
+            Err(error) => error,
+        };
+        is_in_doubt |= error.fault.effect == Effect::Unknown;
+        let is_early = error.fault.code == Code::NotFound && begun.elapsed() < unknown_for;
+        if !(is_passing(&error) || is_early) || ctx.left() <= PAUSE * 5 {
+            if is_in_doubt {
+                error.fault.effect = Effect::Unknown;
+            }
+            return Err(error.into());
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+fn is_passing(error: &Error) -> bool {
+    matches!(error.fault.code, Code::Unavailable | Code::Timeout)
+}
+
+/// Waits for as long as the change goes on: a large state takes its time.
+async fn finish(mut members: ClusterMembers, ctx: &Ctx) -> Result<Exit> {
+    let (advice, mut said) = (std::mem::take(&mut members.advice), String::new());
+    let bar = progress::steps(&ctx.out, members.last_index, String::new());
+    // The endpoints may all be nodes that are leaving.
+    let others = Ctx::new(
+        Settings { endpoints: members.staying(), ..ctx.settings.clone() },
+        ctx.out.clone(),
+    );
+    ctx.renew_time();
+    while let Some(what) = members.pending.clone() {
+        bar.set_length(members.last_index);
+        bar.set_position(members.last_index.saturating_sub(members.behind()));
+        if what != said {
+            ctx.out.detail(&what);
+            bar.set_message(what.clone());
+            said = what;
+        }
+        if ctx.left() <= PAUSE * 5 {
+            bar.finish_and_clear();
+            let hint =
+                members.stuck.map_or_else(|| GOES_ON.to_owned(), |fix| format!("{fix}; {GOES_ON}"));
+            let mut failure =
+                Failure::new(Code::Timeout, format!("not finished: {said}")).hint(hint);
+            failure.fault.effect = Effect::Done;
+            return Err(failure);
+        }
+        tokio::time::sleep(PAUSE).await;
+        // An error is an election, or a node that has just left.
+        let mut now = ClusterMembers::of(Some(members.role), ctx).await;
+        if now.is_err() {
+            others.renew_time();
+            now = ClusterMembers::of(Some(members.role), &others).await;
+        }
+        if let Ok(now) = now {
+            if now.stuck.is_none() {
+                ctx.renew_time();
+            }
+            members = now;
+        }
+    }
+    bar.finish_and_clear();
+    members.advice = advice;
+    ctx.out.show(&members.view())?;
+    Ok(Exit::Done)
+}

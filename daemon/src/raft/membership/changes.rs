@@ -1,0 +1,291 @@
+//! Adds, removes and moves members: writes the requests of operators to the log, and executes the decisions of
+//! [`dsync_core::raft::change`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_core::doctor::{NodeProblem, is_loopback};
+use dsync_core::logs::NodeEvent;
+use dsync_core::node::{Hello, RaftId};
+use dsync_core::raft::admission::Admission;
+use dsync_core::raft::change::{MemberList, Pending, Seat, Seats, Step};
+use dsync_core::raft::formation::PeerAnswer;
+use dsync_core::raft::roster::WITH_ROSTER;
+use dsync_core::{Code, Fault};
+use openraft::ChangeMembers;
+use openraft::raft::Precondition;
+use tokio::time::Instant;
+
+use super::Members;
+use crate::raft::engine::ProposeError;
+use crate::raft::types::{LogId, RaftNode};
+use crate::task::spawn;
+
+/// Time between two steps. A member has caught up if it has what the leader had one step earlier.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Timeout of a transfer, and of the confirmation that this node leads.
+const WITHIN: Duration = Duration::from_secs(2);
+/// How often a removal is checked before it is refused: on a busy machine, single heartbeats fail.
+const LOOKS: u32 = 10;
+/// The check of the doctor that a change fails.
+const CHECK: &str = "DS-RAFT-016";
+
+/// What an operator wants of the members.
+#[derive(Debug, Clone, Copy)]
+pub enum Wanted<'a> {
+    /// Nothing but their state.
+    Nothing,
+    /// The nodes that gave these answers.
+    Added(&'a [PeerAnswer]),
+    /// Those with these names.
+    Removed(&'a [String]),
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "`map_err` gives it so")]
+fn unavailable(error: ProposeError) -> Fault {
+    Fault::unavailable(error.to_string())
+}
+
+impl Members {
+    /// The members now. `recent`: the entry with which one has caught up.
+    fn seats(&self, recent: u64) -> Seats {
+        let metrics = self.engine.metrics();
+        let (membership, leader) = (metrics.membership_config.membership(), metrics.id);
+        let seat = |(id, member): (&RaftId, &RaftNode)| Seat {
+            id: *id,
+            node: member.node.clone(),
+            address: member.address.clone(),
+            votes: membership.voter_ids().any(|voter| voter == *id),
+            is_live: *id == leader || self.answers(*id),
+            matched: metrics
+                .replication
+                .as_ref()
+                .and_then(|all| all.get(id)?.as_ref())
+                .map(LogId::index),
+        };
+        // A change counts once it is committed.
+        let is_settled = self.engine.applied().borrow().membership.log_id()
+            == metrics.membership_config.log_id();
+        let is_joint = membership.get_joint_config().len() > 1 || !is_settled;
+        Seats { leader, all: membership.nodes().map(seat).collect(), is_joint, recent }
+    }
+
+    fn last_index(&self) -> u64 {
+        self.engine.metrics().last_log_index.unwrap_or(0)
+    }
+
+    /// Writes a request to the log, if the group can follow it, and lists the members.
+    ///
+    /// # Errors
+    /// `Incompatible`: an upgrade is not finished. `Unavailable`: this node does not lead. Those of [`Admission`].
+    ///
+    /// # Cancel safety
+    /// The request may be in the log, and is then carried out.
+    pub async fn change(
+        self: &Arc<Self>,
+        wanted: Wanted<'_>,
+        me: &Hello,
+        peers: &[PeerAnswer],
+    ) -> Result<MemberList, Fault> {
+        let (format, mut advice) = (self.engine.format(), Vec::new());
+        if matches!(wanted, Wanted::Nothing) {
+            self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
+        } else if format < WITH_ROSTER {
+            let text = format!(
+                "members can be changed from format {WITH_ROSTER} on; this cluster has {format}"
+            );
+            return Err(Fault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`"));
+        } else {
+            let _turn = self.asking.lock().await;
+            self.write(wanted, me).await?;
+            let (seats, roster) = (self.seats(0), self.engine.roster());
+            advice = Admission { me, seats: &seats, roster: &roster, format }.advice(peers);
+        }
+        self.go_on();
+        Ok(MemberList { advice, ..self.seats(0).list(&self.engine.roster(), self.last_index()) })
+    }
+
+    async fn write(&self, wanted: Wanted<'_>, me: &Hello) -> Result<(), Fault> {
+        let mut looks = 1;
+        let intent = loop {
+            self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
+            let (seats, roster) = (self.seats(0), self.engine.roster());
+            let group =
+                Admission { me, seats: &seats, roster: &roster, format: self.engine.format() };
+            match wanted {
+                Wanted::Nothing => break None,
+                Wanted::Added(answers) => {
+                    for (answer, hello) in
+                        answers.iter().filter_map(|it| Some((it, it.hello.as_ref().ok()?)))
+                    {
+                        self.tell_if_removed(
+                            hello.raft_id,
+                            hello.node.to_string(),
+                            answer.address.clone(),
+                        );
+                    }
+                    break group.add(answers)?;
+                }
+                Wanted::Removed(nodes) => match group.remove(nodes) {
+                    Err(fault) if fault.code == Code::Conflict && looks < LOOKS => looks += 1,
+                    other => break other?,
+                },
+            }
+            tokio::time::sleep(PAUSE).await;
+        };
+        let Some(intent) = intent else { return Ok(()) };
+        self.engine.intend(&intent).await.map_err(|error| Fault::unknown(error.to_string()))
+    }
+
+    /// The change that is under way, as the leader knows it.
+    pub fn pending(&self) -> Option<Pending> {
+        let roster = self.engine.roster();
+        if !roster.is_edited() || self.engine.leader_time().is_none() {
+            return None;
+        }
+        self.seats(self.last_index()).pending(&roster)
+    }
+
+    /// A change that is under way, stuck, or half done without a leader.
+    pub fn problem(&self) -> Option<NodeProblem> {
+        if let Some(Pending { what, step }) = self.pending() {
+            if let Step::Stuck(fix) = step {
+                return Some(NodeProblem::failure(
+                    CHECK,
+                    format!("a change of members is stuck: {what}"),
+                    fix,
+                ));
+            }
+            let fix = "wait: `dsctl cluster members` shows its progress";
+            return Some(NodeProblem::warning(
+                CHECK,
+                format!("a change of members is under way: {what}"),
+                fix,
+            ));
+        }
+        let membership = self.engine.metrics().membership_config;
+        let [old, new] = membership.membership().get_joint_config().as_slice() else { return None };
+        let [old, new] = [old, new].map(|voters| {
+            let mut names: Vec<_> =
+                voters.iter().map(|id| self.engine.transport().name_of(*id)).collect();
+            names.sort();
+            names.join(", ")
+        });
+        let cause = format!(
+            "a change of members is half done, and needs a majority of [{old}] and of [{new}]"
+        );
+        let has_leader = self.engine.hears_leader() || self.engine.leader_time().is_some();
+        (!has_leader).then(|| {
+            NodeProblem::failure(CHECK, cause, "start those nodes; the change then ends by itself")
+        })
+    }
+
+    /// Takes steps in a task of its own, until nothing is left to do or this node no longer leads.
+    pub(super) fn go_on(self: &Arc<Self>) {
+        if self.pending().is_none() {
+            return;
+        }
+        let Ok(turn) = Arc::clone(&self.driving).try_lock_owned() else { return };
+        let members = Arc::clone(self);
+        spawn(async move {
+            while members.pending().is_some() {
+                let recent = members.last_index();
+                tokio::time::sleep(PAUSE).await;
+                if let Err(why) = members.take_step(recent).await {
+                    tracing::info!(why, "a change of members goes on later");
+                    tokio::time::sleep(PAUSE * 5).await;
+                }
+            }
+            drop(turn);
+        });
+    }
+
+    async fn take_step(&self, recent: u64) -> Result<(), String> {
+        let Ok(_turn) = self.changing.try_lock() else { return Ok(()) };
+        // A new leader may not have applied the latest request yet.
+        self.engine.catch_up(WITHIN).await.map_err(|error| error.to_string())?;
+        let at = *self.engine.metrics().membership_config.log_id();
+        let seats = self.seats(recent);
+        let Some(Pending { what, step }) = seats.pending(&self.engine.roster()) else {
+            return Ok(());
+        };
+        let change = match step {
+            Step::Wait | Step::Stuck(_) => return Ok(()),
+            Step::HandOver(node) => {
+                return self.transfer(&node, WITHIN).await.map(drop).map_err(|it| it.message);
+            }
+            Step::Enter(all) => {
+                let nodes = all
+                    .into_iter()
+                    .map(|it| (it.id, RaftNode { node: it.node, address: it.address }));
+                return self.change_from(at, ChangeMembers::AddNodes(nodes.collect())).await;
+            }
+            Step::Dismiss(ids) => ChangeMembers::RemoveNodes(ids),
+            Step::Voters(ids) => {
+                self.hear_from(&ids).await?;
+                ChangeMembers::ReplaceAllVoters(ids)
+            }
+        };
+        self.change_from(at, change).await?;
+        tracing::warn!(event = %NodeEvent::MembersChanged, "done with {what}");
+        // They get no more entries, so they would take seconds to find out.
+        for Seat { id, node, address, .. } in seats.all {
+            self.tell_if_removed(id, node, address);
+        }
+        Ok(())
+    }
+
+    /// Waits until a majority of these has answered anew. One that has just died still counts as alive for a while, and
+    /// a change that has begun cannot be taken back.
+    async fn hear_from(&self, voters: &BTreeSet<RaftId>) -> Result<(), String> {
+        let (since, transport) = (Instant::now(), self.engine.transport());
+        let is_heard = |id: &&RaftId| {
+            let last = transport.contact(**id).and_then(|contact| contact.last_success);
+            **id == transport.raft_id() || last.is_some_and(|at| at > since)
+        };
+        self.engine.catch_up(WITHIN).await.map_err(|error| error.to_string())?;
+        while 2 * voters.iter().filter(is_heard).count() <= voters.len() {
+            if since.elapsed() > WITHIN {
+                return Err("no majority of the new voters answers".to_owned());
+            }
+            tokio::time::sleep(PAUSE / 20).await;
+        }
+        Ok(())
+    }
+
+    fn tell_if_removed(&self, id: RaftId, node: String, address: String) {
+        if self.engine.is_removed(id) {
+            let engine = self.engine.clone();
+            spawn(async move {
+                engine.compare_rosters(id, &RaftNode { node, address }).await;
+            });
+        }
+    }
+
+    /// Changes the membership, if it is still the one of that entry.
+    async fn change_from(
+        &self,
+        at: Option<LogId>,
+        change: ChangeMembers<RaftId, RaftNode>,
+    ) -> Result<(), String> {
+        let unchanged = [Precondition::LastMembershipLogId { last_membership_log_id: at }];
+        let changed = self.engine.raft().change_membership_if(change, false, unchanged).await;
+        changed.map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Members that the leader has reached at another address than that of the log. Not at a local one: others could not.
+    pub(super) fn moved(&self, peers: &[PeerAnswer]) -> BTreeMap<RaftId, RaftNode> {
+        let membership = self.engine.metrics().membership_config;
+        let moved = |peer: &PeerAnswer| {
+            let hello = peer.hello.as_ref().ok().filter(|hello| hello.address == peer.address)?;
+            let old = membership.membership().get_node(&hello.raft_id)?;
+            let is_new = old.address != peer.address
+                && (is_loopback(&old.address) || !is_loopback(&peer.address));
+            is_new.then(|| {
+                (hello.raft_id, RaftNode { node: old.node.clone(), address: peer.address.clone() })
+            })
+        };
+        peers.iter().filter(|_| self.engine.format() >= WITH_ROSTER).filter_map(moved).collect()
+    }
+}

@@ -1,0 +1,288 @@
+//! Whether a leader accepts a request to add or remove members. A refusal changes nothing.
+
+use super::change::{Seat, Seats, lacks_majority};
+use super::formation::PeerAnswer;
+use super::roster::{Intent, Newcomer, Roster};
+use crate::doctor::is_loopback;
+use crate::fault::{Code, Fault};
+use crate::format::Format;
+use crate::node::{Hello, same_node};
+
+/// Maximum number of voters: each further one slows every write down, and adds next to no safety.
+pub const VOTERS_MAX: usize = 9;
+
+fn conflict(text: String, hint: impl Into<String>) -> Fault {
+    Fault::new(Code::Conflict, text).hint(hint)
+}
+
+/// The group that a request is about.
+#[derive(Debug, Clone, Copy)]
+pub struct Admission<'a> {
+    /// The greeting of its leader.
+    pub me: &'a Hello,
+    /// Its members.
+    pub seats: &'a Seats,
+    /// The requests so far.
+    pub roster: &'a Roster,
+    /// Its active format.
+    pub format: Format,
+}
+
+impl Admission<'_> {
+    /// The request to add the nodes that gave these answers; `None`: all vote already.
+    ///
+    /// # Errors
+    /// `Unavailable`: one does not answer. `Conflict`: one cannot be a member. `LimitReached`: too many.
+    pub fn add(&self, answers: &[PeerAnswer]) -> Result<Option<Intent>, Fault> {
+        let mut newcomers: Vec<Newcomer> = Vec::new();
+        for answer in answers {
+            let new = self.newcomer(answer)?;
+            newcomers.extend(new.filter(|new| newcomers.iter().all(|one| one.node != new.node)));
+        }
+        let is_other = |one: &&Newcomer| newcomers.iter().all(|new| new.node != one.node);
+        let earlier = self.roster.joining().iter().filter(is_other).count();
+        let voters = self.staying(&[]).len() + earlier + newcomers.len();
+        if voters > VOTERS_MAX {
+            let text = format!("that would be {voters} voters, the limit is {VOTERS_MAX}");
+            return Err(Fault::new(Code::LimitReached, text).hint("more nodes make writes slower"));
+        }
+        Ok((!newcomers.is_empty()).then_some(Intent::Add(newcomers)))
+    }
+
+    fn newcomer(&self, answer: &PeerAnswer) -> Result<Option<Newcomer>, Fault> {
+        let (me, address) = (self.me, answer.address.clone());
+        let hello = answer.hello.as_ref().map_err(|why| {
+            let text = format!("the leader {} cannot reach {address}: {why}", me.node);
+            Fault::new(Code::Unavailable, text).hint("check that it runs, and its NODE_ADVERTISE")
+        })?;
+        let (node, id) = (hello.node.to_string(), hello.raft_id);
+        let anew = format!(
+            "stop {node}, move its DATA_DIR away, and start it with a member in PEER_ADDRESSES"
+        );
+        let namesakes = || self.seats.all.iter().filter(|seat| seat.node == node);
+        let is_joining = self.roster.joining().iter().any(|one| one.id == id);
+        let (text, hint) = if hello.role != me.role {
+            (
+                format!("{node} is a {} node, not a {} node", hello.role, me.role),
+                "name its own role".to_owned(),
+            )
+        } else if self.roster.has_removed_id(id) {
+            (format!("{node} has the data of a member that was removed"), anew)
+        } else if namesakes().any(|seat| seat.votes && seat.id == id) {
+            return Ok(None);
+        } else if namesakes().any(|seat| seat.leaves(self.roster)) {
+            (format!("a member called {node} is being removed"), "wait for that".to_owned())
+        } else if namesakes().any(|seat| seat.votes) {
+            let hint = "if that one is lost, the new node replaces it by itself; else give it another NODE_ID";
+            (format!("a member is called {node} already"), hint.to_owned())
+        } else if hello.initialized && hello.voters.is_empty() && hello.cluster != me.cluster {
+            (format!("{node} keeps its data in Redis"), "start it with STORE=raft".to_owned())
+        } else if hello.cluster.is_some() && hello.cluster != me.cluster {
+            (format!("{node} has the data of another cluster"), anew)
+        } else if hello.initialized && !is_joining {
+            (format!("{node} has the data of an earlier member"), anew)
+        } else if answer.format < self.format {
+            let text = format!("{node} runs {}, which lacks format {}", hello.version, self.format);
+            (text, "upgrade it".to_owned())
+        } else if is_loopback(&me.address) != is_loopback(&address) {
+            let text = format!(
+                "{} advertises {}, and {node} {address}: only one is local",
+                me.node, me.address
+            );
+            (
+                text,
+                "set NODE_ADVERTISE of both to addresses at which all nodes reach them".to_owned(),
+            )
+        } else {
+            return Ok(Some(Newcomer { id, node, address }));
+        };
+        Err(conflict(text, hint))
+    }
+
+    /// The voters that are not being removed, without these.
+    fn staying(&self, without: &[String]) -> Vec<&Seat> {
+        let stays = |seat: &&Seat| !seat.leaves(self.roster) && !without.contains(&seat.node);
+        self.seats.all.iter().filter(|seat| seat.votes).filter(stays).collect()
+    }
+
+    /// The request to remove the members with these names or addresses; `None`: all were removed before.
+    ///
+    /// # Errors
+    /// `NotFound`: one is no member. `Conflict`: the others would have no majority.
+    pub fn remove(&self, given: &[String]) -> Result<Option<Intent>, Fault> {
+        let seats = self.seats.all.iter().map(|seat| (seat.id, &seat.node, &seat.address));
+        let joining = self.roster.joining().iter().map(|one| (one.id, &one.node, &one.address));
+        let all: Vec<_> = seats.chain(joining).collect();
+        let mut nodes = Vec::new();
+        for one in given.iter().filter(|one| !self.roster.has_removed_node(one)) {
+            let mut exactly =
+                all.iter().filter(|(_, node, address)| *node == one || *address == one);
+            let exact = exactly.next();
+            if let Some((_, first, _)) = exact
+                && let Some((_, other, _)) = exactly.find(|(_, node, _)| node != first)
+            {
+                return Err(conflict(
+                    format!("both {first} and {other} have the address {one}"),
+                    "name one of them",
+                ));
+            }
+            let found = exact.or_else(|| all.iter().find(|(_, node, _)| same_node(node, one)));
+            let (_, node, _) = found.ok_or_else(|| {
+                Fault::new(
+                    Code::NotFound,
+                    format!("{one:?} is not a member of the {} nodes", self.me.role),
+                )
+                .hint("`dsctl cluster members` lists them")
+            })?;
+            nodes.push((*node).clone());
+        }
+        if nodes.is_empty() {
+            return Ok(None);
+        }
+        let staying = self.staying(&nodes);
+        if staying.is_empty() {
+            return Err(conflict("no voter would remain".to_owned(), "add other nodes first"));
+        }
+        let has_voter = staying.len() < self.staying(&[]).len();
+        if let Some((why, silent)) = lacks_majority(&staying).filter(|_| has_voter) {
+            let hint = format!("nothing was changed; start {silent}, or remove that first");
+            return Err(conflict(format!("the group would lose its majority: {why}"), hint));
+        }
+        let ids = all.iter().filter(|(_, node, _)| nodes.contains(node)).map(|(id, ..)| *id);
+        Ok(Some(Intent::Remove { ids: ids.collect(), nodes }))
+    }
+
+    /// What an operator should know, once a request is in the roster. `peers`: the answers of the other members.
+    pub fn advice(&self, peers: &[PeerAnswer]) -> Vec<String> {
+        let joining = self.roster.joining().iter();
+        let mut voters: Vec<&String> =
+            self.staying(&[]).into_iter().map(|seat| &seat.node).collect();
+        voters.extend(
+            joining.map(|one| &one.node).filter(|node| !voters.contains(node)).collect::<Vec<_>>(),
+        );
+        let (count, mut advice) = (voters.len(), Vec::new());
+        if count.is_multiple_of(2) {
+            advice.push(format!(
+                "{count} voters tolerate no more failures than {}: add or remove one",
+                count - 1
+            ));
+        }
+        let hellos = peers.iter().filter_map(|peer| peer.hello.as_ref().ok()).chain([self.me]);
+        let stays = |hello: &&Hello| voters.iter().any(|node| *node == hello.node.as_str());
+        let alone = hellos.filter(stays).filter(|hello| count > 1 && hello.members.len() == 1);
+        advice.extend(alone.map(|hello| format!("{}: {NO_PEERS}; {NAME_PEERS}", hello.node)));
+        advice
+    }
+}
+
+/// The danger of a member whose file is from the time when it was alone.
+pub const NO_PEERS: &str = "its PEER_ADDRESSES is empty, so with a lost disk it founds a second cluster if no member reaches it";
+/// What to do about that.
+pub const NAME_PEERS: &str = "name the other members there";
+
+#[cfg(test)]
+mod tests {
+    use super::super::change::tests::{roster, seats};
+    use super::*;
+    use crate::name::Name;
+    use crate::node::{ClusterId, Role};
+
+    fn hello(id: u64) -> Hello {
+        Hello {
+            node: Name::parse("node", &format!("n{id}")).unwrap(),
+            role: Role::Lock,
+            address: format!("n{id}:1"),
+            incarnation: 1,
+            version: "0".into(),
+            raft_id: id,
+            fingerprint: 0,
+            members: vec![format!("n{id}:1")],
+            initialized: false,
+            cluster: None,
+            voters: Vec::new(),
+            directory: Vec::new(),
+        }
+    }
+
+    fn with<T>(letters: &str, removed: &[u64], ask: impl FnOnce(Admission<'_>) -> T) -> T {
+        let me = Hello { cluster: Some(ClusterId(6)), ..hello(1) };
+        ask(Admission {
+            me: &me,
+            seats: &seats(letters),
+            roster: &roster(&[], removed),
+            format: Format(3),
+        })
+    }
+
+    fn answer(hello: Hello) -> PeerAnswer {
+        PeerAnswer { address: hello.address.clone(), hello: Ok(hello), format: Format(3) }
+    }
+
+    #[test]
+    fn only_an_empty_node_of_the_same_kind_is_added() {
+        let add = |answer| with("vvv", &[7], |group| group.add(&[answer]));
+        assert!(matches!(add(answer(hello(4))), Ok(Some(Intent::Add(_)))));
+        assert_eq!(add(answer(hello(2))), Ok(None));
+        let (voters, ours) = (vec![("n4".to_owned(), 4)], Some(ClusterId(6)));
+        for (refused, why) in [
+            (answer(Hello { role: Role::Queue, ..hello(4) }), "is a queue node"),
+            (answer(hello(7)), "was removed"),
+            (answer(Hello { raft_id: 9, ..hello(2) }), "is called n2 already"),
+            (answer(Hello { initialized: true, ..hello(4) }), "in Redis"),
+            (answer(Hello { cluster: Some(ClusterId(8)), ..hello(4) }), "another cluster"),
+            (
+                answer(Hello { initialized: true, cluster: ours, voters, ..hello(4) }),
+                "an earlier member",
+            ),
+            (PeerAnswer { format: Format(2), ..answer(hello(4)) }, "lacks format 3"),
+            (answer(Hello { address: "localhost:1".to_owned(), ..hello(4) }), "only one is local"),
+            (
+                PeerAnswer { hello: Err("refused".to_owned()), ..answer(hello(4)) },
+                "cannot reach n4:1",
+            ),
+        ] {
+            let fault = add(refused).unwrap_err();
+            assert!(fault.message.contains(why), "{fault:?}");
+        }
+        let many: Vec<_> = (4..=10).map(|id| answer(hello(id))).collect();
+        assert_eq!(
+            with("vvv", &[], |group| group.add(&many)).unwrap_err().code,
+            Code::LimitReached
+        );
+    }
+
+    #[test]
+    fn a_removal_must_leave_a_majority_that_answers() {
+        let remove = |letters, before: &[u64], node: &str| {
+            let asked = with(letters, before, |group| group.remove(&[node.to_owned()]));
+            asked.map(|intent| intent.is_some()).map_err(|fault| fault.code)
+        };
+        assert_eq!(remove("vvV", &[], "n3:1"), Ok(true));
+        assert_eq!(remove("vvV", &[], "n2"), Err(Code::Conflict));
+        assert_eq!(remove("vv", &[2], "n1"), Err(Code::Conflict), "the other one is leaving");
+        assert_eq!(remove("vv", &[3], "n3"), Ok(false));
+        assert_eq!(remove("vv", &[], "n3"), Err(Code::NotFound));
+    }
+
+    #[test]
+    fn an_address_of_two_members_removes_neither() {
+        let mut seats = seats("vvVv");
+        seats.all.iter_mut().skip(2).for_each(|seat| seat.address = "old:1".to_owned());
+        let group = Admission {
+            me: &hello(1),
+            seats: &seats,
+            roster: &roster(&[], &[]),
+            format: Format(3),
+        };
+        assert!(
+            group.remove(&["old:1".to_owned()]).unwrap_err().message.contains("both n3 and n4")
+        );
+    }
+
+    #[test]
+    fn an_even_number_and_an_empty_list_are_pointed_out() {
+        let counts =
+            ["v", "vv", "vvv"].map(|letters| with(letters, &[], |group| group.advice(&[]).len()));
+        assert_eq!(counts, [0, 2, 1]);
+    }
+}

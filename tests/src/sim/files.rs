@@ -1,0 +1,108 @@
+//! The files of simulated nodes, which change when a node moves or gets a new disk.
+
+use dsync_core::config::{
+    CacheConfig, LimitsConfig, LogFormat, NodeConfig, Security, Store, Timers,
+};
+use dsync_core::node::Role;
+use parking_lot::Mutex;
+use tempfile::TempDir;
+
+use super::hosts::node_name;
+
+const PORT: u16 = 7_000;
+
+/// What all nodes are told.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct NodeSettings {
+    pub(super) role: Role,
+    pub(super) cache: CacheConfig,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Machine {
+    /// Its node has its second address.
+    has_moved: bool,
+    /// Its file lists all other nodes, and not only those that found the cluster.
+    lists_all: bool,
+}
+
+impl Machine {
+    fn port(self) -> u16 {
+        PORT + u16::from(self.has_moved)
+    }
+
+    fn address(self, at: usize) -> String {
+        format!("{}:{}", node_name(at), self.port())
+    }
+}
+
+/// The files of all nodes.
+#[derive(Debug)]
+pub(super) struct Files {
+    pub(super) told: NodeSettings,
+    /// The first so many nodes form the cluster; the others wait to be added.
+    founders: usize,
+    machines: Mutex<Vec<Machine>>,
+    /// For what nodes write past their simulated disks: the notes of dirty keys.
+    folder: TempDir,
+}
+
+impl Files {
+    pub(super) fn new(told: NodeSettings, nodes: usize, founders: usize) -> Self {
+        let machines = (0..nodes).map(|at| Machine { lists_all: at >= founders, has_moved: false });
+        let folder = TempDir::with_prefix("dsync-sim-").expect("a temporary folder can be made");
+        Self { told, founders, machines: Mutex::new(machines.collect()), folder }
+    }
+
+    /// The addresses at which clients try a node.
+    pub(super) fn addresses(&self, at: usize) -> Vec<String> {
+        let may_move = self.founders < self.machines.lock().len();
+        let all = [false, true].into_iter().filter(|has_moved| may_move || !has_moved);
+        all.map(|has_moved| Machine { has_moved, lists_all: false }.address(at)).collect()
+    }
+
+    /// From its next start on, a node has its other address.
+    pub(super) fn move_node(&self, at: usize) {
+        if let Some(machine) = self.machines.lock().get_mut(at) {
+            machine.has_moved ^= true;
+        }
+    }
+
+    /// A node on a new disk gets a new file: the founders may all have gone.
+    pub(super) fn renew(&self, at: usize) {
+        if let Some(machine) = self.machines.lock().get_mut(at) {
+            machine.lists_all = true;
+        }
+    }
+
+    pub(super) fn config(&self, at: usize) -> NodeConfig {
+        let machines = self.machines.lock().clone();
+        let machine = machines.get(at).copied().unwrap_or_default();
+        let is_listed = |other: usize| other != at && (machine.lists_all || other < self.founders);
+        let peers = machines.into_iter().enumerate().filter(|(other, _)| is_listed(*other));
+        NodeConfig {
+            node_id: node_name(at),
+            role: self.told.role,
+            host: "0.0.0.0".to_owned(),
+            port: machine.port(),
+            advertise: machine.address(at),
+            resp_public_address: None,
+            peers: peers.map(|(at, other)| other.address(at)).collect(),
+            cluster: Vec::new(),
+            absolute_names: Vec::new(),
+            data_dir: self.folder.path().join(node_name(at)).display().to_string(),
+            store: Store::Raft,
+            count_from: dsync_core::unique_numbers::CountFrom::One,
+            timers: Timers::default(),
+            redis: None,
+            lock_delay_ms: 1_000,
+            lock_wound_grace_ms: 2_000,
+            log_format: LogFormat::Text,
+            log_level: "info".to_owned(),
+            metrics_addr: None,
+            security: Security::default(),
+            limits: LimitsConfig::default(),
+            cache: self.told.cache,
+        }
+    }
+}
