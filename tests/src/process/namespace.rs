@@ -98,6 +98,11 @@ impl Namespace {
         remote
     }
 
+    /// Makes all addresses of that network, such as `10.97.0.0/24`, those of this machine.
+    pub fn own(&self, network: &str) {
+        self.run("ip", &["route", "add", "local", network, "dev", "lo"]);
+    }
+
     /// Removes all rules.
     pub fn heal(&self) {
         self.run("iptables", &["-F", "INPUT"]);
