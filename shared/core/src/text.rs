@@ -30,6 +30,19 @@ pub fn is_deceptive(c: char) -> bool {
         || matches!(c, '\u{061c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
+/// A text of at most so many bytes, with a mark in the place of its middle if it is longer. Some languages
+/// name the cause at the beginning of a traceback, and others at the end.
+pub fn abridged(text: &str, most: usize) -> String {
+    const MARK: &str = " … ";
+    if text.len() <= most {
+        return text.to_owned();
+    }
+    let half = most.saturating_sub(MARK.len()) / 2;
+    let head = (0..=half).rev().find_map(|end| text.get(..end));
+    let tail = (text.len() - half..=text.len()).find_map(|begin| text.get(begin..));
+    [head, Some(MARK), tail].into_iter().flatten().collect()
+}
+
 fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Vec<u8> {
     let pairs = bytes.chunks_exact(2).map(|pair| match pair {
         [first, second] => unit([*first, *second]),
@@ -42,6 +55,12 @@ fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_text_keeps_both_ends_and_whole_characters() {
+        assert_eq!(abridged("short", 5), "short");
+        assert_eq!(abridged(&format!("x{}yz", "é".repeat(50)), 16), "xéé … éyz");
+    }
 
     #[test]
     fn a_text_is_the_same_however_it_was_saved() {

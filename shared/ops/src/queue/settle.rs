@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::Args;
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{BATCH_MAX, Command, JobResult, Outcome, Receipt, Settled};
+use dsync_core::queue::{BATCH_MAX, Command, ERROR_MAX, JobResult, Outcome, Receipt, Settled};
+use dsync_core::text::abridged;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -103,7 +104,11 @@ impl Operation for Nack {
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
         let delay_ms = self.delay.map(human::millis);
-        let command = |receipts| Command::Nack { receipts, delay_ms, error: self.error.clone() };
+        let command = |receipts| Command::Nack {
+            receipts,
+            delay_ms,
+            error: abridged(&self.error, ERROR_MAX),
+        };
         self.of.settle(backend, "nack", &command).await
     }
 }
@@ -125,7 +130,8 @@ impl Operation for Reject {
     type Answer = QueueReceiptList;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
-        let command = |receipts| Command::Reject { receipts, error: self.error.clone() };
+        let command =
+            |receipts| Command::Reject { receipts, error: abridged(&self.error, ERROR_MAX) };
         self.of.settle(backend, "reject", &command).await
     }
 }

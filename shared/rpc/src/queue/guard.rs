@@ -399,7 +399,7 @@ impl JobGuard {
     ) -> Result<bool, QueueError> {
         let receipts = vec![self.receipt().clone()];
         let command =
-            Command::Nack { receipts, delay_ms: delay.map(millis), error: shortened(error.into()) };
+            Command::Nack { receipts, delay_ms: delay.map(millis), error: shortened(error) };
         Ok(self.say(command).await? == Settled::Dead)
     }
 
@@ -412,7 +412,7 @@ impl JobGuard {
     /// See [`Self::ack`].
     pub async fn reject(self, error: impl Into<String>) -> Result<(), QueueError> {
         let receipts = vec![self.receipt().clone()];
-        let command = Command::Reject { receipts, error: shortened(error.into()) };
+        let command = Command::Reject { receipts, error: shortened(error) };
         self.say(command).await.map(drop)
     }
 
@@ -449,24 +449,6 @@ fn may_pass(error: &QueueError) -> bool {
     error.is_retryable() && !is_too_new(error)
 }
 
-/// The beginning of an error message, up to the maximum length.
-fn shortened(mut error: String) -> String {
-    let mut end = error.len().min(dsync_core::queue::ERROR_MAX);
-    while !error.is_char_boundary(end) {
-        end -= 1;
-    }
-    error.truncate(end);
-    error
-}
-
-#[cfg(test)]
-mod tests {
-    use super::shortened;
-
-    #[test]
-    fn an_error_is_cut_between_characters() {
-        assert_eq!(shortened("short".to_owned()), "short");
-        let long = shortened(format!("x{}", "é".repeat(2_000)));
-        assert_eq!(long.len(), 1_023);
-    }
+fn shortened(error: impl Into<String>) -> String {
+    dsync_core::text::abridged(&error.into(), dsync_core::queue::ERROR_MAX)
 }
