@@ -17,8 +17,8 @@ Examples:
 const AFTER: &str = "\
 Every key of the .env file can also be set as an environment variable, which overrides the file;
 a flag overrides both. Exit codes: 0 stopped, 64 usage, 69 port or data directory in use,
-70 internal error or disk failure, 78 configuration, or another node's data directory,
-130 stopped by a second signal.";
+70 internal error or disk failure, 77 removed from its group, 78 configuration, or another node's
+data directory, 130 stopped by a second signal.";
 
 /// Locks, job queues and a coherent cache: the daemon.
 #[derive(Debug, Clone, Parser)]
@@ -80,6 +80,7 @@ pub enum Command {
 
 /// Flags of `dsd dev`.
 #[derive(Debug, Clone, Default, ClapArgs)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct DevArgs {
     /// Keep the state in this directory [default: a temporary one]
     #[arg(long, value_name = "DIR")]
@@ -114,6 +115,9 @@ pub struct DevArgs {
     /// Choose free ports, so that several clusters can run side by side
     #[arg(long, conflicts_with_all = ["data_dir", "ports", "queue_ports", "cache_ports"])]
     pub free_ports: bool,
+    /// Keep the cluster busy with sample locks, jobs and keys, to have something to look at
+    #[arg(long, conflicts_with = "data_dir")]
+    pub sample: bool,
     /// Print the addresses as one line of JSON, when all nodes serve
     #[arg(long)]
     pub json: bool,

@@ -16,7 +16,7 @@ use crate::app::args::DevArgs;
 use crate::app::bootstrap::{CannotStart, RunningNode};
 use crate::app::free_ports::{TRIES, free_ports};
 use crate::app::run::{Signals, real_host};
-use crate::app::{exit, report};
+use crate::app::{exit, report, sample};
 use crate::task::join_few;
 use crate::telemetry::{Recent, Telemetry};
 
@@ -170,6 +170,9 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
         } else {
             greet(&ports, &data);
         }
+        if args.sample {
+            Box::pin(sample::run(&addresses(&ports.lock), &addresses(&ports.cache))).await;
+        }
         std::future::pending::<()>().await;
     };
     let failed = futures::future::select_all(nodes.iter().map(|node| Box::pin(node.failed())));
@@ -278,10 +281,12 @@ fn cannot_start(error: &CannotStart) -> ExitCode {
     error.exit.into()
 }
 
+fn addresses(ports: &[u16]) -> Vec<String> {
+    ports.iter().map(|port| format!("127.0.0.1:{port}")).collect()
+}
+
 fn print_addresses(ports: &Ports) {
-    let [lock, queue, cache] = ROLES.map(|role| {
-        ports.of(role).iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>()
-    });
+    let [lock, queue, cache] = ROLES.map(|role| addresses(ports.of(role)));
     report::line(serde_json::json!({ "lock": lock, "queue": queue, "cache": cache }));
 }
 
@@ -302,15 +307,13 @@ fn greet(ports: &Ports, data: &DataDir) {
     ));
     let shipped =
         ports.lock == LOCK_PORTS && ports.queue == QUEUE_PORTS && ports.cache == CACHE_PORTS;
-    let endpoints = if shipped {
-        String::new()
-    } else {
-        format!("-e 127.0.0.1:{} ", ports.all().next().unwrap_or_default())
-    };
+    let first = ports.all().next().unwrap_or_default();
+    let endpoints = if shipped { String::new() } else { format!("-e 127.0.0.1:{first} ") };
     report::line("Try in another terminal:");
     report::line(format_args!("  dsctl {endpoints}lock acquire my-lock --ttl 60s"));
     report::line(format_args!("  dsctl {endpoints}queue push my-queue hello"));
     report::line(format_args!("  dsctl {endpoints}cache set my-key hello"));
+    report::line(format_args!("See them in a browser: http://127.0.0.1:{first}/"));
     report::line("Ctrl-C stops them.");
 }
 

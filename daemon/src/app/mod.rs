@@ -15,5 +15,6 @@ pub mod healthcheck;
 mod last_words;
 pub mod report;
 pub mod run;
+mod sample;
 pub mod shutdown_notice;
 pub mod start;

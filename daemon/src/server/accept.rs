@@ -22,7 +22,7 @@ use super::handshake_slots::{HandshakeSlots, Slot};
 use super::limits::Limits;
 use super::log_throttle::LogThrottle;
 use super::turns::Turns;
-use crate::gateways::http::UsedKeys;
+use crate::gateways::http::{Sampler, UsedKeys};
 use crate::gateways::resp;
 use crate::security::Security;
 
@@ -116,6 +116,7 @@ pub(super) struct Shared<N, P> {
     pub(super) connection_slots: ConnectionSlots,
     pub(super) intake: MessageBudget,
     pub(super) used_keys: Arc<UsedKeys>,
+    pub(super) sampler: Arc<Sampler>,
     pub(super) resp: Arc<resp::Common>,
     pub(super) log_throttle: Arc<LogThrottle>,
     /// Cancelled when the server should stop.
@@ -160,6 +161,7 @@ impl Server {
                 waits: Arc::new(Semaphore::new(limits.clients.div_ceil(2))),
             },
             used_keys: Arc::default(),
+            sampler: Arc::default(),
             resp: Arc::default(),
             log_throttle,
             stop: stop.clone(),

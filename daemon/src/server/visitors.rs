@@ -65,6 +65,7 @@ pub(super) async fn http<N: NodeHandler, P>(
         limits: shared.limits,
         waits: Arc::clone(&shared.connection_slots.waits),
         used_keys: Arc::clone(&shared.used_keys),
+        sampler: Arc::clone(&shared.sampler),
         sqs: http::LastAttributes::default(),
         intake: shared.intake.clone(),
         keep_alive: slot_permit.is_some(),

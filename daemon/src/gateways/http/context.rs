@@ -9,6 +9,7 @@ use dsync_ops::{Answer, Error, Parameters, Result};
 use http::HeaderMap;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::Sampler;
 use super::backend::NodeBackend;
 use super::reply::Reply;
 
@@ -22,6 +23,8 @@ pub(super) struct Context {
     pub(super) headers: HeaderMap,
     /// Permits for requests that wait, of all connections.
     pub(super) waits: Arc<Semaphore>,
+    /// The recent counts of queues.
+    pub(super) sampler: Arc<Sampler>,
 }
 
 impl Context {

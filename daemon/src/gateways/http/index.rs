@@ -33,7 +33,7 @@ pub(super) fn endpoints() -> [Endpoint; 3] {
     ]
 }
 
-/// For people who open the address in a browser, or with curl.
+/// For people who try the address with curl.
 fn welcome(state: &HttpState, headers: &HeaderMap) -> Reply {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let scheme = if state.authenticator.is_open() { "http" } else { "https" };
@@ -42,7 +42,8 @@ fn welcome(state: &HttpState, headers: &HeaderMap) -> Reply {
         "This is a dsync node: locks, job queues and a cache.\n\n  \
          curl -X POST '{node}/v1/lock/acquire/deploy?ttl=2m&wait=20s'\n  \
          curl -X POST '{node}/v1/lock/release/deploy?token=TOKEN'\n\n\
-         All routes: {node}/v1/openapi.json\n"
+         All routes: {node}/v1/openapi.json\n\
+         In a browser, {node}/ shows the whole cluster.\n"
     ))
 }
 

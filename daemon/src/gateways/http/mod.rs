@@ -6,6 +6,7 @@
 //! - A token with a prefix neither changes nor learns anything outside it: [`super::node`].
 //! - Web pages of other sites cannot use a node through a browser: [`origin`].
 //! - The SDKs of AWS are answered as by Amazon SQS: [`sqs`].
+//! - Browsers get a page, which uses the same routes as everybody: [`page`].
 //!
 //! ```text
 //! connection ── slow_client ──▶ request: origin, route, token, body ──▶ verb, over [`backend`] ──▶ reply
@@ -19,6 +20,7 @@ mod index;
 mod lock;
 mod openapi;
 mod origin;
+mod page;
 mod probes;
 mod problem;
 mod queue;
@@ -50,6 +52,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::page::Sampler;
 pub(crate) use self::probes::is_probe;
 use self::problem::Problem;
 use self::slow_client::{Progress, TimeoutStream};
@@ -74,6 +77,8 @@ pub(crate) struct HttpState {
     pub(crate) waits: Arc<Semaphore>,
     /// The latest idempotency keys, shared by all connections.
     pub(crate) used_keys: Arc<UsedKeys>,
+    /// The recent counts of queues, shared by all connections.
+    pub(crate) sampler: Arc<Sampler>,
     /// What SQS requests on this connection have read.
     pub(crate) sqs: LastAttributes,
     /// Memory for long bodies, shared by all connections.

@@ -185,14 +185,16 @@ fn respond(status: StatusCode, of: HeaderValue, body: Body, request_id: u128) ->
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, of);
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // Values and payloads are the users', so a browser must not take one for a page.
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     if let Ok(id) = HeaderValue::try_from(hex_id(request_id)) {
         headers.insert(REQUEST_ID, id);
     }
     response
 }
 
-/// The response for a failure.
-pub(super) fn failed(problem: &Problem, request_id: u128) -> Response<Body> {
+/// The response for a failure. `is_from_script`: a script in a browser has sent the request.
+pub(super) fn failed(problem: &Problem, request_id: u128, is_from_script: bool) -> Response<Body> {
     let body = line(&problem.document(request_id));
     let mut response = respond(problem.status, PROBLEM, body, request_id);
     let headers = response.headers_mut();
@@ -207,8 +209,10 @@ pub(super) fn failed(problem: &Problem, request_id: u128) -> Response<Body> {
         headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
     }
     if problem.status == StatusCode::UNAUTHORIZED {
-        // Some clients, such as wget, send a password only when they are offered `Basic`.
-        for how in ["Bearer realm=\"dsync\"", "Basic realm=\"dsync\""] {
+        // Some clients, such as wget, send a password only when they are offered `Basic`. A browser would open its
+        // own dialog over the page, and remember the token for all tabs.
+        let basic = (!is_from_script).then_some("Basic realm=\"dsync\"");
+        for how in std::iter::once("Bearer realm=\"dsync\"").chain(basic) {
             headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(how));
         }
     }

@@ -26,7 +26,7 @@ use super::reply::{Body, Outgoing, failed};
 use super::route::{self, Endpoint, Handler};
 use super::slow_client::Progress;
 use super::used_keys::KeyUsage;
-use super::{HttpState, abandoned, sqs};
+use super::{HttpState, abandoned, page, sqs};
 use crate::gateways::node::Node;
 
 /// Maximum size of a body.
@@ -51,6 +51,7 @@ pub(super) async fn serve(
         progress.head_received();
     }
     let mut id = rand::random::<u128>().max(1);
+    let is_from_script = request.headers().get("sec-fetch-dest").is_some_and(|to| to == "empty");
     let answered = AssertUnwindSafe(answer(state, progress, request, &mut id)).catch_unwind().await;
     let response = answered.unwrap_or_else(|_| {
         tracing::error!(request = format!("{id:032x}"), "answering an HTTP request panicked");
@@ -68,7 +69,7 @@ pub(super) async fn serve(
         }
         Err(problem) => {
             progress.response_ready(None);
-            failed(&problem, id)
+            failed(&problem, id, is_from_script)
         }
     }
 }
@@ -84,6 +85,10 @@ async fn answer(
         return Box::pin(sqs::answer((state, progress), (head, body), *id))
             .await
             .respond(None, *id);
+    }
+    if let Some(file) = page::file(&head) {
+        check_origin(state, &head.headers, true)?;
+        return file.respond(None, *id);
     }
     let found = route::find(&head.method, head.uri.path());
     let is_probe = matches!(found, Ok((Endpoint { handler: Handler::Probe(_), .. }, _)));
@@ -107,8 +112,8 @@ async fn answer(
     let query = head.uri.query().unwrap_or_default();
     let given = Given::of_request(endpoint.specs, name, query, &body)?;
     let (field, backend) = (given.field()?, NodeBackend::new(node, *id));
-    let mut context =
-        Context { backend, given, headers: head.headers, waits: Arc::clone(&state.waits) };
+    let (waits, sampler) = (Arc::clone(&state.waits), Arc::clone(&state.sampler));
+    let mut context = Context { backend, given, headers: head.headers, waits, sampler };
     let mut usage = None;
     if let Some(key) = key {
         *id = id_of(&key, &context, endpoint)?;

@@ -14,7 +14,7 @@ use super::context::Context;
 use super::openapi::Responses;
 use super::problem::{Problem, Result};
 use super::reply::Reply;
-use super::{HttpState, cache, cluster, index, probes};
+use super::{HttpState, cache, cluster, index, page, probes};
 
 /// Answers a caller that the node has let in.
 pub(super) type PrivateHandler = fn(Context) -> BoxFuture<'static, dsync_ops::Result<Reply>>;
@@ -146,6 +146,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
             .chain(cache::key_endpoints())
             .chain(cluster::endpoints())
             .chain(index::endpoints())
+            .chain(page::endpoints())
             .chain(probes::endpoints())
             .collect()
     });

@@ -1,5 +1,7 @@
 //! Queries: counts, jobs, and the audit.
 
+use std::ops::Bound;
+
 use super::audit::Audit;
 use super::due::Clock;
 use super::machine::QueueMachine;
@@ -76,11 +78,12 @@ impl QueueMachine {
 
     fn list(&self, now: u64, prefix: &str, after: Option<&Name>, limit: u32) -> QueryResult {
         let limit = page(limit, QUEUES_PAGE);
-        let mut found = self
-            .queues
-            .iter()
-            .filter(|(name, _)| name.as_str().starts_with(prefix))
-            .filter(|(name, _)| after.is_none_or(|after| *name > after));
+        let from = match after.map(Name::as_str) {
+            Some(after) if after >= prefix => Bound::Excluded(after),
+            Some(_) | None => Bound::Included(prefix),
+        };
+        let found = self.queues.range::<str, _>((from, Bound::Unbounded));
+        let mut found = found.take_while(|(name, _)| name.as_str().starts_with(prefix));
         let items =
             found.by_ref().take(limit).map(|(name, queue)| queue.stats(name, now)).collect();
         QueryResult::Queues { items, more: found.next().is_some() }

@@ -113,6 +113,8 @@ struct LockSummary {
     /// Of the first holder.
     #[serde(flatten)]
     note: NoteFields,
+    /// Time until the lease of the first holder ends.
+    expires_in_ms: Option<u64>,
     #[serde(skip)]
     cells: (Cell, Cell),
 }
@@ -129,6 +131,7 @@ impl LockList {
             delayed_until_ms: lock.delay.as_ref().map(|delay| delay.remaining_ms),
             note: (lock.holders.first())
                 .map_or_else(NoteFields::default, |first| holders.note(&lock.name, first.token)),
+            expires_in_ms: lock.holders.first().map(|first| first.expires_in_ms),
             cells: (mode_cell(lock), owners_cell(lock)),
         };
         Self { items: locks.iter().map(item).collect(), more }

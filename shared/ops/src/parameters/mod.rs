@@ -12,8 +12,8 @@ use serde_json::{Map, Value, json};
 
 pub use self::given::Given;
 pub(crate) use self::raw::{RawObject, Verbatim};
-pub use self::types::{Base64, Object};
-pub(crate) use self::types::{word, word_parameters, words};
+pub(crate) use self::types::word_parameters;
+pub use self::types::{Base64, Object, word, words};
 use crate::Result;
 
 /// The parameters of a verb. It is derived, beside clap's `Args`: each field is a parameter with the field's

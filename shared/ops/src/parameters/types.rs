@@ -274,12 +274,13 @@ impl<T: Parameters> Parameter for Object<T> {
 }
 
 /// The words of an enum, as the command line has them.
-pub(crate) fn words<T: ValueEnum>() -> Vec<String> {
+pub fn words<T: ValueEnum>() -> Vec<String> {
     let all = T::value_variants().iter().filter_map(T::to_possible_value);
     all.map(|value| value.get_name().to_owned()).collect()
 }
 
-pub(crate) fn word<T: ValueEnum>(name: &str, value: &Value) -> Result<T> {
+/// Reads one of the words of an enum.
+pub fn word<T: ValueEnum>(name: &str, value: &Value) -> Result<T> {
     parsed(name, value, |text| {
         let unknown = |_| format!("{text:?} is not one of {}", words::<T>().join(", "));
         T::from_str(text, false).map_err(unknown)
@@ -287,6 +288,7 @@ pub(crate) fn word<T: ValueEnum>(name: &str, value: &Value) -> Result<T> {
 }
 
 /// Implements [`Parameter`] for enums that derive clap's `ValueEnum`.
+#[macro_export]
 macro_rules! word_parameters {
     ($($type:ty),*) => {$(
         impl $crate::parameters::Parameter for $type {

@@ -18,6 +18,7 @@ mod pushed;
 mod reader;
 mod repetition;
 mod ring;
+mod search;
 pub mod service;
 mod settle;
 mod stats;
@@ -38,8 +39,9 @@ pub use pushed::{
 };
 pub use reader::read_job;
 pub use ring::{QueueRing, Ring};
+pub use search::{QueueJobMatches, Search};
 pub use settle::{Ack, Extend, Nack, Progress, QueueReceipt, QueueReceiptList, Reject, Release};
-pub use stats::{Queue, QueueStats, Rate, Rates, Show, Stats, state_cell};
+pub use stats::{Counts, Queue, QueueStats, Rate, Rates, Show, Stats, state_cell};
 
 /// The verbs of `queue`, in the order of `--help`: see the [crate's documentation](crate).
 #[macro_export]
@@ -62,6 +64,7 @@ macro_rules! queue_verbs {
             Stats     own      derived;
             Show      derived  derived;
             Peek      derived  derived;
+            Search    none     derived;
             Create    derived  derived;
             Defaults  derived  derived;
             Pause     derived  derived;

@@ -45,7 +45,7 @@ pub struct Peek {
 
 /// States of jobs that can be shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum StateArg {
+pub(super) enum StateArg {
     /// Ready to be delivered
     Ready,
     /// Not due yet, or waiting to be retried
@@ -58,6 +58,17 @@ enum StateArg {
 
 word_parameters!(StateArg);
 
+impl From<StateArg> for State {
+    fn from(state: StateArg) -> Self {
+        match state {
+            StateArg::Ready => Self::Ready,
+            StateArg::Delayed => Self::Delayed,
+            StateArg::Leased => Self::Leased,
+            StateArg::Dead => Self::Dead,
+        }
+    }
+}
+
 impl Operation for Peek {
     const ROUTE: Route = Route::get("/v1/queue/peek/{name}");
     type Answer = Either<QueueJobViewList, QueueJobView>;
@@ -67,12 +78,7 @@ impl Operation for Peek {
             let job = job(backend, &self.queue, id).await?;
             return Ok(Either::Second(QueueJobView::of(&self.queue, &job)));
         }
-        let state = match self.state {
-            StateArg::Ready => State::Ready,
-            StateArg::Delayed => State::Delayed,
-            StateArg::Leased => State::Leased,
-            StateArg::Dead => State::Dead,
-        };
+        let state = State::from(self.state);
         if state == State::Leased
             && let Some(list) = if_supported(self.leased(backend).await)?
         {
@@ -178,7 +184,7 @@ pub struct JobSummary {
 }
 
 impl JobSummary {
-    fn of(job: &JobView) -> Self {
+    pub(super) fn of(job: &JobView) -> Self {
         Self::with(job, JobFacts::of(job))
     }
 

@@ -55,7 +55,7 @@ impl Operation for Show {
 
 /// The jobs of a queue, by state.
 #[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct Counts {
+pub struct Counts {
     /// Name of the queue.
     queue: String,
     /// Jobs that can be delivered.
@@ -75,7 +75,8 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    pub(super) fn of(stats: &core::Stats) -> Self {
+    /// The counts out of all that is known of a queue.
+    pub fn of(stats: &core::Stats) -> Self {
         let core::Stats { ready, delayed, leased, dead, oldest_ms, bytes, .. } = *stats;
         let (queue, paused) = (stats.queue.to_string(), stats.paused.clone());
         Self { queue, ready, delayed, leased, dead, oldest_ms, bytes, paused }

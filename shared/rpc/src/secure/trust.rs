@@ -324,7 +324,8 @@ impl TlsError {
                 "its certificate does not belong to this cluster: it has a different CLUSTER_SECRET"
             }
             Self::Refused => {
-                "it rejected our certificate: it has a different CLUSTER_SECRET, or another TLS_CA"
+                "it rejected our certificate: it has a different CLUSTER_SECRET or another TLS_CA, \
+                 or is a browser that does not trust `dsctl ca`"
             }
             Self::Clock => {
                 "a certificate is not valid at this time: compare the clocks of both machines"

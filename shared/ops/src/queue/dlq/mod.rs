@@ -1,9 +1,11 @@
 //! The verbs of dead letters.
 
+mod errors;
 mod list;
 mod redrive;
 mod show;
 
+pub use errors::{Errors, QueueErrorList};
 pub use list::{List, QueueDeadLetterList};
 pub use redrive::{Purge, Redrive};
 pub use show::Show;
@@ -16,6 +18,7 @@ macro_rules! dlq_verbs {
             // verb dsctl    HTTP
             List    derived  derived;
             Show    derived  derived;
+            Errors  none     derived;
             Redrive derived  derived;
             Purge   derived  derived;
         }

@@ -1,0 +1,178 @@
+// The fields that the page reads of the node's answers; /v1/openapi.json describes all of them.
+
+type Role = "reader" | "writer" | "admin";
+type JobState = "ready" | "leased" | "delayed" | "dead";
+type Page<T> = { items: T[]; more: boolean };
+type Scan<T> = { items: T[]; next: number | null };
+
+interface Routes {
+  whoami: Caller;
+  "lock/list": Page<LockSummary>;
+  "lock/show": LockView;
+  "lock/deadlocks": Page<LockWait>;
+  "queue/overview": QueueOverview;
+  "queue/history": { items: Step[] };
+  "queue/show": Queue;
+  "queue/peek": Page<Job>;
+  "queue/search": Scan<Job>;
+  "queue/dlq-errors": Scan<ErrorGroup>;
+  "queue/job-show": JobStatus;
+  "queue/cron-list": Page<Schedule>;
+  "cache/stats": { items: CacheStats[] };
+  "cache/keys": Page<CacheKey>;
+  "cache/inspect": CacheInspection;
+  "cluster/status": { items: NodeStatus[] };
+  "raft/peers": { items: { node: string; state: string | null; lag: number | null }[] };
+  "doctor/cluster/health": DoctorReport;
+  events: { items: NodeEvent[] };
+}
+
+type Caller = { token: string | null; role: Role; prefixes: string[] | null };
+
+type Grant = { note: string | null; held_ms: number | null; expires_in_ms: number | null };
+type LockSummary = Grant & { name: string; mode: string | null; owners: string[]; holders: number; waiters: number };
+type LockHolder = Grant & { owner: string; mode: string; token: string; count: number };
+type LockWait = { waiter: string; session: string; lock: string; holder: string };
+
+interface LockWaiter {
+  owner: string;
+  session: string;
+  mode: string;
+  position: number;
+  waiting_ms: number;
+  upgrade: boolean;
+  group: string[];
+}
+
+interface LockView {
+  name: string;
+  holders: LockHolder[];
+  waiters: LockWaiter[];
+  more_holders: number;
+  more_waiters: number;
+  delayed_until_ms: number | null;
+  delay_reason: string | null;
+}
+
+type Counts = Record<JobState, number> & { queue: string; oldest_ms: number | null; paused: string | null };
+type QueueTrend = Counts & { trend: number[] };
+type QueueOverview = Record<JobState, number> & { age_ms: number | null; queues: number; items: QueueTrend[] };
+type Step = Record<"ago_ms" | "length_ms" | "pushed" | "done" | "failed" | "ready", number>;
+type ErrorGroup = { error: string; ids: string[] };
+
+interface Queue extends Counts {
+  owner: string | null;
+  store: string;
+  schedules?: number;
+  totals: Record<"pushed" | "acked" | "failed" | "died" | "redriven" | "refused", number>;
+}
+
+interface Job {
+  id: string;
+  state: JobState;
+  priority: number;
+  attempts: number;
+  max_attempts: number;
+  age_ms: number;
+  due_ms?: number;
+  expires_in_ms?: number;
+  died_ms_ago?: number;
+  leased_for_ms?: number;
+  consumer: string | null;
+  errors: string[];
+  cause: string | null;
+  headers: Record<string, string>;
+  payload_bytes: number;
+  truncated: boolean;
+  payload?: string;
+  payload_base64?: string;
+}
+
+interface JobStatus extends Partial<Omit<Job, "id" | "state">> {
+  id: string;
+  state: JobState | "done" | "cancelled";
+  progress?: string | null;
+  group?: string | null;
+  waits_for_group?: boolean;
+  cancelling?: boolean;
+  ttl_left_ms?: number | null;
+  ended_ms_ago?: number | null;
+  result?: string | null;
+  result_base64?: string | null;
+}
+
+interface Schedule {
+  schedule: string;
+  expression: string | null;
+  tz: string | null;
+  every_ms: number | null;
+  paused: boolean;
+  next: string[];
+  problem: string | null;
+  payload?: string;
+}
+
+type CacheFigure =
+  | "hits"
+  | "misses"
+  | "stale"
+  | "hit_percent"
+  | "entries"
+  | "evictions"
+  | "dirty"
+  | "bytes"
+  | "bytes_max";
+type CacheKey = { key: string; bytes: number; ttl_ms: number | null; tags: string[] };
+
+interface CacheStats extends Record<CacheFigure, number | null> {
+  node: string | null;
+  address: string;
+  reachable: boolean;
+  memory: { keys: number; bytes: number; bytes_max: number } | null;
+}
+
+interface CacheLine {
+  node: string;
+  state: string | null;
+  version: string | null;
+  lease_ms: number | null;
+  lapsed: boolean | null;
+  error: string | null;
+}
+
+interface CacheInspection {
+  version: string | null;
+  bytes: number | null;
+  ttl_ms: number | null;
+  tags: string[];
+  home: string | null;
+  waiting: number;
+  lines: CacheLine[];
+}
+
+interface NodeStatus {
+  node: string | null;
+  role: "lock" | "queue" | "cache" | null;
+  address: string;
+  reachable: boolean;
+  state: string;
+  version: string | null;
+  problems: string[];
+}
+
+type NodeEvent = {
+  node: string;
+  at_ms: number;
+  seq: string;
+  level: string;
+  event: string;
+  message: string;
+  fields: Record<string, unknown>;
+};
+type DoctorResult = { id: string; status: string; node: string | null; summary: string; fix: string | null };
+
+interface DoctorReport {
+  verdict: string;
+  root_cause: { summary: string; fix: string; evidence: string[]; effects: string[] } | null;
+  checks: DoctorResult[];
+}

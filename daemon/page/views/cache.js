@@ -1,0 +1,134 @@
+// The cache: how well it does, its keys, and which node has a copy of one.
+
+import { h } from "../dom.js";
+import { bytes, count, duration, NONE, percent } from "../format.js";
+import { watch } from "../live.js";
+import * as parts from "../parts.js";
+import { href } from "../place.js";
+
+const { badge, card, code, facts, heading, loaded, muted, named, note, table } = parts;
+
+/** @type {Record<string, [parts.Tone, string]>} */
+const STATES = {
+  I: ["muted", "no copy"],
+  S: ["good", "shared"],
+  E: ["held", "exclusive"],
+  M: ["wait", "modified, not stored yet"],
+};
+
+export const cacheStats = () => watch("cache/stats");
+
+/** @param {Routes["cache/stats"]} stats */
+export function sums({ items }) {
+  const sum = (/** @type {"hits" | "misses" | "stale"} */ of) => items.reduce((all, node) => all + (node[of] ?? 0), 0);
+  const reads = sum("hits") + sum("misses") + sum("stale");
+  return {
+    reads,
+    hitPercent: reads ? (sum("hits") * 100) / reads : null,
+    store: items.find((node) => node.memory)?.memory,
+  };
+}
+
+/**
+ * @param {number | null} used
+ * @param {number | null} limit 0: none
+ */
+function fill(used, limit) {
+  if (used === null || !limit) return bytes(used);
+  const meter = h("meter", { value: used, max: limit, "aria-hidden": "true" });
+  return h("span.fill", {}, `${bytes(used)} of ${bytes(limit)}`, meter);
+}
+
+/** @param {Routes["cache/stats"]} stats */
+function nodeTable(stats) {
+  const { hitPercent, reads, store } = sums(stats);
+  /** @type {parts.Column<CacheStats>[]} */
+  const columns = [
+    ["Node", (one) => [code(one.node ?? one.address), !one.reachable && [" ", badge("bad", "down")]]],
+    ["Hit rate", (one) => percent(one.hit_percent), "figure"],
+    ["Hits", (one) => count(one.hits), "figure"],
+    ["Misses", (one) => count(one.misses), "figure"],
+    ["Copies", (one) => count(one.entries), "figure"],
+    ["Evicted", (one) => count(one.evictions), "figure"],
+    ["Not stored yet", (one) => count(one.dirty), "figure"],
+    ["Memory", (one) => fill(one.bytes, one.bytes_max), "figure"],
+  ];
+  return [
+    facts([
+      ["hit rate", percent(hitPercent)],
+      ["reads", count(reads)],
+      ["keys in the store", store && count(store.keys)],
+      ["size of the store", store && fill(store.bytes, store.bytes_max)],
+    ]),
+    table("Cache nodes", columns, stats.items, (one) => one.address),
+    note("A hit is a read that a node answers from its own copy. Each node counts since its start."),
+  ];
+}
+
+/** @param {string[]} all */
+const tags = (all) => all.length > 0 && code(all.join(", "));
+
+/** @param {number | null} ms */
+const expiry = (ms) => (ms === null ? "never" : duration(ms));
+
+/** @type {import("../main.js").View} */
+export function cache(me, { query: { q, after } }) {
+  const keys = watch("cache/keys", { query: { prefix: q, after, limit: parts.ROWS }, every: 5_000 });
+  /** @type {parts.Column<CacheKey>[]} */
+  const columns = [
+    ["Key", (one) => named("cache", one.key)],
+    ["Tags", (one) => tags(one.tags) || muted(NONE), "text"],
+    ["Size", (one) => bytes(one.bytes), "figure"],
+    ["Expires in", (one) => expiry(one.ttl_ms), "figure"],
+  ];
+  const sample = { route: "cache/set", name: `${me.prefixes?.[0] ?? ""}greeting` };
+  const nothing = q || after ? note("No key matches.") : parts.empty("There is no key. Set one:", sample, "hello");
+  const list = loaded(keys, ({ items, more }) => [
+    items.length ? table("Keys", columns, items, (one) => one.key) : nothing,
+    parts.pagesAfter(more && items.at(-1)?.key),
+  ]);
+  return [
+    heading("Cache"),
+    h("section.card", {}, loaded(cacheStats(), nodeTable)),
+    card("Keys", list, parts.search("Key begins with")),
+  ];
+}
+
+/** @param {CacheLine} line */
+function lineState({ state, error, lapsed }) {
+  if (error !== null) return [badge("bad", "down"), " ", muted(error)];
+  const [tone, word] = STATES[state ?? ""] ?? ["later", `changing (${state})`];
+  return lapsed ? badge("muted", `${word}, lease over`) : badge(tone, word);
+}
+
+/**
+ * It does not read the value: that would make a copy, and change what it shows.
+ * @type {import("../main.js").View}
+ */
+export function key(_, { name }) {
+  const draw = (/** @type {CacheInspection} */ one) => {
+    /** @type {parts.Column<CacheLine>[]} */
+    const columns = [
+      ["Node", (line) => [code(line.node), line.node === one.home && muted(" its home")]],
+      ["Copy", lineState],
+      ["Version", (line) => code(line.version ?? NONE), "figure"],
+      ["Lease left", (line) => duration(line.lease_ms), "figure"],
+    ];
+    const stored = facts([
+      ["version", code(one.version)],
+      ["size", bytes(one.bytes)],
+      ["expires in", expiry(one.ttl_ms)],
+      ["tags", tags(one.tags)],
+      ["requests that wait", one.waiting > 0 && count(one.waiting)],
+    ]);
+    return [
+      card("In the store", one.version === null ? note("The store has no such key.") : stored),
+      card(
+        "Copies",
+        table("Copies", columns, one.lines, (line) => line.node),
+      ),
+    ];
+  };
+  const title = [h("a", { href: href("cache") }, "Cache"), muted(" / "), code(name)];
+  return [heading(title), loaded(watch("cache/inspect", { name }), draw)];
+}

@@ -1,0 +1,80 @@
+// What the doctor has found.
+
+import { h } from "../dom.js";
+import { plural } from "../format.js";
+import { isStale, watch } from "../live.js";
+import { badge, card, code, loaded, muted, table } from "../parts.js";
+import { href } from "../place.js";
+
+/** @type {Record<string, import("../parts.js").Tone>} */
+const TONES = { healthy: "good", degraded: "wait", failed: "bad", pass: "good", warn: "wait", fail: "bad" };
+const WORST_FIRST = ["fail", "warn", "unknown", "pass", "skip"];
+
+/**
+ * It asks every node, and so is asked seldom. A token with a prefix may not see most of what it needs.
+ * @param {Caller} me
+ */
+const report = (me) => (me.prefixes ? null : watch("doctor/cluster/health", { every: 15_000 }));
+
+/** @param {string} word */
+const word = (word) => badge(TONES[word] ?? "muted", word);
+
+/**
+ * The doctor writes commands between backticks.
+ * @param {string} text
+ */
+const prose = (text) => text.split("`").map((part, at) => (at % 2 ? code(part) : part));
+
+/**
+ * One word, for the top of every view.
+ * @param {Caller} me
+ */
+export function verdict(me) {
+  const found = report(me);
+  if (!found?.data) return null;
+  return h("a.verdict", { href: href("") }, word(isStale(found) ? "unknown" : found.data.verdict));
+}
+
+/**
+ * The cause to mend first, and how.
+ * @param {Caller} me
+ */
+export function diagnosis(me) {
+  const found = report(me);
+  const draw = (/** @type {DoctorReport} */ { verdict, root_cause: cause, checks }) => {
+    const number = (/** @type {string} */ status) => checks.filter((check) => check.status === status).length;
+    const tally = `${plural(number("fail"), "failure")}, ${plural(number("warn"), "warning")}: see all`;
+    const passed = cause ? tally : `${plural(number("pass"), "check")} passed`;
+    const list = (/** @type {string} */ title, /** @type {string[]} */ lines) =>
+      lines.length > 0 && [h("dt", {}, title), lines.map((line) => h("dd", {}, prose(line)))];
+    const summary = cause ? prose(cause.summary) : "The doctor finds nothing wrong.";
+    return [
+      h("div.heading", {}, word(verdict), h("h2", {}, summary), h("a.aside", { href: href("nodes") }, passed)),
+      cause && h("dl", {}, list("Fix", [cause.fix]), list("Seen", cause.evidence), list("Effects", cause.effects)),
+    ];
+  };
+  return found && h("section.card.diagnosis", { class: TONES[found.data?.verdict ?? ""] }, loaded(found, draw));
+}
+
+/**
+ * All checks; those that have passed are folded away.
+ * @param {Caller} me
+ */
+export function checks(me) {
+  const found = report(me);
+  /** @type {import("../parts.js").Column<DoctorResult>[]} */
+  const columns = [
+    ["Result", (check) => word(check.status)],
+    ["Check", (check) => h("code.whole", {}, check.id)],
+    ["Finding", ({ summary, fix }) => [prose(summary), fix && h("div", {}, muted(["Fix: ", prose(fix)]))]],
+  ];
+  const list = (/** @type {DoctorResult[]} */ some) =>
+    some.length > 0 && table("Checks", columns, some, (check) => `${check.id} ${check.node}`);
+  const draw = (/** @type {DoctorReport} */ { checks }) => {
+    const all = checks.toSorted((a, b) => WORST_FIRST.indexOf(a.status) - WORST_FIRST.indexOf(b.status));
+    const fine = all.filter(({ status }) => status === "pass" || status === "skip");
+    const summary = h("summary", {}, `${plural(fine.length, "check")} passed, or do not apply`);
+    return [list(all.slice(0, all.length - fine.length)), h("details", {}, summary, list(fine))];
+  };
+  return found && card("The doctor's checks", loaded(found, draw));
+}

@@ -1,0 +1,134 @@
+// One job, and what can be done with it.
+
+import { button } from "../act.js";
+import { h } from "../dom.js";
+import { bytes, duration, plural } from "../format.js";
+import { ONCE, watch } from "../live.js";
+import { badge, card, code, facts, heading, JOB_TONES, loaded, muted, named, note } from "../parts.js";
+import { href } from "../place.js";
+
+/** @param {Job} job */
+export const payloadOf = (job) => job.payload ?? `(${bytes(job.payload_bytes)} that are no text)`;
+
+/** @param {Job} job */
+export const attempts = (job) => (job.max_attempts ? `${job.attempts}/${job.max_attempts}` : String(job.attempts));
+
+/**
+ * The acts on dead jobs. They name each job, so that none is taken that has died since.
+ * @param {Caller} me
+ * @param {string} name of the queue
+ * @param {string} what
+ * @param {string[]} ids
+ */
+export function deadActs(me, name, what, ids) {
+  const redrive = button(me, {
+    verb: "Redrive",
+    what,
+    effect: "A job that is redriven is ready again, with all its tries. Workers will run it.",
+    needs: "writer",
+    call: { route: "queue/dlq-redrive", name, body: { id: ids } },
+    done: (/** @type {{jobs: number}} */ { jobs }) => `${plural(jobs, "job")} redriven.`,
+  });
+  const remove = button(me, {
+    verb: "Delete",
+    what,
+    effect: "A job that is deleted is gone for good, with its payload and its errors.",
+    needs: "admin",
+    isHarmful: true,
+    call: { route: "queue/dlq-purge", name, body: { id: ids } },
+    done: (/** @type {{jobs: number}} */ { jobs }) => `${plural(jobs, "job")} deleted.`,
+  });
+  return [redrive, remove];
+}
+
+/**
+ * @param {Caller} me
+ * @param {string} name of the queue
+ * @param {Pick<JobStatus, "id" | "state" | "attempts">} job
+ */
+export function jobActs(me, name, { id, state, attempts }) {
+  if (state === "dead") return deadActs(me, name, `job ${id}`, [id]);
+  const run = button(me, {
+    verb: attempts ? "Retry now" : "Run now",
+    what: `job ${id}`,
+    effect: "It is ready at once, and no longer waits for its time.",
+    needs: "writer",
+    call: { route: "queue/job-run", name, query: { id } },
+    done: () => `Job ${id} is ready.`,
+  });
+  const cancel = button(me, {
+    verb: "Cancel",
+    what: `job ${id}`,
+    effect: "A job that waits is removed for good. The worker of a leased one is told when it next renews its lease.",
+    needs: "writer",
+    isHarmful: true,
+    call: { route: "queue/job-cancel", name, query: { id } },
+    answers: ["Keep the job", "Cancel the job"],
+    done: (/** @type {{action: string}} */ { action }) =>
+      action === "cancelled" ? `Job ${id} is cancelled.` : `Job ${id} still runs: its worker is asked to stop.`,
+  });
+  return [state === "delayed" && run, state !== "done" && state !== "cancelled" && cancel];
+}
+
+/**
+ * @param {JobStatus} one
+ * @param {JobStatus} whole the same job, with as much of its payload as has come
+ */
+function details(one, whole) {
+  const time = (/** @type {number | null | undefined} */ ms) => typeof ms === "number" && duration(ms);
+  const block = (/** @type {string} */ text) => h("pre", { tabindex: 0 }, text);
+  /** @type {(title: string, text?: string | null, base64?: string | null) => import("../dom.js").Content} */
+  const content = (title, text, base64) => {
+    if (typeof text === "string") return card(title, text ? block(text) : note("It is empty."));
+    return base64 && card(title, block(base64), muted("in base64"));
+  };
+  const [errors, headers] = [one.errors ?? [], Object.entries(one.headers ?? {})];
+  const summary = facts([
+    ["tries", one.attempts !== undefined && attempts(/** @type {Job} */ (one))],
+    ["consumer", one.consumer && code(one.consumer)],
+    ["pushed", one.age_ms !== undefined && `${duration(one.age_ms)} ago`],
+    ["due in", !one.waits_for_group && time(one.due_ms)],
+    ["leased for", time(one.leased_for_ms)],
+    ["lease left", time(one.expires_in_ms)],
+    ["dead for", time(one.died_ms_ago)],
+    ["ended", time(one.ended_ms_ago) && `${time(one.ended_ms_ago)} ago`],
+    ["time to live", time(one.ttl_left_ms)],
+    ["priority", one.priority?.toString()],
+    ["group", one.group && [code(one.group), one.waits_for_group && " (waits for its turn)"]],
+    ["progress", one.progress],
+    ["size", one.payload_bytes !== undefined && bytes(one.payload_bytes)],
+  ]);
+  const why = [one.cause && h("p.bad", {}, one.cause), errors.toReversed().map(block)];
+  const order = errors.length > 1 && muted("the latest error first");
+  return [
+    (one.cause || errors.length > 0) && card(one.cause ? "Why it died" : "Why it failed", why, order),
+    card("Job", summary.children.length ? summary : note("Only its id is remembered.")),
+    content("Result", one.result, one.result_base64),
+    content(whole.truncated ? "Beginning of the payload" : "Payload", whole.payload, whole.payload_base64),
+    headers.length > 0 && card("Headers", facts(headers.map(([name, value]) => [name, code(value)]))),
+  ];
+}
+
+/**
+ * @param {Caller} me
+ * @param {string} name of the queue
+ * @param {string} id
+ */
+export function job(me, name, id) {
+  const found = watch("queue/job-show", { name, query: { id } });
+  // Until an upgrade is finished, nodes know only the older route.
+  const isTooNew = found.problem?.code === "incompatible";
+  /** @type {import("../live.js").Live<JobStatus>} */
+  const shown = isTooNew ? /** @type {any} */ (watch("queue/peek", { name, query: { id } })) : found;
+  // A long payload is fetched once.
+  const all = found.data?.truncated && watch("queue/job-show", { name, query: { id, whole: true }, every: ONCE }).data;
+  const one = shown.data;
+  const back = named("queues", name, { state: one && one.attempts !== undefined ? one.state : null });
+  const title = [h("a", { href: href("queues") }, "Queues"), muted(" / "), back, muted(" / "), code(id)];
+  const beside = one && [
+    badge(JOB_TONES[one.state] ?? "muted", one.cancelling ? "being cancelled" : one.state),
+    h("div.aside", {}, jobActs(me, name, one)),
+  ];
+  const missing = h("section.card", {}, note("The queue has no such job: it is done, or was removed."));
+  return [heading(title, beside), loaded(shown, (data) => details(data, all || data), missing)];
+}

@@ -1,0 +1,107 @@
+// The nodes of each role, their leaders, and what has happened to them.
+
+import { button } from "../act.js";
+import { h } from "../dom.js";
+import { clock, count, NONE } from "../format.js";
+import { watch } from "../live.js";
+import * as parts from "../parts.js";
+import { checks } from "./doctor.js";
+
+const { badge, card, code, heading, loaded, muted, note, table } = parts;
+
+/** Each of these calls asks several nodes. */
+const EVERY = { every: 4_000 };
+const TITLES = { lock: "Lock nodes", queue: "Queue nodes", cache: "Cache nodes" };
+
+/** All nodes, for views that are about something else. */
+export const knownNodes = () => watch("cluster/status", { every: 15_000 }).data?.items;
+
+/**
+ * A note if the cluster has no node of this role, which is no outage.
+ * @param {string} role
+ */
+export function lacking(role) {
+  const isLacking = knownNodes()?.every((node) => node.role !== role && node.role !== null);
+  return isLacking ? note(`This cluster has no ${role} nodes.`) : null;
+}
+
+/**
+ * @param {Caller} me
+ * @param {NodeStatus["role"]} role
+ * @param {NodeStatus[]} all
+ */
+function group(me, role, all) {
+  // Nodes that keep their data in Redis have no Raft, and refuse this.
+  const peers = (role && watch("raft/peers", { query: { role }, ...EVERY }).data?.items) || [];
+  const peer = (/** @type {NodeStatus} */ one) => peers.find(({ node }) => one.reachable && node === one.node);
+  const state = (/** @type {NodeStatus} */ one) => [
+    badge(one.state === "serving" ? "good" : one.reachable ? "wait" : "bad", one.state),
+    one.problems.map((problem) => h("div.bad", {}, problem)),
+  ];
+  const part = (/** @type {NodeStatus} */ one) => {
+    const word = peer(one)?.state;
+    return word === "leader" && one.state === "serving" ? badge("held", word) : muted(word ?? NONE);
+  };
+  const transfer = (/** @type {NodeStatus} */ one) => {
+    const name = one.node;
+    if (me.prefixes || !name || peer(one)?.state !== "follower") return null;
+    return button(me, {
+      verb: "Give the lead",
+      what: `to ${name}`,
+      effect: `It becomes the leader of the ${role} nodes. Requests wait for a moment; locks and jobs stay as they are.`,
+      needs: "admin",
+      call: { route: "raft/transfer", name, query: { role } },
+      done: () => `${name} leads.`,
+    });
+  };
+  /** @type {parts.Column<NodeStatus>[]} */
+  const columns = [
+    ["Node", (one) => code(one.node ?? NONE)],
+    ["Address", (one) => code(one.address)],
+    ["State", state],
+    ["Raft", part],
+    ["Entries behind", (one) => count(peer(one)?.lag), "figure"],
+    ["Version", (one) => code(one.version ?? NONE)],
+    ["Acts", transfer, "acts"],
+  ];
+  const title = role ? TITLES[role] : "Nodes that have never answered";
+  return card(
+    title,
+    h(
+      "div.even",
+      {},
+      table(title, columns, all, (one) => one.address),
+    ),
+  );
+}
+
+function events() {
+  const fields = (/** @type {NodeEvent} */ event) =>
+    Object.entries(event.fields)
+      .filter(([name]) => name !== "event" && name !== "request")
+      .map(([name, value]) => `${name}=${value}`)
+      .join(" ");
+  /** @type {parts.Column<NodeEvent>[]} */
+  const columns = [
+    ["When", (event) => h("span.whole", {}, clock(event.at_ms))],
+    ["Node", (event) => h("code.whole", {}, event.node)],
+    ["Event", (event) => badge(event.level === "info" ? "muted" : "wait", event.event)],
+    ["Message", (event) => [event.message, " ", muted(code(fields(event)))]],
+  ];
+  const draw = (/** @type {Routes["events"]} */ { items }) =>
+    items.length ? table("Events", columns, items.toReversed(), (one) => `${one.node} ${one.seq}`) : note("None yet.");
+  return card("Latest events", loaded(watch("events", { query: { lines: 15 }, every: 10_000 }), draw));
+}
+
+/** @param {Caller} me */
+export function nodes(me) {
+  const draw = (/** @type {Routes["cluster/status"]} */ { items }) =>
+    [...new Set(items.map((one) => one.role))].map((role) =>
+      group(
+        me,
+        role,
+        items.filter((one) => one.role === role),
+      ),
+    );
+  return [heading("Nodes"), loaded(watch("cluster/status", EVERY), draw), checks(me), !me.prefixes && events()];
+}

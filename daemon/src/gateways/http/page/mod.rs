@@ -1,0 +1,16 @@
+//! The page for browsers: its files, which are in `daemon/page`, and the routes that were made for it.
+
+mod files;
+mod history;
+mod overview;
+mod sampler;
+mod whoami;
+
+pub(super) use self::files::file;
+pub(crate) use self::sampler::Sampler;
+use super::route::Endpoint;
+
+/// The routes.
+pub(super) fn endpoints() -> [Endpoint; 3] {
+    [whoami::endpoint(), overview::endpoint(), overview::history_endpoint()]
+}

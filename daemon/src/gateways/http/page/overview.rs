@@ -1,0 +1,188 @@
+//! All queues at a glance, and their history. Both come from the [`super::Sampler`], and ask no other node.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use dsync_core::name::Name;
+use dsync_core::queue::Stats;
+use dsync_ops::queue::Counts;
+use dsync_ops::view::View;
+use dsync_ops::{Answer, Backend as _, Error, Parameters, Result, Route, human, word_parameters};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::history::{Point, Selection};
+use super::sampler::Found;
+use crate::gateways::http::context::Context;
+use crate::gateways::http::reply::Reply;
+use crate::gateways::http::route::Endpoint;
+
+/// Maximum number of queues in an answer.
+const LISTED_MAX: u32 = 100;
+/// How far back the trend of a queue goes.
+const TREND_MS: u64 = 300_000;
+
+/// Sum up all queues, and list them with the worst first; the counts are a few seconds old
+#[derive(Parameters)]
+struct Overview {
+    /// Only names that have this text; upper and lower case are the same
+    contains: Option<String>,
+    /// Which queues come first
+    #[param(default = "name")]
+    sort: Order,
+    /// Number of queues to leave out at the beginning
+    #[param(default = "0")]
+    skip: u32,
+    /// Maximum number of queues, up to 100
+    #[param(default = "50")]
+    limit: u32,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Order {
+    Name,
+    Ready,
+    Leased,
+    Delayed,
+    Dead,
+    Oldest,
+}
+
+word_parameters!(Order);
+
+/// The queues that the caller may see and has asked for.
+#[derive(Serialize, JsonSchema)]
+struct QueueOverview {
+    /// Time since they were counted; `null`: the first count is under way, so ask again.
+    age_ms: Option<u64>,
+    /// Their number.
+    queues: usize,
+    /// Their ready jobs.
+    ready: u64,
+    /// Their leased jobs.
+    leased: u64,
+    /// Their delayed jobs.
+    delayed: u64,
+    /// Their dead letters.
+    dead: u64,
+    items: Vec<QueueTrend>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct QueueTrend {
+    #[serde(flatten)]
+    counts: Counts,
+    /// Its ready jobs at each count of the last five minutes, the earliest first.
+    trend: Vec<u64>,
+}
+
+impl Answer for QueueOverview {
+    const KIND: &'static str = "QueueOverview";
+
+    fn view(&self) -> View {
+        self.document().into()
+    }
+}
+
+pub(super) fn endpoint() -> Endpoint {
+    Endpoint::new::<Overview>(
+        Route::get("/v1/queue/overview"),
+        |to| to.document::<QueueOverview>(200),
+        |context| Box::pin(overview(context)),
+    )
+}
+
+async fn overview(context: Context) -> Result<Reply> {
+    let (wanted, node): (Overview, _) = (context.parameters()?, &context.backend.node);
+    let read = |found: &Found, now_ms| wanted.answer(found, node.prefixes(), now_ms);
+    Ok(context.reply(&context.sampler.read(node, read).await?))
+}
+
+impl Overview {
+    fn answer(
+        &self,
+        Found { history, fault }: &Found,
+        prefixes: Option<&[String]>,
+        now_ms: u64,
+    ) -> Result<QueueOverview> {
+        if let Some(fault) = fault {
+            return Err(Error::from(fault.clone()));
+        }
+        let mut queues = Selection::Within(prefixes).among(&history.queues, |stats| &stats.queue);
+        if let Some(text) = self.contains.as_deref().map(str::to_lowercase) {
+            queues.retain(|stats| stats.queue.as_str().to_lowercase().contains(&text));
+        }
+        queues.sort_by_key(|stats| Reverse(self.sort.weight(stats)));
+        let item = |stats: &&Stats| {
+            let points = history.points(Selection::One(&stats.queue), now_ms, TREND_MS);
+            let trend = points.iter().map(|point| point.ready).collect();
+            QueueTrend { counts: Counts::of(stats), trend }
+        };
+        let sum = |of: Order| queues.iter().map(|stats| of.weight(stats)).sum();
+        let count = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);
+        let listed = queues.iter().skip(count(self.skip)).take(count(self.limit.min(LISTED_MAX)));
+        Ok(QueueOverview {
+            age_ms: history.at_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),
+            queues: queues.len(),
+            ready: sum(Order::Ready),
+            leased: sum(Order::Leased),
+            delayed: sum(Order::Delayed),
+            dead: sum(Order::Dead),
+            items: listed.map(item).collect(),
+        })
+    }
+}
+
+impl Order {
+    fn weight(self, stats: &Stats) -> u64 {
+        match self {
+            Self::Name => 0,
+            Self::Ready => stats.ready,
+            Self::Leased => stats.leased,
+            Self::Delayed => stats.delayed,
+            Self::Dead => stats.dead,
+            Self::Oldest => stats.oldest_ms.unwrap_or_default(),
+        }
+    }
+}
+
+/// Show how many jobs were pushed, done and ready, step by step since this node was first asked
+#[derive(Parameters)]
+struct Past {
+    /// Name of the queue [default: the sum of all]
+    queue: Option<Name>,
+    /// How far back; an hour is kept
+    #[param(default = "1h")]
+    span: Duration,
+}
+
+/// Steps of a few seconds, the earliest first. Those in which the queues did not answer are missing.
+#[derive(Serialize, JsonSchema)]
+struct QueueHistory {
+    items: Vec<Point>,
+}
+
+impl Answer for QueueHistory {
+    const KIND: &'static str = "QueueHistory";
+
+    fn view(&self) -> View {
+        self.document().into()
+    }
+}
+
+pub(super) fn history_endpoint() -> Endpoint {
+    Endpoint::new::<Past>(
+        Route::get("/v1/queue/history"),
+        |to| to.document::<QueueHistory>(200),
+        |context| Box::pin(history(context)),
+    )
+}
+
+async fn history(context: Context) -> Result<Reply> {
+    let (Past { queue, span }, node) = (context.parameters()?, &context.backend.node);
+    context.backend.check_names(queue.iter().map(Name::as_str).collect())?;
+    let of = queue.as_ref().map_or(Selection::Within(node.prefixes()), Selection::One);
+    let read = |found: &Found, now_ms| found.history.points(of, now_ms, human::millis(span));
+    Ok(context.reply(&QueueHistory { items: context.sampler.read(node, read).await }))
+}

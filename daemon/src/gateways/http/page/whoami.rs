@@ -1,0 +1,51 @@
+//! What a caller may do, so that the page offers nothing that would be refused.
+
+use dsync_ops::view::View;
+use dsync_ops::{Answer, Parameters, Route};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::gateways::http::context::Context;
+use crate::gateways::http::route::Endpoint;
+
+/// Show what the token of this request may do
+#[derive(Parameters)]
+struct WhoAmI;
+
+/// The caller, as the node sees it.
+#[derive(Serialize, JsonSchema)]
+struct Caller {
+    /// The name of its token; `null` if the cluster has no secret, so that anybody may do anything.
+    token: Option<String>,
+    /// `reader`, `writer` or `admin`.
+    role: &'static str,
+    /// It may only use names that begin with one of these texts; `null`: all names.
+    prefixes: Option<Vec<String>>,
+}
+
+impl Answer for Caller {
+    const KIND: &'static str = "Caller";
+
+    fn view(&self) -> View {
+        self.document().into()
+    }
+}
+
+pub(super) fn endpoint() -> Endpoint {
+    Endpoint::new::<WhoAmI>(
+        Route::get("/v1/whoami"),
+        |to| to.document::<Caller>(200),
+        |context| Box::pin(std::future::ready(Ok(context.reply(&caller(&context))))),
+    )
+}
+
+fn caller(context: &Context) -> Caller {
+    let node = &context.backend.node;
+    let admission = &node.access.caller().admission;
+    let name = admission.who.strip_prefix("token ").unwrap_or(&admission.who);
+    Caller {
+        token: (!node.authenticator.is_open()).then(|| name.to_owned()),
+        role: admission.right.as_str(),
+        prefixes: node.prefixes().map(<[String]>::to_vec),
+    }
+}

@@ -1,0 +1,127 @@
+//! Dead letters, grouped by why they died.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use dsync_core::name::Name;
+use dsync_core::queue::{JobView, State};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::queue::search::look_through;
+use crate::view::View;
+use crate::{Answer, Backend, Operation, Parameters, Result, Route};
+
+/// A longer word is no code of an error, but an id.
+const CODE_MAX: usize = 10;
+
+/// Group up to 1 000 dead letters by their last error, oldest first
+#[derive(Debug, Parameters)]
+pub struct Errors {
+    /// Name of the queue
+    #[param(path)]
+    queue: Name,
+    /// Number of dead letters to leave out at the beginning
+    #[param(default = "0")]
+    skip: u32,
+}
+
+impl Operation for Errors {
+    const ROUTE: Route =
+        Route::get("/v1/queue/dlq-errors/{name}").alias("/v1/queue/dlq/errors/{name}");
+    type Answer = QueueErrorList;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueErrorList> {
+        let mut groups = BTreeMap::<String, Vec<String>>::new();
+        let look = |job: &JobView| {
+            let last = job.errors.last().filter(|error| !error.trim().is_empty());
+            let error = gist(last.or(job.cause.as_ref()).map_or("", String::as_str));
+            groups.entry(without_numbers(&error)).or_default().push(job.id.to_string());
+            true
+        };
+        let next = look_through(backend, (&self.queue, State::Dead), self.skip, look).await?;
+        let mut items: Vec<_> =
+            groups.into_iter().map(|(error, ids)| QueueErrorGroup { error, ids }).collect();
+        items.sort_by_key(|group| Reverse(group.ids.len()));
+        Ok(QueueErrorList { items, queue: self.queue.into(), next })
+    }
+}
+
+/// The line that tells most. Frames of a stack are indented, so that is the last line of Python and of a command's
+/// output, the first one of Node, and the last cause of Java. A text without such a line is taken whole.
+fn gist(error: &str) -> String {
+    let error = without_colours(error);
+    let tells = |line: &&str| !line.starts_with([' ', '\t']) && line.contains(char::is_alphabetic);
+    let line = error.lines().rfind(tells).unwrap_or(&error);
+    line.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn without_colours(text: &str) -> String {
+    let mut parts = text.split("\x1b[");
+    let first = parts.next().into_iter();
+    first.chain(parts.map(|part| part.split_once('m').map_or(part, |(_, rest)| rest))).collect()
+}
+
+/// The error with `#` for each word that has a digit, as these differ from job to job. Statuses such as 404 or 550
+/// stay, and so do names and codes such as S3 or ORA-00942.
+fn without_numbers(error: &str) -> String {
+    let is_status =
+        |word: &str| word.len() == 3 && word.parse().is_ok_and(|n: u16| (400..600).contains(&n));
+    let is_code =
+        |word: &str| word.len() <= CODE_MAX && word.starts_with(|c: char| c.is_ascii_uppercase());
+    let is_gap = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
+    let mut text = String::new();
+    for part in error.split_inclusive(is_gap) {
+        let word = part.trim_end_matches(is_gap);
+        let varies =
+            word.contains(|c: char| c.is_ascii_digit()) && !is_status(word) && !is_code(word);
+        text.push_str(if varies { "#" } else { word });
+        text.push_str(part.strip_prefix(word).unwrap_or_default());
+    }
+    text
+}
+
+/// Dead letters by their error, the most frequent one first.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueErrorList {
+    items: Vec<QueueErrorGroup>,
+    /// Name of the queue.
+    queue: String,
+    /// If not all dead letters were looked at: ask again with this as `skip`.
+    next: Option<u32>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct QueueErrorGroup {
+    /// The main line of their last error, or else their cause; `#` stands for a number or an id.
+    error: String,
+    /// The dead letters, as `dlq-redrive` takes them.
+    ids: Vec<String>,
+}
+
+impl Answer for QueueErrorList {
+    const KIND: &'static str = "QueueErrorList";
+
+    fn view(&self) -> View {
+        self.document().into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_many_languages_are_told_by_what_they_have_in_common() {
+        for (error, group) in [
+            ("Traceback:\n  File \"a.py\", line 1\nKeyError: order 17\n", "KeyError: order #"),
+            ("Error: card declined\n    at pay (shop.js:7:3)", "Error: card declined"),
+            ("Failed: 9f3c-77\n\tat A.b\nCaused by: Timeout\n\t... 3 more", "Caused by: Timeout"),
+            ("{\n  \"status\": 503\n}", "{ \"status\": 503 }"),
+            ("\x1b[31mError\x1b[0m: S3 took 2500ms", "Error: S3 took #"),
+            ("订单17不存在", "订单#不存在"),
+        ] {
+            assert_eq!(without_numbers(&gist(error)), group);
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Finds jobs by a text. There is no index, so one request looks at a bounded number of them.
+
+use dsync_core::name::Name;
+use dsync_core::queue::{JobView, State};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::peek::{JobSummary, Peek, StateArg};
+use super::service::get;
+use crate::view::View;
+use crate::{Answer, Backend, Operation, Parameters, Result, Route};
+
+/// Jobs that one request looks at.
+const LOOKED_AT: u32 = 1_000;
+/// Jobs in one request to the queue.
+const PAGE: u32 = 100;
+/// Maximum number of matches in an answer.
+const MATCHES: usize = 50;
+
+/// Shows `look` up to 1 000 jobs in a state, while it returns true. Returns where to go on, if jobs may remain.
+pub(super) async fn look_through(
+    backend: &dyn Backend,
+    (queue, state): (&Name, State),
+    mut skip: u32,
+    mut look: impl FnMut(&JobView) -> bool + Send,
+) -> Result<Option<u32>> {
+    let end = skip.saturating_add(LOOKED_AT);
+    while skip < end {
+        let (jobs, more) = Peek::page(backend, queue, state, skip, PAGE.min(end - skip)).await?;
+        if jobs.is_empty() {
+            // An empty state is not the same as a missing queue.
+            return get(backend, queue).await.map(|_| None);
+        }
+        for job in &jobs {
+            if !look(job) {
+                return Ok(Some(skip));
+            }
+            skip += 1;
+        }
+        if !more {
+            return Ok(None);
+        }
+    }
+    Ok(Some(skip))
+}
+
+/// Find jobs by a text in their id, errors, headers, consumer, or the first 4 KiB of their payload
+#[derive(Debug, Parameters)]
+pub struct Search {
+    /// Name of the queue
+    #[param(path)]
+    queue: Name,
+    /// The text; upper and lower case are the same
+    contains: String,
+    /// Which jobs
+    #[param(default = "ready")]
+    state: StateArg,
+    /// Where to begin: the `next` of the previous answer
+    #[param(default = "0")]
+    skip: u32,
+}
+
+impl Operation for Search {
+    const ROUTE: Route = Route::get("/v1/queue/search/{name}");
+    type Answer = QueueJobMatches;
+
+    async fn run(self, backend: &dyn Backend) -> Result<QueueJobMatches> {
+        let texts = [self.contains.to_lowercase(), escaped(&self.contains).to_lowercase()];
+        let mut items = Vec::new();
+        let look = |job: &JobView| {
+            let has_room = items.len() < MATCHES;
+            if has_room && mentions(job, &texts) {
+                items.push(JobSummary::of(job));
+            }
+            has_room
+        };
+        let next = look_through(backend, (&self.queue, self.state.into()), self.skip, look).await?;
+        Ok(QueueJobMatches { items, queue: self.queue.into(), next })
+    }
+}
+
+/// The text as it stands in JSON that is kept to ASCII, as Python writes it.
+fn escaped(text: &str) -> String {
+    let unit = |unit: u16| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
+        Ok(_) | Err(_) => format!("\\u{unit:04x}"),
+    };
+    text.encode_utf16().map(unit).collect()
+}
+
+/// Whether it has one of the texts, which are in lower case.
+fn mentions(job: &JobView, texts: &[String]) -> bool {
+    let payload = String::from_utf8_lossy(&job.payload);
+    let headers = job.headers.iter().flat_map(|(name, value)| [name, value]);
+    let notes = job.errors.iter().chain(&job.cause).chain(headers).map(String::as_str);
+    let consumer = job.consumer.iter().map(Name::as_str);
+    let mut all = [job.id.as_str(), &payload].into_iter().chain(notes).chain(consumer);
+    all.any(|one| {
+        let one = one.to_lowercase();
+        texts.iter().any(|text| one.contains(text))
+    })
+}
+
+/// Up to 50 matches among up to 1 000 jobs.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct QueueJobMatches {
+    items: Vec<JobSummary>,
+    /// Name of the queue.
+    queue: String,
+    /// If not all jobs were looked at: ask again with this as `skip`.
+    next: Option<u32>,
+}
+
+impl Answer for QueueJobMatches {
+    const KIND: &'static str = "QueueJobMatches";
+
+    fn view(&self) -> View {
+        self.document().into()
+    }
+}
