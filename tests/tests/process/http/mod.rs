@@ -13,6 +13,7 @@ mod limited;
 mod lock_waits;
 mod locks;
 mod nodes;
+mod page;
 mod probes;
 mod proxies;
 mod python;
