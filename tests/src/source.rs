@@ -24,7 +24,7 @@ pub fn root() -> PathBuf {
 pub fn sources() -> Vec<Source> {
     let root = root();
     let mut paths = Vec::new();
-    for folder in ["cli", "daemon", "shared", "tests"] {
+    for folder in ["cli", "daemon", "examples", "shared", "tests"] {
         collect(&root.join(folder), &mut paths);
     }
     paths.sort();

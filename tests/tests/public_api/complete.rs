@@ -36,7 +36,7 @@ fn nobody_needs_what_is_hidden() {
     let (shown, hidden) = modules(root);
     for Source { path, code, .. } in &sources {
         if path.starts_with(PROGRAM) && !path.ends_with("complete.rs")
-            || path.contains("/examples/") && path.starts_with("shared/rpc")
+            || path.starts_with("examples/")
         {
             assert!(!code.contains("dsync_core"), "{path} names dsync_core");
             for module in &hidden {
