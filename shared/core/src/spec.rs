@@ -21,7 +21,7 @@ pub struct Spec {
     /// Whether a client may send it again after a lost answer.
     pub idempotency: Idempotency,
     /// The first format whose nodes can read it. A new request has [`Format::LATEST`], written as a
-    /// number, if that format is not released yet.
+    /// number, unless that format is closed (`docs/formats.md`).
     pub since: Format,
     /// It leaves a line in the audit log.
     pub is_audited: bool,

@@ -1,47 +1,52 @@
 //! Nodes of a cache that write to their backing store.
 
 use dsync_core::cache::command::{
-    Command, CommandResult, Query, QueryResult, StoreRequest, WritePayload, Writer,
+    Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest, WritePayload, Writer,
 };
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
 use dsync_core::format::Format;
 
-use super::covered::{Covered, variants};
+use super::covered::{Covered, THIRD, variants};
 use super::record::Source;
 use crate::cache::Random;
 use crate::cache::random::Now;
 
 variants! {
-    Command { Write Fence Replace TakeOver; never: Evict SetPolicy Claim RenewLoad Invalidating ClearFence }
-    CommandResult { Written Fenced Full Is; never: NoRoom Evicted Claimed }
+    Command { Write Fence Replace TakeOver, since_3: Evict SetPolicy Claim RenewLoad Invalidating ClearFence }
+    CommandResult { Written Fenced Full Is, since_3: NoRoom Evicted Claimed }
     Writer { Holder Home }
     WritePayload { Apply Put }
-    Action { Set Delete Increment; never: Edit }
+    Action { Set Delete Increment, since_3: Edit }
     Condition { Always Absent Present Version }
-    // `Full` is what a node makes of `CommandResult::Full`.
-    Outcome { Set Deleted Number Unmet NotANumber Overflow; never: Full StaleFence Superseded NoRoom }
+    // `Full` and `NoRoom` are what a node makes of a `CommandResult`.
+    Outcome { Set Deleted Number Unmet NotANumber Overflow, since_3: StaleFence Superseded; never: Full NoRoom }
 }
 
 /// What they ask, and what came of it.
 #[derive(Debug)]
 pub struct Values {
     random: Random,
+    format: Format,
     covered: Covered,
 }
 
 impl Source for Values {
     type Machine = BackingMachine;
 
-    fn new(seed: u64, _: Format) -> Self {
-        Self { random: Random::new(seed), covered: Covered::default() }
+    fn new(seed: u64, format: Format) -> Self {
+        Self { random: Random::new(seed), format, covered: Covered::default() }
     }
 
     fn batch(&mut self, machine: &BackingMachine) -> Batch {
         let now = Now { epoch: machine.view().epoch, serving: machine.serving() };
         let mut commands = Vec::new();
         while self.random.chance(60) {
-            if let StoreRequest::Do(command) = self.random.ask(now, |key| version(machine, key)) {
+            let is_new = self.format >= THIRD && self.random.chance(50);
+            let ask = if is_new { Random::ask_later } else { Random::ask };
+            if let StoreRequest::Do(command) =
+                ask(&mut self.random, now, |key: &Key| version(machine, key))
+            {
                 commands.push(command);
             }
         }
@@ -54,6 +59,7 @@ impl Source for Values {
         for (command, done) in batch.commands.iter().zip(done) {
             self.covered.saw(command);
             self.covered.saw(done);
+            self.random.hear(&StoreRequest::Do(command.clone()), &StoreReply::Done(done.clone()));
             if let CommandResult::Written { outcome: Some(outcome), .. } = done {
                 self.covered.saw(outcome);
             }
@@ -70,13 +76,13 @@ impl Source for Values {
     fn missing(&self) -> Vec<&'static str> {
         let covered = &self.covered;
         [
-            covered.missing::<Command>(),
-            covered.missing::<CommandResult>(),
-            covered.missing::<Writer>(),
-            covered.missing::<WritePayload>(),
-            covered.missing::<Action>(),
-            covered.missing::<Condition>(),
-            covered.missing::<Outcome>(),
+            covered.missing::<Command>(self.format),
+            covered.missing::<CommandResult>(self.format),
+            covered.missing::<Writer>(self.format),
+            covered.missing::<WritePayload>(self.format),
+            covered.missing::<Action>(self.format),
+            covered.missing::<Condition>(self.format),
+            covered.missing::<Outcome>(self.format),
         ]
         .concat()
     }

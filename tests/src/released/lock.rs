@@ -1,6 +1,7 @@
 //! Clients of a few locks: sessions that are kept alive or not, and requests that react to the answers.
 
 mod takes;
+mod third;
 
 use std::collections::BTreeSet;
 
@@ -14,14 +15,14 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use self::takes::Taker;
-use super::covered::{Covered, variants};
+use super::covered::{Covered, THIRD, variants};
 use super::record::Source;
 
 variants! {
     Command {
         OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease
-        Acknowledge RaiseToken Take;
-        never: TakeAndKeep ReleaseLevel RenewLevel CloseLater AcquireWith TakeInSession // since format 3
+        Acknowledge RaiseToken Take,
+        since_3: TakeAndKeep ReleaseLevel RenewLevel CloseLater AcquireWith TakeInSession
     }
     Outcome {
         SessionOpened SessionClosed Granted Queued WouldBlock Timeout Deadlock Wounded Cancelled
@@ -171,11 +172,11 @@ impl Source for Locks {
     fn missing(&self) -> Vec<&'static str> {
         let covered = &self.covered;
         [
-            covered.missing::<Command>(),
-            covered.missing::<Outcome>(),
-            covered.missing::<EventKind>(),
-            covered.missing::<Mode>(),
-            covered.missing::<Policy>(),
+            covered.missing::<Command>(self.format),
+            covered.missing::<Outcome>(self.format),
+            covered.missing::<EventKind>(self.format),
+            covered.missing::<Mode>(self.format),
+            covered.missing::<Policy>(self.format),
             covered.missing_of(&[ENTERED, PASSED_ON, BROUGHT]),
         ]
         .concat()
@@ -255,6 +256,8 @@ impl Locks {
             45..=49 => (self.detached(), self.about_the_past()),
             _ => self.of_a_program(),
         };
+        let is_new = self.format >= THIRD && self.chance(50);
+        let (key, command) = if is_new { self.in_format_3(key, command) } else { (key, command) };
         // Now and then a client says that it awaits nothing but its last requests.
         let awaits = matches!(key, RequestKey::Session { .. }) && self.chance(15);
         let first_outstanding = if awaits { seq.saturating_sub(12) } else { 0 };

@@ -16,5 +16,5 @@ pub mod replay;
 
 pub use machine::Machine;
 pub use record::{Source, record};
-pub use recording::{Recording, releases};
+pub use recording::{Recording, recorded, releases};
 pub use replay::replay;

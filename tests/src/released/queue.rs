@@ -7,25 +7,27 @@ use dsync_core::queue::{
     WITH_ONCE,
 };
 
-use super::covered::{Covered, variants};
+use super::covered::{Covered, THIRD, variants};
 use super::record::Source;
 use crate::queue::Random;
 
 variants! {
     Command {
         Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack
-        Delete Once;
-        never: Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock
+        Delete Once,
+        since_3: Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock
     }
     // `LimitReached` takes ten thousand queues.
-    Outcome { Pushed Popped Settled Set Moved Invalid; never: LimitReached JobChanged Swapped }
-    Pushed { Created Duplicate Refused; never: Replaced Follows StaleFence }
+    Outcome { Pushed Popped Settled Set Moved Invalid, since_3: JobChanged Swapped; never: LimitReached }
+    Pushed { Created Duplicate Refused, since_3: Replaced Follows StaleFence }
     State { Ready Delayed Leased Dead Done }
     Settled { Done Dead Stale }
 }
 
 /// How many requests back one is repeated, at most.
 const SENT: u64 = 40;
+/// The time of day at the beginning of cluster time, about.
+const EPOCH_MS: u64 = 1_800_000_000_000;
 
 /// What they do to each queue, and what came of it.
 #[derive(Debug)]
@@ -58,7 +60,7 @@ impl Source for Jobs {
         Self { queues, seed: seed + 3, format, sent: Vec::new(), covered: Covered::default() }
     }
 
-    fn batch(&mut self, _: &QueueMachine) -> Batch {
+    fn batch(&mut self, machine: &QueueMachine) -> Batch {
         let mut requests = Vec::new();
         for Users { queue, random, taken } in &mut self.queues {
             let request = |command| Request { queue: queue.clone(), command };
@@ -68,7 +70,14 @@ impl Source for Jobs {
             if random.chance(60) {
                 continue;
             }
-            let mut commands = random.commands();
+            let mut commands = if self.format < THIRD {
+                random.commands()
+            } else if random.chance(4) {
+                let offset_ms = (EPOCH_MS + random.below(2_000)).cast_signed();
+                vec![Command::SetClock { offset_ms }]
+            } else {
+                random.commands_with_options(EPOCH_MS + machine.now_ms())
+            };
             // Few ids are in use: once all of them are known, little happens.
             if random.below(60) == 0 {
                 commands.push(Command::Delete);
@@ -114,11 +123,11 @@ impl Source for Jobs {
     fn missing(&self) -> Vec<&'static str> {
         let covered = &self.covered;
         [
-            covered.missing::<Command>(),
-            covered.missing::<Outcome>(),
-            covered.missing::<Pushed>(),
-            covered.missing::<State>(),
-            covered.missing::<Settled>(),
+            covered.missing::<Command>(self.format),
+            covered.missing::<Outcome>(self.format),
+            covered.missing::<Pushed>(self.format),
+            covered.missing::<State>(self.format),
+            covered.missing::<Settled>(self.format),
         ]
         .concat()
     }

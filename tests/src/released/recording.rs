@@ -101,8 +101,13 @@ pub fn folder() -> PathBuf {
     source::root().join("tests/released")
 }
 
-/// The folders of all releases, at least one.
+/// The folders of all releases, which have their data too.
 pub fn releases() -> Vec<PathBuf> {
+    recorded().into_iter().filter(|folder| folder.join("facts.json").exists()).collect()
+}
+
+/// The folders with logs, at least one: those of releases, and of a format that is closed.
+pub fn recorded() -> Vec<PathBuf> {
     let entries = fs::read_dir(folder()).expect("tests/released is there");
     let paths = entries.map(|entry| entry.expect("a folder can be listed").path());
     let mut releases: Vec<PathBuf> = paths.filter(|path| path.is_dir()).collect();

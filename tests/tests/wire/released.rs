@@ -12,11 +12,11 @@ use dsync_core::format::Format;
 use dsync_core::lock::{Applied, Batch, LockMachine, LogPosition, Settings};
 use dsync_core::queue::QueueMachine;
 use dsync_tests::released::recording::Input;
-use dsync_tests::released::{Machine, Recording, releases, replay};
+use dsync_tests::released::{Machine, Recording, recorded, releases, replay};
 
 /// Every log of that machine, in one go and restored from snapshots on the way.
 fn same<M: Machine>() {
-    for release in releases() {
+    for release in recorded() {
         let log = Recording::read(&release, M::NAME);
         for restored in [false, true] {
             if let Err(difference) = replay::<M>(&log, restored) {

@@ -36,11 +36,11 @@ fn all() -> Vec<Kind> {
         let request = Request { key: RequestKey::Detached(1), first_outstanding: 0, command };
         kind(name, &LockRequest::Do(request))
     });
-    // A queue command is recorded once its format is released. So a new one needs no line, and shows up here if it
+    // A queue command is recorded once its format is closed. So a new one needs no line, and shows up here if it
     // claims an earlier format.
     let released = golden_queue::commands_all()
         .into_iter()
-        .filter(|command| command.spec().since < Format::LATEST);
+        .filter(|command| command.spec().since <= Format(3));
     let leasing = golden_queue::commands_all().into_iter().find_map(|mut command| {
         let Command::Pop { ack, .. } = &mut command else { return None };
         *ack = false;

@@ -70,7 +70,12 @@ impl Locks {
 
     /// Remembers a command that holds its locks, or waits for them.
     pub(super) fn took(&mut self, request: &Request, outcome: &Outcome) {
-        let Command::Take { wants, line, .. } = &request.command else { return };
+        let (Command::Take { wants, line, .. }
+        | Command::TakeAndKeep { wants, line, .. }
+        | Command::TakeInSession { wants, line, .. }) = &request.command
+        else {
+            return;
+        };
         let (Outcome::Taken { session, .. } | Outcome::Waits { session, .. }) = outcome else {
             return;
         };
