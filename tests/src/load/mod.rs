@@ -1,5 +1,6 @@
 //! Clients that use locks and write down what they see, over any network.
 
+mod clients;
 pub mod holdings;
 mod leftovers;
 pub mod library;
@@ -9,6 +10,7 @@ mod session;
 mod watch;
 mod worker;
 
+pub use clients::Load;
 pub use leftovers::left;
 pub use locks::{SessionEnded, WaitMode};
 pub use mix::Mix;

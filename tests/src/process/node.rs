@@ -40,6 +40,8 @@ pub struct Node {
     pub ulimit: Option<String>,
     /// The user whom it runs as, if that is not the test's own.
     pub user: Option<u32>,
+    /// Its `dsd`, if that is not the one under test.
+    pub program: Option<PathBuf>,
     child: Option<Child>,
     starts: u32,
 }
@@ -78,6 +80,7 @@ impl Node {
             role: Role::Lock,
             ulimit: None,
             user: None,
+            program: None,
             child: None,
             starts: 0,
         }
@@ -95,16 +98,17 @@ impl Node {
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
         let log = log.expect("the log file can be opened");
         // By its descriptor: the folders above the program may be closed to another user.
-        let program = File::open(binaries::dsd()).expect("the program can be read");
+        let dsd = self.program.clone().unwrap_or_else(binaries::dsd);
+        let program = File::open(&dsd).expect("the program can be read");
         let mut command = match &self.ulimit {
             None if self.user.is_some() => {
                 Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()))
             }
-            None => Command::new(binaries::dsd()),
+            None => Command::new(&dsd),
             Some(limit) => {
                 let mut shell = Command::new("sh");
                 shell.args(["-c", &format!("ulimit {limit} && exec \"$0\" \"$@\"")]);
-                shell.arg(binaries::dsd());
+                shell.arg(&dsd);
                 shell
             }
         };

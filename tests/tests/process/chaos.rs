@@ -1,87 +1,14 @@
 //! Faults under load: whatever is killed, stopped or cut off, every invariant holds after it.
 #![expect(clippy::panic, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dsync_tests::history::{Report, SharedHistory, Us};
-use dsync_tests::load::{Mix, work};
+use dsync_tests::load::{Load, Mix};
 use dsync_tests::process::proxy::Rule;
 use dsync_tests::process::{Cluster, Plan};
 use rustix::process::Signal;
-use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
-
-use dsync_tests::history::Recorder;
-use dsync_tests::load::{left, watch};
-
-const CLIENTS: u32 = 8;
-/// Beyond the longest lease: when everything of clients that are gone must be gone too.
-const ALL_OVER: Duration = Duration::from_secs(4);
-
-/// Clients at work, and what they see.
-pub(super) struct Load {
-    recorder: SharedHistory,
-    stop: Arc<AtomicBool>,
-    workers: Vec<JoinHandle<()>>,
-    watcher: JoinHandle<()>,
-}
-
-impl Load {
-    pub(super) fn start(cluster: &Cluster, seed: u64, mix: Mix, faults: &[&str]) -> Self {
-        let recorder = Recorder::on_real_time();
-        recorder.lock_delay_ms(1_000);
-        for fault in faults {
-            recorder.wants(fault);
-        }
-        let stop = Arc::new(AtomicBool::new(false));
-        let workers = (0..CLIENTS)
-            .map(|number| {
-                let client = cluster.client(&format!("worker-{number}"));
-                let (recorder, stop) = (Arc::clone(&recorder), Arc::clone(&stop));
-                tokio::spawn(work(client, recorder, number, seed, mix, stop))
-            })
-            .collect();
-        let watcher = watch(cluster.client("watcher"), Arc::clone(&stop));
-        let watcher = tokio::spawn(async move {
-            let granted = watcher.await;
-            println!("the log told of {granted} grants, tokens rising");
-        });
-        Self { recorder, stop, workers, watcher }
-    }
-
-    /// A fault begins.
-    pub(super) fn begin(&self) -> Us {
-        self.recorder.now()
-    }
-
-    /// The fault that began then is over once there is a leader again.
-    pub(super) async fn recovered(&self, cluster: &Cluster, fault: &str, begin: Us) {
-        cluster.wait_for_leader().await;
-        self.recorder.fired(fault);
-        self.recorder.outage(begin);
-    }
-
-    /// Lets the workers end, waits for the nodes to agree, and checks everything.
-    pub(super) async fn finish(self, cluster: &Cluster) -> Report {
-        self.stop.store(true, Ordering::Relaxed);
-        for worker in self.workers {
-            let ended = timeout(Duration::from_secs(90), worker).await;
-            ended
-                .unwrap_or_else(|_| panic!("a worker does not end"))
-                .unwrap_or_else(|e| panic!("{e}"));
-        }
-        self.watcher.await.unwrap_or_else(|e| panic!("{e}"));
-        let patience = Duration::from_millis(Mix::default().ttl_ms) + ALL_OVER;
-        self.recorder.remains(left(&cluster.client("asker"), patience).await);
-        cluster.wait_for_convergence().await;
-        let report = self.recorder.history().assert();
-        println!("{report}");
-        report
-    }
-}
+use tokio::time::sleep;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_is_killed_again_and_again() {
@@ -89,7 +16,7 @@ async fn the_leader_is_killed_again_and_again() {
     let load = Load::start(&cluster, 1, Mix::default(), &["kill -9 of the leader"]);
     for kills in 0..60 {
         // A busy machine does less work between two kills, and so gets more of them.
-        if kills >= 11 && Report::of(&load.recorder.history()).grants > 500 {
+        if kills >= 11 && load.grants() > 500 {
             break;
         }
         // Time for work, and for a lease or two to end.

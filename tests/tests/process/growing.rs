@@ -6,15 +6,13 @@ use std::time::Duration;
 
 use dsync::Client;
 use dsync::lock::{Acquire, Session, SessionOptions};
-use dsync_tests::load::Mix;
+use dsync_tests::load::{Load, Mix};
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::node::http_get;
 use dsync_tests::process::{Cluster, Plan, dsctl};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-
-use super::chaos::Load;
 
 const EXIT_REMOVED: i32 = 77;
 const LONG: Duration = Duration::from_secs(40);

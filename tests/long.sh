@@ -1,0 +1,81 @@
+# The parts of `tests/run --long`.
+
+parts=(api mutants redis7 valkey redis8 doors contract doctor losses containers sim1 sim2 sim3 sim4 soak)
+
+with_server() {
+  local folder
+  if [[ $1 == redis7 ]]; then folder=$(dirname "$(command -v redis-server)"); else folder=$(tests/servers "$1"); fi
+  build_whole
+  DSYNC_FAILOVERS=20 store_on "$folder" -E "$store"
+}
+
+simulate() {
+  DSYNC_SIM_TIMES=${DSYNC_SIM_TIMES:-10} cargo nextest run --release --workspace --test sim -E "$1"
+}
+
+losses() {
+  cargo nextest run --release --workspace --test small_disks
+  build_whole
+  DSYNC_QUEUE_SEEDS=960 DSYNC_DIRTY_KEYS=20000 run_whole -E 'test(/^redis_model::however_few/) | test(/^losses::planned_stops/)'
+  BENCH_PROFILE=release tests/bench served
+}
+
+containers() {
+  image
+  cargo nextest run --release --workspace --test docker_secrets
+  if command -v docker-compose >/dev/null; then upgrades_in_compose; fi
+  PATH=$(tests/servers compose):$PATH
+  cargo nextest run --release --workspace --test 'docker_*' "${unoptimized[@]}"
+  upgrades_in_compose
+}
+
+soak() {
+  local release=../shared/released/d86bcff/programs.tar.xz
+  if [[ -z ${DSYNC_SOAK_FROM-} && -f $release ]]; then
+    DSYNC_SOAK_FROM=$(mktemp -d)
+    export DSYNC_SOAK_FROM
+    trap 'rm -rf "$DSYNC_SOAK_FROM"' EXIT
+    tar -xf "$release" -C "$DSYNC_SOAK_FROM"
+  fi
+  [[ ${DSYNC_SOAK_FROM-} ]] || say "the soak begins with today's programs: DSYNC_SOAK_FROM can name a folder with those of a release"
+  cargo nextest run --release --workspace --test soak --test-threads 5
+}
+
+part() {
+  case $1 in
+    api) tests/api; tests/installed --whole ;;
+    mutants) tests/mutants/run ;;
+    redis7 | valkey | redis8) with_server "$1" ;;
+    doors) tests/redis-suites; tests/sqs-suite; tests/frameworks ;;
+    contract) build_whole; DSYNC_CONTRACT=all run_whole -E 'binary(=contract)' ;;
+    doctor) build_whole; DSYNC_DOCTOR=all run_whole -E 'binary(=doctor) & test(/^generated::/)' ;;
+    sim1) simulate 'test(/^lock::seeds_of_the_first/)' ;;
+    sim2) simulate 'test(/^lock::seeds_of_the_second/)' ;;
+    sim3) simulate 'test(/^lock::/) - test(/^lock::seeds_of_the_/)' ;;
+    sim4) simulate 'not test(/^lock::/)' ;;
+    losses | containers | soak) "$1" ;;
+  esac
+}
+
+# A part that fails does not keep the others from running.
+long() {
+  local name begun_at results=() status failed=0
+  (($#)) || set -- "${parts[@]}"
+  for name in "$@"; do
+    [[ " ${parts[*]} " == *" $name "* ]] || { echo "tests/run: there is no part $name: see tests/run --help" >&2; exit 2; }
+  done
+  if [[ " $* " == *" containers "* ]]; then engine; fi
+  programs
+  for name in "$@"; do
+    say "part $name"
+    begun_at=$SECONDS status=passed
+    # Not to the left of `||`, where `set -e` would not hold.
+    set +e
+    (set -e; part "$name")
+    (($? == 0)) || status=FAILED failed=1
+    set -e
+    results+=("$(printf '%-10s %-6s %5d s' "$name" "$status" $((SECONDS - begun_at)))")
+  done
+  printf '%s\n' "${results[@]}"
+  return "$failed"
+}

@@ -1,0 +1,172 @@
+//! The clients of one round, and what must hold of all that they saw.
+
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dsync_core::name::Name;
+use dsync_core::node::Role;
+use dsync_tests::cache::resp_load::{self, RespClient};
+use dsync_tests::cache::{self, CacheTestClient};
+use dsync_tests::history::Us;
+use dsync_tests::process::cluster::client_of;
+use dsync_tests::process::dsctl::{Run, run_command};
+use dsync_tests::process::{Node, binaries, python};
+use dsync_tests::source::root;
+use dsync_tests::{jobs, load};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::group::Group;
+
+const PATIENCE: Duration = Duration::from_millis(2_500);
+
+pub(super) struct Clients {
+    library: Library,
+    visitors: Option<JoinHandle<Run>>,
+}
+
+/// Those in Rust, whose histories have a checker.
+enum Library {
+    Locks(load::Load),
+    Jobs(jobs::Load, Name),
+    Values(Arc<cache::load::Work>, Vec<JoinHandle<()>>),
+}
+
+impl Clients {
+    /// The other protocols join for `visit`. Nodes of the release do not speak all of them.
+    pub(super) fn start(group: &Group, seed: u64, visit: Option<Duration>) -> Self {
+        let cluster = &group.cluster;
+        let library = match group.role {
+            Role::Lock => {
+                let mix = load::Mix { pause_ms: 100, ..load::Mix::default() };
+                Library::Locks(load::Load::start(cluster, seed, mix, &[]))
+            }
+            Role::Queue => {
+                let queue = Name::parse("queue", &format!("round-{seed}")).unwrap();
+                let (jobs, pause) = (if visit.is_some() { 4_000 } else { 2_400 }, PATIENCE / 50);
+                let mix = jobs::Mix { producers: 2, consumers: 3, jobs, rough: true, pause };
+                let load = jobs::Load::start(|name| cluster.client(name), &queue, seed, mix);
+                Library::Jobs(load, queue)
+            }
+            Role::Cache => values(&cluster.nodes, seed, visit.is_some()),
+        };
+        let visitors = visit.map(|lasts| tokio::spawn(run_command(visitors(group, lasts))));
+        Self { library, visitors }
+    }
+
+    pub(super) fn begin_fault(&self) -> Us {
+        if let Library::Locks(load) = &self.library { load.begin() } else { 0 }
+    }
+
+    /// Leases of locks last longer by the time of an outage, which their checker must know.
+    pub(super) async fn recovered(&self, group: &Group, fault: &str, begun: Us) {
+        if let Library::Locks(load) = &self.library {
+            load.recovered(&group.cluster, fault, begun).await;
+        }
+    }
+
+    /// Checks the round, and leaves nothing of it in the cluster. Returns what was done.
+    pub(super) async fn judge(self, group: &Group) -> String {
+        let visited = match self.visitors {
+            Some(visitors) => visitors.await.unwrap().expect(0).stdout.clone(),
+            None => String::new(),
+        };
+        let found = match self.library {
+            Library::Locks(load) => format!("{} grants", load.finish(&group.cluster).await.grants),
+            Library::Jobs(load, queue) => {
+                let found = load.judge(&group.cluster.client("judge"), &queue, true).await;
+                group.dsctl(&format!("queue delete {queue} --confirm {queue}")).await;
+                format!("{} jobs", found.pushed)
+            }
+            Library::Values(work, workers) => {
+                work.stop.store(true, Ordering::Relaxed);
+                futures::future::try_join_all(workers).await.unwrap();
+                assert_eq!(work.journal.violations(), [""; 0]);
+                let summary = work.journal.summary_of(|_| true);
+                assert!(summary.reads > 0 && summary.writes > 0, "{summary:?}");
+                // A request that was given up may still land, and the next history would not know its value.
+                sleep(PATIENCE * 2).await;
+                for line in [
+                    "invalidate --prefix key- --yes",
+                    "invalidate --prefix counter- --yes",
+                    "set-policy evict",
+                ] {
+                    group.dsctl(&format!("cache {line}")).await;
+                }
+                format!("{} reads, {} writes", summary.reads, summary.writes)
+            }
+        };
+        format!("{found} {}", visited.trim())
+    }
+}
+
+fn values(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library {
+    let work = Arc::<cache::load::Work>::default();
+    let (keys, counters, evicts) = (49, 1, is_upgraded);
+    let mix = cache::load::Mix {
+        keys,
+        counters,
+        pause_ms: 30,
+        reads: 70,
+        deletes: true,
+        ttl_ms: 3_000,
+        evicts,
+    };
+    let hand = |node: &Node| {
+        CacheTestClient::new(client_of(vec![node.listen.clone()], "soak").fail_fast())
+            .within(PATIENCE)
+    };
+    let by_library = (0..4).map(|number| {
+        let hands = nodes.iter().map(hand).collect();
+        tokio::spawn(cache::load::work(number, seed, mix, hands, Arc::clone(&work)))
+    });
+    let by_resp = (0..2).filter(|_| is_upgraded).map(|number| {
+        let hands = nodes.iter().map(|node| RespClient::new(&node.listen, 2 + number, PATIENCE));
+        tokio::spawn(resp_load::work(number, seed, mix, hands.collect(), Arc::clone(&work)))
+    });
+    let workers = by_library.chain(by_resp).collect();
+    Library::Values(work, workers)
+}
+
+/// Without the tester's environment and files, which could name a real account of AWS.
+fn visitors(group: &Group, lasts: Duration) -> Command {
+    let mut command = Command::new(python::with("sqs-clients"));
+    command.env_clear().env("PATH", binaries::path()).env("HOME", group.cluster.folder());
+    command.env("PYTHONPATH", root().join("shared/python/src"));
+    command.env("AWS_EC2_METADATA_DISABLED", "true");
+    command.arg("-B").arg(root().join("tests/soak/visitors.py")).arg(group.role.as_str());
+    command.args([group.cluster.endpoints(), lasts.as_secs().to_string()]);
+    command
+}
+
+/// A job every second, through all faults.
+pub(super) struct Schedule {
+    /// It was added between these.
+    added: [Instant; 2],
+}
+
+impl Schedule {
+    pub(super) async fn start(group: &Group) -> Option<Self> {
+        if group.role != Role::Queue {
+            return None;
+        }
+        let before = Instant::now();
+        group.dsctl("queue cron add ticks tick x --every 1s --missed all").await;
+        Some(Self { added: [before, Instant::now()] })
+    }
+
+    /// None of its times is left out, and none has two jobs.
+    pub(super) async fn judge(self, group: &Group) {
+        let least = self.added[1].elapsed().as_secs();
+        let enough = async || {
+            let pushed = group.dsctl("queue stats ticks").await["totals"]["pushed"].as_u64()?;
+            // The last time may be under way.
+            (pushed + 1 >= self.added[1].elapsed().as_secs()).then_some(pushed)
+        };
+        let pushed = group.cluster.wait_until("a job for each second", enough).await;
+        println!("the schedule has pushed {pushed} jobs in {least} s");
+        assert!(pushed <= self.added[0].elapsed().as_secs() + 1);
+    }
+}

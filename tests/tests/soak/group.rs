@@ -1,0 +1,179 @@
+//! The nodes of one role, and what befalls them. The first node is never restarted after the upgrade, so that a leak would show.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use dsync_core::node::Role;
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use rustix::process::Signal;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::clients::Clients;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const EXIT_REMOVED: i32 = 77;
+
+/// Three nodes that run, and one that takes the place of another now and then.
+pub(super) struct Group {
+    pub(super) role: Role,
+    pub(super) cluster: Cluster,
+    redis: Option<Redis>,
+    spare: usize,
+    random: StdRng,
+    faults: BTreeMap<&'static str, u32>,
+}
+
+impl Group {
+    pub(super) async fn start(role: Role, on_redis: bool, seed: u64) -> Self {
+        let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
+        let redis = if on_redis { Some(Redis::start(plan).await) } else { None };
+        let store = redis.as_ref().map_or("STORE=raft".to_owned(), |redis| {
+            format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port())
+        });
+        let lines = format!("{store}\nCACHE_MEMORY_BYTES=1MiB");
+        let size = if on_redis { 3 } else { 4 };
+        let cluster = Cluster::prepare(Plan { size, role: Some(role), lines, ..Plan::default() });
+        let random = StdRng::seed_from_u64(seed);
+        let mut group = Self { role, cluster, redis, spare: 3, random, faults: BTreeMap::new() };
+        for at in 0..3 {
+            group.cluster.node(at).program =
+                std::env::var_os("DSYNC_SOAK_FROM").map(|from| PathBuf::from(from).join("dsd"));
+            group.spawn(at);
+        }
+        group.all_serve().await;
+        group
+    }
+
+    fn members(&self) -> impl Iterator<Item = usize> + use<> {
+        let spare = self.spare;
+        (0..self.cluster.nodes.len()).filter(move |at| *at != spare)
+    }
+
+    fn spawn(&mut self, at: usize) {
+        let others = self.members().filter(|other| *other != at);
+        let peers: Vec<_> = others.map(|other| &*self.cluster.nodes[other].advertise).collect();
+        self.cluster.nodes[at].list_peers(&peers);
+        self.cluster.node(at).spawn();
+    }
+
+    /// Repeats a command until it succeeds.
+    pub(super) async fn dsctl(&self, line: &str) -> Value {
+        let words: Vec<_> = line.split(' ').chain(["--timeout", "60s", "-o", "json"]).collect();
+        let end = Instant::now() + PATIENCE;
+        loop {
+            let run = self.cluster.dsctl(&words).await;
+            if run.code == 0 {
+                return run.json();
+            }
+            assert!(Instant::now() < end, "{run}");
+            sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    async fn all_serve(&self) {
+        let serve = async || {
+            let run = self.cluster.dsctl(&["cluster", "status", "-o", "json"]).await;
+            let status: Value = serde_json::from_str(&run.stdout).ok()?;
+            let serving =
+                status["items"].as_array()?.iter().filter(|one| one["state"] == "serving");
+            (serving.count() == 3).then_some(())
+        };
+        self.cluster.wait_until("three nodes to serve", serve).await;
+    }
+
+    /// As the manual says: one node after the other, then `--finish`.
+    pub(super) async fn upgrade(&mut self, clients: &Clients) {
+        for at in self.members() {
+            sleep(Duration::from_secs(5)).await;
+            let begun = clients.begin_fault();
+            self.cluster.node(at).signal(Signal::TERM);
+            assert_eq!(self.cluster.node(at).exit_code(PATIENCE).await, 0);
+            self.cluster.node(at).program = None;
+            self.spawn(at);
+            self.all_serve().await;
+            clients.recovered(self, "upgrade", begun).await;
+        }
+        self.dsctl("cluster upgrade --finish").await;
+        sleep(Duration::from_secs(5)).await;
+    }
+
+    /// One fault after the other, until then.
+    pub(super) async fn disturb(&mut self, clients: &Clients, until: Instant) {
+        while Instant::now() + Duration::from_secs(8) < until {
+            sleep(Duration::from_millis(self.random.random_range(2_000..6_000))).await;
+            let begun = clients.begin_fault();
+            let fault = self.one_fault().await;
+            *self.faults.entry(fault).or_default() += 1;
+            self.all_serve().await;
+            clients.recovered(self, fault, begun).await;
+        }
+    }
+
+    async fn one_fault(&mut self) -> &'static str {
+        let lasts = Duration::from_millis(self.random.random_range(200..5_000));
+        let members: Vec<_> = self.members().collect();
+        let (any, other) = (self.random.random_range(0..3), self.random.random_range(1..3));
+        match (self.random.random_range(0..10), &mut self.redis) {
+            (0..4, _) => {
+                self.cluster.node(members[other]).kill();
+                sleep(lasts / 2).await;
+                self.spawn(members[other]);
+                "kill"
+            }
+            (4..8, _) => {
+                self.cluster.node(members[any]).signal(Signal::STOP);
+                sleep(lasts).await;
+                self.cluster.node(members[any]).signal(Signal::CONT);
+                "pause"
+            }
+            (8, Some(redis)) => {
+                redis.stop();
+                sleep(lasts).await;
+                redis.cont();
+                "pause of Redis"
+            }
+            (_, Some(redis)) => {
+                redis.kill9();
+                redis.restart().await;
+                "kill of Redis"
+            }
+            (_, None) => {
+                self.replace(members[other]).await;
+                "change of members"
+            }
+        }
+    }
+
+    async fn replace(&mut self, old: usize) {
+        let new = self.spare;
+        self.spawn(new);
+        for (verb, at) in [("add", new), ("remove", old)] {
+            let (name, role) = (&self.cluster.nodes[at].name, self.role);
+            self.dsctl(&format!("cluster {verb} {name} --role {role}")).await;
+        }
+        assert_eq!(self.cluster.node(old).exit_code(PATIENCE).await, EXIT_REMOVED);
+        self.cluster.node(old).wipe();
+        self.spare = old;
+    }
+
+    /// What the first node has in memory, without the pages of its program.
+    pub(super) fn memory_mib(&self) -> u64 {
+        let pid = self.cluster.nodes[0].pid().unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let line = status.lines().find(|line| line.starts_with("RssAnon:")).unwrap();
+        line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1024
+    }
+
+    pub(super) async fn finish(self) {
+        println!("faults: {:?}", self.faults);
+        if self.role == Role::Cache {
+            let evicted = self.dsctl("cache policy").await["evicted"].as_u64().unwrap();
+            println!("{evicted} keys were evicted");
+            assert!(evicted > 0);
+        }
+    }
+}
