@@ -76,7 +76,7 @@ pub(crate) enum Token {
         /// Time until it expires [default: never]
         #[arg(long, value_name = "DURATION", value_parser = parse::positive)]
         expires: Option<Duration>,
-        /// Only for names that begin with this text, and only over HTTP and the Redis protocol; may be repeated
+        /// Only for names that begin with this text, and only over HTTP, SQS and the Redis protocol; may be repeated
         #[arg(long = "prefix", value_name = "TEXT", value_parser = prefix)]
         prefixes: Vec<String>,
         /// The nodes' TOKENS_FILE
