@@ -14,7 +14,7 @@ const WORST_FIRST = ["fail", "warn", "unknown", "pass", "skip"];
  * It asks every node, and so is asked seldom. A token with a prefix may not see most of what it needs.
  * @param {Caller} me
  */
-const report = (me) => (me.prefixes ? null : watch("doctor/cluster/health", { every: 15_000 }));
+const report = (me) => (me.prefixes ? null : watch("doctor/cluster/health", { query: { quick: true }, every: 15_000 }));
 
 /** @param {string} word */
 const word = (word) => badge(TONES[word] ?? "muted", word);

@@ -18,6 +18,7 @@ use dsync_ops::node::{NodeRef, NodeReply};
 use dsync_ops::{Answer as _, Backend as _, Error, Result, Served};
 use tokio::time::Instant;
 
+use super::Health;
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::Context;
 use crate::gateways::http::reply::Reply;
@@ -32,7 +33,7 @@ const QUEUES: u32 = 100;
 
 /// Collects the observations, and applies the rules of the doctor.
 pub(super) async fn health(context: Context) -> Result<Reply> {
-    let backend = &context.backend;
+    let (Health { quick }, backend) = (context.parameters()?, &context.backend);
     let (known, by) = (backend.nodes().await?, backend.served_by());
     let mut served = node_infos(backend, known).await;
     let unmet = unmet(&served);
@@ -43,7 +44,7 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
     let (reach, views, queues, upgrades) = tokio::join!(
         join_few(served.iter().map(|one| reach(backend, one, &by))),
         views,
-        queues(backend),
+        async { if quick { None } else { queues(backend).await } },
         upgrades(backend, &met),
     );
     let (mut nodes, departures): (Vec<_>, Vec<_>) = views.into_iter().unzip();

@@ -9,7 +9,10 @@ use super::route::Endpoint;
 
 /// Find out what is wrong with the cluster, and how to fix it
 #[derive(Parameters)]
-struct Health;
+struct Health {
+    /// Leave out the check that counts every job, which is slow if there are many
+    quick: bool,
+}
 
 /// The routes.
 pub(super) fn endpoints() -> [Endpoint; 5] {
