@@ -34,7 +34,8 @@ impl Group {
         let store = redis.as_ref().map_or("STORE=raft".to_owned(), |redis| {
             format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port())
         });
-        let lines = format!("{store}\nCACHE_MEMORY_BYTES=1MiB");
+        // Small, so that both are full from the first rounds on, and what grows after that is a leak.
+        let lines = format!("{store}\nCACHE_MEMORY_BYTES=1MiB\nCACHE_BYTES=2MiB");
         let size = if on_redis { 3 } else { 4 };
         let cluster = Cluster::prepare(Plan { size, role: Some(role), lines, ..Plan::default() });
         let random = StdRng::seed_from_u64(seed);
