@@ -2,7 +2,6 @@
 
 use dsync::api::NodeInfo;
 use dsync::cache::CacheStats;
-use dsync_core::lock::LockView;
 use dsync_core::queue::Stats;
 use dsync_ops::documents::{Document, joined};
 use serde_json::{Value, json};
@@ -208,14 +207,7 @@ fn more(more: bool, noun: &str) -> Vec<String> {
 }
 
 fn locks_document(found: &Locks) -> Document {
-    let more = found.items.iter().map(|one: &LockView| {
-        let first = one.holders.first();
-        json!({
-            "token": first.map(|holder| long(holder.token.0)),
-            "expires_in_ms": first.map(|holder| holder.expires_in_ms),
-        })
-    });
-    with(lock::LockList::of(&found.items, found.more, &found.holders).document(), more)
+    lock::LockList::of(&found.items, found.more, &found.holders).document()
 }
 
 fn queues_shown(found: &Queues, columns: &'static str) -> ViewContent {

@@ -11,7 +11,7 @@ use super::holders::{Holders, NoteFields};
 use super::service::query;
 use crate::documents::ids::mode;
 use crate::view::{Cell, Table, View};
-use crate::{Answer, Backend, Operation, Parameters, Result, Route};
+use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
 
 /// Locks in one request, if the caller wants all.
 const PAGE: u32 = 1_000;
@@ -113,6 +113,8 @@ struct LockSummary {
     /// Of the first holder.
     #[serde(flatten)]
     note: NoteFields,
+    /// The fencing token of the first holder.
+    token: Option<Long>,
     /// Time until the lease of the first holder ends.
     expires_in_ms: Option<u64>,
     #[serde(skip)]
@@ -131,6 +133,7 @@ impl LockList {
             delayed_until_ms: lock.delay.as_ref().map(|delay| delay.remaining_ms),
             note: (lock.holders.first())
                 .map_or_else(NoteFields::default, |first| holders.note(&lock.name, first.token)),
+            token: lock.holders.first().map(|first| Long(first.token.0)),
             expires_in_ms: lock.holders.first().map(|first| first.expires_in_ms),
             cells: (mode_cell(lock), owners_cell(lock)),
         };
