@@ -126,7 +126,8 @@ async fn every_block_works_as_it_is() {
 async fn every_command_that_is_named_is_there() {
     let mut seen = 0;
     let pages = fs::read_dir(root().join("docs")).unwrap();
-    for page in pages.map(|page| page.unwrap().path()).chain([root().join("README.md")]) {
+    let pages = pages.map(|page| page.unwrap().path()).filter(|page| !page.ends_with("page.png"));
+    for page in pages.chain([root().join("README.md")]) {
         let (document, text) = (page.display(), fs::read_to_string(&page).unwrap());
         // Every other part is a block.
         let prose = text.split("\n```").step_by(2).collect::<String>();
