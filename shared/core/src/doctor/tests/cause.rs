@@ -58,7 +58,7 @@ fn a_node_that_formed_a_cluster_alone() {
     fixed(&observed, Verdict::Failed, "DS-RAFT-014", Some("lock-3"), fix);
     // Its list was completed since, and the cluster still has one member.
     observed.nodes[2] = NodeObservation { raft: observed.nodes[2].raft.clone(), ..node(3) };
-    let fix = "stop lock-3, move its DATA_DIR away";
+    let fix = "dsctl cluster add h:8001 h:8002";
     fixed(&observed, Verdict::Failed, "DS-RAFT-014", Some("lock-3"), fix);
 }
 
