@@ -100,6 +100,7 @@ mod ends;
 mod execute;
 mod extra;
 mod groups;
+pub mod history;
 mod id;
 mod jobs;
 mod limits;

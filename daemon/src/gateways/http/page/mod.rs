@@ -1,7 +1,6 @@
 //! The page for browsers: its files, which are in `daemon/page`, and the routes that were made for it.
 
 mod files;
-mod history;
 mod overview;
 mod sampler;
 mod whoami;

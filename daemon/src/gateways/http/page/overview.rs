@@ -6,13 +6,13 @@ use std::time::Duration;
 use clap::ValueEnum;
 use dsync_core::name::Name;
 use dsync_core::queue::Stats;
+use dsync_core::queue::history::{Point, Selection};
 use dsync_ops::queue::Counts;
 use dsync_ops::view::View;
 use dsync_ops::{Answer, Backend as _, Error, Parameters, Result, Route, human, word_parameters};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::history::{Point, Selection};
 use super::sampler::Found;
 use crate::gateways::http::context::Context;
 use crate::gateways::http::reply::Reply;
@@ -160,7 +160,30 @@ struct Past {
 /// Steps of a few seconds, the earliest first. Those in which the queues did not answer are missing.
 #[derive(Serialize, JsonSchema)]
 struct QueueHistory {
-    items: Vec<Point>,
+    items: Vec<QueueHistoryStep>,
+}
+
+/// What happened to jobs between two counts.
+#[derive(Serialize, JsonSchema)]
+struct QueueHistoryStep {
+    /// Time since its end.
+    ago_ms: u64,
+    /// Its length.
+    length_ms: u64,
+    /// Jobs that were pushed in it.
+    pushed: u64,
+    /// Jobs that were acknowledged in it.
+    done: u64,
+    /// Deliveries that failed in it.
+    failed: u64,
+    /// Jobs that were ready at its end.
+    ready: u64,
+}
+
+impl From<Point> for QueueHistoryStep {
+    fn from(Point { ago_ms, length_ms, pushed, done, failed, ready }: Point) -> Self {
+        Self { ago_ms, length_ms, pushed, done, failed, ready }
+    }
 }
 
 impl Answer for QueueHistory {
@@ -184,5 +207,6 @@ async fn history(context: Context) -> Result<Reply> {
     context.backend.check_names(queue.iter().map(Name::as_str).collect())?;
     let of = queue.as_ref().map_or(Selection::Within(node.prefixes()), Selection::One);
     let read = |found: &Found, now_ms| found.history.points(of, now_ms, human::millis(span));
-    Ok(context.reply(&QueueHistory { items: context.sampler.read(node, read).await }))
+    let items = context.sampler.read(node, read).await.into_iter().map(Into::into).collect();
+    Ok(context.reply(&QueueHistory { items }))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Fault;
+use dsync_core::queue::history::{History, pause_ms};
 use dsync_core::queue::{Query, QueryResult, Stats};
 use dsync_ops::queue::service::query;
 use dsync_ops::{Result, human};
@@ -13,17 +14,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::history::History;
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::node::Node;
 use crate::task::spawn;
 
-/// The shortest pause between two counts.
-const PAUSE: Duration = Duration::from_secs(5);
-/// A pause is at least so many times as long as the count before it, which keeps the load small with many queues.
-const RESTS: u32 = 20;
-/// But not longer than this for each page of queues: a count may also be slow because it waits for an election.
-const PAUSE_PER_PAGE: Duration = Duration::from_secs(1);
 /// It goes on for so long after the last request: over a weekend.
 const UNATTENDED: Duration = Duration::from_secs(72 * 3_600);
 /// How long a request waits for the first count.
@@ -82,8 +76,7 @@ impl Sampler {
                 let begun = Instant::now();
                 let counted = count(&node).await;
                 let queues = counted.as_ref().map_or(0, Vec::len);
-                let pages = u32::try_from(queues).unwrap_or(u32::MAX) / PAGE;
-                let rest = (begun.elapsed() * RESTS).min(PAUSE_PER_PAGE * pages);
+                let pause = pause_ms(queues, human::millis(begun.elapsed()));
                 self.found.send_modify(|found| match counted {
                     Ok(queues) => {
                         found.history.add(self.now_ms(), queues);
@@ -94,7 +87,7 @@ impl Sampler {
                         found.fault = Some(error.into_fault());
                     }
                 });
-                sleep(rest.max(PAUSE)).await;
+                sleep(Duration::from_millis(pause)).await;
             }
         };
         node.stop.run_until_cancelled(counting).await;

@@ -1,26 +1,36 @@
-//! The counts of all queues over the last hour. Pure: time is an input.
+//! The counts of all queues over the last hour, for the plots of the page.
 //!
 //! Only the latest counts are kept whole. Each earlier step has what changed in it, so an idle queue costs nothing.
 
 use std::collections::VecDeque;
 
-use dsync_core::name::Name;
-use dsync_core::queue::Stats;
-use schemars::JsonSchema;
-use serde::Serialize;
+use super::Stats;
+use crate::name::Name;
 
 /// How far back it goes.
 const KEPT_MS: u64 = 3_600_000;
 /// With more changes than these, about 20 MB, it goes back less far.
 const CHANGES_MAX: usize = 300_000;
+/// The shortest pause between two counts.
+const PAUSE_MS: u64 = 5_000;
+/// A pause is at least so many times as long as the count before it, which keeps the load small with many queues.
+const RESTS: u64 = 20;
+/// But not longer than this for each queue: a count may also be slow because it waits for an election.
+const PAUSE_PER_QUEUE_MS: u64 = 5;
+
+/// How long to wait after a count of so many queues, which took so long.
+pub fn pause_ms(queues: usize, took_ms: u64) -> u64 {
+    let most = u64::try_from(queues).unwrap_or(u64::MAX).saturating_mul(PAUSE_PER_QUEUE_MS);
+    took_ms.saturating_mul(RESTS).min(most).max(PAUSE_MS)
+}
 
 /// The counts, and how they came about.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub struct History {
     /// When `queues` was counted; `None`: never.
-    pub(super) at_ms: Option<u64>,
+    pub at_ms: Option<u64>,
     /// Sorted by name.
-    pub(super) queues: Vec<Stats>,
+    pub queues: Vec<Stats>,
     /// A count has failed since.
     has_gap: bool,
     /// The latest one first.
@@ -49,34 +59,34 @@ struct Change {
 }
 
 /// Which queues are meant.
-#[derive(Clone, Copy)]
-pub(super) enum Selection<'a> {
+#[derive(Debug, Clone, Copy)]
+pub enum Selection<'a> {
+    /// That one.
     One(&'a Name),
     /// Those with one of these prefixes, or all.
     Within(Option<&'a [String]>),
 }
 
 /// What happened to jobs between two counts.
-#[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
-#[schemars(rename = "QueueHistoryStep")]
-pub(super) struct Point {
+#[derive(Debug, PartialEq, Eq)]
+pub struct Point {
     /// Time since its end.
-    ago_ms: u64,
+    pub ago_ms: u64,
     /// Its length.
-    length_ms: u64,
+    pub length_ms: u64,
     /// Jobs that were pushed in it.
-    pushed: u64,
+    pub pushed: u64,
     /// Jobs that were acknowledged in it.
-    done: u64,
+    pub done: u64,
     /// Deliveries that failed in it.
-    failed: u64,
+    pub failed: u64,
     /// Jobs that were ready at its end.
-    pub(super) ready: u64,
+    pub ready: u64,
 }
 
 impl Selection<'_> {
     /// The items that it means, out of a list that is sorted by name.
-    pub(super) fn among<T>(self, all: &[T], name: fn(&T) -> &Name) -> Vec<&T> {
+    pub fn among<T>(self, all: &[T], name: fn(&T) -> &Name) -> Vec<&T> {
         match self {
             Self::One(one) => {
                 let at = all.binary_search_by(|item| name(item).cmp(one)).ok();
@@ -125,7 +135,7 @@ fn changes(before: &[Stats], now: &[Stats]) -> Vec<(Name, Change)> {
 
 impl History {
     /// Adds a count of all queues, sorted by name.
-    pub(super) fn add(&mut self, at_ms: u64, queues: Vec<Stats>) {
+    pub fn add(&mut self, at_ms: u64, queues: Vec<Stats>) {
         if let Some(before) = self.at_ms {
             let changes = changes(&self.queues, &queues);
             self.changes += changes.len();
@@ -142,12 +152,12 @@ impl History {
     }
 
     /// Notes that a count has failed.
-    pub(super) const fn miss(&mut self) {
+    pub const fn miss(&mut self) {
         self.has_gap = true;
     }
 
     /// The steps of these queues that ended within the last `span_ms`, the earliest one first.
-    pub(super) fn points(&self, of: Selection<'_>, now_ms: u64, span_ms: u64) -> Vec<Point> {
+    pub fn points(&self, of: Selection<'_>, now_ms: u64, span_ms: u64) -> Vec<Point> {
         let queues = of.among(&self.queues, |stats| &stats.queue);
         let mut ready: u64 = queues.iter().map(|stats| stats.ready).sum();
         let mut points = Vec::new();
@@ -174,9 +184,8 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use dsync_core::queue::{Limits, Totals};
-
     use super::*;
+    use crate::queue::{Limits, Totals};
 
     const ALL: Selection<'_> = Selection::Within(None);
 
@@ -222,6 +231,14 @@ mod tests {
         history.add(50, vec![queue("a", 9, 0)]);
         history.add(60, vec![queue("a", 9, 2)]);
         assert_eq!(seen(&history, ALL), [[50, 1, 0, 1], [0, 0, 2, 7]]);
+    }
+
+    #[test]
+    fn many_queues_are_counted_less_often_but_an_election_delays_no_count() {
+        assert_eq!(pause_ms(10_000, 10), 5_000);
+        assert_eq!(pause_ms(10_000, 700), 14_000);
+        assert_eq!(pause_ms(10_000, 9_000), 50_000);
+        assert_eq!(pause_ms(3, 9_000), 5_000);
     }
 
     #[test]
