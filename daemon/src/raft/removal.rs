@@ -49,8 +49,11 @@ impl Core {
     pub(super) fn is_alone(&self) -> bool {
         let me = self.transport().raft_id();
         let is_alone = |members: &Membership| members.voter_ids().eq([me]);
-        is_alone(self.applied().borrow().membership.membership())
-            && is_alone(self.metrics().membership_config.membership())
+        let latest = self.metrics().membership_config.clone();
+        // Right after a start nothing is applied yet, but no entry can replace the first one.
+        let is_first = latest.log_id().as_ref().is_some_and(|id| id.index() == 0);
+        is_alone(latest.membership())
+            && (is_first || is_alone(self.applied().borrow().membership.membership()))
     }
 
     /// Talks to the nodes of this cluster among these, if there may be anything to tell or to learn.
