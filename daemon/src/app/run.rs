@@ -2,7 +2,7 @@
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use dsync::net::TcpNetwork;
@@ -57,16 +57,21 @@ pub async fn run(loaded: Loaded, telemetry: Telemetry) -> Result<ExitCode, Canno
 /// The environment of a node on this machine, for this many nodes in the process; lowers the
 /// requested limits if the system allows fewer files.
 pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
+    const FEW_CLIENTS: usize = 256;
+    static WARNED: Once = Once::new();
     let descriptors = fd_limit::raise() / nodes.max(1);
     let full = Limits::configured(asked);
     let limits = full.within(descriptors);
-    if limits.clients < full.clients || limits.nodes < full.nodes {
-        tracing::warn!(
-            descriptors,
-            clients = limits.clients,
-            "the limit of open files allows fewer clients than {}: raise it (ulimit -Hn)",
-            full.clients
-        );
+    // A cluster in one process is for a few clients, and says this once.
+    let (clients, peers) = if nodes > 1 { (FEW_CLIENTS, 0) } else { (full.clients, full.nodes) };
+    if limits.clients < clients || limits.nodes < peers {
+        WARNED.call_once(|| {
+            tracing::warn!(
+                descriptors,
+                clients = limits.clients,
+                "the limit of open files allows fewer clients than {clients}: raise it (ulimit -Hn)"
+            );
+        });
     }
     Host {
         net: Arc::new(TcpNetwork),
