@@ -30,6 +30,8 @@ jobs:
             command: rustup component add clippy rustfmt && cargo fmt --all --check && .ci/lint
           - name: tests
             command: tests/run
+          - name: licences
+            command: tests/tool deny && cargo deny check
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
@@ -46,6 +48,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: sudo apt-get update && sudo apt-get install -y dpkg-dev help2man python3-venv
+      - name: The tag is the version
+        run: grep -qx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: docker/package packages
       - run: tests/packaged packages
       - uses: actions/upload-artifact@v4
