@@ -26,7 +26,7 @@ pub fn pause_ms(queues: usize, took_ms: u64) -> u64 {
 
 /// The counts, and how they came about.
 #[derive(Debug, Default)]
-pub struct History {
+pub struct StatsHistory {
     /// When `queues` was counted; `None`: never.
     pub at_ms: Option<u64>,
     /// Sorted by name.
@@ -133,7 +133,7 @@ fn changes(before: &[Stats], now: &[Stats]) -> Vec<(Name, Change)> {
     all
 }
 
-impl History {
+impl StatsHistory {
     /// Adds a count of all queues, sorted by name.
     pub fn add(&mut self, at_ms: u64, queues: Vec<Stats>) {
         if let Some(before) = self.at_ms {
@@ -204,14 +204,14 @@ mod tests {
         }
     }
 
-    fn seen(history: &History, of: Selection<'_>) -> Vec<[u64; 4]> {
+    fn seen(history: &StatsHistory, of: Selection<'_>) -> Vec<[u64; 4]> {
         let points = history.points(of, history.at_ms.unwrap(), KEPT_MS).into_iter();
         points.map(|point| [point.ago_ms, point.pushed, point.done, point.ready]).collect()
     }
 
     #[test]
     fn steps_are_told_for_one_queue_for_a_prefix_and_for_all() {
-        let mut history = History::default();
+        let mut history = StatsHistory::default();
         history.add(0, vec![queue("a/1", 5, 0), queue("b", 7, 0)]);
         history.add(10, vec![queue("a/1", 8, 1), queue("b", 7, 0)]);
         history.add(20, vec![queue("a/1", 8, 8), queue("a/2", 2, 0)]);
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn the_time_in_which_counts_failed_stays_a_gap() {
-        let mut history = History::default();
+        let mut history = StatsHistory::default();
         history.add(0, vec![queue("a", 0, 0)]);
         history.add(10, vec![queue("a", 1, 0)]);
         history.miss();
@@ -243,12 +243,12 @@ mod tests {
 
     #[test]
     fn it_is_bounded_in_time_and_in_size() {
-        let mut history = History::default();
+        let mut history = StatsHistory::default();
         for minute in 0..100 {
             history.add(minute * 60_000, vec![queue("a", minute, 0), queue("idle", 1, 0)]);
         }
         assert_eq!((history.steps.len(), history.changes), (61, 61));
-        let mut history = History::default();
+        let mut history = StatsHistory::default();
         for step in 0..35 {
             history.add(step, (0..10_000).map(|n| queue(&format!("{n:05}"), step, 0)).collect());
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Fault;
-use dsync_core::queue::history::{History, pause_ms};
+use dsync_core::queue::history::{StatsHistory, pause_ms};
 use dsync_core::queue::{Query, QueryResult, Stats};
 use dsync_ops::queue::service::query;
 use dsync_ops::{Result, human};
@@ -36,7 +36,7 @@ pub(crate) struct Sampler {
 /// The counts of all queues, whatever the token of the caller is for.
 #[derive(Default)]
 pub(super) struct Found {
-    pub(super) history: History,
+    pub(super) history: StatsHistory,
     /// Why the latest count has failed.
     pub(super) fault: Option<Fault>,
 }
