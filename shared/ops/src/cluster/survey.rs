@@ -37,7 +37,9 @@ pub async fn node_infos_of(backend: &dyn Backend, known: Vec<NodeRef>) -> Vec<No
     let others = strangers(backend, &known);
     let others = join_all(others.into_iter().map(|one| node_info(backend, one)));
     let (mut replies, others) = futures::join!(infos_around(backend, known), others);
-    replies.extend(others.into_iter().filter(|one| one.answer.is_ok()));
+    let others: Vec<_> = others.into_iter().filter(|one| one.answer.is_ok()).collect();
+    let behind = peers_behind(backend, &others, &replies).await;
+    replies.extend(others.into_iter().chain(behind));
     replies.sort_by_key(|one| (one.known.role, one.known.label().to_owned()));
     without_doubles(replies)
 }
@@ -47,6 +49,38 @@ pub(crate) fn strangers(backend: &dyn Backend, known: &[NodeRef]) -> Vec<NodeRef
     let endpoints = backend.endpoints().iter();
     let unknown = endpoints.filter(|address| known.iter().all(|one| one.address != **address));
     unknown.map(|address| NodeRef { node: None, role: None, address: address.clone() }).collect()
+}
+
+/// Asks the peers that only these nodes name, through them. Otherwise nobody would miss one that is down.
+async fn peers_behind(
+    backend: &dyn Backend,
+    strangers: &[NodeReply<NodeInfo>],
+    asked: &[NodeReply<NodeInfo>],
+) -> Vec<NodeReply<NodeInfo>> {
+    let mut met: Vec<NodeRef> =
+        asked.iter().chain(strangers).map(|one| one.known.clone()).collect();
+    let mut asking = Vec::new();
+    for NodeReply { known: through, answer } in strangers {
+        for known in answer.iter().flat_map(configured).filter(is_there) {
+            if met.iter().any(|one| one.same(&known)) {
+                continue;
+            }
+            met.push(known.clone());
+            let route =
+                NodeRoute { target: Some(known.address.clone()), ..backend.route_to(through) };
+            asking.push(async move {
+                let served = backend.admin_within(&route, AdminRequest::NodeInfo, EACH).await;
+                let info = served.and_then(|served| {
+                    let AdminReply::Node(info) = served.reply else {
+                        return Err(Error::unexpected(known.label()));
+                    };
+                    Ok(*info)
+                });
+                reply_of(known, info.map_err(Error::into_fault))
+            });
+        }
+    }
+    join_all(asking).await
 }
 
 async fn infos_around(backend: &dyn Backend, mut known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
@@ -83,12 +117,19 @@ pub(crate) fn without_doubles<T>(replies: Vec<NodeReply<T>>) -> Vec<NodeReply<T>
     kept
 }
 
-pub(crate) async fn node_info(backend: &dyn Backend, mut known: NodeRef) -> NodeReply<NodeInfo> {
+pub(crate) async fn node_info(backend: &dyn Backend, known: NodeRef) -> NodeReply<NodeInfo> {
     let info = |reply| {
         let AdminReply::Node(info) = reply else { return None };
         Some((info.address.clone(), *info))
     };
     let answer = ask_itself(backend, &known, AdminRequest::NodeInfo, info).await;
+    reply_of(known, answer)
+}
+
+fn reply_of(
+    mut known: NodeRef,
+    answer: std::result::Result<NodeInfo, Fault>,
+) -> NodeReply<NodeInfo> {
     if let Ok(info) = &answer {
         known.node = Some(info.node.clone());
         known.role = Some(info.role);
