@@ -127,7 +127,11 @@ async fn meet_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
     let listed = if *endpoints == local { AddressSource::Default } else { AddressSource::Endpoint };
     let mut all: Vec<(String, AddressSource, Option<String>, Option<Role>)> = expected
         .iter()
-        .map(|one| (one.address.clone(), AddressSource::File, one.node.clone(), one.role))
+        .map(|one| {
+            // A file has no name for the peers that it lists.
+            let listed = one.node.as_ref().map_or(AddressSource::Endpoint, |_| AddressSource::File);
+            (one.address.clone(), listed, one.node.clone(), one.role)
+        })
         .collect();
     for endpoint in endpoints {
         if all.iter().all(|(address, ..)| address != endpoint) {

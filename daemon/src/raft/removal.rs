@@ -133,7 +133,9 @@ impl Core {
 
     /// Acts on what another node knows of this one.
     pub(super) fn is_told(&self, by: RaftId, told: Acquaintance) {
-        let by = self.transport().name_of(by);
+        // An old copy may not have that node in its log.
+        let known = self.transport().namesake(by);
+        let by = known.map_or_else(|| self.transport().name_of(by), |it| it.node);
         let old = format!(
             "the data of this node is an older copy: {by} knows later entries of its log. Never restore a single \
              member from a disk image. {REJOIN}"
@@ -150,8 +152,9 @@ impl Core {
                 {
                     engine.end(format!(
                         "{by} knows changes of members that this leader lacks, so one of the two was started from an \
-                         older copy of its data. Save the data of both (`dsctl raft snapshot save --from DATA_DIR FILE`) \
-                         before you empty the DATA_DIR of that one"
+                         older copy of its data, most likely this node. Save the data of both (`dsctl raft snapshot save \
+                         --from DATA_DIR FILE`), and empty the DATA_DIR of the copy. If the copy has granted locks, run \
+                         `dsctl lock raise-token`, or their fencing tokens are issued again"
                     ));
                 }
             });

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan, binaries};
+use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan, binaries, dsctl};
 use rustix::process::Signal;
 
 /// A node that was started in a folder of its choice. It ends when this is dropped.
@@ -54,6 +54,47 @@ async fn nodes_that_are_started_in_another_folder_say_where_they_look_for_their_
     };
     cluster.wait_until("the doctor to name both folders", is_told).await;
     assert!(!kept.logged().contains(" is new"), "{}", kept.logged());
+}
+
+#[tokio::test]
+async fn a_voter_that_is_down_is_missed_although_another_role_answers_first() {
+    let queue =
+        Plan { size: 1, role: Some(Role::Queue), lines: "STORE=raft".into(), ..Plan::default() };
+    let (queues, mut locks) = tokio::join!(Cluster::start_plan(queue), Cluster::start(3));
+    let wait = async |endpoints: String, time| {
+        dsctl::run(&endpoints, &["cluster", "wait", "--for", "all-up", "--timeout", time]).await
+    };
+    let all = format!("{},{}", queues.endpoints(), locks.endpoints());
+    let few = format!("{},{}", queues.endpoints(), locks.nodes[0].listen);
+    for endpoints in [&all, &few] {
+        let said = wait(endpoints.clone(), "30s").await;
+        assert!(said.expect(0).stdout.contains("4 of 4"), "{said}");
+    }
+    locks.node(1).kill();
+    // Which endpoint is asked for the directory is left to chance.
+    for endpoints in [&all, &few].repeat(4) {
+        wait(endpoints.clone(), "500ms").await.expect(75);
+    }
+}
+
+#[tokio::test]
+async fn a_moved_member_is_told_from_the_lists_that_lack_it() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.wait_for_convergence().await;
+    let (old, port) = (cluster.nodes[2].listen.clone(), cluster.spare_port());
+    cluster.node(2).kill();
+    cluster.node(2).move_to(port);
+    cluster.node(2).spawn();
+    let fix =
+        format!("replace {old} with {} in PEER_ADDRESSES of node-lock-1", cluster.nodes[2].listen);
+    let files =
+        cluster.nodes.iter().flat_map(|node| ["--env-file", node.env_file.to_str().unwrap()]);
+    let doctor: Vec<_> =
+        ["doctor", "cluster", "health", "-o", "json"].into_iter().chain(files).collect();
+    let advice =
+        async || Some(cluster.dsctl(&doctor).await.stdout).filter(|said| said.contains(&fix));
+    let said = cluster.wait_until("the doctor to name the outdated lists", advice).await;
+    assert!(!said.contains("two nodes have the NODE_ID"), "{said}");
 }
 
 #[tokio::test]

@@ -149,9 +149,9 @@ pub struct Dial {
 pub enum AddressSource {
     /// A default endpoint of `dsctl`.
     Default,
-    /// A given endpoint.
+    /// A given endpoint, or a peer in a node file.
     Endpoint,
-    /// It is in a node file.
+    /// It has a node file of its own.
     File,
     /// A node reported it.
     Told,

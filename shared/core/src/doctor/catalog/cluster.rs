@@ -28,8 +28,8 @@ pub(super) const CHECKS: &[Entry] = &[
         Network,
         10,
         "nodes listen at the addresses that the others use",
-        "A node is running, but not at the port that the other nodes have in PEER_ADDRESSES. \
-         Either its NODE_PORT or their PEER_ADDRESSES are wrong.",
+        "A node is running, but not at the address that the other nodes have in PEER_ADDRESSES. \
+         Either its NODE_PORT or NODE_HOST is wrong, or it has moved and their lists are outdated.",
     ),
     check(
         "DS-NET-004",

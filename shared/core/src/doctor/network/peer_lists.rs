@@ -38,6 +38,9 @@ pub(super) fn elsewhere(
         return None;
     }
     if let Some(moved) = moved(observed, node, peer) {
+        if let Some(check) = left_behind(observed, moved, peer) {
+            return Some(check);
+        }
         let text = format!("{} answers on {}, not on {peer}", moved.node, port(&moved.listen));
         let source = moved.sources.get("NODE_PORT");
         let source = source.map_or(String::new(), |source| format!(" (it is set in: {source})"));
@@ -59,6 +62,20 @@ pub(super) fn elsewhere(
         format!("{} looks for {} at {peer} instead of {}", node.node, meant.node, meant.address);
     let fix = replace(peer, &meant.address, &node.node);
     Some(Check::fail("DS-NET-003", text).at(&node.node).fix(fix))
+}
+
+/// The log has the new address of a node already, so the lists with the old one are what is outdated.
+fn left_behind(observed: &Observations, moved: &NodeObservation, old: &str) -> Option<Check> {
+    let (name, new) = (&moved.node, &moved.address);
+    moved.raft_now()?.voters.iter().find(|(voter, at)| voter == name && at == new)?;
+    let outdated = observed.nodes.iter().filter(|node| node.peers().iter().any(|peer| peer == old));
+    let outdated = list(&outdated.map(|node| node.node.clone()).collect::<Vec<_>>());
+    let text = format!("{name} has moved to {new}, but PEER_ADDRESSES of {outdated} has {old}");
+    let fix = format!(
+        "{}, and restart each of these in turn; or, if the move was a mistake, start {name} at {old} again",
+        replace(old, new, &outdated)
+    );
+    Some(Check::fail("DS-NET-003", text).at(name).fix(fix))
 }
 
 /// True if some node lists that address, but the intended node runs elsewhere.

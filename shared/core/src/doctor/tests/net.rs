@@ -77,6 +77,35 @@ fn a_node_at_another_port() {
 }
 
 #[test]
+fn after_a_move_the_lists_of_the_others_are_outdated() {
+    let mut observed = healthy();
+    let moved = &mut observed.nodes[1];
+    (moved.address, moved.reached) = ("new:8002".to_owned(), "new:8002".to_owned());
+    for raft in observed.nodes.iter_mut().flat_map(|node| &mut node.raft) {
+        raft.voters[1].1 = "new:8002".to_owned();
+    }
+    for at in [0, 2] {
+        observed.nodes[at].dials.insert("h:8002".to_owned(), not(DialClass::Refused));
+    }
+    observed.reach[1].dial = not(DialClass::Refused);
+    let report = root_is(&observed, Verdict::Failed, "DS-NET-003", Some("lock-2"));
+    let said = fix(&report, "DS-NET-003");
+    assert!(said.starts_with("replace h:8002 with new:8002 in PEER_ADDRESSES of lock-1"), "{said}");
+    assert!(said.contains("lock-3, and restart each"), "{said}");
+}
+
+#[test]
+fn an_endpoint_that_no_member_has_may_be_of_a_removed_one() {
+    let mut observed = healthy();
+    let dial = not(DialClass::Refused);
+    observed.reach.push(DialResult { dial, ..reach(4, AddressSource::Endpoint) });
+    assert!(fix(&report(&observed), "DS-NET-002").starts_with("start "));
+    observed.nodes[0].settings.insert(PEERS_IN_FORCE.to_owned(), "h:8002,h:8003".to_owned());
+    let said = fix(&report(&observed), "DS-NET-002");
+    assert!(said.starts_with("if its node was removed or has moved, take h:8004 out"), "{said}");
+}
+
+#[test]
 fn a_wrong_port_in_a_list() {
     let mut observed = healthy();
     observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001,h:8012".to_owned());
