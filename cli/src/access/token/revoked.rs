@@ -29,8 +29,9 @@ struct TokenStatus {
 /// Asks until no node accepts the token, or the time of the command is over.
 pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
     let name = &token.name;
+    let mut nodes = Vec::new();
     let state = loop {
-        let nodes = node_infos(ctx).await.unwrap_or_default();
+        update(&mut nodes, node_infos(ctx).await.unwrap_or_default());
         let state = standing(&nodes, &token.mark());
         if state.accept.is_empty() || ctx.left() < BETWEEN {
             break state;
@@ -62,6 +63,17 @@ pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
         "a list that is hard-linked or mounted as a single file is not updated: mount its folder, \
          or copy the list there",
     ))
+}
+
+/// What a node has said holds until it says something else: the end of the time may cut the last question short.
+fn update(nodes: &mut Vec<NodeReply<NodeInfo>>, replies: Vec<NodeReply<NodeInfo>>) {
+    for reply in replies {
+        match nodes.iter_mut().find(|old| old.known.same(&reply.known)) {
+            Some(old) if reply.answer.is_ok() => *old = reply,
+            Some(_) => {}
+            None => nodes.push(reply),
+        }
+    }
 }
 
 fn standing(nodes: &[NodeReply<NodeInfo>], mark: &str) -> TokenStatus {
@@ -109,6 +121,19 @@ mod tests {
         let info = settings
             .map(|all| NodeInfo { settings: all.iter().map(one).collect(), ..sample::info(1) });
         NodeReply { known, answer: info.ok_or_else(|| Fault::unavailable("down")) }
+    }
+
+    #[test]
+    fn a_node_that_accepts_it_and_then_is_silent_still_accepts_it() {
+        let lists = |marks| said("a", Some(&[("TOKENS_FILE", "t"), (TOKENS_LISTED, marks)]));
+        let mut nodes = vec![lists("writer:01")];
+        update(&mut nodes, vec![said("a", None)]);
+        assert_eq!(standing(&nodes, "writer:01").accept, ["a (t)"]);
+        update(&mut nodes, vec![lists("")]);
+        assert_eq!(
+            standing(&nodes, "writer:01"),
+            TokenStatus { refuse: 1, ..TokenStatus::default() }
+        );
     }
 
     #[test]
