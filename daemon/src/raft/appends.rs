@@ -1,12 +1,13 @@
-//! Which appends a follower is sent.
+//! Which appends a follower is sent, and how much of them it believes.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::{Instant, timeout_at};
 
-use super::types::TypeConfig;
+use super::types::{LogId, TypeConfig};
 
 /// How long an append without entries waits for one that has some.
 const ALONE: Duration = Duration::from_millis(1);
@@ -32,12 +33,42 @@ where
     })
 }
 
+/// Keeps a follower from noting a commit index beyond its log, until it has caught up with a leader once.
+///
+/// openraft keeps that index, and passes it on if this node leads next. A former only voter that was put back to an
+/// old image commits by itself, and stops at once: its index would make the others apply entries that nobody has.
+#[derive(Debug, Default)]
+pub(super) struct CommitGuard {
+    caught_up_in: AtomicU64,
+}
+
+impl CommitGuard {
+    /// Lowers the commit index of the append if necessary. `last` gives the end of this node's log.
+    pub(super) fn limit(
+        &self,
+        append: &mut AppendEntriesRequest<TypeConfig>,
+        last: impl FnOnce() -> u64,
+    ) {
+        let term = append.vote.leader_id().term;
+        if self.caught_up_in.load(Ordering::Relaxed) == term {
+            return;
+        }
+        let (Some(commit), last) = (append.leader_commit, last()) else { return };
+        let prev = append.prev_log_id.filter(|prev| prev.index() <= last);
+        if commit.index() > last {
+            append.leader_commit = prev;
+        } else if prev.as_ref().map(LogId::index) == Some(last) {
+            self.caught_up_in.store(term, Ordering::Relaxed);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::raft::types::{Entry, EntryPayload, LogId, Vote};
+    use crate::raft::types::{Entry, EntryPayload, Vote};
 
     fn append(index: Option<u64>, committed: u64) -> AppendEntriesRequest<TypeConfig> {
         let id = |index| LogId::new_term_index(1, index);
@@ -48,6 +79,27 @@ mod tests {
             leader_commit: Some(id(committed)),
             entries: index.map(entry).into_iter().collect(),
         }
+    }
+
+    #[test]
+    fn a_commit_index_beyond_the_log_counts_only_after_catching_up_in_that_term() {
+        let guard = CommitGuard::default();
+        let noted = |term, prev: Option<u64>, committed| {
+            let prev_log_id = prev.map(|index| LogId::new_term_index(1, index));
+            let mut append = AppendEntriesRequest {
+                vote: Vote::new(term, 1),
+                prev_log_id,
+                ..append(None, committed)
+            };
+            guard.limit(&mut append, || 12);
+            append.leader_commit.as_ref().map(LogId::index)
+        };
+        assert_eq!(
+            [None, Some(20), Some(12)].map(|prev| noted(2, prev, 26)),
+            [None, None, Some(12)]
+        );
+        assert_eq!([noted(2, Some(12), 11), noted(2, Some(12), 26)], [Some(11), Some(26)]);
+        assert_eq!(noted(3, None, 26), None);
     }
 
     #[tokio::test(start_paused = true)]

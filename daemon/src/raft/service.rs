@@ -14,6 +14,7 @@ use openraft::raft::{
 use parking_lot::Mutex;
 use tokio::task::unconstrained;
 
+use super::appends::CommitGuard;
 use super::chunks::Chunks;
 use super::engine::Core;
 use super::identity::{Identity, is_same_name};
@@ -54,6 +55,7 @@ pub struct RaftService {
     installing: Arc<tokio::sync::Mutex<()>>,
     /// The last authenticated sender, because most calls come from the leader.
     vouched: Mutex<Option<(u64, String)>>,
+    commits: CommitGuard,
 }
 
 impl std::fmt::Debug for RaftService {
@@ -77,8 +79,8 @@ fn unusable(error: impl std::fmt::Display) -> Fault {
 impl RaftService {
     /// Creates the handler for this engine.
     pub fn new(engine: Core, identity: Arc<Mutex<Identity>>) -> Self {
-        let incoming = Mutex::new(Incoming::default());
-        Self { engine, identity, incoming, installing: Arc::default(), vouched: Mutex::new(None) }
+        let (incoming, installing, vouched, commits) = Default::default();
+        Self { engine, identity, incoming, installing, vouched, commits }
     }
 
     /// Handles a call; `by` is the node in the sender's certificate.
@@ -253,9 +255,10 @@ impl RaftService {
         &self,
         from: u64,
         time: (u64, u64),
-        request: AppendEntriesRequest<TypeConfig>,
+        mut request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<RaftReply, Fault> {
         let committed = index_of(request.leader_commit.as_ref());
+        self.commits.limit(&mut request, || self.engine.extents().0.index);
         // Appends of one connection are answered in one task, so that none overtakes another.
         let appending = unconstrained(self.engine.raft().append_entries(request));
         let reply = appending.await.map_err(internal)?;
