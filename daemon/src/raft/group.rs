@@ -329,6 +329,10 @@ impl Group for RaftGroup {
     async fn hand_over(&self, within: Duration) {
         if self.leadership.borrow().mine {
             self.members.hand_over(within).await;
+            // Once its server stops, it cannot learn what became of the entries that callers wait for.
+            let (last, mut applied) = (self.engine.extents().0.index, self.engine.applied());
+            let settled = applied.wait_for(|state| state.last.is_some_and(|id| id.index() >= last));
+            drop(tokio::time::timeout(within / 2, settled).await);
         }
     }
 

@@ -18,8 +18,8 @@ pub struct Pipeline {
 
 impl Pipeline {
     /// Whether the next entry may leave. A small one waits for a larger one before it: it would cost
-    /// every node as much, and save its few requests little time. One without requests is never held
-    /// back for that, because it has keep-alives or a deadline.
+    /// every node as much, and save its few requests little time. Keep-alives and deadlines then wait
+    /// with them, for one commit at most; an entry that has only these is not held back.
     pub fn has_room(self) -> bool {
         let is_small = (1..self.last).contains(&self.waiting) && !self.is_full;
         self.in_flight == 0 || (self.in_flight < IN_FLIGHT && !is_small)
