@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Optional
 
 from .._base_job import settle
-from .._clock import CLEAN_UP, POLL
+from .._clock import ATTEMPT, CLEAN_UP, POLL
 from .._errors import Error, JobLost, log
 from .._handler import Unfit, check_result
 from .._outcome import keep_result, log_failure, log_unconfirmed
@@ -39,7 +39,7 @@ class Worker:
         self._has_room = asyncio.Event()
         # The jobs whose function has not ended.
         self._unfinished: dict[AsyncJob, asyncio.Task[None]] = {}
-        self._is_abandoned = False
+        self._is_abandoned = self._is_stopping = self._is_taking = False
         # Why it ends: no job can be taken or done, now or later.
         self._failure: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
 
@@ -50,9 +50,13 @@ class Worker:
         try:
             ends: list[asyncio.Future[Any]] = [serving, stopped, self._failure]
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
-            serving.cancel()
-            if self._tasks:
-                await asyncio.wait(self._tasks, timeout=grace)
+            self._is_stopping = True
+            # A pop may end by itself. If it were given up, a proxy could hide that, and it would take a job for nobody.
+            if self._is_taking:
+                asyncio.get_running_loop().call_later(POLL + ATTEMPT, serving.cancel)
+            else:
+                serving.cancel()
+            await asyncio.wait([serving, *self._tasks], timeout=grace)
         finally:
             stopped.cancel()
             await self._queue.client._runtime.surely(self._wind_up(serving, self._abandon(serving)))
@@ -78,11 +82,21 @@ class Worker:
         left = [job for job in cut_short if not job._settled and job._verdict == ("release", {})]
         for job in left:
             job._lost.set()
+        await self._give_back(left)
+
+    async def _give_back(self, jobs: list[AsyncJob]) -> None:
         try:
-            await settle(self._queue, "release", left, brief(self._queue.client.timeout))
+            await settle(self._queue, "release", jobs, brief(self._queue.client.timeout))
         except Error as error:
             if not isinstance(error, JobLost):
-                log.warning("%d jobs of %s come back when their leases end: %s", len(left), self._queue.name, error)
+                log.warning("%d jobs of %s come back when their leases end: %s", len(jobs), self._queue.name, error)
+
+    async def _take(self, wait: float) -> list[AsyncJob]:
+        self._is_taking = True
+        try:
+            return await self._taking.take(wait, min(JOBS_MAX, self._concurrency - len(self._tasks)))
+        finally:
+            self._is_taking = False
 
     async def _serve(self) -> None:
         wait, pause = 0.0 if self._drain else POLL, 0.1
@@ -91,7 +105,10 @@ class Worker:
                 await self._room(None)
             try:
                 was_idle = not self._tasks
-                jobs = await self._taking.take(wait, min(JOBS_MAX, self._concurrency - len(self._tasks)))
+                jobs = await self._take(wait)
+                if self._is_stopping:
+                    await self._queue.client._runtime.surely(self._give_back(jobs))
+                    return
                 if self._drain and not jobs and not await self._queue._has_ready():
                     # A job that runs may push another.
                     if was_idle:
@@ -100,6 +117,8 @@ class Worker:
                     wait = 0.0
                     continue
             except Exception as error:
+                if self._is_stopping:
+                    return
                 if self._drain or not isinstance(error, Error) or not error.retryable:
                     self._fail(error)
                     return
