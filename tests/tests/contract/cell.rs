@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use crate::client::Client;
 use crate::driver::{Driver, Transcript};
 use crate::observer::Observer;
-use crate::scenario::{Scenario, Way};
+use crate::scenario::{Fault, Scenario, Way};
 use crate::world::World;
 
 /// What the cells of a scenario share.
@@ -120,7 +120,11 @@ impl<'a> Cell<'a> {
             .env("PYTHONPYCACHEPREFIX", concat!(env!("CARGO_TARGET_TMPDIR"), "/pycache"))
             .env("TMPDIR", self.folder.path());
         command.env("NODES", endpoints.join(",")).env("OWNER", self.name);
-        command.envs(options.timeout.map(|seconds| ("TIMEOUT", seconds.to_string())));
+        // nginx gives a frozen node every third attempt, so the manual asks for time for more of them.
+        let is_blind = self.scenario.way == Way::CuttingNginx
+            && matches!(self.scenario.fault, Some((_, Fault::Frozen)));
+        let timeout = options.timeout.or(is_blind.then_some(30));
+        command.envs(timeout.map(|seconds| ("TIMEOUT", seconds.to_string())));
         Driver::start(
             command,
             format!("[{}]", step[..step.len().min(2)].join(" ")),

@@ -33,6 +33,8 @@ pub(crate) enum Feature {
     Children,
     /// A grant is an object, which can be shared and dropped.
     Handles,
+    /// The code that holds a lock goes on after its loss.
+    HandlesAfterLoss,
     /// A handler can return before its work has run.
     Futures,
     /// A time limit for running jobs after the first stop signal.
@@ -101,7 +103,10 @@ impl Client {
             (Feature::Errors, Dsctl | Curl) => Some("its errors are text"),
             (Feature::Children, Rust) => Some("safe Rust cannot fork"),
             (Feature::Children, Asyncio) => Some("an event loop cannot be forked"),
-            (Feature::Handles, Dsctl | Curl) => Some("it has no objects to share or drop"),
+            (Feature::Handles | Feature::HandlesAfterLoss, Dsctl | Curl) => {
+                Some("it has no objects to share or drop")
+            }
+            (Feature::HandlesAfterLoss, Asyncio) => Some("a loss ends its block at once"),
             (Feature::Futures, Dsctl | Curl) => Some("its handlers are commands"),
             (Feature::Grace, Dsctl | Curl) => Some("the second signal is its only time limit"),
             _ => None,

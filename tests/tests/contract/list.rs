@@ -96,7 +96,7 @@ fn of_locks() -> Vec<Scenario> {
         rule!(8, Lock, grants::a_release_comes_late),
         rule!(8, Lock, grants::a_child_of_the_holder_ends).needs(Feature::Children).sample(),
         rule!(8, Lock, grants::a_grant_is_dropped).needs(Feature::Handles),
-        rule!(8, Lock, grants::two_threads_share_a_handle).needs(Feature::Handles),
+        rule!(8, Lock, grants::two_threads_share_a_handle).needs(Feature::HandlesAfterLoss),
         rule!(9, Lock, grants::a_holder_is_cut_off).proxied().sample(),
         rule!(9, Lock, grants::a_holder_is_cut_off).proxied().by(Haproxy),
         rule!(9, Lock, grants::a_holder_is_paused).proxied(),

@@ -65,8 +65,6 @@ async def keep(lock: AsyncLock, steps: Steps) -> None:
                 if step == "check":
                     await lock.check()
                     say("valid")
-                elif step == "second":
-                    say("held", (await asyncio.create_task(lock.acquire())).token)
                 elif step == "drop":
                     block.pop_all()
                     return

@@ -10,6 +10,8 @@ use crate::observer::{text, until};
 pub(crate) async fn a_waiter_keeps_its_place(cell: &Cell<'_>) {
     let (lock, observer) = (cell.name, &cell.observer);
     let (driver, token) = waiter(cell, lock, Options::default()).await;
+    // Nobody polls the ticket until all are here, and the slowest client may take longer to start than it lasts.
+    cell.together(async |_| {}).await;
     let behind = observer.ask("POST lock/acquire", lock, "ttl=10m&wait=10m&poll=1s&owner=next", "");
     let ticket = text(&behind.await.expect(202)["session"]);
     cell.together(async |world| world.strike()).await;
