@@ -217,6 +217,9 @@ class Texts(PageTest):
         self.show(node, "locks", "deploy/prod")
         page.press("/")
         page.enter("deploy")
+        # The other locks of the sample come and go, so their absence does not show that the search is drawn.
+        page.until("document.querySelector('form.search input').getAttribute('value') === 'deploy'")
+        page.settled()
         page.until("!document.querySelector('table').innerText.includes('search/index')")
         for _ in range(2):
             page.press("Tab")
