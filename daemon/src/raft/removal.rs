@@ -49,7 +49,7 @@ impl Core {
     pub(super) fn is_alone(&self) -> bool {
         let me = self.transport().raft_id();
         let is_alone = |members: &Membership| members.voter_ids().eq([me]);
-        let latest = self.metrics().membership_config.clone();
+        let latest = self.metrics().membership_config;
         // Right after a start nothing is applied yet, but no entry can replace the first one.
         let is_first = latest.log_id().as_ref().is_some_and(|id| id.index() == 0);
         is_alone(latest.membership())
