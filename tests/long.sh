@@ -1,5 +1,8 @@
 # The parts of `tests/run --long`.
 
+# Before a release, every test has to pass at its first try.
+export NEXTEST_RETRIES=0
+
 parts=(api mutants redis7 valkey redis8 doors contract doctor losses containers sim1 sim2 sim3 sim4 soak)
 
 with_server() {
