@@ -17,7 +17,7 @@ use crate::jobs::QueueTestClient;
 use crate::jobs::test_client::receipts;
 use crate::process::redis::{Redis, RedisPlan};
 use crate::process::stats::Usage;
-use crate::process::{Cluster, Leader, Node, Plan};
+use crate::process::{Cluster, Leader, Node, Plan, dsctl};
 
 /// Tasks that write all the time.
 const WRITERS: usize = 4;
@@ -205,7 +205,9 @@ impl LatencyRig {
             _ => word,
         });
         let words: Vec<&str> = words.chain(["--timeout", "10m"]).collect();
-        let run = self.cluster.dsctl(&words).await;
+        // On a slow machine, Redis takes minutes to give a million jobs.
+        let limit = Duration::from_secs(660);
+        let run = dsctl::run_within(dsctl::command(&self.cluster.endpoints(), &words), limit).await;
         drop(std::fs::remove_file(file));
         // What is purged already is not there: so it says.
         let ended = [0, 1, 66].contains(&run.code);

@@ -89,14 +89,19 @@ pub async fn run(endpoints: &str, arguments: &[&str]) -> Run {
 }
 
 /// Runs a prepared command.
-pub async fn run_command(mut command: Command) -> Run {
+pub async fn run_command(command: Command) -> Run {
+    run_within(command, Duration::from_secs(120)).await
+}
+
+/// The same, for one that may take longer.
+pub async fn run_within(mut command: Command, limit: Duration) -> Run {
     let arguments: Vec<String> =
         command.get_args().map(|a| a.to_string_lossy().into_owned()).collect();
     let shown = arguments.join(" ");
     let output = spawn_blocking(move || command.output());
-    let output = tokio::time::timeout(Duration::from_secs(120), output)
+    let output = tokio::time::timeout(limit, output)
         .await
-        .unwrap_or_else(|_| panic!("`dsctl {shown}` still runs after two minutes"))
+        .unwrap_or_else(|_| panic!("`dsctl {shown}` still runs after {limit:?}"))
         .expect("the blocking task ends")
         .expect("dsctl can be started");
     Run::new(&arguments, &output)
