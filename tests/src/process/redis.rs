@@ -14,7 +14,7 @@ use super::node::send;
 use super::ports::Ports;
 
 /// A start with a large append-only file takes its time.
-const START: Duration = Duration::from_secs(20);
+const START: Duration = Duration::from_secs(90); // in the soak it first loads a long file
 
 /// How a server is started.
 #[derive(Debug, Clone, Default)]
