@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep};
 use super::node::send;
 use super::ports::Ports;
 
-/// A start with a large append-only file takes its time.
-const START: Duration = Duration::from_secs(90); // in the soak it first loads a long file
+/// A start with a large append-only file takes its time, most of all in the soak.
+const START: Duration = Duration::from_secs(90);
 
 /// How a server is started.
 #[derive(Debug, Clone, Default)]

@@ -29,7 +29,7 @@ pub(super) const CHECKS: &[Entry] = &[
         10,
         "nodes listen at the addresses that the others use",
         "A node is running, but not at the address that the other nodes have in PEER_ADDRESSES. \
-         Either its NODE_PORT or NODE_HOST is wrong, or it has moved and their lists are outdated.",
+         Either its NODE_PORT or NODE_HOST is wrong, or their lists are, as after a move.",
     ),
     check(
         "DS-NET-004",
