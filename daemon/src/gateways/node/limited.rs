@@ -48,7 +48,7 @@ impl Limited<'_> {
     /// Sends a request through all steps.
     pub(super) async fn ask<R: Confined>(&self, request: R) -> Asked<R> {
         self.node.permit(&request.scope())?;
-        let mut served = request.send(self).await?;
+        let mut served = request.send(self).await.map_err(redaction::of_fault)?;
         R::redact(&mut served.reply, self);
         Ok(served)
     }

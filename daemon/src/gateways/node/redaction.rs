@@ -7,6 +7,7 @@ use dsync::api::{AdminReply, LockReply};
 use dsync_core::config::Key;
 use dsync_core::doctor::PEERS_IN_FORCE;
 use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
+use dsync_core::{Code, Fault};
 
 use super::limited::Limited;
 
@@ -115,4 +116,16 @@ fn of_problems(problems: &mut Vec<String>) {
         *problems =
             vec!["it has problems, which only a token without a prefix can read".to_owned()];
     }
+}
+
+/// Redacts an error of the store: it has the address of Redis, and may quote what that said.
+pub(super) fn of_fault(fault: Fault) -> Fault {
+    let is_of_store =
+        ["Redis ", "Sentinel ", "sentinel "].iter().any(|it| fault.message.contains(it));
+    if !is_of_store || ![Code::Unavailable, Code::Internal].contains(&fault.code) {
+        return fault;
+    }
+    let message =
+        "the store of this service has a problem, which only a token without a prefix can read";
+    Fault { message: message.to_owned(), hint: None, ..fault }
 }

@@ -8,7 +8,7 @@ use dsync_core::access::Right;
 use dsync_core::node::Role;
 use dsync_tests::process::local::wait_until;
 use dsync_tests::process::web::{Answer, Web};
-use dsync_tests::process::{Background, Cluster, Plan, dsctl};
+use dsync_tests::process::{Background, Cluster, Plan, Redis, RedisPlan, dsctl};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -56,11 +56,17 @@ impl Caller {
     }
 }
 
-/// A closed node of each role, the lock node last; and the token.
-async fn start(folder: &TempDir) -> (Vec<Cluster>, String) {
+/// Makes the token. Returns the name of its file, and itself.
+async fn create_token(folder: &TempDir) -> (String, String) {
     let tokens = folder.path().join(format!("{MARK}-tokens")).display().to_string();
     let make = "token create web --role admin --prefix web/ --prefix www/ -o json --file";
     let made = dsctl::run("", &make.split(' ').chain([&*tokens]).collect::<Vec<_>>()).await.ok();
+    (tokens, made["token"].as_str().unwrap().to_owned())
+}
+
+/// A closed node of each role, the lock node last; and the token.
+async fn start(folder: &TempDir) -> (Vec<Cluster>, String) {
+    let (tokens, token) = create_token(folder).await;
     let mut clusters: Vec<Cluster> = Vec::new();
     for role in [Role::Queue, Role::Cache, Role::Lock] {
         let others: Vec<_> = clusters.iter().map(Cluster::endpoints).collect();
@@ -69,7 +75,7 @@ async fn start(folder: &TempDir) -> (Vec<Cluster>, String) {
             Cluster::start_plan(Plan { size: 1, role: Some(role), ..closed_plan(&lines) }).await,
         );
     }
-    (clusters, made["token"].as_str().unwrap().to_owned())
+    (clusters, token)
 }
 
 fn text(document: &Value, field: &str) -> String {
@@ -237,4 +243,34 @@ async fn no_route_changes_or_tells_anything_outside_the_prefix() {
     let keys = pages(&limited, "cache/keys", "key").await;
     assert_eq!(keys, json!([["web/k", "web/l"], ["www/k"]]));
     assert_eq!(pages(&limited, "queue/list", "queue").await, json!([["web/q", "www/q"]]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_address_of_a_redis_that_is_down_is_not_told() {
+    let folder = TempDir::new().unwrap();
+    let (tokens, token) = create_token(&folder).await;
+    let mut redis = Redis::start(RedisPlan::default()).await;
+    let port = redis.port();
+    let lines =
+        format!("TOKENS_FILE={tokens}\nSTORE=redis\nREDIS_HOST=127.0.0.1\nREDIS_PORT={port}");
+    let mut node =
+        Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), ..closed_plan(&lines) });
+    node.spawn_all().await;
+    let limited = Caller { node: node.endpoints(), token };
+    let admin =
+        Caller { token: secret().token(Right::Admin).expose().to_owned(), ..limited.clone() };
+    wait_until("the node to serve", async || {
+        tokio::net::TcpStream::connect(&limited.node).await.ok()?;
+        (limited.ask("GET /v1/queue/list").await.status == 200).then_some(())
+    })
+    .await;
+    redis.kill9();
+
+    let address = format!("127.0.0.1:{port}");
+    for request in ["GET /v1/queue/list", "POST /v1/queue/push/web/q < job"] {
+        let (told, hidden) = tokio::join!(admin.ask(request), limited.ask(request));
+        assert!(told.text().contains(&address), "{request}: {}", told.text());
+        assert_eq!(hidden.status, told.status, "{request}: {}", hidden.text());
+        assert!(!hidden.text().contains(&address), "{request}: {}", hidden.text());
+    }
 }
