@@ -81,12 +81,14 @@ function events() {
       .filter(([name]) => name !== "event" && name !== "request")
       .map(([name, value]) => `${name}=${value}`)
       .join(" ");
+  // An action is logged before it is tried, so it may have been refused.
+  const message = (/** @type {NodeEvent} */ event) => event.message.replace(/^admin action:/, "asked for:");
   /** @type {parts.Column<NodeEvent>[]} */
   const columns = [
     ["When", (event) => h("span.whole", {}, clock(event.at_ms))],
     ["Node", (event) => h("code.whole", {}, event.node)],
     ["Event", (event) => badge(event.level === "info" ? "muted" : "wait", event.event)],
-    ["Message", (event) => [event.message, " ", muted(code(fields(event)))]],
+    ["Message", (event) => [message(event), " ", muted(code(fields(event)))]],
   ];
   const draw = (/** @type {Routes["events"]} */ { items }) =>
     items.length ? table("Events", columns, items.toReversed(), (one) => `${one.node} ${one.seq}`) : note("None yet.");
