@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use dsync_core::raft::{Believed, CatchingUp};
 use futures::stream::{self, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::{Instant, timeout_at};
@@ -34,9 +35,6 @@ where
 }
 
 /// Keeps a follower from noting a commit index beyond its log, until it has caught up with a leader once.
-///
-/// openraft keeps that index, and passes it on if this node leads next. A former only voter that was put back to an
-/// old image commits by itself, and stops at once: its index would make the others apply entries that nobody has.
 #[derive(Debug, Default)]
 pub(super) struct CommitGuard {
     caught_up_in: AtomicU64,
@@ -53,12 +51,13 @@ impl CommitGuard {
         if self.caught_up_in.load(Ordering::Relaxed) == term {
             return;
         }
-        let (Some(commit), last) = (append.leader_commit, last()) else { return };
-        let prev = append.prev_log_id.filter(|prev| prev.index() <= last);
-        if commit.index() > last {
-            append.leader_commit = prev;
-        } else if prev.as_ref().map(LogId::index) == Some(last) {
-            self.caught_up_in.store(term, Ordering::Relaxed);
+        let Some(committed) = append.leader_commit.as_ref().map(LogId::index) else { return };
+        let previous = append.prev_log_id.as_ref().map(LogId::index);
+        match (CatchingUp { last: last(), previous, committed }).believed() {
+            Believed::Nothing => append.leader_commit = None,
+            Believed::Previous => append.leader_commit = append.prev_log_id,
+            Believed::All => {}
+            Believed::AllFromNowOn => self.caught_up_in.store(term, Ordering::Relaxed),
         }
     }
 }

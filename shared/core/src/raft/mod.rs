@@ -2,6 +2,7 @@
 
 pub mod admission;
 pub mod advertise;
+mod catching_up;
 pub mod change;
 mod clock;
 pub mod disk_space;
@@ -12,6 +13,7 @@ pub mod roster;
 pub mod stall;
 mod ticks;
 
+pub use catching_up::{Believed, CatchingUp};
 pub use clock::{LeaderClock, ObservedTime, moved};
 pub use pipeline::Pipeline;
 pub use ticks::{Ticks, pause_ms};
