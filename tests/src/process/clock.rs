@@ -1,10 +1,10 @@
-//! A wall clock that is wrong: libfaketime in front of one process, monotonic clocks untouched.
+//! Clocks that are wrong: libfaketime in front of one process.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The environment of a process whose wall clock is shifted by what `file` says (`+3600`), read
-/// anew at every look at the clock.
+/// anew at every look at the clock. Its monotonic clocks are right.
 pub fn environment(file: &Path) -> Vec<(String, String)> {
     let library = library();
     [
@@ -15,6 +15,15 @@ pub fn environment(file: &Path) -> Vec<(String, String)> {
     ]
     .map(|(key, value)| (key.to_owned(), value))
     .to_vec()
+}
+
+/// The environment of a process whose clocks all stand still, at the beginning of that year.
+pub fn frozen(year: u32) -> [(&'static str, String); 3] {
+    [
+        ("LD_PRELOAD", library().display().to_string()),
+        ("FAKETIME", format!("{year}-01-01 00:00:00")),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "0".to_owned()),
+    ]
 }
 
 /// Seconds since 1970 that a process with this environment is told.

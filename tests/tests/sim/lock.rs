@@ -9,6 +9,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dsync_tests::history::Report;
+use dsync_tests::process::clock;
 use dsync_tests::sim::{CheckCounts, Run, Setup, run};
 use serde::{Deserialize, Serialize};
 
@@ -178,9 +179,13 @@ fn asked_for_a_trace() -> Option<(String, u64)> {
 
 /// Runs a seed in a process of its own: tokio drops the tasks of a host that crashes in an order
 /// that depends on how many tasks the process has had before.
-fn trace_of(seed: u64, folder: &Path, run: &str) -> Vec<String> {
-    let file = folder.join(format!("{seed}-{run}"));
+///
+/// Its real clocks stand still, because tarpc counts deadlines on one of them: a process that waits
+/// for a core longer than `DEADLINE_STEP` in the middle of a call sends another deadline.
+fn trace_of(seed: u64, folder: &Path, year: u32) -> Vec<String> {
+    let file = folder.join(format!("{seed}-{year}"));
     let status = apart("lock::one_seed_gives_one_trace")
+        .envs(clock::frozen(year))
         .env("DSYNC_SIM_TRACE_TO", &file)
         .env("DSYNC_SIM_TRACE_OF", seed.to_string())
         .stdout(Stdio::null())
@@ -198,8 +203,8 @@ fn one_seed_gives_one_trace() {
     }
     let folder = tempfile::TempDir::new().unwrap();
     for seed in 1..=6 {
-        let first = trace_of(seed, folder.path(), "first");
-        let second = trace_of(seed, folder.path(), "second");
+        let first = trace_of(seed, folder.path(), 2020);
+        let second = trace_of(seed, folder.path(), 2030);
         assert!(first.len() > 1_000, "seed {seed}: {} lines", first.len());
         if let Some(at) = first.iter().zip(&second).position(|(a, b)| a != b) {
             let around =
