@@ -167,8 +167,13 @@ impl Confined for CacheRequest {
             .await
     }
 
-    /// No key refers to another one.
-    fn redact(_: &mut CacheReply, _: &Limited<'_>) {}
+    /// No key refers to another one, but each change has an error of its own.
+    fn redact(reply: &mut CacheReply, _: &Limited<'_>) {
+        let CacheReply::Done(results) = reply else { return };
+        for fault in results.iter_mut().filter_map(|result| result.as_mut().err()) {
+            *fault = redaction::of_fault(fault.clone());
+        }
+    }
 }
 
 impl Confined for AdminRequest {

@@ -4,7 +4,7 @@
 
 mod limited;
 mod own_sessions;
-mod redaction;
+pub(super) mod redaction;
 pub(super) mod scope;
 
 use std::sync::Arc;

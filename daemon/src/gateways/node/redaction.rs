@@ -119,7 +119,7 @@ fn of_problems(problems: &mut Vec<String>) {
 }
 
 /// Redacts an error of the store: it has the address of Redis, and may quote what that said.
-pub(super) fn of_fault(fault: Fault) -> Fault {
+pub(in crate::gateways) fn of_fault(fault: Fault) -> Fault {
     let is_of_store =
         ["Redis ", "Sentinel ", "sentinel "].iter().any(|it| fault.message.contains(it));
     if !is_of_store || ![Code::Unavailable, Code::Internal].contains(&fault.code) {

@@ -245,32 +245,45 @@ async fn no_route_changes_or_tells_anything_outside_the_prefix() {
     assert_eq!(pages(&limited, "queue/list", "queue").await, json!([["web/q", "www/q"]]));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_address_of_a_redis_that_is_down_is_not_told() {
+/// Has a node of that role lose its Redis. Then only a token without a prefix is told its address.
+async fn hides_its_redis(role: Role, works: &str, requests: &[&str]) {
     let folder = TempDir::new().unwrap();
     let (tokens, token) = create_token(&folder).await;
     let mut redis = Redis::start(RedisPlan::default()).await;
     let port = redis.port();
     let lines =
         format!("TOKENS_FILE={tokens}\nSTORE=redis\nREDIS_HOST=127.0.0.1\nREDIS_PORT={port}");
-    let mut node =
-        Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), ..closed_plan(&lines) });
+    let mut node = Cluster::prepare(Plan { size: 1, role: Some(role), ..closed_plan(&lines) });
     node.spawn_all().await;
     let limited = Caller { node: node.endpoints(), token };
     let admin =
         Caller { token: secret().token(Right::Admin).expose().to_owned(), ..limited.clone() };
     wait_until("the node to serve", async || {
         tokio::net::TcpStream::connect(&limited.node).await.ok()?;
-        (limited.ask("GET /v1/queue/list").await.status == 200).then_some(())
+        (limited.ask(works).await.status < 300).then_some(())
     })
     .await;
     redis.kill9();
 
     let address = format!("127.0.0.1:{port}");
-    for request in ["GET /v1/queue/list", "POST /v1/queue/push/web/q < job"] {
-        let (told, hidden) = tokio::join!(admin.ask(request), limited.ask(request));
-        assert!(told.text().contains(&address), "{request}: {}", told.text());
-        assert_eq!(hidden.status, told.status, "{request}: {}", hidden.text());
-        assert!(!hidden.text().contains(&address), "{request}: {}", hidden.text());
-    }
+    let hides = async |request: &&str| {
+        wait_until("an error with the address", async || {
+            let (told, hidden) = tokio::join!(admin.ask(request), limited.ask(request));
+            assert!(!hidden.text().contains(&address), "{request}: {}", hidden.text());
+            (told.text().contains(&address) && hidden.status == told.status).then_some(())
+        })
+        .await;
+    };
+    futures::future::join_all(requests.iter().map(hides)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_address_of_a_redis_that_is_down_is_not_told() {
+    let (push, set) = ("POST /v1/queue/push/web/q < job", "PUT /v1/cache/key/web/k < value");
+    let of_queues = [push, "GET /v1/queue/list", "GET /v1/queue/overview"];
+    let of_keys = [set];
+    tokio::join!(
+        hides_its_redis(Role::Queue, push, &of_queues),
+        hides_its_redis(Role::Cache, set, &of_keys)
+    );
 }

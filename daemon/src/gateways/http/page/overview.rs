@@ -17,6 +17,7 @@ use super::sampler::Found;
 use crate::gateways::http::context::Context;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::route::Endpoint;
+use crate::gateways::node::redaction;
 
 /// Maximum number of queues in an answer.
 const LISTED_MAX: u32 = 100;
@@ -106,8 +107,10 @@ impl Overview {
         prefixes: Option<&[String]>,
         now_ms: u64,
     ) -> Result<QueueOverview> {
-        if let Some(fault) = fault {
-            return Err(Error::from(fault.clone()));
+        if let Some(fault) = fault.clone() {
+            // The sampler has met it, whose requests are not limited.
+            let fault = if prefixes.is_some() { redaction::of_fault(fault) } else { fault };
+            return Err(Error::from(fault));
         }
         let mut queues = Selection::Within(prefixes).among(&history.queues, |stats| &stats.queue);
         if let Some(text) = self.contains.as_deref().map(str::to_lowercase) {
