@@ -58,8 +58,11 @@ pub async fn run(loaded: Loaded, telemetry: Telemetry) -> Result<ExitCode, Canno
 /// requested limits if the system allows fewer files.
 pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
     const FEW_CLIENTS: usize = 256;
+    // With fewer, a node would refuse the others. Nodes that share a process rarely use their shares.
+    const SHARE_MIN: usize = 256;
     static WARNED: Once = Once::new();
-    let descriptors = fd_limit::raise() / nodes.max(1);
+    let all = fd_limit::raise();
+    let descriptors = (all / nodes.max(1)).max(SHARE_MIN.min(all));
     let full = Limits::configured(asked);
     let limits = full.within(descriptors);
     // A cluster in one process is for a few clients, and says this once.

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
 use dsync_tests::process::ports::Ports;
-use dsync_tests::process::{binaries, dsctl};
+use dsync_tests::process::{binaries, dsctl, web};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -33,9 +33,12 @@ impl Drop for Running {
 }
 
 fn dev(ports: &str, temporary: &Path, more: &[&str]) -> Command {
+    dev_by(Command::new(binaries::dsd()), ports, temporary, more)
+}
+
+fn dev_by(mut command: Command, ports: &str, temporary: &Path, more: &[&str]) -> Command {
     let ports: Vec<&str> = ports.split(' ').collect();
     let [locks, queues, caches] = ports[..] else { panic!("three sets of ports: {ports:?}") };
-    let mut command = Command::new(binaries::dsd());
     command
         .args(["dev", "--ports", locks, "--queue-ports", queues, "--cache-ports", caches])
         .args(more)
@@ -49,7 +52,11 @@ fn dev(ports: &str, temporary: &Path, more: &[&str]) -> Command {
 
 /// Starts it and reads its banner of six lines.
 fn start(ports: &str, temporary: &Path, more: &[&str]) -> (Running, Vec<String>) {
-    let mut child = dev(ports, temporary, more).spawn().unwrap();
+    start_with(dev(ports, temporary, more), temporary)
+}
+
+fn start_with(mut command: Command, temporary: &Path) -> (Running, Vec<String>) {
+    let mut child = command.spawn().unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let running = Running(Some(child));
     let banner: Vec<String> = lines.take(6).map(Result::unwrap).collect();
@@ -101,6 +108,25 @@ async fn the_banner_is_true_and_nothing_is_left_after_ctrl_c() {
     let output = running.end(Signal::INT);
     assert_eq!(output.status.code(), Some(0));
     assert_eq!(left(temporary.path()), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn with_few_open_files_it_warns_once_and_every_node_serves() {
+    let temporary = TempDir::new().unwrap();
+    let (_claimed, ports, _) = ports();
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", r#"ulimit -n 1024; exec "$0" "$@""#]).arg(binaries::dsd());
+    let (_running, _) = start_with(dev_by(shell, &ports, temporary.path(), &[]), temporary.path());
+    for port in ports.split([' ', ',']) {
+        let node = format!("127.0.0.1:{port}");
+        for request in ["POST /v1/lock/acquire/", "POST /v1/queue/push/", "PUT /v1/cache/key/"] {
+            let body: &[u8] = if request.contains("lock") { b"" } else { b"x" };
+            let answer = web::ask(&node, &format!("{request}{port}"), body).await;
+            assert!(answer.status < 300, "{request} at {node}: {}", answer.text());
+        }
+    }
+    let log = fs::read_to_string(temporary.path().join("log")).unwrap();
+    assert_eq!(log.matches("ulimit").count(), 1, "{log}");
 }
 
 #[tokio::test]
