@@ -60,8 +60,8 @@ pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
         accept.join(", ")
     );
     Err(Failure::new(Code::Timeout, text).hint(
-        "a list that is hard-linked or mounted as a single file is not updated: mount its folder, \
-         or copy the list there",
+        "nodes notice it within seconds, unless their list is hard-linked or mounted as a single \
+         file: then mount its folder, or copy the list there",
     ))
 }
 
