@@ -123,6 +123,22 @@ class Workers(AsyncCase):
         await self.aio.queue(self.name).work(handle, concurrency=2, lease=LEASE, stop=stop, grace=2)
         self.assertEqual(self.counts(), {"acked": 1, "ready": 2})
 
+    @awaited
+    async def test_a_stop_without_grace_leaves_no_pop_behind_a_proxy(self) -> None:
+        proxy, stop = self.proxy(), asyncio.Event()
+
+        async def handle(_: AsyncJob) -> None:
+            await asyncio.sleep(LONG)
+
+        task = asyncio.create_task(AsyncClient(proxy.address).queue(self.name).work(handle, lease=LEASE, stop=stop, grace=0))
+        await eventually(lambda: proxy.count("queue/pop") > 0)
+        stop.set()
+        await asyncio.wait([task], timeout=0.5)
+        self.queue.push("x")
+        await task
+        await asyncio.sleep(0.2)
+        self.assertEqual(self.counts(), {"ready": 1})
+
     def test_ctrl_c_costs_no_attempt(self) -> None:
         self.queue.push_many(["x"] * 8)
         program = self.program(f"""

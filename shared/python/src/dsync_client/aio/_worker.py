@@ -46,30 +46,33 @@ class Worker:
     async def run(self, stop: asyncio.Event, grace: Optional[float]) -> None:
         if stop.is_set():
             return
-        serving, stopped = asyncio.ensure_future(self._serve()), asyncio.ensure_future(stop.wait())
+        serving, stopped = asyncio.ensure_future(self._serve(stop)), asyncio.ensure_future(stop.wait())
         try:
             ends: list[asyncio.Future[Any]] = [serving, stopped, self._failure]
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
             self._is_stopping = True
-            # A pop may end by itself. If it were given up, a proxy could hide that, and it would take a job for nobody.
+            # A pop may end by itself, also after the grace. If it were given up, a proxy could hide that,
+            # and it would take a job for nobody.
             if self._is_taking:
                 asyncio.get_running_loop().call_later(POLL + ATTEMPT, serving.cancel)
             else:
                 serving.cancel()
             await asyncio.wait([serving, *self._tasks], timeout=grace)
+        except BaseException:
+            serving.cancel()
+            raise
         finally:
             stopped.cancel()
-            await self._queue.client._runtime.surely(self._wind_up(serving, self._abandon(serving)))
+            await self._queue.client._runtime.surely(self._wind_up(serving, self._abandon()))
         if self._failure.done():
             raise self._failure.result()
 
-    def _abandon(self, serving: asyncio.Task[None]) -> list[AsyncJob]:
+    def _abandon(self) -> list[AsyncJob]:
         """Gives the jobs that are cut short."""
         self._is_abandoned = True
         for job, task in self._unfinished.items():
             job._verdict = job._verdict or ("release", {})
             task.cancel()
-        serving.cancel()
         return list(self._unfinished)
 
     async def _wind_up(self, serving: asyncio.Task[None], cut_short: list[AsyncJob]) -> None:
@@ -98,7 +101,7 @@ class Worker:
         finally:
             self._is_taking = False
 
-    async def _serve(self) -> None:
+    async def _serve(self, stop: asyncio.Event) -> None:
         wait, pause = 0.0 if self._drain else POLL, 0.1
         while True:
             while len(self._tasks) >= self._concurrency:
@@ -106,7 +109,7 @@ class Worker:
             try:
                 was_idle = not self._tasks
                 jobs = await self._take(wait)
-                if self._is_stopping:
+                if self._is_stopping or stop.is_set():
                     await self._queue.client._runtime.surely(self._give_back(jobs))
                     return
                 if self._drain and not jobs and not await self._queue._has_ready():
