@@ -116,13 +116,19 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, String> {
         return leaders(&groups.map_err(|error| error.into_fault().message)?);
     }
     let replies = survey::node_infos(ctx).await.map_err(|error| error.into_fault().message)?;
-    let unheard = survey::unheard(&replies);
-    let met = judge(args.goal, &of_role(replies, args.of.role()))?;
-    // They may not exist yet, so they are not waited for.
-    if args.goal == Goal::AllUp && args.of.role().is_none() && !unheard.is_empty() {
-        return Ok(format!("{met}; nothing has answered yet at {}", unheard.join(", ")));
+    let met = judge(args.goal, &of_role(replies.clone(), args.of.role()))?;
+    if args.goal != Goal::AllUp {
+        return Ok(met);
     }
-    Ok(met)
+    // They may not exist yet, or no longer, so they are not waited for.
+    let mut unheard = if args.of.role().is_none() { survey::unheard(&replies) } else { Vec::new() };
+    unheard.extend(survey::silent_endpoints(ctx, &replies).await);
+    unheard.sort_unstable();
+    unheard.dedup();
+    if unheard.is_empty() {
+        return Ok(met);
+    }
+    Ok(format!("{met}; nothing has answered yet at {}", unheard.join(", ")))
 }
 
 /// The nodes of a role. Nodes that have never answered are included, because their role is unknown.

@@ -75,6 +75,13 @@ async fn a_voter_that_is_down_is_missed_although_another_role_answers_first() {
     for endpoints in [&all, &few].repeat(4) {
         wait(endpoints.clone(), "500ms").await.expect(75);
     }
+    // No node that answers knows it.
+    let down = &locks.nodes[1].listen;
+    let said = wait(format!("{},{down}", queues.endpoints()), "30s").await;
+    assert!(
+        said.expect(0).stdout.contains(&format!("nothing has answered yet at {down}")),
+        "{said}"
+    );
 }
 
 #[tokio::test]

@@ -51,6 +51,17 @@ pub(crate) fn strangers(backend: &dyn Backend, known: &[NodeRef]) -> Vec<NodeRef
     unknown.map(|address| NodeRef { node: None, role: None, address: address.clone() }).collect()
 }
 
+/// The endpoints that are not among the replies, and do not answer. A node that nobody else names may be down there.
+pub async fn silent_endpoints(
+    backend: &dyn Backend,
+    replies: &[NodeReply<NodeInfo>],
+) -> Vec<String> {
+    let known: Vec<NodeRef> = replies.iter().map(|one| one.known.clone()).collect();
+    let asked = strangers(backend, &known).into_iter().map(|one| node_info(backend, one));
+    let silent = join_all(asked).await.into_iter().filter(|one| one.answer.is_err());
+    silent.map(|one| one.known.address).collect()
+}
+
 /// Asks the peers that only these nodes name, through them. Otherwise nobody would miss one that is down.
 async fn peers_behind(
     backend: &dyn Backend,
