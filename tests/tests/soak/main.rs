@@ -45,15 +45,33 @@ async fn soak(role: Role, on_redis: bool) {
         schedule.judge(&group).await;
     }
     group.finish().await;
-    assert_flat(&memory);
+    println!("the node that was never restarted had {memory:?} MiB");
+    assert_eq!(growth(&memory), None, "its memory grows");
 }
 
-/// A log grows until it is compacted, so the peaks are compared: that of the last third with that of the rounds before.
-fn assert_flat(memory: &[u64]) {
-    let (before, last) = memory.split_at(memory.len() - memory.len() / 3);
-    let [before, last] = [before, last].map(|part| part.iter().copied().max().unwrap_or(0));
-    println!("the node that was never restarted had {memory:?} MiB");
-    assert!(last <= before + before / 10 + 4, "its peak grows from {before} to {last} MiB");
+/// What the memory has grown from and to, if it is not flat.
+///
+/// A log grows until it is compacted, and its first peak is the lowest. So what is left after the last compaction is
+/// compared with what was left after the first. Without two of them, the peak of the last third is compared with the one before.
+fn growth(memory: &[u64]) -> Option<(u64, u64)> {
+    let slack = |mib: u64| mib / 10 + 4;
+    let falls = memory.windows(2).filter(|pair| pair[1] + slack(pair[1]) < pair[0]);
+    let left: Vec<u64> = falls.map(|pair| pair[1]).collect();
+    let (from, to) = if let [first, .., last] = left[..] {
+        (first, last)
+    } else {
+        let (before, last) = memory.split_at(memory.len() - memory.len() / 3);
+        [before, last].map(|part| part.iter().copied().max().unwrap_or(0)).into()
+    };
+    (to > from + slack(from)).then_some((from, to))
+}
+
+#[test]
+fn a_leak_is_told_from_a_log_that_grows() {
+    assert_eq!(growth(&[58, 74, 92, 72, 90, 112, 72, 84]), None);
+    assert_eq!(growth(&[58, 77, 98, 81, 102, 127, 96, 105]), Some((81, 96)));
+    assert_eq!(growth(&[58, 62, 66, 68, 68, 68]), None);
+    assert_eq!(growth(&[58, 64, 70, 76, 82, 88]), Some((76, 88)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
