@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync::api::{AdminRequest, Answer, HOPS_MAX, RequestHeader, ServiceRequest};
+use dsync::api::{AdminRequest, Answer, HOPS_MAX, NodeClient, RequestHeader, ServiceRequest};
 use dsync::net::Net;
 use dsync::preamble::Plane;
 use dsync::{CallError, NodeConnection};
@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::cluster::directory::{Nodes, OwnGreeting};
+use crate::cluster::shared_connection::SharedConnection;
 use crate::raft::RaftNode;
 
 /// Maximum time for one connection attempt.
@@ -26,17 +27,9 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// The connection to one address, for one kind of requests.
 #[derive(Debug, Default)]
 struct Route {
-    open: Mutex<Option<NodeConnection>>,
-    /// Only one request connects; the others wait for it.
-    dialing: tokio::sync::Mutex<()>,
+    connection: SharedConnection<NodeClient>,
     /// An answer has arrived since the last check, which then needs no ping.
     answered: AtomicBool,
-}
-
-impl Route {
-    fn usable(&self) -> Option<NodeConnection> {
-        self.open.lock().as_ref().filter(|open| !open.is_closed()).cloned()
-    }
 }
 
 /// Connections to other nodes, which all forwarded requests share: two for each node, one for
@@ -106,12 +99,8 @@ impl Forwarder {
             Ok(_) | Err(CallError::TooLarge(_) | CallError::Unreadable(_)) => false,
         };
         if broken {
-            // Do not reuse a connection on which an answer was lost. Another request may already
-            // have replaced it.
-            let mut open = way.open.lock();
-            if open.as_ref().is_some_and(|open| open.is_same(&client)) {
-                *open = None;
-            }
+            // Do not reuse a connection on which an answer was lost.
+            way.connection.discard(&client);
         }
         self.finish(address, sent)
     }
@@ -148,7 +137,8 @@ impl Forwarder {
 
     async fn answers(&self, address: &str, node: &str, waits: bool, until: Instant) -> bool {
         let way = self.way(address, waits);
-        let was_used = way.answered.swap(false, Ordering::Relaxed) && way.usable().is_some();
+        let was_used =
+            way.answered.swap(false, Ordering::Relaxed) && way.connection.usable().is_some();
         let ready = self.prepare(address, &way, &RequestHeader::default(), until).await;
         let Ok((client, head, left)) = ready else { return false };
         if client.greeting().id != node {
@@ -167,7 +157,7 @@ impl Forwarder {
     /// Makes the next requests to this address open new connections. Running ones go on.
     pub fn reconnect(&self, address: &str) {
         for waits in [false, true] {
-            *self.way(address, waits).open.lock() = None;
+            self.way(address, waits).connection.renew();
         }
     }
 
@@ -195,7 +185,7 @@ impl Forwarder {
                  serves it"
             )));
         }
-        let client = match way.usable() {
+        let client = match way.connection.usable() {
             Some(open) => open,
             // This is rare and large. The box keeps the future of every request small.
             None => Box::pin(self.dial(address, way, until)).await?,
@@ -211,23 +201,15 @@ impl Forwarder {
         way: &Route,
         until: Instant,
     ) -> Result<NodeConnection, Fault> {
-        let cannot = |why: String| {
+        let open = |within| async move {
+            let hail = self.own_greeting.hail(Plane::Forward);
+            let opened = NodeConnection::open(&self.net, address, &hail, within).await;
+            opened.map_err(|error| error.detail)
+        };
+        let dialed = way.connection.dial(DIAL, until, open).await;
+        dialed.map_err(|why| {
             Fault::unavailable(format!("{} cannot reach {address}: {why}", self.node))
-        };
-        let within = DIAL.min(until.saturating_duration_since(Instant::now()));
-        let turn = tokio::time::timeout(within, way.dialing.lock()).await;
-        let Ok(_dialing) = turn else {
-            return Err(cannot(format!("no connection within {} ms", within.as_millis())));
-        };
-        if let Some(open) = way.usable() {
-            return Ok(open);
-        }
-        let hail = self.own_greeting.hail(Plane::Forward);
-        let within = DIAL.min(until.saturating_duration_since(Instant::now()));
-        let opened = NodeConnection::open(&self.net, address, &hail, within).await;
-        let client = opened.map_err(|error| cannot(error.detail))?;
-        *way.open.lock() = Some(client.clone());
-        Ok(client)
+        })
     }
 
     fn finish<T>(

@@ -4,3 +4,4 @@ mod departures;
 pub mod directory;
 pub mod forward;
 pub mod greeting;
+pub(crate) mod shared_connection;

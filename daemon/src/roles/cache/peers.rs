@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync::net::Net;
-use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender, PeerClient};
 use dsync::preamble::Plane;
 use dsync::{CallError, PeerConnection};
 use dsync_core::Fault;
@@ -17,9 +17,21 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cluster::directory::OwnGreeting;
+use crate::cluster::shared_connection::SharedConnection;
 
 /// Maximum time for one connection attempt.
 const DIAL: Duration = Duration::from_millis(500);
+
+/// If a node had less time than this to answer, a missing answer says nothing about the connection.
+const SILENCE: Duration = Duration::from_millis(100);
+
+/// The connection to one address.
+#[derive(Debug, Default)]
+struct Route {
+    connection: SharedConnection<PeerClient>,
+    /// Number of answers so far.
+    answers: AtomicU64,
+}
 
 /// Connections to the other nodes. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -34,7 +46,7 @@ struct Shared {
     node: Name,
     incarnation: u64,
     cluster: watch::Receiver<Option<ClusterId>>,
-    connections: Mutex<VecMap<String, PeerConnection>>,
+    routes: Mutex<VecMap<String, Arc<Route>>>,
     calls: AtomicU64,
 }
 
@@ -46,9 +58,9 @@ impl Peers {
         (node, incarnation): (Name, u64),
         cluster: watch::Receiver<Option<ClusterId>>,
     ) -> Self {
-        let connections = Mutex::default();
+        let routes = Mutex::default();
         let calls = AtomicU64::new(0);
-        let shared = Shared { net, own_greeting, node, incarnation, cluster, connections, calls };
+        let shared = Shared { net, own_greeting, node, incarnation, cluster, routes, calls };
         Self { shared: Arc::new(shared) }
     }
 
@@ -89,12 +101,29 @@ impl Peers {
         let from =
             CacheSender { node: shared.node.clone(), incarnation: shared.incarnation, store, to };
         shared.calls.fetch_add(1, Ordering::Relaxed);
-        let connection = self.connection(address, until).await?;
+        let route = self.route(address);
+        let connection = self.connection(address, &route, until).await?;
         let left = until.saturating_duration_since(Instant::now());
-        match connection.cache(from, call, left).await {
-            Ok(answer) => answer,
-            Err(error) => Err(self.failed(address, &error)),
+        let answers = route.answers.load(Ordering::Relaxed);
+        let error = match connection.cache(from, call, left).await {
+            Ok(answer) => {
+                route.answers.fetch_add(1, Ordering::Relaxed);
+                return answer;
+            }
+            Err(error) => error,
+        };
+        let is_broken = match error {
+            CallError::NotSent | CallError::Lost(_) => true,
+            // If other calls were answered meanwhile, only this one was slow.
+            CallError::TimedOut(limit) => {
+                limit >= SILENCE && route.answers.load(Ordering::Relaxed) == answers
+            }
+            CallError::TooLarge(_) | CallError::Unreadable(_) => false,
+        };
+        if is_broken {
+            route.connection.discard(&connection);
         }
+        Err(self.failed(address, &error))
     }
 
     /// Makes sure that there is a connection, so that the next call can be sent immediately.
@@ -105,30 +134,38 @@ impl Peers {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn reach(&self, address: &str, until: Instant) -> Result<(), Fault> {
-        self.connection(address, until).await.map(drop)
+        self.connection(address, &self.route(address), until).await.map(drop)
     }
 
-    async fn connection(&self, address: &str, until: Instant) -> Result<PeerConnection, Fault> {
-        let shared = &*self.shared;
-        let open = shared.connections.lock().get(address).filter(|c| !c.is_closed()).cloned();
-        if let Some(open) = open {
+    fn route(&self, address: &str) -> Arc<Route> {
+        let mut routes = self.shared.routes.lock();
+        let known = routes.get(address).cloned();
+        known.unwrap_or_else(|| Arc::clone(routes.get_or_default(address.to_owned())))
+    }
+
+    async fn connection(
+        &self,
+        address: &str,
+        route: &Route,
+        until: Instant,
+    ) -> Result<PeerConnection, Fault> {
+        if let Some(open) = route.connection.usable() {
             return Ok(open);
         }
-        let within = DIAL.min(until.saturating_duration_since(Instant::now()));
-        let hail = shared.own_greeting.hail(Plane::Peer);
-        let opening = Box::pin(PeerConnection::open(&shared.net, address, &hail, within));
-        let connection = opening.await.map_err(|error| {
-            Fault::unavailable(format!("{} cannot reach {address}: {}", shared.node, error.detail))
-        })?;
-        shared.connections.lock().insert(address.to_owned(), connection.clone());
-        Ok(connection)
+        let shared = &*self.shared;
+        let open = |within| async move {
+            let hail = shared.own_greeting.hail(Plane::Peer);
+            let opened = PeerConnection::open(&shared.net, address, &hail, within).await;
+            opened.map_err(|error| error.detail)
+        };
+        let dialed = Box::pin(route.connection.dial(DIAL, until, open)).await;
+        dialed.map_err(|why| {
+            Fault::unavailable(format!("{} cannot reach {address}: {why}", shared.node))
+        })
     }
 
     fn failed(&self, address: &str, error: &CallError) -> Fault {
         let why = format!("{} asked {address}: {error}", self.shared.node);
-        if matches!(error, CallError::NotSent | CallError::Lost(_) | CallError::TimedOut(_)) {
-            self.shared.connections.lock().remove(address);
-        }
         let code = dsync_core::Code::Unavailable;
         if error.not_executed() {
             Fault::unavailable(why)
