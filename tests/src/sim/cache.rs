@@ -398,6 +398,9 @@ async fn come_back(hands: &[CacheTestClient], any: &Client) -> Vec<String> {
     let Some(user) = hands.first() else { return Vec::new() };
     let mut seen = Vec::new();
     let mut backup = Vec::new();
+    let evicted = async || user.usage().await.map(|usage| usage.evicted).ok();
+    let before = evicted().await;
+    let is_evicting = async || before.is_some() && evicted().await > before;
     for value in ["old", "new"] {
         match user.act("saved", set(value)).await {
             Ok(changed) => seen.push(changed.version),
@@ -413,6 +416,8 @@ async fn come_back(hands: &[CacheTestClient], any: &Client) -> Vec<String> {
     let mut found = Vec::new();
     for user in hands {
         match user.got("saved", None).await {
+            // A store of five keys has no youngest tenth to spare.
+            Ok(got) if got.value.is_none() && is_evicting().await => {}
             Ok(got) if got.value.as_ref().map(text).as_deref() != Some("old") => {
                 found.push(format!("{got:?} after a restore"));
             }

@@ -13,6 +13,9 @@ use super::{check_apart, logs, report, seeds};
 /// which three are too few, and one that may be missing in so few seeds.
 const FAULTS: usize = 10;
 
+/// Nodes share their connections, also after a fault. Far fewer than this are usual.
+const CONNECTS: usize = 1_000;
+
 /// The setup of that name, for a seed.
 fn setup(kind: &str, seed: u64) -> CacheSetup {
     let usual = CacheSetup::new(seed);
@@ -75,6 +78,12 @@ fn check(kind: &str, seed: u64) -> CacheRunStats {
         let some: Vec<String> = run.violations.into_iter().take(12).collect();
         panic!("{kind}, seed {seed}: {count} violations\n{}\nto repeat: {again}", some.join("\n"));
     }
+    let is_connect = |line: &&String| line.ends_with(": connected");
+    let by_nodes =
+        |line: &&String| line.split(' ').nth(1).is_some_and(|who| who.starts_with("node-"));
+    let connects = run.trace.iter().filter(is_connect).filter(by_nodes).count();
+    println!("nodes connected {connects} times");
+    assert!(connects < CONNECTS, "{kind}, seed {seed}: nodes connected {connects} times");
     let seen = run.figures.seen;
     assert!(
         seen.reads > 300 && seen.writes > 100,
