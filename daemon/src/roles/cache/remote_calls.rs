@@ -41,6 +41,8 @@ use crate::task::spawn;
 
 /// Maximum time for one answer of the backing store, before the request is repeated.
 const ANSWER: Duration = Duration::from_secs(1);
+/// The most that this grows to for a command, while the store is only slow.
+const ANSWER_MAX: Duration = Duration::from_secs(8);
 /// How long a home node tries to read a key before the request fails.
 const READ: Duration = Duration::from_secs(2);
 /// Pauses between attempts: the first and the longest one.
@@ -357,9 +359,10 @@ impl Cache {
         let leaves_doubt =
             |done: &_| matches!(&req, StoreRequest::Do(command) if command.leaves_doubt(done));
         let (begun, mut pause, mut uncertain) = (Instant::now(), PAUSE, false);
+        let mut patience = ANSWER;
         loop {
             let sent = self.now();
-            let reply = self.ask_memory(&req, Instant::now() + ANSWER).await;
+            let reply = self.ask_memory(&req, Instant::now() + patience).await;
             let fault = match reply {
                 Ok(StoreReply::Done(done)) if uncertain && leaves_doubt(&done) => {
                     return (sent, Answered::Unknown, true);
@@ -370,6 +373,10 @@ impl Cache {
             };
             uncertain |= fault.effect == Effect::Unknown;
             let over = begun.elapsed() > READ || !fault.retryable;
+            // A store that answers heartbeats, but no command in time, has a backlog. Each copy adds to that, so with
+            // the same patience every time none would ever be answered again.
+            let has_backlog = over && fault.effect == Effect::Unknown && self.has_view();
+            patience = if has_backlog { (patience * 2).min(ANSWER_MAX) } else { ANSWER };
             if (!uncertain && over) || !wanted() {
                 let none = Answered::NotDone(fault.message);
                 return (sent, if uncertain { Answered::Unknown } else { none }, uncertain);

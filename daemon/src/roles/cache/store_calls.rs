@@ -68,7 +68,8 @@ impl Cache {
         Ok(())
     }
 
-    fn has_view(&self) -> bool {
+    /// Whether the store has answered a heartbeat lately.
+    pub(super) fn has_view(&self) -> bool {
         self.now() < self.shared.active.read().until
     }
 }
