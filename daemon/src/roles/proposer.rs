@@ -24,7 +24,8 @@ use crate::task::spawn;
 use crate::telemetry::Metrics;
 
 /// Maximum requests in one entry, not counting those that linger.
-static BATCH_REQUESTS: TunableLimit = TunableLimit::new("requests of an entry", 1, 1_024);
+pub(super) static BATCH_REQUESTS: TunableLimit =
+    TunableLimit::new("requests of an entry", 1, 1_024);
 /// Maximum size of an entry: a full one, plus a last command with a thousand jobs.
 pub const COMMAND_MAX: usize = 3 * 512 * 1024;
 /// What lingers is collected for so long.

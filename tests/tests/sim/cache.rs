@@ -82,7 +82,6 @@ fn check(kind: &str, seed: u64) -> CacheRunStats {
     let by_nodes =
         |line: &&String| line.split(' ').nth(1).is_some_and(|who| who.starts_with("node-"));
     let connects = run.trace.iter().filter(is_connect).filter(by_nodes).count();
-    println!("nodes connected {connects} times");
     assert!(connects < CONNECTS, "{kind}, seed {seed}: nodes connected {connects} times");
     let seen = run.figures.seen;
     assert!(

@@ -13,9 +13,13 @@ use parking_lot::Mutex;
 
 use super::home::HomeWork;
 use super::remote_calls::{Answered, Cache, PAUSE, PAUSE_MAX};
+use crate::roles::proposer::BATCH_REQUESTS;
 
 /// Maximum number of fences for one session that are sent at the same time.
 const AT_ONCE: usize = 128;
+/// They fill at most so many log entries. A write that waits behind them until it is repeated ends its session, which
+/// needs as many fences again.
+const ENTRIES_AT_ONCE: usize = 8;
 
 /// The last session of a node that is fenced off in all partitions of this home. Locked while one
 /// is being fenced off.
@@ -66,7 +70,7 @@ impl Cache {
         // If these are of a later epoch, no fence is sent.
         let mut partitions = self.shared.active.read().homes.beside(partition_of(key));
         let Some(skipping) = partitions.pop() else { return false };
-        for some in partitions.chunks(AT_ONCE) {
+        for some in partitions.chunks(AT_ONCE.min(ENTRIES_AT_ONCE * BATCH_REQUESTS.get())) {
             let fences: Vec<_> =
                 some.iter().map(|partition| self.fence_off(*partition, node, session, 0)).collect();
             if join_all(fences).await.contains(&false) {
