@@ -52,8 +52,9 @@ part() {
     doors) tests/redis-suites; tests/sqs-suite; tests/frameworks ;;
     contract) build_whole; DSYNC_CONTRACT=all run_whole -E 'binary(=contract)' ;;
     doctor) build_whole; DSYNC_DOCTOR=all run_whole -E 'binary(=doctor) & test(/^generated::/)' ;;
-    sim1) simulate 'test(/^lock::seeds_of_the_first/)' ;;
-    sim2) simulate 'test(/^lock::seeds_of_the_second/)' ;;
+    # Each has two tests, because a test computes on one core.
+    sim1) DSYNC_SIM_SEEDS=480 simulate 'test(/^lock::seeds_of_the_/)' ;;
+    sim2) DSYNC_SIM_SEEDS=480 DSYNC_SIM_FROM=960 simulate 'test(/^lock::seeds_of_the_/)' ;;
     sim3) simulate 'test(/^lock::/) - test(/^lock::seeds_of_the_/)' ;;
     sim4) simulate 'not test(/^lock::/)' ;;
     losses | containers | soak) "$1" ;;

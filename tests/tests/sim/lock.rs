@@ -13,7 +13,7 @@ use dsync_tests::process::clock;
 use dsync_tests::sim::{CheckCounts, Run, Setup, run};
 use serde::{Deserialize, Serialize};
 
-use super::{apart, check_apart, logs, report, seeds};
+use super::{apart, asked, check_apart, logs, report, seeds};
 
 /// Seeds per test.
 const SEEDS: u64 = 96;
@@ -140,9 +140,11 @@ fn check_all(kind: &str, seeds: Range<u64>) -> Total {
     total
 }
 
+/// The first part begins with the seed `DSYNC_SIM_FROM`, or with 0.
 fn check_range(part: u64) {
     let seeds = seeds(SEEDS);
-    let total = check_all("", part * seeds..(part + 1) * seeds);
+    let first = asked("DSYNC_SIM_FROM").unwrap_or(0) + part * seeds;
+    let total = check_all("", first..first + seeds);
     assert_eq!(total.missing(), [""; 0], "never seen");
 }
 

@@ -17,8 +17,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// How many seeds a test checks: as many as it wants, `DSYNC_SIM_TIMES` times over; or as `DSYNC_SIM_SEEDS` asks for.
 fn seeds(wanted: u64) -> u64 {
-    let asked = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     asked("DSYNC_SIM_SEEDS").unwrap_or(wanted * asked("DSYNC_SIM_TIMES").unwrap_or(1))
+}
+
+/// The number in that variable.
+fn asked(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().and_then(|text| text.parse().ok())
 }
 
 /// Shows what the nodes log, from the level on that `DSYNC_SIM_LOG` names.
