@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Fault;
-use dsync_core::raft::{Pipeline, Ticks, pause_ms};
+use dsync_core::raft::{Backlog, Pipeline, Ticks, pause_ms};
 use dsync_core::tunable_limit::TunableLimit;
+use dsync_ops::human::millis;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -68,12 +69,13 @@ pub trait Batched: Machine {
     fn deadlines(&self) -> watch::Receiver<Option<u64>>;
 }
 
-type Reply<M> = oneshot::Sender<Result<<M as Batched>::Outcome, ProposeError>>;
+type Reply<M> = oneshot::Sender<Result<<M as Batched>::Outcome, NotProposed>>;
 
 struct Job<M: Batched> {
     item: M::Item,
     size: usize,
     reply: Reply<M>,
+    submitted: Instant,
     /// Its share of the memory limit, until its entry was answered.
     memory: tokio::sync::OwnedSemaphorePermit,
 }
@@ -142,6 +144,7 @@ impl<M: Batched> Proposer<M> {
             opened_term: None,
             open_again: Instant::now(),
             ticks: Ticks::default(),
+            backlog: Backlog::default(),
             started: Instant::now(),
             metrics,
         };
@@ -163,9 +166,9 @@ impl<M: Batched> Proposer<M> {
         let permits = u32::try_from(size).unwrap_or(u32::MAX);
         let memory = Arc::clone(&self.memory);
         let memory = memory.try_acquire_many_owned(permits).map_err(|_| NotProposed::QueueFull)?;
-        let job = Job { item, size, reply, memory };
+        let job = Job { item, size, reply, submitted: Instant::now(), memory };
         self.jobs.try_send(job).map_err(|_| NotProposed::QueueFull)?;
-        Ok(answer.await.map_err(|_| ProposeError::NotLeader(None))??)
+        answer.await.map_err(|_| ProposeError::NotLeader(None))?
     }
 }
 
@@ -188,6 +191,7 @@ struct Task<M: Batched> {
     /// Do not propose the first entry of a term again before this time.
     open_again: Instant,
     ticks: Ticks,
+    backlog: Backlog,
     started: Instant,
     metrics: Arc<Metrics>,
 }
@@ -243,9 +247,21 @@ impl<M: Batched> Task<M> {
         self.waiting.len() < BATCH_REQUESTS.get() && self.bytes < M::ENTRY_BYTES
     }
 
+    /// Milliseconds from the start of this task.
+    fn ms(&self, at: Instant) -> u64 {
+        millis(at.saturating_duration_since(self.started))
+    }
+
     fn take(&mut self, job: Job<M>) {
+        let lingers = M::lingers(&job.item);
+        let (since, now) = (self.ms(job.submitted), self.ms(Instant::now()));
+        // A keep-alive is small, and without it a lease may end.
+        if !lingers && !self.backlog.admits(since, job.reply.is_closed(), now) {
+            drop(job.reply.send(Err(NotProposed::QueueFull)));
+            return;
+        }
         self.bytes += job.size;
-        if M::lingers(&job.item) {
+        if lingers {
             self.lingering.push(job);
             self.lingering_until.get_or_insert_with(|| Instant::now() + LINGER);
         } else {
@@ -266,7 +282,7 @@ impl<M: Batched> Task<M> {
     /// opening of a term, a deadline that has passed, or time that the log does not know of.
     fn next_entry(&mut self) -> Option<impl Iterator<Item = Job<M>> + use<M>> {
         let (term, t) = self.engine.leader_time().unzip();
-        let now_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now_ms = self.ms(Instant::now());
         let deadline = *self.deadlines.borrow();
         let tick = t.is_some_and(|t| {
             self.ticks.is_due(deadline, t, now_ms) || self.ticks.is_unnoted(deadline, t)
@@ -321,7 +337,7 @@ async fn propose<M: Batched>(
         }
         Err(error) => {
             for (reply, _) in waiting {
-                drop(reply.send(Err(error.clone())));
+                drop(reply.send(Err(error.clone().into())));
             }
             false
         }

@@ -1,5 +1,6 @@
 //! Job queues on both stores, and faults.
 
+mod backlog;
 mod expired;
 mod long_log;
 mod raft;

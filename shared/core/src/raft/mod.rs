@@ -2,6 +2,7 @@
 
 pub mod admission;
 pub mod advertise;
+mod backlog;
 mod catching_up;
 pub mod change;
 mod clock;
@@ -13,6 +14,7 @@ pub mod roster;
 pub mod stall;
 mod ticks;
 
+pub use backlog::Backlog;
 pub use catching_up::{Believed, CatchingUp};
 pub use clock::{LeaderClock, ObservedTime, moved};
 pub use pipeline::Pipeline;

@@ -1,0 +1,42 @@
+//! More is pushed than the log takes.
+
+use std::time::Duration;
+
+use dsync_core::name::Name;
+use dsync_core::node::Role;
+use dsync_tests::jobs::stats;
+use dsync_tests::process::proxy::Rule;
+use dsync_tests::process::web::{self, Web};
+use dsync_tests::process::{Cluster, Plan};
+
+/// As many as a node reads at once. They need four seconds of the log.
+const JOBS: u64 = 60;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_drops_a_backlog_whose_callers_have_left() {
+    let lines = "STORE=raft\n".to_owned();
+    let plan = Plan { role: Some(Role::Queue), lines, proxied: true, ..Plan::default() };
+    let mut cluster = Cluster::prepare(plan);
+    cluster.spawn_all().await;
+    let leader = cluster.wait_for_leader().await.at;
+    let (name, address) = (&cluster.nodes[leader].name, &cluster.nodes[leader].listen);
+    for other in &cluster.nodes {
+        let far = Rule { delay: Duration::from_millis(130), ..Rule::default() };
+        cluster.faults.set(name, &other.name, far);
+    }
+
+    let (payload, mut callers) = (vec![b'x'; 260 * 1024], Vec::new());
+    for _ in 0..JOBS {
+        let mut caller = Web::open(address).await;
+        caller.ask("POST /v1/queue/push/films", &[], &payload).await;
+        callers.push(caller);
+    }
+    callers[5].answer().await.unwrap().expect(201);
+    drop(callers);
+
+    let push = async || web::ask(address, "POST /v1/queue/push/films", b"last").await.status;
+    cluster.wait_until("a push to be taken", async || (push().await == 201).then_some(())).await;
+    let films = Name::parse("queue", "films").unwrap();
+    let ready = stats(&cluster.client("test"), &films).await.unwrap().ready;
+    assert!(ready < JOBS - 10, "{ready} jobs were stored");
+}
