@@ -1,6 +1,7 @@
 //! The coherent cache: its memories, its nodes, and faults.
 #![recursion_limit = "256"]
 
+mod backlog;
 mod capacity;
 mod chaos;
 mod errors;

@@ -12,7 +12,8 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use super::home::HomeWork;
-use super::remote_calls::{Answered, Cache, PAUSE, PAUSE_MAX};
+use super::remote_calls::{Cache, PAUSE, PAUSE_MAX};
+use super::store_calls::Answered;
 use crate::roles::proposer::BATCH_REQUESTS;
 
 /// Maximum number of fences for one session that are sent at the same time.

@@ -182,8 +182,10 @@ impl Members {
         let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: false };
         let sent = self.cache.now();
         let patience = Duration::from_millis(shared.config.lease_ms / 2);
-        match self.cache.ask_memory(&StoreRequest::Live(heartbeat), Instant::now() + patience).await
-        {
+        let request = StoreRequest::Live(heartbeat);
+        let reply = self.cache.ask_memory(&request, Instant::now() + patience).await;
+        shared.is_store_silent.store(reply.is_err(), Ordering::Relaxed);
+        match reply {
             Ok(StoreReply::Seen(seen)) => {
                 let now = self.cache.now();
                 let mut standing = self.standing.lock();

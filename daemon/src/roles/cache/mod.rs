@@ -138,6 +138,7 @@ impl CacheRole {
             notifier,
             stop,
             store_mismatch,
+            is_store_silent: AtomicBool::new(false),
             ending: AtomicUsize::new(0),
             problem: Mutex::default(),
             adopted: watch::Sender::new(0),

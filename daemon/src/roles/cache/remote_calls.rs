@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
+use dsync_core::Fault;
 use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest, WritePayload as Put,
     Writer,
@@ -18,7 +19,6 @@ use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{Member, partition_of};
 use dsync_core::config::CacheConfig;
 use dsync_core::name::Name;
-use dsync_core::{Effect, Fault};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -36,13 +36,12 @@ use super::loads::Watchers;
 use super::members::ViewNotifier;
 use super::peers::Peers;
 use super::room::Room;
+use super::store_calls::Answered;
 use super::table::{Ctx, Table, Work};
 use crate::task::spawn;
 
 /// Maximum time for one answer of the backing store, before the request is repeated.
 const ANSWER: Duration = Duration::from_secs(1);
-/// The most that this grows to for a command, while the store is only slow.
-const ANSWER_MAX: Duration = Duration::from_secs(8);
 /// How long a home node tries to read a key before the request fails.
 const READ: Duration = Duration::from_secs(2);
 /// Pauses between attempts: the first and the longest one.
@@ -70,6 +69,8 @@ pub(super) struct Shared {
     pub(super) stop: CancellationToken,
     /// Most other nodes use another store.
     pub(super) store_mismatch: Arc<AtomicBool>,
+    /// The last heartbeat has failed.
+    pub(super) is_store_silent: AtomicBool,
     /// Dirty keys whose write was repeated, and is about to end its session.
     pub(super) ending: AtomicUsize,
     /// Why the node has no lease, as text.
@@ -347,47 +348,6 @@ impl Cache {
         });
     }
 
-    /// Sends a command to the backing store until it answers, or until it is no longer `wanted`.
-    /// Also returns when it was last sent, and whether earlier copies may still arrive there.
-    pub(super) async fn command(
-        &self,
-        command: Command,
-        wanted: impl Fn() -> bool,
-    ) -> (u64, Answered, bool) {
-        let shared = &*self.shared;
-        let req = StoreRequest::Do(command);
-        let leaves_doubt =
-            |done: &_| matches!(&req, StoreRequest::Do(command) if command.leaves_doubt(done));
-        let (begun, mut pause, mut uncertain) = (Instant::now(), PAUSE, false);
-        let mut patience = ANSWER;
-        loop {
-            let sent = self.now();
-            let reply = self.ask_memory(&req, Instant::now() + patience).await;
-            let fault = match reply {
-                Ok(StoreReply::Done(done)) if uncertain && leaves_doubt(&done) => {
-                    return (sent, Answered::Unknown, true);
-                }
-                Ok(StoreReply::Done(done)) => return (sent, Answered::Done(done), uncertain),
-                Ok(_) => unexpected(),
-                Err(fault) => fault,
-            };
-            uncertain |= fault.effect == Effect::Unknown;
-            let over = begun.elapsed() > READ || !fault.retryable;
-            // A store that answers heartbeats, but no command in time, has a backlog. Each copy adds to that, so with
-            // the same patience every time none would ever be answered again.
-            let has_backlog = over && fault.effect == Effect::Unknown && self.has_view();
-            patience = if has_backlog { (patience * 2).min(ANSWER_MAX) } else { ANSWER };
-            if (!uncertain && over) || !wanted() {
-                let none = Answered::NotDone(fault.message);
-                return (sent, if uncertain { Answered::Unknown } else { none }, uncertain);
-            }
-            if shared.stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
-                return (sent, Answered::Unknown, true);
-            }
-            pause = (pause * 2).min(PAUSE_MAX);
-        }
-    }
-
     /// Returns a cache line to its home.
     pub(super) async fn give_back(&self, key: &Key, revocation: Revocation) -> CacheAnswer {
         use super::table::Revoked;
@@ -481,13 +441,4 @@ impl Cache {
         };
         shared.home.executed(epoch, &key, (request, executed))
     }
-}
-
-/// The result of a command in the backing store.
-pub(super) enum Answered {
-    Done(CommandResult),
-    /// It was never sent, or it was refused: nothing was done.
-    NotDone(String),
-    /// It may have been executed, or may still be.
-    Unknown,
 }

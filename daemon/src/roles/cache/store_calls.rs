@@ -1,24 +1,87 @@
 //! Requests to the backing store that need no home and no cache line.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
 };
 use dsync_core::cache::edit::WITH_EDITS;
+use dsync_core::cache::pacing::{Attempts, Next};
 use dsync_core::{Code, Effect, Fault};
+use dsync_ops::human::millis;
 use tokio::time::Instant;
 
-use super::remote_calls::{Answered, Cache, PAUSE, unexpected};
+use super::remote_calls::{Cache, PAUSE, PAUSE_MAX, unexpected};
 
 /// How long a request waits for a new store to raise its format.
 const FORMING: Duration = Duration::from_secs(5);
+
+/// The result of a command in the backing store.
+pub(super) enum Answered {
+    Done(CommandResult),
+    /// It was never sent, or it was refused: nothing was done.
+    NotDone(String),
+    /// It may have been executed, or may still be.
+    Unknown,
+}
 
 impl Cache {
     /// Asks the backing store once.
     pub(super) async fn look(&self, query: Query, until: Instant) -> Result<QueryResult, Fault> {
         let reply = self.ask_memory(&StoreRequest::Look(query), until).await?;
         if let StoreReply::Found(found) = reply { Ok(found) } else { Err(unexpected()) }
+    }
+
+    /// Sends a command to the backing store until it answers, or until it is no longer `wanted`.
+    /// Also returns when it was last sent, and whether earlier copies may still arrive there.
+    pub(super) async fn command(
+        &self,
+        command: Command,
+        wanted: impl Fn() -> bool,
+    ) -> (u64, Answered, bool) {
+        let req = StoreRequest::Do(command);
+        let leaves_doubt =
+            |done: &_| matches!(&req, StoreRequest::Do(command) if command.leaves_doubt(done));
+        let (begun, mut pause, mut attempts) = (Instant::now(), PAUSE, Attempts::default());
+        loop {
+            let sent = self.now();
+            let until = Instant::now() + Duration::from_millis(attempts.patience_ms);
+            let fault = match self.ask_memory(&req, until).await {
+                Ok(StoreReply::Done(done)) if attempts.is_uncertain && leaves_doubt(&done) => {
+                    return (sent, Answered::Unknown, true);
+                }
+                Ok(StoreReply::Done(done)) => {
+                    return (sent, Answered::Done(done), attempts.is_uncertain);
+                }
+                Ok(_) => unexpected(),
+                Err(fault) => fault,
+            };
+            let next = attempts.failed(&fault, millis(begun.elapsed()));
+            loop {
+                if next == Next::GiveUp || !wanted() {
+                    let is_uncertain = attempts.is_uncertain;
+                    let none = Answered::NotDone(fault.message);
+                    return (
+                        sent,
+                        if is_uncertain { Answered::Unknown } else { none },
+                        is_uncertain,
+                    );
+                }
+                if self.shared.stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+                    return (sent, Answered::Unknown, true);
+                }
+                pause = (pause * 2).min(PAUSE_MAX);
+                if next == Next::Repeat || !self.misses_heartbeats() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// A node that leaves sends none.
+    fn misses_heartbeats(&self) -> bool {
+        self.shared.is_store_silent.load(Ordering::Relaxed) && !self.shared.active.read().leaving
     }
 
     /// Executes a command whose repetition does no harm.
@@ -69,7 +132,7 @@ impl Cache {
     }
 
     /// Whether the store has answered a heartbeat lately.
-    pub(super) fn has_view(&self) -> bool {
+    fn has_view(&self) -> bool {
         self.now() < self.shared.active.read().until
     }
 }

@@ -14,7 +14,8 @@
 //!   backing store.
 //! - [`edit`]: changes of a value; [`marks`]: fences and loads; [`eviction`]: which keys leave a full
 //!   backing store; [`cost`]: the memory that they take.
-//! - [`machine`]: the backing store in Raft; [`redis`]: the one in Redis.
+//! - [`machine`]: the backing store in Raft; [`redis`]: the one in Redis; [`pacing`]: how fast commands
+//!   go to a slow one.
 //!
 //! The model checker in `model_tests` runs this same code.
 
@@ -33,6 +34,7 @@ pub mod machine;
 pub mod marks;
 pub mod membership;
 pub mod op;
+pub mod pacing;
 mod records;
 pub mod redis;
 mod sequence;

@@ -6,17 +6,18 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use dsync_core::cache::pacing::CallWindow;
 use dsync_core::cache::redis::{Gathered, gathered_replies};
 use dsync_core::redis::{Call, Reply};
 use dsync_core::{Effect, Fault};
+use dsync_ops::human::millis;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::redis::RedisBacking;
 use crate::task::spawn;
 
-/// Maximum number of calls under way.
-const CALLS_MAX: usize = 8;
 /// Another call begins when so many writes wait for each that is under way, as they do if Redis is far away.
 const WORTH_A_CALL: usize = 32;
 
@@ -36,6 +37,7 @@ struct Waiting {
     writes: VecDeque<Write>,
     /// Number of tasks that send them.
     senders: usize,
+    window: CallWindow,
 }
 
 /// The writes that wait. Cheap to clone.
@@ -52,7 +54,8 @@ impl Writes {
         {
             let mut waiting = self.0.lock();
             waiting.writes.push_back(Write { run: run.to_owned(), call, told });
-            if waiting.senders < CALLS_MAX && waiting.writes.len() > waiting.senders * WORTH_A_CALL
+            if waiting.senders < waiting.window.size()
+                && waiting.writes.len() > waiting.senders * WORTH_A_CALL
             {
                 waiting.senders += 1;
                 spawn(self.clone().send_all(backing.clone()));
@@ -63,7 +66,7 @@ impl Writes {
 
     async fn send_all(self, backing: RedisBacking) {
         while let Some((run, gathered, waiters)) = self.take() {
-            let count = waiters.len();
+            let (count, begun) = (waiters.len(), Instant::now());
             let replies = match backing.call(Some(&run), gathered.into_call()).await {
                 Ok((reply, run)) => gathered_replies(reply, count)
                     .into_iter()
@@ -75,17 +78,19 @@ impl Writes {
                 }
                 Err(fault) => vec![Some(Err(fault)); count],
             };
+            self.0.lock().window.took(millis(begun.elapsed()));
             for (waiter, reply) in waiters.into_iter().zip(replies) {
                 drop(waiter.send(reply));
             }
         }
     }
 
-    /// The next call; `None`: no write waits, and this sender ends.
+    /// The next call; `None`: no write waits, or too many calls are under way, and this sender ends.
     fn take(&self) -> Option<(String, Gathered, Vec<oneshot::Sender<Told>>)> {
         let mut waiting = self.0.lock();
         waiting.writes.retain(|write| !write.told.is_closed());
-        let Some(run) = waiting.writes.front().map(|first| first.run.clone()) else {
+        let first = waiting.writes.front().filter(|_| waiting.senders <= waiting.window.size());
+        let Some(run) = first.map(|first| first.run.clone()) else {
             waiting.senders -= 1;
             return None;
         };
