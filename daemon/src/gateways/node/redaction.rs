@@ -7,12 +7,16 @@ use dsync::api::{AdminReply, LockReply};
 use dsync_core::config::Key;
 use dsync_core::doctor::PEERS_IN_FORCE;
 use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
+use dsync_core::redis::errors::is_about_redis;
 use dsync_core::{Code, Fault};
 
 use super::limited::Limited;
 
 /// The settings from which verbs derive the roles and the state of nodes.
 const VISIBLE_SETTINGS: [Key; 3] = [Key::Store, Key::PeerAddresses, Key::ClusterAddresses];
+
+/// In place of what is hidden. The doctor takes it for the fix, and would otherwise advise a restart.
+const ASK_WITHOUT_PREFIX: &str = "run the doctor with a token without a prefix to see the cause";
 
 /// Redacts a reply of the lock service.
 pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
@@ -113,19 +117,39 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
 
 fn of_problems(problems: &mut Vec<String>) {
     if !problems.is_empty() {
-        *problems =
-            vec!["it has problems, which only a token without a prefix can read".to_owned()];
+        *problems = vec![format!("it has problems; {ASK_WITHOUT_PREFIX}")];
     }
 }
 
 /// Redacts an error of the store: it has the address of Redis, and may quote what that said.
 pub(in crate::gateways) fn of_fault(fault: Fault) -> Fault {
-    let is_of_store =
-        ["Redis ", "Sentinel ", "sentinel "].iter().any(|it| fault.message.contains(it));
+    let is_of_store = is_about_redis(&fault.message) || fault.message.contains("REDIS_");
     if !is_of_store || ![Code::Unavailable, Code::Internal].contains(&fault.code) {
         return fault;
     }
-    let message =
-        "the store of this service has a problem, which only a token without a prefix can read";
-    Fault { message: message.to_owned(), hint: None, ..fault }
+    let message = format!("the store of this service has a problem; {ASK_WITHOUT_PREFIX}");
+    Fault { message, hint: None, ..fault }
+}
+
+#[cfg(test)]
+mod tests {
+    use dsync_core::doctor::cause_and_advice;
+
+    use super::*;
+
+    #[test]
+    fn an_error_of_the_store_loses_its_address_and_gains_advice() {
+        for message in [
+            "Redis at r:1 did not answer",
+            "the server at r:1 does not answer like Redis",
+            "no sentinel knows the master: r:1",
+            "REDIS_HOST r:1 does not resolve",
+        ] {
+            let told = of_fault(Fault::unavailable(message).hint("redis-cli -h r"));
+            let cause = "the store of this service has a problem";
+            assert_eq!(cause_and_advice(&told.message), (cause, Some(ASK_WITHOUT_PREFIX)));
+            assert_eq!(told.hint, None);
+        }
+        assert_eq!(of_fault(Fault::unavailable("no leader")).message, "no leader");
+    }
 }

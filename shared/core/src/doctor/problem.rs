@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::node::Role;
-use crate::redis::errors::KnownError;
+use crate::redis::errors::{KnownError, is_about_redis};
 
 /// The check of a node that does not serve for a reason that has no check of its own.
 pub const NOT_SERVING: &str = "DS-NET-014";
@@ -72,8 +72,7 @@ impl NodeProblem {
         if message.contains("unique NODE_ID") {
             return Self::failure("DS-NET-006", message, "").about(About::Group);
         }
-        let is_of_redis = ["Redis", "entinel", "maxmemory", "dsync needs 6.2"];
-        if !is_of_redis.iter().any(|word| message.contains(word)) {
+        if !is_about_redis(message) {
             return Self::waiting(message);
         }
         let known = KnownError::of(message);

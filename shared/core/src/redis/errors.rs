@@ -250,6 +250,11 @@ impl KnownError {
     }
 }
 
+/// Whether a message of a node is about its Redis.
+pub fn is_about_redis(message: &str) -> bool {
+    ["Redis", "entinel", "maxmemory", "dsync needs 6.2"].iter().any(|word| message.contains(word))
+}
+
 /// `redis-cli` for the server at that address: without one, it would change another server.
 pub fn redis_cli(server: &str) -> String {
     match server.rsplit_once(':').filter(|_| !server.contains([',', ' '])) {
