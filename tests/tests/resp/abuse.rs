@@ -112,3 +112,12 @@ async fn a_paused_node_drops_the_command_of_a_client_that_has_gone() {
     script.half_close().await;
     assert_eq!([script.reply().await, script.reply().await], ["+OK", "$9 by script"]);
 }
+
+#[tokio::test]
+async fn a_flush_is_answered_while_redis_is_down() {
+    let mut nodes = Nodes::start(true, false, "").await;
+    let mut client = at(&nodes, 0).await;
+    nodes.redis.as_mut().unwrap().kill9();
+    let reply = client.ask("FLUSHDB").await;
+    assert!(reply.starts_with('-'), "{reply:?}");
+}

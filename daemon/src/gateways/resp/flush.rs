@@ -3,19 +3,23 @@
 
 use std::time::Duration;
 
-use dsync::api::{CacheRequest, KeyRequest};
+use dsync::api::{CacheReply, CacheRequest, KeyRequest};
 use dsync_core::cache::command::Selector;
 use dsync_core::logs::NodeEvent;
 use dsync_core::resp::reply::Failure;
 use dsync_core::resp::{glob, keys};
+use tokio::time::{Instant, sleep};
 
 use super::listing::Walk;
 use super::store::Store;
+use crate::gateways::node::ANSWER_TIMEOUT;
 use crate::gateways::node::scope::narrowed;
 use crate::telemetry::ADMIN;
 
 /// Time limit of an invalidation.
 const WITHIN: Duration = Duration::from_secs(600);
+/// Time between two checks that the cache still serves.
+const CHECK: Duration = Duration::from_secs(1);
 
 impl Store<'_> {
     /// Deletes the keys of a database, or of all.
@@ -44,10 +48,8 @@ impl Store<'_> {
             prefixes.extend(own.iter().filter(|own| !own.starts_with(keys::ESCAPE)).cloned());
             return self.invalidate(&prefixes).await;
         }
-        match self
-            .ask(KeyRequest::InvalidateExcept { prefix: keys::ESCAPE.to_owned() }, WITHIN)
-            .await
-        {
+        let request = KeyRequest::InvalidateExcept { prefix: keys::ESCAPE.to_owned() };
+        match self.ask_while_serving(request.into()).await {
             Ok(_) => self.invalidate(&prefixes).await.map_err(Failure::in_part),
             // Until an upgrade is finished, nodes do not know that request, and there are no loads.
             Err(Failure::Refused(_)) => Walk::new(self, 0, b"*", None).delete().await,
@@ -72,11 +74,31 @@ impl Store<'_> {
                 self.node.prefixes().map_or_else(|| vec![&**wanted], |own| narrowed(wanted, own))
             {
                 let request = CacheRequest::Invalidate { of: Selector::Prefix(prefix.to_owned()) };
-                let done = self.ask(request, WITHIN).await;
+                let done = self.ask_while_serving(request).await;
                 done.map_err(|failure| if is_begun { failure.in_part() } else { failure })?;
                 is_begun = true;
             }
         }
         Ok(())
+    }
+
+    /// Many keys take long, but without its store the cache fails as soon as for any other command.
+    async fn ask_while_serving(self, request: CacheRequest) -> Result<CacheReply, Failure> {
+        let outage = async {
+            let mut served = Instant::now();
+            while served.elapsed() < ANSWER_TIMEOUT {
+                sleep(CHECK).await;
+                if self.members().await.is_some() {
+                    served = Instant::now();
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            reply = self.ask(request, WITHIN) => reply,
+            () = Box::pin(outage) => {
+                Err(Failure::Unknown("the backing store does not answer".to_owned()))
+            }
+        }
     }
 }
