@@ -58,13 +58,19 @@ pub async fn run(loaded: Loaded, telemetry: Telemetry) -> Result<ExitCode, Canno
 /// requested limits if the system allows fewer files.
 pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
     const FEW_CLIENTS: usize = 256;
-    // With fewer, a node would refuse the others. Nodes that share a process rarely use their shares.
+    // With fewer, a node would refuse the others. Nodes that share a process rarely use their slots for nodes.
     const SHARE_MIN: usize = 256;
     static WARNED: Once = Once::new();
     let all = fd_limit::raise();
-    let descriptors = (all / nodes.max(1)).max(SHARE_MIN.min(all));
+    let share = all / nodes.max(1);
+    let descriptors = share.max(SHARE_MIN.min(all));
     let full = Limits::configured(asked);
-    let limits = full.within(descriptors);
+    let mut limits = full.within(descriptors);
+    if share < descriptors {
+        // Clients can use all of theirs, and would leave no file for the log.
+        limits.clients = (limits.clients * share / descriptors).max(1);
+        limits.ungreeted_borrowed = limits.ungreeted_borrowed.min(limits.clients);
+    }
     // A cluster in one process is for a few clients, and says this once.
     let (clients, peers) = if nodes > 1 { (FEW_CLIENTS, 0) } else { (full.clients, full.nodes) };
     if limits.clients < clients || limits.nodes < peers {
