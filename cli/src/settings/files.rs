@@ -98,13 +98,14 @@ fn draft(file: &Path, text: &str, file_mode: FileMode<'_>) -> io::Result<NamedTe
     fs::create_dir_all(folder)?;
     let old = fs::metadata(file).ok();
     let mode = old.as_ref().map_or_else(|| file_mode.mode(), |old| old.mode() & 0o777);
-    let mode = fs::Permissions::from_mode(mode);
-    let mut draft = tempfile::Builder::new().permissions(mode).tempfile_in(folder)?;
+    let mut draft = NamedTempFile::new_in(folder)?;
     let other =
         if let FileMode::OwnerOf(other) = file_mode { fs::metadata(other).ok() } else { None };
     if let Some(like) = old.or(other) {
         belong_like(&like, draft.as_file())?;
     }
+    // Not when it is created: the umask would hide a list of tokens from nodes that run as another user.
+    draft.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
     draft.write_all(text.as_bytes())?;
     draft.as_file().sync_all()?;
     Ok(draft)

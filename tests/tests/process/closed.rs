@@ -188,6 +188,21 @@ async fn a_token_is_made_and_revoked() {
     cluster.wait_until("the other one to count no more", refused).await;
 }
 
+/// Nodes that run as another user could not read it, and would go on accepting a revoked token.
+#[tokio::test]
+async fn a_list_of_tokens_stays_readable_whatever_the_umask() {
+    use std::os::unix::fs::MetadataExt as _;
+    let folder = tempfile::TempDir::new().unwrap();
+    let file = folder.path().join("tokens");
+    for name in ["first", "second"] {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", r#"umask 077; exec "$0" token create "$1" --role reader --file "$2""#]);
+        shell.arg(dsync_tests::process::binaries::dsctl()).arg(name).arg(&file).env_clear();
+        dsctl::run_command(shell).await.expect(0);
+        assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o644, "after the {name} token");
+    }
+}
+
 /// A list is replaced as a whole: a node that has it by a hard link keeps the old one.
 #[tokio::test]
 async fn a_node_that_keeps_its_list_is_named() {
