@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync::api::NodeInfo;
-use dsync_core::Code;
 use dsync_core::node::Role;
+use dsync_core::{Code, Fault};
 use dsync_ops::cluster::survey;
 use dsync_ops::node::NodeReply;
 use dsync_ops::raft::group::{self, Group, no_raft_text};
@@ -81,7 +81,7 @@ pub(crate) fn waited(goal: Goal, met: &str, waited_ms: u64) -> View {
 async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
     let given = ctx.settings.timeout;
     let spinner = progress::spinner(&ctx.out, "looking".to_owned());
-    let mut last = String::new();
+    let (mut last, mut advice) = (String::new(), None);
     loop {
         match look(args, ctx).await {
             Ok(met) => {
@@ -92,31 +92,39 @@ async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
             }
             // It blames nodes that had no time to answer.
             Err(_) if ctx.left() <= CUT && !last.is_empty() => {}
-            Err(missing) if missing != last => {
-                spinner.set_message(missing.clone());
-                ctx.out.detail(&missing);
-                last = missing;
+            Err(missing) if missing.message != last => {
+                spinner.set_message(missing.message.clone());
+                ctx.out.detail(&missing.message);
+                // Waiting does not help a client that is not let in.
+                advice = (missing.code == Code::Denied).then(|| {
+                    missing.hint.unwrap_or_else(|| "`dsctl context show` has the token".to_owned())
+                });
+                last = missing.message;
             }
             Err(_) => {}
         }
         if ctx.left() <= PAUSE {
             spinner.finish_and_clear();
             let given = human::ms(human::millis(given));
-            return Err(Failure::new(Code::Timeout, format!("not reached within {given}: {last}"))
-                .hint("wait longer with --timeout 60s, or check with `dsctl cluster status`"));
+            let hint = advice
+                .as_deref()
+                .unwrap_or("wait longer with --timeout 60s, or check with `dsctl cluster status`");
+            let text = format!("not reached within {given}: {last}");
+            return Err(Failure::new(Code::Timeout, text).hint(hint));
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// What was found, or what is missing.
-async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, String> {
+async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
     if args.goal == Goal::Leader {
         let groups = group::groups(ctx, args.of.role()).await;
-        return leaders(&groups.map_err(|error| error.into_fault().message)?);
+        return leaders(&groups.map_err(dsync_ops::Error::into_fault)?).map_err(Fault::unavailable);
     }
-    let replies = survey::node_infos(ctx).await.map_err(|error| error.into_fault().message)?;
-    let met = judge(args.goal, &of_role(replies.clone(), args.of.role()))?;
+    let replies = survey::node_infos(ctx).await.map_err(dsync_ops::Error::into_fault)?;
+    let met =
+        judge(args.goal, &of_role(replies.clone(), args.of.role())).map_err(Fault::unavailable)?;
     if args.goal != Goal::AllUp {
         return Ok(met);
     }
