@@ -391,6 +391,8 @@ impl Hosts {
         disk.full_after(None);
         let ends = std::mem::take(&mut life.lock().may_end);
         if ends {
+            // If it has ended in this very step, the next process would be buried in its place.
+            life.lock().over.take_if(|over| *over == NodeExit::Ended);
             self.crash(sim, at, Crash::Process);
         }
         if !sim.is_host_running(node_name(at)) {
