@@ -61,6 +61,9 @@ pub trait Batched: Machine {
     fn lingers(_item: &Self::Item) -> bool {
         false
     }
+    /// True if the request brings new work, and may be dropped from a [`Backlog`]. False if it keeps or
+    /// frees something: without it a lease may end, or last too long.
+    fn is_new_work(item: &Self::Item) -> bool;
     /// The entry of those requests.
     fn entry(items: Vec<Self::Item>, settings: &Self::Settings) -> Self::Command;
     /// The outcomes, one per request and in order; the rest of the response goes to the metrics.
@@ -213,7 +216,8 @@ impl<M: Batched> Task<M> {
             let open = self.is_open();
             tokio::select! {
                 biased;
-                Some((done, deadline)) = in_flight.next(), if !in_flight.is_empty() => if done {
+                Some((done, deadline)) = in_flight.next(), if !in_flight.is_empty() => if let Some(done) = done {
+                    self.backlog.answered(done.heard, done.unheard, self.ms(Instant::now()));
                     self.ticks.on_commit(deadline);
                     self.take_what_is_there();
                 } else {
@@ -253,15 +257,13 @@ impl<M: Batched> Task<M> {
     }
 
     fn take(&mut self, job: Job<M>) {
-        let lingers = M::lingers(&job.item);
         let (since, now) = (self.ms(job.submitted), self.ms(Instant::now()));
-        // A keep-alive is small, and without it a lease may end.
-        if !lingers && !self.backlog.admits(since, job.reply.is_closed(), now) {
+        if M::is_new_work(&job.item) && !self.backlog.admits(since, job.reply.is_closed(), now) {
             drop(job.reply.send(Err(NotProposed::QueueFull)));
             return;
         }
         self.bytes += job.size;
-        if lingers {
+        if M::lingers(&job.item) {
             self.lingering.push(job);
             self.lingering_until.get_or_insert_with(|| Instant::now() + LINGER);
         } else {
@@ -317,29 +319,39 @@ impl<M: Batched> Task<M> {
     }
 }
 
-/// Proposes an entry and answers its requests; returns false if that failed.
+/// How many answers to new work have reached their callers, and how many have not.
+#[derive(Default)]
+struct Answers {
+    heard: usize,
+    unheard: usize,
+}
+
+/// Proposes an entry and answers its requests; `None` if that failed.
 async fn propose<M: Batched>(
     engine: Engine<M>,
     jobs: impl Iterator<Item = Job<M>>,
     settings: M::Settings,
     metrics: Arc<Metrics>,
-) -> bool {
-    let (items, waiting): (Vec<_>, Vec<_>) =
-        jobs.map(|job| (job.item, (job.reply, job.memory))).unzip();
+) -> Option<Answers> {
+    let (waiting, items): (Vec<_>, Vec<_>) =
+        jobs.map(|job| ((job.reply, M::is_new_work(&job.item), job.memory), job.item)).unzip();
     // If the caller is gone, it repeats the command or its lease ends, so nothing is lost.
     match engine.propose(&M::entry(items, &settings)).await {
         Ok(response) => {
             let outcomes = M::outcomes(response, &metrics);
-            for ((reply, _), outcome) in waiting.into_iter().zip(outcomes) {
-                drop(reply.send(Ok(outcome)));
+            let mut answers = Answers::default();
+            for ((reply, is_new_work, _), outcome) in waiting.into_iter().zip(outcomes) {
+                let is_heard = reply.send(Ok(outcome)).is_ok();
+                answers.heard += usize::from(is_new_work && is_heard);
+                answers.unheard += usize::from(is_new_work && !is_heard);
             }
-            true
+            Some(answers)
         }
         Err(error) => {
-            for (reply, _) in waiting {
+            for (reply, ..) in waiting {
                 drop(reply.send(Err(error.clone().into())));
             }
-            false
+            None
         }
     }
 }

@@ -2,7 +2,7 @@
 //! that keep-alives come first in them. So they count before any session is judged expired.
 
 use dsync::api::LockReply;
-use dsync_core::lock::{Applied, Batch, Outcome, Request, SessionId, Settings};
+use dsync_core::lock::{Applied, Batch, Command, Outcome, Request, SessionId, Settings};
 use tokio::sync::watch;
 
 use super::state::LockState;
@@ -38,6 +38,17 @@ impl Batched for LockState {
 
     fn lingers(change: &Change) -> bool {
         matches!(change, Change::KeepAlive(_))
+    }
+
+    fn is_new_work(change: &Change) -> bool {
+        let Change::Do(request) = change else { return false };
+        matches!(
+            request.command,
+            Command::OpenSession { .. }
+                | Command::Acquire { .. }
+                | Command::Take { .. }
+                | Command::TakeAndKeep { .. }
+        )
     }
 
     fn entry(changes: Vec<Change>, settings: &Settings) -> Batch {

@@ -5,7 +5,7 @@ use std::io;
 use dsync_core::format::Format;
 use dsync_core::lock::LogPosition;
 use dsync_core::queue::{
-    Applied, Batch, Dropped, Outcome, QueueMachine, Request, Snapshot, WITH_ONCE,
+    Applied, Batch, Command, Dropped, Outcome, QueueMachine, Request, Snapshot, WITH_ONCE,
 };
 use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
@@ -146,6 +146,10 @@ impl Batched for QueueState {
         command.size() + request.queue.as_str().len() + moved * MOVED
     }
 
+    fn is_new_work(request: &Request) -> bool {
+        matches!(request.command.plain(), Command::Push { .. } | Command::Submit { .. })
+    }
+
     fn entry(requests: Vec<Request>, (): &()) -> Batch {
         Batch { requests }
     }
@@ -163,7 +167,7 @@ impl Batched for QueueState {
 #[cfg(test)]
 mod tests {
     use dsync_core::name::Name;
-    use dsync_core::queue::{BATCH_MAX, Command};
+    use dsync_core::queue::BATCH_MAX;
 
     use super::*;
 
