@@ -79,9 +79,9 @@ impl Cache {
         }
     }
 
-    /// A node that leaves sends none.
+    /// A node sends none while it saves its dirty keys to leave a view.
     fn misses_heartbeats(&self) -> bool {
-        self.shared.is_store_silent.load(Ordering::Relaxed) && !self.shared.active.read().leaving
+        self.shared.is_store_silent.load(Ordering::Relaxed) && !self.shared.active.read().closing
     }
 
     /// Executes a command whose repetition does no harm.

@@ -13,8 +13,8 @@ const ANSWER_MAX_MS: u64 = 8_000;
 const QUICKLY_MS: u64 = 2_000;
 /// Maximum number of calls under way.
 const CALLS_MAX: usize = 8;
-/// A call that takes longer has waited behind others.
-const SLOW_CALL_MS: u64 = 250;
+/// A call that takes this much longer than the fastest one has waited behind too many others.
+const DELAY_MS: u64 = 250;
 
 /// The attempts to send one command.
 #[derive(Debug, Clone, Copy)]
@@ -61,26 +61,31 @@ impl Attempts {
 
 /// How many calls with gathered writes may be under way to Redis. Several help only if it is far away.
 #[derive(Debug, Clone, Copy)]
-pub struct CallWindow(usize);
+pub struct CallWindow {
+    size: usize,
+    fastest_ms: u64,
+}
 
 impl Default for CallWindow {
     fn default() -> Self {
-        Self(CALLS_MAX)
+        Self { size: CALLS_MAX, fastest_ms: u64::MAX }
     }
 }
 
 impl CallWindow {
     /// The number; at least 1.
     pub fn size(self) -> usize {
-        self.0
+        self.size
     }
 
     /// Notes how long a call took. It widens only if one more call would not be slow either.
     pub fn took(&mut self, ms: u64) {
-        if ms > SLOW_CALL_MS {
-            self.0 = self.0.div_ceil(2);
-        } else if ms < SLOW_CALL_MS / 2 {
-            self.0 = (self.0 + 1).min(CALLS_MAX);
+        self.fastest_ms = self.fastest_ms.min(ms);
+        let delay = ms - self.fastest_ms;
+        if delay > DELAY_MS {
+            self.size = self.size.div_ceil(2);
+        } else if delay < DELAY_MS / 2 {
+            self.size = (self.size + 1).min(CALLS_MAX);
         }
     }
 }
@@ -109,12 +114,14 @@ mod tests {
     }
 
     #[test]
-    fn slow_calls_narrow_the_window_and_quick_ones_widen_it() {
-        let mut window = CallWindow::default();
-        let sizes = [1, 900, 900, 900, 900, 200, 100, 1].map(|ms| {
-            window.took(ms);
-            window.size()
-        });
-        assert_eq!(sizes, [8, 4, 2, 1, 1, 1, 2, 3]);
+    fn slow_calls_narrow_the_window_and_quick_ones_widen_it_however_far_redis_is() {
+        for round_trip in [0, 140, 400] {
+            let mut window = CallWindow::default();
+            let sizes = [1, 900, 900, 900, 900, 200, 100, 1].map(|ms| {
+                window.took(round_trip + ms);
+                window.size()
+            });
+            assert_eq!(sizes, [8, 4, 2, 1, 1, 1, 2, 3]);
+        }
     }
 }

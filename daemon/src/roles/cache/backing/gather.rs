@@ -92,6 +92,10 @@ impl Writes {
         let first = waiting.writes.front().filter(|_| waiting.senders <= waiting.window.size());
         let Some(run) = first.map(|first| first.run.clone()) else {
             waiting.senders -= 1;
+            if waiting.senders == 0 {
+                // The next writes may go to another server, at another distance.
+                waiting.window = CallWindow::default();
+            }
             return None;
         };
         let (mut gathered, mut waiters) = (Gathered::default(), Vec::new());
