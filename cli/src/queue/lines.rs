@@ -115,8 +115,9 @@ pub(super) fn pushed_many(queue: &Name, count: &Count) -> View {
 }
 
 /// The queue's name for a message, with the number of jobs pushed so far.
-fn so_far(queue: &Name, jobs: u64) -> String {
+fn so_far(queue: &Name, jobs: u64, effect: Effect) -> String {
     match jobs {
+        0 if effect == Effect::Unknown => format!("no push to {queue} was confirmed"),
         0 => format!("nothing was pushed to {queue}"),
         1 => format!("the job before it was pushed to {queue}"),
         some => format!("the {some} jobs before it were pushed to {queue}"),
@@ -278,14 +279,12 @@ impl Stream<'_> {
         if self.under_way {
             failure.fault.effect = Effect::Unknown;
         }
-        let so_far = so_far(self.queue, self.count.all());
-        failure.fault.message = format!("{}; {so_far}", failure.fault.message);
-        failure
+        self.stopped(failure)
     }
 
     /// Adds the number of jobs pushed so far to a failure.
     fn stopped(&self, mut failure: Failure) -> Failure {
-        let so_far = so_far(self.queue, self.count.all());
+        let so_far = so_far(self.queue, self.count.all(), failure.fault.effect);
         failure.fault.message = format!("{}; {so_far}", failure.fault.message);
         failure
     }
