@@ -56,7 +56,7 @@ async fn carry(
     let there = async {
         let mut piece = Vec::with_capacity(16 * 1024);
         while let count @ 1.. = from_client.read_buf(&mut piece).await? {
-            let takes = Duration::from_secs(count as u64) / rate;
+            let takes = Duration::from_secs(count.try_into().map_err(io::Error::other)?) / rate;
             let arrival = {
                 let mut free_at = free_at.lock();
                 *free_at = Instant::now().max(*free_at) + takes;

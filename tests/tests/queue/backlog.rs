@@ -13,13 +13,16 @@ use dsync_tests::process::{Cluster, Plan};
 const JOBS: u64 = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_drops_a_backlog_whose_callers_have_left() {
+async fn a_leader_drops_pushes_whose_callers_have_left_but_no_ack() {
     let lines = "STORE=raft\n".to_owned();
     let plan = Plan { role: Some(Role::Queue), lines, proxied: true, ..Plan::default() };
     let mut cluster = Cluster::prepare(plan);
     cluster.spawn_all().await;
     let leader = cluster.wait_for_leader().await.at;
     let (name, address) = (&cluster.nodes[leader].name, &cluster.nodes[leader].listen);
+    web::ask(address, "POST /v1/queue/push/films", b"first").await.expect(201);
+    let popped = web::ask(address, "POST /v1/queue/pop/films", b"").await.expect(200);
+    let ack = serde_json::json!({"receipt": [popped["items"][0]["receipt"]]}).to_string();
     for other in &cluster.nodes {
         let far = Rule { delay: Duration::from_millis(130), ..Rule::default() };
         cluster.faults.set(name, &other.name, far);
@@ -31,12 +34,17 @@ async fn a_leader_drops_a_backlog_whose_callers_have_left() {
         caller.ask("POST /v1/queue/push/films", &[], &payload).await;
         callers.push(caller);
     }
-    callers[5].answer().await.unwrap().expect(201);
+    callers[0].answer().await.unwrap().expect(201);
+    let mut worker = Web::open(address).await;
+    worker.ask("POST /v1/queue/ack/films", &[], ack.as_bytes()).await;
+    callers.push(worker);
+    callers[8].answer().await.unwrap().expect(201);
     drop(callers);
 
     let push = async || web::ask(address, "POST /v1/queue/push/films", b"last").await.status;
     cluster.wait_until("a push to be taken", async || (push().await == 201).then_some(())).await;
     let films = Name::parse("queue", "films").unwrap();
-    let ready = stats(&cluster.client("test"), &films).await.unwrap().ready;
-    assert!(ready < JOBS - 10, "{ready} jobs were stored");
+    let left = stats(&cluster.client("test"), &films).await.unwrap();
+    assert!(left.ready < JOBS - 10, "{} jobs were stored", left.ready);
+    assert_eq!(left.totals.acked, 1);
 }
