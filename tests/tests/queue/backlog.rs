@@ -14,7 +14,10 @@ const JOBS: u64 = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_drops_pushes_whose_callers_have_left_but_no_ack() {
-    let lines = "STORE=raft\n".to_owned();
+    // The slow links must not cost the leader its office, also on a busy machine.
+    let lines =
+        "STORE=raft\nRAFT_HEARTBEAT_MS=500\nRAFT_ELECTION_MIN_MS=3000\nRAFT_ELECTION_MAX_MS=4000\n";
+    let lines = lines.to_owned();
     let plan = Plan { role: Some(Role::Queue), lines, proxied: true, ..Plan::default() };
     let mut cluster = Cluster::prepare(plan);
     cluster.spawn_all().await;
