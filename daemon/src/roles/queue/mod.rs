@@ -54,7 +54,7 @@ impl QueueRole {
     /// as long as it is [known](dsync_core::queue::Command::known_for).
     ///
     /// # Cancel safety
-    /// A command that reached the store is executed nevertheless. The jobs of a dropped pop return
+    /// A command that reached the store may still be executed. The jobs of a dropped pop return
     /// to the queue.
     pub async fn call(
         &self,

@@ -39,7 +39,7 @@ impl<S: Store> QueueService<S> {
     /// Any error of the store; `InvalidArgument` and `LimitReached` if the command breaks a rule.
     ///
     /// # Cancel safety
-    /// A command that reached the store is executed nevertheless. The jobs of a pop return to the
+    /// A command that reached the store may still be executed. The jobs of a pop return to the
     /// queue.
     pub(super) async fn execute_command(
         &self,
