@@ -33,7 +33,7 @@ containers() {
 }
 
 soak() {
-  local release=../shared/released/d86bcff/programs.tar.xz
+  local release=../shared/released/c9788df/programs.tar.xz
   if [[ -z ${DSYNC_SOAK_FROM-} && -f $release ]]; then
     DSYNC_SOAK_FROM=$(mktemp -d)
     export DSYNC_SOAK_FROM

@@ -92,7 +92,7 @@ spec:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: *lock}}
       containers:
         - name: dsd
-          image: dsync-node:0.1.1
+          image: dsync-node:0.1.2
           command: [sh, /etc/dsync-start/start]
           env:
             - {name: NODE_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -167,7 +167,7 @@ spec:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: *queue}}
       containers:
         - name: dsd
-          image: dsync-node:0.1.1
+          image: dsync-node:0.1.2
           command: [sh, /etc/dsync-start/start]
           env:
             - {name: NODE_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -242,7 +242,7 @@ spec:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: *cache}}
       containers:
         - name: dsd
-          image: dsync-node:0.1.1
+          image: dsync-node:0.1.2
           command: [sh, /etc/dsync-start/start]
           env:
             - {name: NODE_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
