@@ -19,7 +19,7 @@ const FILE_LINES_MAX: usize = 500;
 /// Which crates of the workspace each crate may name, in any kind of dependency.
 const ARROWS: [(&str, &[&str]); 8] = [
     ("dsync-commit", &[]),
-    ("dsync-core", &[]),
+    ("dsync-core", &["dsync-derive"]),
     ("dsync", &["dsync-core"]),
     ("dsync-derive", &[]),
     ("dsync-ops", &["dsync", "dsync-core", "dsync-derive"]),
@@ -29,7 +29,8 @@ const ARROWS: [(&str, &[&str]); 8] = [
 ];
 
 /// All that the pure core builds on. A crate that opens files or sockets must not slip in here.
-const CORE_DEPENDENCIES: [&str; 4] = ["hashbrown", "serde", "thiserror", "xxhash-rust"];
+const CORE_DEPENDENCIES: [&str; 6] =
+    ["dsync-derive", "hashbrown", "postcard", "serde", "thiserror", "xxhash-rust"];
 
 /// Something that only some files may do.
 struct Owner {

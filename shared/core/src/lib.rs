@@ -4,6 +4,9 @@
 //! no clock, randomness, environment variables, IO or unordered collections, so that the daemon,
 //! the simulation and the model checkers can run the same code.
 
+// The code of `#[derive(Record)]` names this crate.
+extern crate self as dsync_core;
+
 // `tests/api` builds with `--cfg promised` to compare only the public API.
 #[cfg_attr(promised, doc(hidden))]
 pub mod access;
@@ -31,6 +34,8 @@ pub mod queue;
 #[cfg_attr(promised, doc(hidden))]
 pub mod raft;
 mod rank_map;
+#[cfg_attr(promised, doc(hidden))]
+pub mod record;
 #[cfg_attr(promised, doc(hidden))]
 pub mod redis;
 #[cfg_attr(promised, doc(hidden))]
