@@ -26,13 +26,14 @@
 //! | `tag = N, since = F` | field | optional, from format `F` on. Tags ascend, and are never reused |
 //! | `nested` | field | its value has records, whose fields count for [`Record::since`] |
 //! | `reply` | struct | a reader skips the optional fields that it cannot read |
+//! | `stored` | struct | it is part of released snapshots, so serde's derives write its required fields, and an [`Appendix`] the optional ones |
 //!
 //! In a command or a stored record an unknown field is an error: replicas would differ if one of
 //! them ignored it.
 
 pub use dsync_derive::Record;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize, de, ser};
+use serde::{Deserialize, Serialize};
 
 use crate::format::Format;
 
@@ -63,58 +64,131 @@ pub fn since_if_set<T: Default + PartialEq>(value: &T, since: u16) -> Format {
     if *value == T::default() { Format::FIRST } else { Format(since) }
 }
 
-/// The encoded optional fields of a record, for the code of the derive macro.
-#[doc(hidden)]
+/// Why the optional fields of a record cannot be written or read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The value of the field with this tag does not fit its type.
+    #[error("field {0} of a record is malformed")]
+    Malformed(u8),
+    /// The record has no field with this tag, or it comes twice.
+    #[error("a record has the unknown field {0}")]
+    Unknown(u8),
+    /// An [`Appendix`] has fields for this position, where there is no record.
+    #[error("there are fields for record {0}, which does not exist")]
+    NoRecord(usize),
+}
+
+/// A result with that error.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// The optional fields of a record, all at once. The derive macro implements it.
+pub trait OptionalFields {
+    /// Encodes those that are set.
+    ///
+    /// # Errors
+    /// postcard cannot encode one of them.
+    fn optional_fields(&self) -> Result<TaggedFields>;
+
+    /// Replaces them; those that are absent get their defaults.
+    ///
+    /// # Errors
+    /// One is unknown or malformed, and the record is not a reply.
+    fn set_optional_fields(&mut self, tagged: TaggedFields) -> Result<()>;
+
+    /// Their approximate size in bytes.
+    fn optional_size(&self) -> usize {
+        let size = |tagged: TaggedFields| tagged.0.iter().map(|field| field.bytes.len() + 4).sum();
+        self.optional_fields().map_or(0, size)
+    }
+
+    /// Passes them to a hash, by which a repeated request is told from another one.
+    fn hash_optional_fields(&self, part: &mut impl FnMut(&[u8])) {
+        for field in self.optional_fields().unwrap_or_default().0 {
+            part(&[field.tag]);
+            part(&field.bytes);
+        }
+    }
+}
+
+/// The encoded optional fields of one record.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct TaggedFields(Vec<(u8, Vec<u8>)>);
+pub struct TaggedFields(Vec<TaggedField>);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct TaggedField {
+    tag: u8,
+    #[serde(with = "crate::queue::bytes")]
+    bytes: Vec<u8>,
+}
 
 impl TaggedFields {
     /// Adds a field, unless it has its default value.
-    ///
-    /// # Errors
-    /// The value cannot be encoded.
-    pub fn with<T, E>(mut self, tag: u8, value: &T) -> Result<Self, E>
-    where
-        T: Serialize + Default + PartialEq,
-        E: ser::Error,
-    {
+    #[doc(hidden)]
+    pub fn with<T: Serialize + Default + PartialEq>(mut self, tag: u8, value: &T) -> Result<Self> {
         if *value != T::default() {
-            self.0.push((tag, postcard::to_allocvec(value).map_err(E::custom)?));
+            let bytes = postcard::to_allocvec(value).map_err(|_| Error::Malformed(tag))?;
+            self.0.push(TaggedField { tag, bytes });
         }
         Ok(self)
     }
 
     /// Removes a field and decodes it; an absent one has its default value.
-    ///
-    /// # Errors
-    /// The bytes are not those of a `T`, and the record is not a reply.
-    pub fn take<T, E>(&mut self, tag: u8, is_reply: bool) -> Result<T, E>
-    where
-        T: DeserializeOwned + Default,
-        E: de::Error,
-    {
-        let Some(index) = self.0.iter().position(|(found, _)| *found == tag) else {
+    #[doc(hidden)]
+    pub fn take<T: DeserializeOwned + Default>(&mut self, tag: u8, is_reply: bool) -> Result<T> {
+        let Some(index) = self.0.iter().position(|field| field.tag == tag) else {
             return Ok(T::default());
         };
-        match postcard::take_from_bytes(&self.0.swap_remove(index).1) {
+        match postcard::take_from_bytes(&self.0.swap_remove(index).bytes) {
             Ok((value, [])) => Ok(value),
             // Such as an enum with a variant of a later version.
             _ if is_reply => Ok(T::default()),
-            _ => Err(E::custom(format_args!("field {tag} of a record cannot be decoded"))),
+            _ => Err(Error::Malformed(tag)),
         }
     }
 
     /// Checks that all fields were taken.
+    #[doc(hidden)]
+    pub fn finish(&mut self, is_reply: bool) -> Result<()> {
+        self.0.pop().filter(|_| !is_reply).map_or(Ok(()), |field| Err(Error::Unknown(field.tag)))
+    }
+}
+
+/// The optional fields of some stored records, by the positions of those that have any. A snapshot of
+/// format 4 ends with these, so that the records themselves keep the bytes of earlier formats.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Appendix(Vec<(usize, TaggedFields)>);
+
+impl Appendix {
+    /// Collects the fields.
     ///
     /// # Errors
-    /// One is unknown or repeated, and the record is not a reply.
-    pub fn finish<E: de::Error>(&mut self, is_reply: bool) -> Result<(), E> {
-        match self.0.pop() {
-            Some((tag, _)) if !is_reply => {
-                Err(E::custom(format_args!("a record has the unknown field {tag}")))
+    /// See [`OptionalFields::optional_fields`].
+    pub fn of<'a, R: OptionalFields + 'a>(
+        records: impl IntoIterator<Item = &'a R>,
+    ) -> Result<Self> {
+        let mut all = Vec::new();
+        for (position, record) in records.into_iter().enumerate() {
+            let tagged = record.optional_fields()?;
+            if !tagged.0.is_empty() {
+                all.push((position, tagged));
             }
-            _ => Ok(()),
         }
+        Ok(Self(all))
+    }
+
+    /// Gives the fields back to the records, which must come in the same order.
+    ///
+    /// # Errors
+    /// A field or a record is unknown, or a field is malformed.
+    pub fn add_to<'a, R: OptionalFields + 'a>(
+        self,
+        records: impl IntoIterator<Item = &'a mut R>,
+    ) -> Result<()> {
+        let mut records = records.into_iter().enumerate();
+        self.0.into_iter().try_for_each(|(position, tagged)| {
+            let found = records.find(|(at, _)| *at == position);
+            found.ok_or(Error::NoRecord(position))?.1.set_optional_fields(tagged)
+        })
     }
 }
 
@@ -197,5 +271,27 @@ mod tests {
     fn a_reply_skips_what_its_reader_does_not_know() {
         let later = After { parts: vec![Part { weight: 1 }], ..with_note() };
         assert_eq!(read_as(&later), Some(Reply { amount: 3, flag: false }));
+    }
+
+    #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Record)]
+    #[record(stored)]
+    struct Stored {
+        amount: u64,
+        #[serde(skip)]
+        #[record(tag = 1, since = 5)]
+        weight: u32,
+    }
+
+    #[test]
+    fn a_stored_record_keeps_its_bytes_and_gets_its_fields_from_the_appendix() {
+        let all = [0, 7, 0, 8].map(|weight| Stored { amount: 3, weight });
+        assert_eq!(postcard::to_allocvec(&all).unwrap(), [3; 4]);
+        let mut read: [Stored; 4] = read_as(&all).unwrap();
+        let appendix = || read_as::<Appendix>(&Appendix::of(&all).unwrap()).unwrap();
+        assert_eq!(appendix().add_to(&mut read[..3]), Err(Error::NoRecord(3)));
+        assert_eq!(appendix().add_to(&mut read), Ok(()));
+        assert_eq!(read, all);
+        let mut earlier = [0; 4].map(|amount| Before { amount });
+        assert_eq!(appendix().add_to(&mut earlier), Err(Error::Unknown(1)));
     }
 }

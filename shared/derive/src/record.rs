@@ -2,7 +2,14 @@
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
-use syn::{Data, DeriveInput, Error, Ident, LitInt, Result, Type};
+use syn::{Attribute, Data, DeriveInput, Error, Ident, LitInt, Result, Type};
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Command,
+    Reply,
+    Stored,
+}
 
 struct Field<'a> {
     name: &'a Ident,
@@ -14,39 +21,35 @@ struct Field<'a> {
 }
 
 pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
-    let fields = fields(input)?;
-    let name = &input.ident;
-    let (serialize, since) = (serialize(&fields), since(&fields));
-    let deserialize = deserialize(&fields, is_reply(input)?);
+    let (name, kind) = (&input.ident, kind(input)?);
+    let fields = fields(input, kind)?;
+    let (since, optional) = (since(&fields), optional_fields(&fields, kind));
+    let serde = (kind != Kind::Stored).then(|| serde(name, &fields));
     Ok(quote! {
         impl ::dsync_core::record::Record for #name {
             fn since(&self) -> ::dsync_core::format::Format { #since }
         }
 
-        impl ::serde::Serialize for #name {
-            fn serialize<S: ::serde::Serializer>(&self, to: S)
-                -> ::core::result::Result<S::Ok, S::Error> { #serialize }
-        }
+        impl ::dsync_core::record::OptionalFields for #name { #optional }
 
-        impl<'de> ::serde::Deserialize<'de> for #name {
-            fn deserialize<D: ::serde::Deserializer<'de>>(from: D)
-                -> ::core::result::Result<Self, D::Error> { #deserialize }
-        }
+        #serde
     })
 }
 
-fn is_reply(input: &DeriveInput) -> Result<bool> {
-    let mut is_reply = false;
-    for attribute in input.attrs.iter().filter(|one| one.path().is_ident("record")) {
-        attribute.parse_nested_meta(|meta| {
-            is_reply = meta.path.is_ident("reply");
-            if is_reply { Ok(()) } else { Err(meta.error("expected `reply`")) }
-        })?;
-    }
-    Ok(is_reply)
+fn named<'a>(attributes: &'a [Attribute], name: &'a str) -> impl Iterator<Item = &'a Attribute> {
+    attributes.iter().filter(move |one| one.path().is_ident(name))
 }
 
-fn fields(input: &DeriveInput) -> Result<Vec<Field<'_>>> {
+fn kind(input: &DeriveInput) -> Result<Kind> {
+    let Some(attribute) = named(&input.attrs, "record").next() else { return Ok(Kind::Command) };
+    match attribute.parse_args::<Ident>()?.to_string().as_str() {
+        "reply" => Ok(Kind::Reply),
+        "stored" => Ok(Kind::Stored),
+        _ => Err(Error::new_spanned(attribute, "expected `reply` or `stored`")),
+    }
+}
+
+fn fields(input: &DeriveInput, kind: Kind) -> Result<Vec<Field<'_>>> {
     let Data::Struct(data) = &input.data else {
         return Err(Error::new_spanned(input, "a record is a struct"));
     };
@@ -54,14 +57,20 @@ fn fields(input: &DeriveInput) -> Result<Vec<Field<'_>>> {
     let mut fields = Vec::new();
     for source in &data.fields {
         let field = field(source)?;
-        last_tag = match field.optional {
-            Some((tag, _)) if tag > last_tag => tag,
-            None if last_tag == 0 => 0,
+        let is_skip = |one: &Attribute| one.parse_args::<Ident>().is_ok_and(|word| word == "skip");
+        let is_skipped = named(&source.attrs, "serde").any(is_skip);
+        match field.optional {
+            Some(_) if kind == Kind::Stored && !is_skipped => {
+                let rule = "an optional field of a stored record needs `#[serde(skip)]`";
+                return Err(Error::new_spanned(source, rule));
+            }
+            Some((tag, _)) if tag > last_tag => last_tag = tag,
+            None if last_tag == 0 || is_skipped => {}
             _ => {
                 let rule = format!("this field needs `#[record(tag = N, …)]` with N > {last_tag}");
                 return Err(Error::new_spanned(source, rule));
             }
-        };
+        }
         fields.push(field);
     }
     Ok(fields)
@@ -71,7 +80,7 @@ fn field(source: &syn::Field) -> Result<Field<'_>> {
     let name = source.ident.as_ref();
     let name = name.ok_or_else(|| Error::new_spanned(source, "a field needs a name"))?;
     let (mut tag, mut since, mut is_nested) = (None, None, false);
-    for attribute in source.attrs.iter().filter(|one| one.path().is_ident("record")) {
+    for attribute in named(&source.attrs, "record") {
         attribute.parse_nested_meta(|meta| {
             if meta.path.is_ident("tag") {
                 tag = Some(meta.value()?.parse::<LitInt>()?.base10_parse()?);
@@ -102,37 +111,57 @@ fn since(fields: &[Field<'_>]) -> TokenStream {
     quote!(::dsync_core::format::Format::FIRST #(.max(#own))* #(.max(#nested))*)
 }
 
-fn serialize(fields: &[Field<'_>]) -> TokenStream {
-    let required = fields.iter().filter(|field| field.optional.is_none()).map(|field| field.name);
-    let length = required.clone().count() + 1;
-    let optional = fields.iter().filter_map(|Field { name, optional, .. }| {
-        let (tag, _) = (*optional)?;
-        Some(quote!(.with::<_, S::Error>(#tag, &self.#name)?))
-    });
+fn optional_fields(fields: &[Field<'_>], kind: Kind) -> TokenStream {
+    let optional = fields.iter().filter_map(|field| Some((field.name, field.optional?.0)));
+    let (names, tags): (Vec<_>, Vec<_>) = optional.unzip();
+    let is_reply = kind == Kind::Reply;
     quote! {
-        use ::serde::ser::SerializeTuple;
-        let mut tuple = to.serialize_tuple(#length)?;
-        #(tuple.serialize_element(&self.#required)?;)*
-        tuple.serialize_element(&::dsync_core::record::TaggedFields::default() #(#optional)*)?;
-        tuple.end()
+        #[inline]
+        fn optional_fields(&self) -> ::dsync_core::record::Result<::dsync_core::record::TaggedFields> {
+            Ok(::dsync_core::record::TaggedFields::default() #(.with(#tags, &self.#names)?)*)
+        }
+
+        #[inline]
+        fn set_optional_fields(&mut self, mut tagged: ::dsync_core::record::TaggedFields)
+            -> ::dsync_core::record::Result<()>
+        {
+            #(self.#names = tagged.take(#tags, #is_reply)?;)*
+            tagged.finish(#is_reply)
+        }
     }
 }
 
-fn deserialize(fields: &[Field<'_>], is_reply: bool) -> TokenStream {
-    let required = || fields.iter().filter(|field| field.optional.is_none());
-    let (names, types) = (required().map(|field| field.name), required().map(|field| field.ty));
+fn serde(name: &Ident, fields: &[Field<'_>]) -> TokenStream {
+    let (optional, required): (Vec<_>, Vec<_>) =
+        fields.iter().partition(|field| field.optional.is_some());
+    let optional = optional.iter().map(|field| field.name);
+    let names: Vec<_> = required.iter().map(|field| field.name).collect();
+    let types = required.iter().map(|field| field.ty);
     // Not the names of the fields, which could hide `from` or `tagged`.
-    let values: Vec<_> = required().map(|field| format_ident!("field_{}", field.name)).collect();
-    let optional = fields.iter().filter_map(|Field { name, optional, .. }| {
-        let (tag, _) = (*optional)?;
-        Some(quote!(#name: tagged.take::<_, D::Error>(#tag, #is_reply)?))
-    });
+    let values: Vec<_> = names.iter().map(|name| format_ident!("field_{}", name)).collect();
+    let length = names.len() + 1;
     quote! {
-        #[derive(::serde::Deserialize)]
-        struct Encoded { #(#values: #types,)* tagged: ::dsync_core::record::TaggedFields }
-        let Encoded { #(#values,)* mut tagged } = <Encoded as ::serde::Deserialize>::deserialize(from)?;
-        let record = Self { #(#names: #values,)* #(#optional,)* };
-        tagged.finish::<D::Error>(#is_reply)?;
-        Ok(record)
+        impl ::serde::Serialize for #name {
+            fn serialize<S: ::serde::Serializer>(&self, to: S) -> ::core::result::Result<S::Ok, S::Error> {
+                use ::serde::ser::SerializeTuple;
+                let tagged = ::dsync_core::record::OptionalFields::optional_fields(self);
+                let mut tuple = to.serialize_tuple(#length)?;
+                #(tuple.serialize_element(&self.#names)?;)*
+                tuple.serialize_element(&tagged.map_err(::serde::ser::Error::custom)?)?;
+                tuple.end()
+            }
+        }
+
+        impl<'de> ::serde::Deserialize<'de> for #name {
+            fn deserialize<D: ::serde::Deserializer<'de>>(from: D) -> ::core::result::Result<Self, D::Error> {
+                #[derive(::serde::Deserialize)]
+                struct Encoded { #(#values: #types,)* tagged: ::dsync_core::record::TaggedFields }
+                let Encoded { #(#values,)* tagged } = ::serde::Deserialize::deserialize(from)?;
+                let mut record = Self { #(#names: #values,)* #(#optional: Default::default(),)* };
+                ::dsync_core::record::OptionalFields::set_optional_fields(&mut record, tagged)
+                    .map_err(::serde::de::Error::custom)?;
+                Ok(record)
+            }
+        }
     }
 }

@@ -30,7 +30,8 @@ pub(super) static GONE_MAX: tunable_limit::TunableLimit =
 pub(super) type LastWrite = (WriteId, Option<Outcome>);
 
 /// Record of an existing key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, crate::record::Record)]
+#[record(stored)]
 pub(super) struct Record {
     pub(super) value: Value,
     pub(super) version: u64,

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde::de::{self, SeqAccess, Visitor};
-use serde::ser::SerializeTuple as _;
+use serde::ser::{self, SerializeTuple as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::backing::WriteFence;
@@ -18,14 +18,16 @@ use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::Name;
 use crate::raft::moved;
+use crate::record::{Appendix, WITH_RECORDS};
 use crate::tree::Tree;
 use crate::unique_numbers::Restore;
 use crate::vec_map::VecSet;
 
-/// Latest version of the snapshot format, since format 3. There is no version 2: that number is what nodes of the
-/// first format read, and refuse, in a snapshot of format 2.
-pub const SNAPSHOT_VERSION: u32 = 3;
-/// The version before that.
+/// Latest version of the snapshot format, which ends with the optional fields of the keys.
+pub const SNAPSHOT_VERSION: u32 = 4;
+/// The version with a [`Tail`]. There is no version 2: that number is what nodes of the first format read, and
+/// refuse, in a snapshot of format 2.
+const TAIL_VERSION: u32 = 3;
 const FIRST_VERSION: u32 = 1;
 /// Added to the versions when a backup is restored and the clock does not help, so that versions
 /// assigned after the backup are never used again.
@@ -60,7 +62,7 @@ struct Head {
     gone: Tree<Key, Tombstone>,
 }
 
-/// What follows in the latest version.
+/// What follows since format 3.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Tail {
     policy: Option<Policy>,
@@ -72,10 +74,16 @@ struct Tail {
 
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut parts = to.serialize_tuple(1 + usize::from(self.tail.is_some()))?;
+        let has_appendix = self.head.version == SNAPSHOT_VERSION;
+        let mut parts =
+            to.serialize_tuple(1 + usize::from(self.tail.is_some()) + usize::from(has_appendix))?;
         parts.serialize_element(&self.head)?;
         if let Some(tail) = &self.tail {
             parts.serialize_element(tail)?;
+        }
+        if has_appendix {
+            let appendix = Appendix::of(self.head.records.values());
+            parts.serialize_element(&appendix.map_err(ser::Error::custom)?)?;
         }
         parts.end()
     }
@@ -90,13 +98,18 @@ impl<'de> Deserialize<'de> for Snapshot {
                 f.write_str("a snapshot of the cache")
             }
             fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Snapshot, A::Error> {
-                let head: Option<Head> = parts.next_element()?;
-                let head = head.ok_or_else(|| de::Error::invalid_length(0, &self))?;
-                let has_tail = head.version == SNAPSHOT_VERSION;
-                Ok(Snapshot { tail: if has_tail { parts.next_element()? } else { None }, head })
+                let missing = |part| de::Error::invalid_length(part, &self);
+                let mut head: Head = parts.next_element()?.ok_or_else(|| missing(0))?;
+                let has_tail = [TAIL_VERSION, SNAPSHOT_VERSION].contains(&head.version);
+                let tail = if has_tail { parts.next_element()? } else { None };
+                if head.version == SNAPSHOT_VERSION {
+                    let appendix: Appendix = parts.next_element()?.ok_or_else(|| missing(2))?;
+                    appendix.add_to(head.records.values_mut()).map_err(de::Error::custom)?;
+                }
+                Ok(Snapshot { head, tail })
             }
         }
-        from.deserialize_tuple(2, Parts)
+        from.deserialize_tuple(3, Parts)
     }
 }
 
@@ -111,7 +124,7 @@ impl BackingMachine {
             invalidations: self.invalidations.clone(),
         });
         let head = Head {
-            version: if tail.is_some() { SNAPSHOT_VERSION } else { FIRST_VERSION },
+            version: self.version(),
             index: self.index,
             now_ms: self.now_ms,
             limit: self.limit,
@@ -121,6 +134,15 @@ impl BackingMachine {
             gone: self.records.gone.clone(),
         };
         Snapshot { head, tail }
+    }
+
+    /// The version of snapshots in the active format.
+    fn version(&self) -> u32 {
+        match self.format {
+            format if format >= WITH_RECORDS => SNAPSHOT_VERSION,
+            format if format >= WITH_EDITS => TAIL_VERSION,
+            _ => FIRST_VERSION,
+        }
     }
 
     /// A snapshot for a backup at cluster time `now_ms`: the time since the last entry counts as
@@ -137,10 +159,10 @@ impl BackingMachine {
     /// `Incompatible`: a version that this program does not support.
     pub fn restore(snapshot: Snapshot) -> Result<Self, Fault> {
         let Head { version, index, now_ms, limit, view, gate, records, gone } = snapshot.head;
-        if ![FIRST_VERSION, SNAPSHOT_VERSION].contains(&version) {
+        if ![FIRST_VERSION, TAIL_VERSION, SNAPSHOT_VERSION].contains(&version) {
             let text = format!(
-                "the cache snapshot has version {version}, this program supports {FIRST_VERSION} and \
-                 {SNAPSHOT_VERSION}"
+                "the cache snapshot has version {version}, this program supports {FIRST_VERSION}, \
+                 {TAIL_VERSION} and {SNAPSHOT_VERSION}"
             );
             return Err(Fault::new(Code::Incompatible, text));
         }
@@ -184,7 +206,7 @@ impl BackingMachine {
     /// Same as [`restore`](Self::restore). `Internal`: an impossible counter. This is checked
     /// because a backup comes from outside and reaches all nodes.
     pub fn restore_backup(&self, backup: Snapshot, floor: u64) -> Result<Self, Fault> {
-        if backup.tail.is_some() && self.format < WITH_EDITS {
+        if backup.tail.is_some() && backup.head.version > self.version() {
             let text = "the backup needs the latest format: finish the upgrade of the cache nodes";
             return Err(Fault::new(Code::Incompatible, text));
         }

@@ -1,6 +1,6 @@
 //! Owners that span several sessions: commands that run inside others.
 //!
-//! Every [`Take`](super::Command::Take) names the ids of the commands around it, and its own.
+//! Every [take](super::Requester::Take) names the ids of the commands around it, and its own.
 //! - It can enter a lock that one of those holds: under the same token, one level deeper. Commands
 //!   beside each other exclude each other as always.
 //! - While it waits, those around it cannot continue. So a cycle over several commands is found.
@@ -18,10 +18,12 @@ use super::state::{Session, TicketId};
 use super::{Grant, SessionId, Token, WITH_LEVELS};
 use crate::format::Format;
 use crate::name::Name;
+use crate::record::Record;
 use crate::tree::Tree;
 
 /// What a `Take` adds to its session.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]
+#[record(stored)]
 pub(super) struct Nesting {
     /// Ids of the commands around it, the outermost first, and its own last.
     ancestors: Vec<u128>,
@@ -29,11 +31,12 @@ pub(super) struct Nesting {
     ttl_ms: u64,
     /// Grants of other sessions that it has entered.
     entered: Tree<Name, Token>,
-    /// Since format 3, stored after the rest of the state.
     #[serde(skip)]
+    #[record(tag = 1, since = 3)]
     pub(super) renewer: Renewer,
-    /// Its grants have a maximum hold time. Since format 3, stored after the rest of the state.
+    /// Its grants have a maximum hold time.
     #[serde(skip)]
+    #[record(tag = 2, since = 3)]
     pub(super) has_max_hold: bool,
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::de::{self, SeqAccess, Visitor};
-use serde::ser::SerializeTuple as _;
+use serde::ser::{self, SerializeTuple as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::WITH_LEVELS;
@@ -15,9 +15,10 @@ use super::snapshot_format3::Format3;
 use super::state::State;
 use crate::fault::{Code, Fault};
 use crate::format::Format;
+use crate::record::{self, Appendix, WITH_RECORDS};
 
 /// The highest version of the snapshot format.
-pub const SNAPSHOT_VERSION: u16 = 4;
+pub const SNAPSHOT_VERSION: u16 = 5;
 /// The first format whose snapshots contain the history of the cluster.
 pub(super) const WITH_HISTORY: Format = Format(2);
 
@@ -42,8 +43,8 @@ impl Serialize for Frozen {
     }
 }
 
-/// The version, the state, and the additions to the state: two since version 2, and one more with each
-/// later version.
+/// The version, the state, and the additions to the state: two since version 2, one more since
+/// version 3, and the optional fields of the records since version 4.
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let State { history, nesting, .. } = &self.state;
@@ -62,8 +63,10 @@ impl Serialize for Snapshot {
         if self.version > 2 {
             parts.serialize_element(&history.restored_from)?;
         }
-        if self.version > 3 {
+        if self.version == 4 {
             parts.serialize_element(&Format3::of(&self.state))?;
+        } else if self.version > 4 {
+            parts.serialize_element(&appendices(&self.state).map_err(ser::Error::custom)?)?;
         }
         parts.end()
     }
@@ -89,16 +92,19 @@ impl<'de> Visitor<'de> for Parts {
         let version: u16 = parts.next_element()?.ok_or_else(|| missing(0))?;
         let mut state: State = parts.next_element()?.ok_or_else(|| missing(1))?;
         // The rest of a later version cannot be read; it is refused by its number.
-        if matches!(version, 2..=4) {
+        if matches!(version, 2..=5) {
             state.history = parts.next_element()?.ok_or_else(|| missing(2))?;
             state.nesting = parts.next_element()?.ok_or_else(|| missing(3))?;
         }
-        if matches!(version, 3 | 4) {
+        if matches!(version, 3..=5) {
             state.history.restored_from = parts.next_element()?.ok_or_else(|| missing(4))?;
         }
         if version == 4 {
             let additions: Format3 = parts.next_element()?.ok_or_else(|| missing(5))?;
             additions.add_to(&mut state);
+        } else if version == 5 {
+            let appendices = parts.next_element()?.ok_or_else(|| missing(5))?;
+            add_appendices(&mut state, appendices).map_err(de::Error::custom)?;
         } else {
             state.read_renewers();
         }
@@ -106,17 +112,37 @@ impl<'de> Visitor<'de> for Parts {
     }
 }
 
+fn appendices(state: &State) -> record::Result<[Appendix; 5]> {
+    Ok([
+        Appendix::of([state])?,
+        Appendix::of(state.sessions.values())?,
+        Appendix::of(state.nesting.values())?,
+        Appendix::of(state.locks.values().flat_map(|lock| lock.holders.values()))?,
+        Appendix::of(state.tickets.values())?,
+    ])
+}
+
+fn add_appendices(state: &mut State, appendices: [Appendix; 5]) -> record::Result<()> {
+    let [own, sessions, nesting, grants, tickets] = appendices;
+    own.add_to([&mut *state])?;
+    sessions.add_to(state.sessions.values_mut())?;
+    nesting.add_to(state.nesting.values_mut())?;
+    grants.add_to(state.locks.values_mut().flat_map(|lock| lock.holders.values_mut()))?;
+    tickets.add_to(state.tickets.values_mut())
+}
+
+/// The highest version of snapshots in a format.
+fn latest_version(format: Format) -> u16 {
+    let versions = [(WITH_RECORDS, 5), (WITH_LEVELS, 4), (WITH_HISTORY, 3)];
+    versions.into_iter().find(|(since, _)| format >= *since).map_or(1, |(_, version)| version)
+}
+
 impl Snapshot {
     /// The snapshot of a state, in the lowest version that has all of it.
     pub(super) fn of(format: Format, state: State) -> Self {
-        let version = if format < WITH_HISTORY {
-            1
-        } else if format >= WITH_LEVELS {
-            4
-        } else if state.history.restored_from.is_empty() {
-            2
-        } else {
-            3
+        let version = match latest_version(format) {
+            3 if state.history.restored_from.is_empty() => 2,
+            latest => latest,
         };
         Self { version, state }
     }
@@ -143,13 +169,7 @@ impl LockMachine {
 
     /// The highest version of snapshots in the active format.
     pub(super) fn latest_version(&self) -> u16 {
-        if self.format >= WITH_LEVELS {
-            SNAPSHOT_VERSION
-        } else if self.format >= WITH_HISTORY {
-            3
-        } else {
-            1
-        }
+        latest_version(self.format)
     }
 
     /// Creates a machine from a snapshot.
@@ -317,7 +337,7 @@ mod tests {
         snapshot.version = SNAPSHOT_VERSION + 1;
         let fault = LockMachine::restore(snapshot).unwrap_err();
         assert_eq!(fault.code, Code::Incompatible);
-        assert_eq!(fault.message, "the lock snapshot has format 5, this program supports 1 to 4");
+        assert_eq!(fault.message, "the lock snapshot has format 6, this program supports 1 to 5");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What format 3 adds to a snapshot. It follows the rest, which keeps the bytes of earlier formats.
+//! The optional fields of stored records as a snapshot of format 3 has them. Later formats have appendices.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! The data of the lock machine. Fields marked `skip` are derived from the others and rebuilt.
+//! The data of the lock machine. Fields marked `skip` are stored apart (`snapshot.rs`), or derived from the
+//! others and rebuilt.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,12 @@ use super::session_replies::SessionReplies;
 use super::waiting_lease::WaitingLease;
 use super::{LockSpec, Mode, RequestKey, SessionId, Token};
 use crate::name::Name;
+use crate::record::Record;
 use crate::tree::Tree;
 
 /// The replicated state.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]
+#[record(stored)]
 pub(super) struct State {
     /// Log index of the last entry applied.
     pub(super) index: u64,
@@ -42,8 +45,8 @@ pub(super) struct State {
     /// Since format 2, stored after that.
     #[serde(skip)]
     pub(super) nesting: Tree<SessionId, Nesting>,
-    /// Since format 3, stored after that.
     #[serde(skip)]
+    #[record(tag = 1, since = 3)]
     pub(super) waiting_leases: Tree<SessionId, WaitingLease>,
 }
 
@@ -79,7 +82,8 @@ pub(super) struct RestoredFrom {
 pub(super) struct TicketId(pub(super) u64);
 
 /// A session.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[record(stored)]
 pub(super) struct Session {
     pub(super) owner: Name,
     pub(super) meta: String,
@@ -124,7 +128,8 @@ pub(super) struct Lock {
 }
 
 /// A grant.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[record(stored)]
 pub(super) struct HeldGrant {
     pub(super) session: SessionId,
     pub(super) owner: Name,
@@ -134,11 +139,11 @@ pub(super) struct HeldGrant {
     pub(super) age: u64,
     pub(super) hold_until_ms: Option<u64>,
     pub(super) wound: Option<Wound>,
-    /// Since format 3, stored after the rest of the state.
     #[serde(skip)]
+    #[record(tag = 1, since = 3)]
     pub(super) expired: Expired,
-    /// The same.
     #[serde(skip)]
+    #[record(tag = 2, since = 3)]
     pub(super) note: GrantNote,
 }
 
@@ -158,7 +163,8 @@ pub(super) struct LostGrant {
 }
 
 /// A waiting request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[record(stored)]
 pub(super) struct Ticket {
     pub(super) key: RequestKey,
     pub(super) session: SessionId,
@@ -168,8 +174,8 @@ pub(super) struct Ticket {
     pub(super) until_ms: u64,
     pub(super) age: u64,
     pub(super) max_hold_ms: u64,
-    /// Since format 3, stored after the rest of the state.
     #[serde(skip)]
+    #[record(tag = 1, since = 3)]
     pub(super) options: TicketOptions,
 }
 

@@ -65,7 +65,7 @@ pub(super) struct QueueExtra {
     pub(super) schedules: Tree<JobId, Arc<StoredSchedule>>,
 }
 
-/// All of it for one queue, as a snapshot has it.
+/// All of it for one queue, as a snapshot of format 3 has it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Additions {
     queue: QueueExtra,

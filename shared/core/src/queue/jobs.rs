@@ -85,7 +85,12 @@ impl Jobs {
         last(&self.live).max(last(&self.dead))
     }
 
-    /// All jobs, to be changed, but for where they are.
+    /// All jobs, the dead letters last.
+    pub(super) fn values(&self) -> impl Iterator<Item = &Job> {
+        self.live.values().chain(self.dead.values())
+    }
+
+    /// The same, to be changed, but for where they are.
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Job> {
         self.live.values_mut().chain(self.dead.values_mut())
     }

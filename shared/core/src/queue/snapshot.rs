@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::de::{self, SeqAccess, Visitor};
-use serde::ser::SerializeTuple as _;
+use serde::ser::{self, SerializeTuple as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::due::{Clock, INSTANTS};
-use super::extra::Additions;
+use super::extra::{Additions, QueueExtra};
 use super::machine::QueueMachine;
 use super::reply_cache::ReplyCache;
 use super::state::{JobState, Queue};
@@ -17,11 +17,12 @@ use super::{WITH_ONCE, WITH_OPTIONS};
 use crate::fault::{Code, Fault};
 use crate::name::Name;
 use crate::raft::moved;
+use crate::record::{self, Appendix, WITH_RECORDS};
 use crate::unique_numbers::Restore;
 
 /// The latest version of the format, which is written. Version 2 has recent answers, version 3
-/// the time of day and all of `extra.rs`.
-pub const SNAPSHOT_VERSION: u32 = 3;
+/// the time of day and all of `extra.rs`, version 4 the optional fields of jobs and queues.
+pub const SNAPSHOT_VERSION: u32 = 4;
 /// Restoring a backup adds this to the tokens if the clock does not help, so that tokens issued
 /// after the backup are never issued again.
 const RESTORE_GAP: u64 = 1 << 32;
@@ -51,8 +52,12 @@ impl Serialize for Snapshot {
         if *version > 1 {
             parts.serialize_element(answers)?;
         }
-        if *version > 2 {
+        if *version == 3 {
             parts.serialize_element(&(clock.offset_ms, Additions::of(queues)))?;
+        } else if *version > 3 {
+            let extras: Vec<_> = queues.values().map(|queue| &queue.extra).collect();
+            let appendices = appendices(queues).map_err(ser::Error::custom)?;
+            parts.serialize_element(&(clock.offset_ms, extras, appendices))?;
         }
         parts.end()
     }
@@ -80,7 +85,7 @@ impl<'de> Visitor<'de> for Parts {
         let mut queues: BTreeMap<Name, Queue> = parts.next_element()?.ok_or_else(|| missing(2))?;
         let (mut answers, mut clock) = (ReplyCache::default(), Clock::default());
         // Later versions cannot be read. They are refused by their number.
-        if let 2 | 3 = version {
+        if let 2..=4 = version {
             answers = parts.next_element()?.ok_or_else(|| missing(3))?;
         }
         if version == 3 {
@@ -89,9 +94,28 @@ impl<'de> Visitor<'de> for Parts {
             for (name, additions) in additions {
                 additions.restore(queues.entry(name).or_default());
             }
+        } else if version == 4 {
+            let (extras, appendices): (Vec<QueueExtra>, _);
+            (clock.offset_ms, extras, appendices) =
+                parts.next_element()?.ok_or_else(|| missing(4))?;
+            queues.values_mut().zip(extras).for_each(|(queue, extra)| queue.extra = extra);
+            add_appendices(&mut queues, appendices).map_err(de::Error::custom)?;
         }
         Ok(Snapshot { version, index, now_ms, token, queues, answers, clock })
     }
+}
+
+fn appendices(queues: &BTreeMap<Name, Queue>) -> record::Result<[Appendix; 2]> {
+    let jobs = queues.values().flat_map(|queue| queue.jobs.values());
+    Ok([Appendix::of(queues.values())?, Appendix::of(jobs)?])
+}
+
+fn add_appendices(
+    queues: &mut BTreeMap<Name, Queue>,
+    [own, jobs]: [Appendix; 2],
+) -> record::Result<()> {
+    own.add_to(queues.values_mut())?;
+    jobs.add_to(queues.values_mut().flat_map(|queue| queue.jobs.values_mut()))
 }
 
 impl QueueMachine {
@@ -116,7 +140,8 @@ impl QueueMachine {
     }
 
     fn version(&self) -> u32 {
-        1 + u32::from(self.format >= WITH_ONCE) + u32::from(self.format >= WITH_OPTIONS)
+        let steps = [WITH_ONCE, WITH_OPTIONS, WITH_RECORDS];
+        1 + steps.map(|since| u32::from(self.format >= since)).iter().sum::<u32>()
     }
 
     /// Restores the machine from a snapshot.

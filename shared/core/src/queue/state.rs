@@ -15,13 +15,15 @@ use super::view::Totals;
 use super::{Backoff, NewJob, PRIORITY_MAX};
 use crate::name::Name;
 use crate::rank_map::RankMap;
+use crate::record::Record;
 use crate::tree::Tree;
 
 /// The number of a job in its queue, in order of the pushes.
 pub(super) type JobNo = u64;
 
 /// A job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[record(stored)]
 pub(super) struct Job {
     pub(super) id: JobId,
     #[serde(with = "super::bytes")]
@@ -44,10 +46,12 @@ pub(super) struct Job {
     /// The token of its last lease, and the command that ended it, to recognise a repetition.
     pub(super) ended: Option<(u64, SettleKind)>,
     pub(super) state: JobState,
-    /// When its last lease began. Like the next field since format 3; a snapshot has both at its end.
+    /// When its last lease began.
     #[serde(skip)]
+    #[record(tag = 1, since = 3)]
     pub(super) leased_ms: Option<u64>,
     #[serde(skip)]
+    #[record(tag = 2, since = 3)]
     pub(super) extra: Option<Box<Extra>>,
 }
 
@@ -97,7 +101,8 @@ pub(super) struct Bucket {
 }
 
 /// The stored state of a queue.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]
+#[record(stored)]
 pub(super) struct Queue {
     pub(super) jobs: Jobs,
     pub(super) done: Tree<JobId, AckedId>,
