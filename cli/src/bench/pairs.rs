@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
-use dsync_core::lock::{Command, Grant, LockSpec, Lookup, Mode, Outcome, Policy, RequestKey};
+use dsync_core::lock::{
+    Acquire, Command, Grant, LockSpec, Lookup, Mode, Outcome, RequestKey, Requester,
+};
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
 use futures::stream::FuturesUnordered;
@@ -73,14 +75,9 @@ async fn work(mut worker: Worker, lock: Name, plan: &Plan, measured: &Measured) 
 /// Acquires the lock and releases it.
 async fn pair(worker: &mut Worker, lock: &Name, plan: &Plan) -> std::result::Result<(), Fault> {
     let wait = if plan.contended { WAIT } else { Duration::ZERO };
-    let command = Command::Acquire {
-        wants: vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }],
-        owner: plan.owner.clone(),
-        wait_ms: human::millis(wait),
-        policy: Policy::Detect,
-        age: 0,
-        max_hold_ms: 0,
-    };
+    let wants = vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }];
+    let plain = Acquire::new(wants, Requester::Owner { owner: plan.owner.clone(), age: 0 });
+    let command = Acquire { wait_ms: human::millis(wait), ..plain }.into();
     let outcome = match worker.change(command).await? {
         Outcome::Queued { .. } => decided(worker, plan).await?,
         outcome => outcome,

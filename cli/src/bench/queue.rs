@@ -98,7 +98,7 @@ async fn with_workers(
 
 /// Refuses sizes that no node accepts, before the measurement starts.
 fn check(plan: &Plan) -> Result<()> {
-    Ok(dsync_core::queue::check(&Command::Push { jobs: plan.jobs() })?)
+    Ok(dsync_core::queue::check(&Command::basic_push(plan.jobs()))?)
 }
 
 /// Deletes the queues.
@@ -124,7 +124,7 @@ impl Plan {
     async fn cycle(&self, client: &Client) -> std::result::Result<usize, Fault> {
         let queue = self.others.get(rand::random_range(0..=self.others.len()));
         let queue = queue.unwrap_or(&self.queue);
-        match self.change(client, queue, Command::Push { jobs: self.jobs() }).await? {
+        match self.change(client, queue, Command::basic_push(self.jobs())).await? {
             Outcome::Pushed(all) if all.iter().all(|one| *one == Pushed::Created) => {}
             other => return Err(unlike("push", &other)),
         }
@@ -137,7 +137,7 @@ impl Plan {
                 break;
             }
             rest -= rest.min(u32::try_from(receipts.len()).unwrap_or(rest));
-            match self.change(client, queue, Command::Ack { receipts }).await? {
+            match self.change(client, queue, Command::ack(receipts)).await? {
                 Outcome::Settled(all) if all.iter().all(|one| *one == Settled::Done) => {
                     acked += all.len();
                 }

@@ -219,7 +219,7 @@ impl Stream<'_> {
         // Equal batches are different requests: the ids in them may be free again.
         let call = Call::with_id(self.ctx.request_id.wrapping_add(u128::from(*first)).max(1));
         let pushed =
-            execute_as(self.ctx, self.queue, Command::Submit { jobs }, call, self.durability).await;
+            execute_as(self.ctx, self.queue, Command::push(jobs), call, self.durability).await;
         self.under_way = false;
         let done = pushed.map_err(|mut error| {
             // The id of the whole run is the one to repeat it with.

@@ -231,6 +231,7 @@ impl NodeService {
                 "lock requests always go to the leader: leave the target out",
             )));
         }
+        let request = request.into_current();
         if let RunningRole::Lock(role) = &self.parts.role {
             return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
         }
@@ -249,6 +250,7 @@ impl NodeService {
                 "queue requests always go to the node in charge: leave the target out",
             )));
         }
+        let request = request.into_current();
         // The first node names such a request itself, for the repetitions of the nodes.
         let named = (head.hops == 0 && request.may_share_its_id())
             .then(|| RequestHeader { request_id: rand::random(), ..RequestHeader::default() });

@@ -12,7 +12,7 @@ use dsync::api::{
 };
 use dsync_core::cache::op::{self, Action, Condition, Value, no_room};
 use dsync_core::doctor::PROBE_NAME;
-use dsync_core::lock::{self, LockSpec, Mode, Policy, Request, RequestKey};
+use dsync_core::lock::{self, Acquire, LockSpec, Mode, NewSession, Request, RequestKey, Requester};
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::queue::{self, Backoff, JobId, NewJob, Pushed};
@@ -125,16 +125,11 @@ impl Probe<'_> {
 
     async fn lock(&self) -> Result<(), Fault> {
         // Shared, because the probes of all nodes run at once.
-        let take = lock::Command::Take {
-            wants: vec![LockSpec { lock: self.name.clone(), mode: Mode::Shared }],
-            owner: self.name.clone(),
-            meta: String::new(),
-            ttl_ms: LIFE_MS,
-            waiting_ttl_ms: LIFE_MS,
-            wait_ms: 0,
-            policy: Policy::default(),
-            line: Vec::new(),
-        };
+        let wants = vec![LockSpec { lock: self.name.clone(), mode: Mode::Shared }];
+        let session = NewSession { owner: self.name.clone(), meta: String::new(), ttl_ms: LIFE_MS };
+        let requester =
+            Requester::Take { session: Some(session), line: Vec::new(), self_renewing: false };
+        let take = Acquire { waiting_ttl_ms: LIFE_MS, ..Acquire::new(wants, requester) }.into();
         let token = match self.lock_command(take).await? {
             lock::Outcome::Taken { grants, .. } => grants.first().map(|grant| grant.token),
             // The lease of an earlier probe has just run out.
@@ -171,7 +166,7 @@ impl Probe<'_> {
             ttl_ms: 0,
             headers: Vec::new(),
         };
-        match self.queue_command(queue::Command::Push { jobs: vec![job] }).await? {
+        match self.queue_command(queue::Command::basic_push(vec![job])).await? {
             queue::Outcome::Pushed(all) => {
                 if let Some(Pushed::Refused(why)) = all.first() {
                     return Err(Fault::new(Code::LimitReached, why));
@@ -195,7 +190,7 @@ impl Probe<'_> {
         };
         // Else the probe of another node has taken the job.
         if !receipts.is_empty() {
-            self.queue_command(queue::Command::Ack { receipts }).await?;
+            self.queue_command(queue::Command::ack(receipts)).await?;
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Fault;
+use dsync_core::format::Format;
 use dsync_core::raft::{Backlog, Pipeline, Ticks, pause_ms};
 use dsync_core::tunable_limit::TunableLimit;
 use dsync_ops::human::millis;
@@ -64,8 +65,8 @@ pub trait Batched: Machine {
     /// True if the request brings new work, and may be dropped from a [`Backlog`]. False if it keeps or
     /// frees something: without it a lease may end, or last too long.
     fn is_new_work(item: &Self::Item) -> bool;
-    /// The entry of those requests.
-    fn entry(items: Vec<Self::Item>, settings: &Self::Settings) -> Self::Command;
+    /// The entry of those requests, in a form that all nodes of the active format can read.
+    fn entry(items: Vec<Self::Item>, settings: &Self::Settings, format: Format) -> Self::Command;
     /// The outcomes, one per request and in order; the rest of the response goes to the metrics.
     fn outcomes(response: Self::Response, metrics: &Metrics) -> Vec<Self::Outcome>;
     /// Cluster time at which an empty entry would have an effect, with notifications of changes.
@@ -336,7 +337,7 @@ async fn propose<M: Batched>(
     let (waiting, items): (Vec<_>, Vec<_>) =
         jobs.map(|job| ((job.reply, M::is_new_work(&job.item), job.memory), job.item)).unzip();
     // If the caller is gone, it repeats the command or its lease ends, so nothing is lost.
-    match engine.propose(&M::entry(items, &settings)).await {
+    match engine.propose(&M::entry(items, &settings, engine.format())).await {
         Ok(response) => {
             let outcomes = M::outcomes(response, &metrics);
             let mut answers = Answers::default();

@@ -221,7 +221,8 @@ impl NodeConnection {
                 ))
             })?;
         }
-        let call = self.stub.call(context(limit), request.into_message(head));
+        let call =
+            self.stub.call(context(limit), request.encoded_for(self.format()).into_message(head));
         R::answer_in(self.call(limit, call).await?).ok_or_else(mismatch)
     }
 

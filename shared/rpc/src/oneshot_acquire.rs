@@ -5,7 +5,8 @@ use std::future::Future;
 use std::time::Duration;
 
 use dsync_core::lock::{
-    Command, Grant, Holder, LockSpec, Outcome, Policy, Request, RequestKey, SessionId,
+    Acquire, Command, Grant, Holder, LockSpec, NewSession, Outcome, Policy, Request, RequestKey,
+    Requester, SessionId,
 };
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
@@ -211,7 +212,8 @@ impl AcquireRequest {
         // Fall back to older commands for a cluster that has not finished its upgrade.
         let ways: &[bool] = if self.self_renewing { &[true, false] } else { &[false] };
         for self_renewing in ways {
-            match change(service, key, self.command(*self_renewing)).await {
+            match change(service, key, self.command(Some(self.new_session()), *self_renewing)).await
+            {
                 Err(failure) if failure.as_ref().code == Code::Incompatible => {}
                 // An earlier attempt has asked for a longer wait, and so for a ticket.
                 Ok((Outcome::SessionOpened { session, ttl_ms }, _)) => {
@@ -234,23 +236,25 @@ impl AcquireRequest {
         }
     }
 
-    fn command(&self, self_renewing: bool) -> Command {
-        let Self { wants, owner, meta, policy, line, .. } = self.clone();
-        let [ttl_ms, waiting_ttl_ms, wait_ms] = [self.ttl, self.waiting, self.wait].map(millis);
-        if self_renewing {
-            Command::TakeAndKeep {
-                wants,
-                owner,
-                meta,
-                ttl_ms,
-                waiting_ttl_ms,
-                wait_ms,
-                policy,
-                line,
-            }
-        } else {
-            Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
-        }
+    /// The command; it opens a session unless its key names one.
+    fn command(&self, session: Option<NewSession>, self_renewing: bool) -> Command {
+        let requester = Requester::Take { session, line: self.line.clone(), self_renewing };
+        Command::from(Acquire {
+            waiting_ttl_ms: millis(self.waiting),
+            max_hold_ms: self.max_hold.map_or(0, millis),
+            note: self.note.clone(),
+            ..self.plain(requester)
+        })
+    }
+
+    /// The request without what came after format 1.
+    fn plain(&self, requester: Requester) -> Acquire {
+        let (wait_ms, policy) = (millis(self.wait), self.policy);
+        Acquire { wait_ms, policy, ..Acquire::new(self.wants.clone(), requester) }
+    }
+
+    fn new_session(&self) -> NewSession {
+        NewSession { owner: self.owner.clone(), meta: self.meta.clone(), ttl_ms: millis(self.ttl) }
     }
 
     /// What the outcome of a `Take` says.
@@ -306,16 +310,7 @@ impl AcquireRequest {
         (session, ttl_ms): (SessionId, u64),
     ) -> Result<PendingAcquire, S::Failure> {
         let key = only_request(session);
-        let command = Command::TakeInSession {
-            wants: self.wants.clone(),
-            waiting_ttl_ms: millis(self.waiting),
-            wait_ms: millis(self.wait),
-            policy: self.policy,
-            line: self.line.clone(),
-            self_renewing: self.self_renewing,
-            max_hold_ms: self.max_hold.map_or(0, millis),
-            note: self.note.clone(),
-        };
+        let command = self.command(None, self.self_renewing);
         match change(service, key, command).await {
             Err(failure) if failure.as_ref().code == Code::Incompatible && self.has_options() => {
                 // If this fails, the session ends with its lease, and holds nothing meanwhile.
@@ -338,14 +333,7 @@ impl AcquireRequest {
         (session, ttl_ms): (SessionId, u64),
     ) -> Result<PendingAcquire, S::Failure> {
         let key = only_request(session);
-        let command = Command::Acquire {
-            wants: self.wants.clone(),
-            owner: self.owner.clone(),
-            wait_ms: millis(self.wait),
-            policy: self.policy,
-            age: 0,
-            max_hold_ms: 0,
-        };
+        let command = self.plain(Requester::Owner { owner: self.owner.clone(), age: 0 }).into();
         let (outcome, served_by) = change(service, key, command).await?;
         let grants = if let Outcome::Granted(grants) = outcome {
             Ok(grants)

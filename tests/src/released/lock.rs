@@ -22,7 +22,9 @@ variants! {
     Command {
         OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease
         Acknowledge RaiseToken Take,
-        since_3: TakeAndKeep ReleaseLevel RenewLevel CloseLater AcquireWith TakeInSession
+        since_3: TakeAndKeep ReleaseLevel RenewLevel CloseLater AcquireWith TakeInSession;
+        // Its format is still open.
+        never: Lock
     }
     Outcome {
         SessionOpened SessionClosed Granted Queued WouldBlock Timeout Deadlock Wounded Cancelled

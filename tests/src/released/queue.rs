@@ -15,7 +15,9 @@ variants! {
     Command {
         Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack
         Delete Once,
-        since_3: Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock
+        since_3: Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock;
+        // Their format is still open.
+        never: Enqueue Finish
     }
     // `LimitReached` takes ten thousand queues.
     Outcome { Pushed Popped Settled Set Moved Invalid, since_3: JobChanged Swapped; never: LimitReached }

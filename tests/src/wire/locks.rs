@@ -8,7 +8,7 @@ use std::time::Duration;
 use dsd::server::{Call, NodeHandler};
 use dsync::api::{
     AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader,
+    QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync_core::lock::{
     Command, Grant, Holder, LockSpec, Lookup, Mode, Outcome, Request, RequestKey, SessionId, Token,
@@ -157,6 +157,7 @@ impl State {
             | Command::TakeAndKeep { .. }
             | Command::AcquireWith { .. }
             | Command::TakeInSession { .. }
+            | Command::Lock(_)
             | Command::ReleaseLevel { .. }
             | Command::RenewLevel { .. }
             | Command::CloseLater { .. } => Outcome::Invalid("not in this test".into()),
@@ -334,7 +335,7 @@ impl Locks {
 
 impl NodeHandler for Locks {
     async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> Answer<LockReply> {
-        let result = match request {
+        let result = match request.encoded_for(dsync_core::format::Format::FIRST) {
             // As a node of the first format, which cannot read it.
             LockRequest::Do(Request { command: Command::Take { .. }, .. }) => {
                 Err(Fault::new(Code::Incompatible, "an unknown command"))

@@ -199,12 +199,15 @@ fn commands_with_notes() -> [Command; 2] {
 
 #[test]
 fn commands() {
-    let samples = commands_all();
+    let mut samples = commands_all();
+    let records = samples.iter().cloned().map(Command::into_current);
+    samples
+        .extend(records.filter(|command| matches!(command, Command::Lock(_))).collect::<Vec<_>>());
     insta::assert_snapshot!(golden(
         &samples,
         variants!(Command: OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease
             Acknowledge RaiseToken Take TakeAndKeep ReleaseLevel RenewLevel CloseLater
-            AcquireWith TakeInSession)
+            AcquireWith TakeInSession Lock)
     ));
 }
 

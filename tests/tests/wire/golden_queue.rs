@@ -73,10 +73,14 @@ pub(super) fn commands_all() -> Vec<Command> {
 
 #[test]
 fn commands() {
+    let record =
+        |command: Command| Some(command.clone().into_current()).filter(|new| *new != command);
+    let mut records: Vec<_> = commands_all().into_iter().filter_map(record).collect();
+    records.sort_by_key(|command| matches!(command, Command::Finish(_)));
     insta::assert_snapshot!(golden(
-        &commands_all(),
+        &[commands_all(), records].concat(),
         variants!(Command: Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack Delete Once
-            Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock)
+            Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock Enqueue Finish)
     ));
 }
 

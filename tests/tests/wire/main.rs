@@ -14,5 +14,6 @@ mod http;
 mod lock;
 mod once;
 mod queue_samples;
+mod records;
 mod released;
 mod rights;

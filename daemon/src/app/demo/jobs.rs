@@ -58,7 +58,7 @@ pub(super) async fn show(stage: &mut Stage, narrator: &mut Narrator) -> Result<(
         return Err(StepError::new(format!("bob got something else: {job:?}")));
     }
     let queue = Name::parse("queue", QUEUE)?;
-    let late = Command::Ack { receipts: vec![old] };
+    let late = Command::ack(vec![old]);
     let answer = run(&stage.client, &queue, late).await?;
     if answer != Outcome::Settled(vec![Settled::Stale]) {
         return Err(StepError::new(format!("a stale receipt was accepted: {answer:?}")));

@@ -90,13 +90,10 @@ async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outc
         }
         // These open a session, need the key of one, or change one lock alone.
         Command::OpenSession { .. }
-        | Command::Take { .. }
-        | Command::TakeAndKeep { .. }
+        | Command::Lock(_)
+        | dsync_core::superseded_lock_command!()
         | Command::CloseSession
         | Command::CloseLater { .. }
-        | Command::Acquire { .. }
-        | Command::AcquireWith { .. }
-        | Command::TakeInSession { .. }
         | Command::Acknowledge { .. }
         | Command::Cancel { .. }
         | Command::Release { token: None, .. }

@@ -2,6 +2,7 @@
 //! that keep-alives come first in them. So they count before any session is judged expired.
 
 use dsync::api::LockReply;
+use dsync_core::format::Format;
 use dsync_core::lock::{Applied, Batch, Command, Outcome, Request, SessionId, Settings};
 use tokio::sync::watch;
 
@@ -42,21 +43,18 @@ impl Batched for LockState {
 
     fn is_new_work(change: &Change) -> bool {
         let Change::Do(request) = change else { return false };
-        matches!(
-            request.command,
-            Command::OpenSession { .. }
-                | Command::Acquire { .. }
-                | Command::Take { .. }
-                | Command::TakeAndKeep { .. }
-        )
+        matches!(request.command, Command::OpenSession { .. } | Command::Lock(_))
     }
 
-    fn entry(changes: Vec<Change>, settings: &Settings) -> Batch {
+    fn entry(changes: Vec<Change>, settings: &Settings, format: Format) -> Batch {
         let mut batch = Batch { settings: *settings, ..Batch::default() };
         for change in changes {
             match change {
                 Change::KeepAlive(session) => batch.keep_alives.push(session),
-                Change::Do(request) => batch.requests.push(request),
+                Change::Do(request) => {
+                    let command = request.command.encoded_for(format);
+                    batch.requests.push(Request { command, ..request });
+                }
             }
         }
         batch

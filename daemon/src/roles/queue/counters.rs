@@ -32,7 +32,7 @@ mod tests {
     #[test]
     fn jobs_are_counted_by_what_became_of_them() {
         let metrics = Metrics::new();
-        let push = Command::Push { jobs: Vec::new() };
+        let push = Command::basic_push(Vec::new());
         let pushed = vec![
             Pushed::Created,
             Pushed::Created,
@@ -41,7 +41,7 @@ mod tests {
         ];
         count_command(&metrics, &push, &Outcome::Pushed(pushed));
         count_command(&metrics, &push, &Outcome::Popped(Popped::default()));
-        let ack = Command::Ack { receipts: Vec::new() };
+        let ack = Command::ack(Vec::new());
         count_command(&metrics, &ack, &Outcome::Settled(vec![Settled::Done, Settled::Stale]));
         let release = Command::Release { receipts: Vec::new() };
         count_command(&metrics, &release, &Outcome::Settled(vec![Settled::Done, Settled::Dead]));

@@ -4,69 +4,59 @@ use super::grant::Grantee;
 use super::machine::{LockMachine, Step};
 use super::state::{Ticket, TicketLease, TicketLock, TicketOptions, TicketStatus};
 use super::{
-    Command, GRANTS_MAX, Grant, LOCKS_MAX, LockSpec, Mode, Outcome, Policy, RequestKey, SessionId,
-    WITH_LEVELS,
+    Acquire, GRANTS_MAX, Grant, LOCKS_MAX, LockSpec, Mode, Outcome, RequestKey, Requester,
+    SessionId, WITH_LEVELS,
 };
 use crate::name::Name;
 
-/// An `Acquire` request.
+/// A request whose session is known.
 #[derive(Debug)]
 pub(super) struct AcquireRequest<'a> {
+    pub(super) ask: &'a Acquire,
     pub(super) key: RequestKey,
     pub(super) session: SessionId,
     pub(super) owner: &'a Name,
-    pub(super) wants: &'a [LockSpec],
-    pub(super) wait_ms: u64,
-    pub(super) policy: Policy,
     pub(super) age: u64,
-    pub(super) max_hold_ms: u64,
-    pub(super) note: &'a str,
     pub(super) lease: TicketLease,
 }
 
 impl LockMachine {
-    /// Handles an `Acquire` or an `AcquireWith`.
-    pub(super) fn acquire_in_session(
+    /// Handles a request for locks.
+    pub(super) fn request_locks(
         &mut self,
         step: &mut Step,
         key: RequestKey,
-        command: &Command,
+        ask: &Acquire,
     ) -> Outcome {
-        let (
-            RequestKey::Session { session, seq },
-            Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms }
-            | Command::AcquireWith { wants, owner, wait_ms, policy, age, max_hold_ms, .. },
-        ) = (key, command)
-        else {
-            return Outcome::SessionExpired;
-        };
+        match &ask.requester {
+            Requester::Owner { owner, age } => self.acquire_as_owner(step, key, ask, owner, *age),
+            Requester::Take { line, self_renewing, .. } => {
+                self.take(step, key, ask, line, *self_renewing)
+            }
+        }
+    }
+
+    fn acquire_as_owner(
+        &mut self,
+        step: &mut Step,
+        key: RequestKey,
+        ask: &Acquire,
+        owner: &Name,
+        age: u64,
+    ) -> Outcome {
+        let RequestKey::Session { session, seq } = key else { return Outcome::SessionExpired };
         // So each level of a grant that commands share is one session.
         if self.format >= WITH_LEVELS && self.has_ancestors(session) {
             let text = "a Take with ids makes no other request in its session: send another Take";
             return Outcome::Invalid(text.to_owned());
         }
-        let (note, waiting_ttl_ms) =
-            if let Command::AcquireWith { note, waiting_ttl_ms, .. } = command {
-                (note.as_str(), *waiting_ttl_ms)
-            } else {
-                ("", 0)
-            };
-        let is_short = waiting_ttl_ms > 0 && !self.is_ephemeral(session);
-        let request = AcquireRequest {
-            key,
-            session,
-            owner,
-            wants,
-            wait_ms: *wait_ms,
-            policy: *policy,
-            age: if *age == 0 { session.0 } else { *age },
-            max_hold_ms: *max_hold_ms,
-            note,
-            lease: if is_short { TicketLease::Short } else { TicketLease::Session },
-        };
+        let is_short = ask.waiting_ttl_ms > 0 && !self.is_ephemeral(session);
+        let age = if age == 0 { session.0 } else { age };
+        let lease = if is_short { TicketLease::Short } else { TicketLease::Session };
+        let request = AcquireRequest { ask, key, session, owner, age, lease };
         let outcome = self.acquire(step, &request);
         if is_short && matches!(outcome, Outcome::Queued { .. }) {
-            self.begin_waiting_lease(step, session, seq, waiting_ttl_ms);
+            self.begin_waiting_lease(step, session, seq, ask.waiting_ttl_ms);
         }
         outcome
     }
@@ -88,8 +78,8 @@ impl LockMachine {
                 session: request.session,
                 owner: request.owner,
                 age: request.age,
-                max_hold_ms: request.max_hold_ms,
-                note: request.note,
+                max_hold_ms: request.ask.max_hold_ms,
+                note: &request.ask.note,
             };
             let grants = self.grant_all(step, &wants, to);
             for grant in &grants {
@@ -99,7 +89,7 @@ impl LockMachine {
             }
             return Outcome::Granted(grants);
         }
-        if request.wait_ms == 0 {
+        if request.ask.wait_ms == 0 {
             return self.would_block(request.session, request.owner, &wants);
         }
         let ticket = Ticket {
@@ -108,12 +98,12 @@ impl LockMachine {
             owner: request.owner.clone(),
             wants,
             since_ms: step.now_ms,
-            until_ms: step.now_ms.saturating_add(request.wait_ms),
+            until_ms: step.now_ms.saturating_add(request.ask.wait_ms),
             age: request.age,
-            max_hold_ms: request.max_hold_ms,
-            options: TicketOptions { note: request.note.into(), lease: request.lease },
+            max_hold_ms: request.ask.max_hold_ms,
+            options: TicketOptions { note: request.ask.note.as_str().into(), lease: request.lease },
         };
-        self.wait(step, ticket, request.policy)
+        self.wait(step, ticket, request.ask.policy)
     }
 
     /// Finds the locks that the owner already holds, and those that it must queue for.
@@ -121,8 +111,8 @@ impl LockMachine {
         if !self.state.sessions.contains_key(&request.session) {
             return Err(Outcome::SessionExpired);
         }
-        let mut wants = Vec::with_capacity(request.wants.len());
-        for want in request.wants {
+        let mut wants = Vec::with_capacity(request.ask.wants.len());
+        for want in &request.ask.wants {
             let held = self.entry(request.session, request.owner, &want.lock);
             let held = held.and_then(|token| Some((token, self.held(&want.lock, token)?)));
             let status = match held {

@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 
 use super::{
-    AWAITED_MAX, Command, DAY_MS, GROUP_MAX, LINE_MAX, LockSpec, META_MAX, MIN_TTL_MS, Mode,
-    NOTE_MAX, Request, RequestKey, TOKEN_MAX,
+    AWAITED_MAX, Acquire, Command, DAY_MS, GROUP_MAX, LINE_MAX, LockSpec, META_MAX, MIN_TTL_MS,
+    Mode, NOTE_MAX, Request, RequestKey, Requester, TOKEN_MAX,
 };
 use crate::fault::{Code, Fault};
 use crate::name::Name;
+use crate::superseded_lock_command;
 
 /// Checks a request against the limits that do not depend on the state. The leader calls this
 /// before it appends the request; the machine is safe without it, and answers `Invalid`.
@@ -19,14 +20,16 @@ use crate::name::Name;
 /// `InvalidArgument`, or `LimitReached` for excessive values: the message has the value, the hint
 /// the fix.
 pub fn check(request: &Request) -> Result<(), Fault> {
-    check_key(request)?;
-    check_command(&request.command)
+    let command = request.command.current();
+    check_key(request, &command)?;
+    check_command(&command)
 }
 
-/// Checks that the key is valid, and of the kind that the command needs.
-pub(super) fn check_key(request: &Request) -> Result<(), Fault> {
+/// Checks that the key is valid, and of the kind that its command needs, which is given in today's form.
+pub(super) fn check_key(request: &Request, command: &Command) -> Result<(), Fault> {
     let first = request.first_outstanding;
-    match (request.key, &request.command) {
+    let opens_session = matches!(command, Command::Lock(ask) if ask.new_session().is_some());
+    match (request.key, command) {
         (RequestKey::Session { seq: 0, .. }, _) => {
             Err(invalid("seq 0 is not a request number", "number a session's requests from 1"))
         }
@@ -38,25 +41,23 @@ pub(super) fn check_key(request: &Request) -> Result<(), Fault> {
             format!("first_outstanding is {first} with a detached key"),
             "it must be 0: only sessions number their requests",
         )),
-        (RequestKey::Session { .. }, Command::Take { .. } | Command::TakeAndKeep { .. }) => {
-            Err(invalid(
-                "Take has a session's key",
-                "use a detached key: it opens a session of its own",
-            ))
-        }
+        (RequestKey::Session { .. }, _) if opens_session => Err(invalid(
+            "Take has a session's key",
+            "use a detached key: it opens a session of its own",
+        )),
         (RequestKey::Session { .. }, Command::OpenSession { .. }) => Err(invalid(
             "OpenSession has a session's key",
             "use a detached key: the session does not exist yet",
         )),
         (
             RequestKey::Detached(_),
-            Command::Acquire { .. }
-            | Command::AcquireWith { .. }
-            | Command::TakeInSession { .. }
+            Command::Lock(_)
             | Command::CloseSession
             | Command::CloseLater { .. }
             | Command::Acknowledge { .. },
-        ) => Err(invalid("this command has a detached key", "open a session and use a key of it")),
+        ) if !opens_session => {
+            Err(invalid("this command has a detached key", "open a session and use a key of it"))
+        }
         (RequestKey::Detached(_), Command::Release { token: None, .. }) => {
             Err(invalid("a release has neither a token nor a session", "name the grant's token"))
         }
@@ -71,34 +72,8 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
             check_ttl(*ttl_ms)?;
             check_text("the session's description", meta)
         }
-        Command::Acquire { wants, wait_ms, .. } => {
-            check_wait(*wait_ms)?;
-            check_wants(wants)
-        }
-        Command::Take { wants, meta, ttl_ms, waiting_ttl_ms, wait_ms, line, .. }
-        | Command::TakeAndKeep { wants, meta, ttl_ms, waiting_ttl_ms, wait_ms, line, .. } => {
-            check_ttl(*ttl_ms)?;
-            check_ttl(*waiting_ttl_ms)?;
-            check_text("the session's description", meta)?;
-            check_wait(*wait_ms)?;
-            check_line(line)?;
-            check_wants(wants)
-        }
-        Command::AcquireWith { wants, wait_ms, note, waiting_ttl_ms, .. } => {
-            if *waiting_ttl_ms > 0 {
-                check_ttl(*waiting_ttl_ms)?;
-            }
-            check_wait(*wait_ms)?;
-            check_note(note)?;
-            check_wants(wants)
-        }
-        Command::TakeInSession { wants, waiting_ttl_ms, wait_ms, line, note, .. } => {
-            check_ttl(*waiting_ttl_ms)?;
-            check_wait(*wait_ms)?;
-            check_line(line)?;
-            check_note(note)?;
-            check_wants(wants)
-        }
+        Command::Lock(request) => check_acquire(request),
+        superseded_lock_command!() => check_command(&command.current()),
         Command::Renew { ttl_ms: Some(ttl_ms), .. }
         | Command::RenewLevel { ttl_ms: Some(ttl_ms), .. } => check_ttl(*ttl_ms),
         Command::CloseLater { after_ms, meta } => {
@@ -132,6 +107,21 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
         | Command::Acknowledge { .. }
         | Command::RaiseToken { .. } => Ok(()),
     }
+}
+
+fn check_acquire(request: &Acquire) -> Result<(), Fault> {
+    let new = request.new_session();
+    new.map_or(Ok(()), |new| check_ttl(new.ttl_ms))?;
+    if request.waiting_ttl_ms > 0 || matches!(request.requester, Requester::Take { .. }) {
+        check_ttl(request.waiting_ttl_ms)?;
+    }
+    new.map_or(Ok(()), |new| check_text("the session's description", &new.meta))?;
+    check_wait(request.wait_ms)?;
+    if let Requester::Take { line, .. } = &request.requester {
+        check_line(line)?;
+    }
+    check_note(&request.note)?;
+    check_wants(&request.wants)
 }
 
 fn check_conversion(to: Mode) -> Result<(), Fault> {

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Event, Outcome};
+use super::{Acquire, Event, Outcome};
 #[cfg(doc)]
 use super::{WITH_ACKNOWLEDGE, WITH_LEVELS, WITH_NOTES, WITH_TAKE};
 use crate::name::Name;
@@ -328,6 +328,10 @@ pub enum Command {
         /// Any text that others can read with the grant, at most [`NOTE_MAX`] bytes.
         note: String,
     },
+    /// Requests locks. It supersedes `Acquire`, `AcquireWith`, `Take`, `TakeAndKeep` and
+    /// `TakeInSession`, which nodes translate to it.
+    #[doc(hidden)]
+    Lock(Box<Acquire>),
 }
 
 /// Durations that all nodes must agree on: those of the leader, included in each entry, so that

@@ -1,9 +1,10 @@
 //! What nodes and clients must know of a command: its right, its format, its locks and its size.
 
-use super::{Command, LockSpec, REMEMBER_MS};
+use super::{Command, REMEMBER_MS};
 use crate::access::Right;
 use crate::format::Format;
 use crate::spec::{Idempotency, RequestKind, Spec};
+use crate::superseded_lock_command;
 
 /// The first format with `Acknowledge` and `RaiseToken`.
 #[doc(hidden)]
@@ -22,13 +23,14 @@ impl Command {
     /// The description of the command. Its idempotency is that with a detached key.
     #[inline]
     #[doc(hidden)]
-    pub const fn spec(&self) -> Spec {
+    pub fn spec(&self) -> Spec {
         use RequestKind as Kind;
         use Right::{Admin, Writer};
         const FIRST: Format = Format::FIRST;
         const fn spec(name: &'static str, right: Right, kind: Kind, since: Format) -> Spec {
             Spec::new(name, right, kind, Idempotency::for_ms(REMEMBER_MS), since)
         }
+        let acquire = |since| spec("lock acquire", Writer, Kind::Acquire, since).adds_data();
         match self {
             Self::OpenSession { .. } => {
                 spec("lock open-session", Writer, Kind::OpenSession, FIRST).adds_data()
@@ -37,13 +39,11 @@ impl Command {
             Self::CloseLater { .. } => {
                 spec("lock close-session", Writer, Kind::CloseSession, WITH_LEVELS)
             }
-            Self::Acquire { .. } => spec("lock acquire", Writer, Kind::Acquire, FIRST).adds_data(),
-            Self::Take { .. } => spec("lock acquire", Writer, Kind::Acquire, WITH_TAKE).adds_data(),
-            Self::TakeAndKeep { .. } => {
-                spec("lock acquire", Writer, Kind::Acquire, WITH_LEVELS).adds_data()
-            }
-            Self::AcquireWith { .. } | Self::TakeInSession { .. } => {
-                spec("lock acquire", Writer, Kind::Acquire, WITH_NOTES).adds_data()
+            Self::Lock(request) => acquire(request.first_format()),
+            Self::Acquire { .. } => acquire(FIRST),
+            Self::Take { .. } => acquire(WITH_TAKE),
+            Self::TakeAndKeep { .. } | Self::AcquireWith { .. } | Self::TakeInSession { .. } => {
+                acquire(WITH_NOTES)
             }
             Self::Cancel { .. } => spec("lock cancel", Writer, Kind::Cancel, FIRST),
             Self::Release { .. } => spec("lock release", Writer, Kind::Release, FIRST),
@@ -70,6 +70,7 @@ impl Command {
             | Self::CloseLater { .. }
             | Self::Cancel { .. }
             | Self::Acknowledge { .. } => Vec::new(),
+            Self::Lock(request) => request.wants.iter().map(|want| want.lock.as_str()).collect(),
             Self::Acquire { wants, .. }
             | Self::AcquireWith { wants, .. }
             | Self::Take { wants, .. }
@@ -90,22 +91,10 @@ impl Command {
     /// Approximate size in a log entry.
     #[doc(hidden)]
     pub fn size(&self) -> usize {
-        let sizes = |wants: &[LockSpec]| -> usize {
-            wants.iter().map(|want| want.lock.as_str().len() + 12).sum()
-        };
         let variable = match self {
             Self::OpenSession { owner, meta, .. } => owner.as_str().len() + meta.len(),
-            Self::Acquire { wants, owner, .. } => sizes(wants) + owner.as_str().len(),
-            Self::Take { wants, owner, meta, line, .. }
-            | Self::TakeAndKeep { wants, owner, meta, line, .. } => {
-                sizes(wants) + owner.as_str().len() + meta.len() + line.len() * 19
-            }
-            Self::AcquireWith { wants, owner, note, .. } => {
-                sizes(wants) + owner.as_str().len() + note.len()
-            }
-            Self::TakeInSession { wants, line, note, .. } => {
-                sizes(wants) + line.len() * 19 + note.len()
-            }
+            Self::Lock(request) => request.size(),
+            superseded_lock_command!() => return self.current().size(),
             Self::Release { lock, owner, .. } => {
                 lock.as_str().len() + owner.as_ref().map_or(0, |o| o.as_str().len())
             }

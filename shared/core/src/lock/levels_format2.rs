@@ -8,7 +8,7 @@ use super::levels::Renewer;
 use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
 use super::state::State;
-use super::{Command, Outcome, SessionId, Token};
+use super::{Command, Outcome, Requester, SessionId, Token};
 use crate::name::Name;
 
 /// The session descriptions of `lock run` and `lock acquire --keepalive`, which renew their sessions
@@ -24,23 +24,14 @@ impl Command {
     #[must_use]
     #[doc(hidden)]
     pub fn with_keeper_named(self) -> Self {
-        if let Self::Take { meta, .. } = &self
-            && SELF_RENEWING_LABELS.contains(&meta.as_str())
-            && let Self::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line } =
-                self
+        let mut command = self.into_current();
+        if let Self::Lock(request) = &mut command
+            && let Requester::Take { session: Some(new), self_renewing, .. } =
+                &mut request.requester
         {
-            return Self::TakeAndKeep {
-                wants,
-                owner,
-                meta,
-                ttl_ms,
-                waiting_ttl_ms,
-                wait_ms,
-                policy,
-                line,
-            };
+            *self_renewing |= SELF_RENEWING_LABELS.contains(&new.meta.as_str());
         }
-        self
+        command
     }
 }
 

@@ -16,6 +16,7 @@ use super::{
 use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::Name;
+use crate::superseded_lock_command;
 
 /// The replicated state of the lock service.
 ///
@@ -166,14 +167,15 @@ impl LockMachine {
 
     /// Executes a request once (L8).
     fn request(&mut self, step: &mut Step, request: &Request) -> Outcome {
-        if let Err(fault) = check_key(request) {
+        let command = request.command.current();
+        if let Err(fault) = check_key(request, &command) {
             return refused(fault);
         }
         if let Some(known) = self.recall(request) {
             return known;
         }
-        let outcome = match check_command(&request.command) {
-            Ok(()) => self.execute(step, request.key, &request.command),
+        let outcome = match check_command(&command) {
+            Ok(()) => self.execute(step, request.key, &command),
             Err(fault) => refused(fault),
         };
         if !matches!(outcome, Outcome::Queued { .. } | Outcome::Waits { .. }) {
@@ -199,10 +201,8 @@ impl LockMachine {
                 self.open_session(step, *ttl_ms, owner, meta, *ephemeral)
             }
             Command::CloseSession => self.close_session(step, key),
-            Command::Acquire { .. } | Command::AcquireWith { .. } => {
-                self.acquire_in_session(step, key, command)
-            }
-            Command::TakeInSession { .. } => self.take_in_session(step, key, command),
+            Command::Lock(request) => self.request_locks(step, key, request),
+            superseded_lock_command!() => self.execute(step, key, &command.current()),
             Command::Cancel { target } => self.cancel(step, key, *target),
             Command::Release { lock, token, owner, all } => {
                 self.release(step, key, lock, (*token, owner.as_ref()), *all)
@@ -224,10 +224,6 @@ impl LockMachine {
                 self.renew_level(step, (lock, *token), *session, *ttl_ms)
             }
             Command::CloseLater { after_ms, meta } => self.close_later(step, key, *after_ms, meta),
-            Command::Take { .. } | Command::TakeAndKeep { .. } => {
-                self.name_history(key);
-                self.take(step, key, command)
-            }
             Command::RaiseToken { to } => {
                 self.state.last_token = self.state.last_token.max(*to);
                 // This also avoids mistaking clients of the lost cluster for those of this one.
@@ -238,7 +234,7 @@ impl LockMachine {
     }
 
     /// Names the history of the cluster after its first session.
-    fn name_history(&mut self, key: RequestKey) {
+    pub(super) fn name_history(&mut self, key: RequestKey) {
         if let RequestKey::Detached(id) = key
             && self.state.history.name == 0
             && self.format >= WITH_HISTORY

@@ -100,6 +100,7 @@
 //! and a naive reference model, all interleavings of three clients, and reintroduced known bugs.
 
 mod acquire;
+mod acquire_command;
 mod backup;
 mod check;
 mod command;
@@ -130,11 +131,13 @@ mod session_replies;
 mod snapshot;
 mod snapshot_format3;
 mod state;
+mod superseded;
 mod take;
 mod view;
 mod view_age;
 mod waiting_lease;
 
+pub use acquire_command::{Acquire, NewSession, Requester};
 pub use check::{check, check_note};
 pub use command::*;
 pub use command_spec::{WITH_ACKNOWLEDGE, WITH_LEVELS, WITH_NOTES, WITH_TAKE};

@@ -6,115 +6,78 @@ use super::levels::Renewer;
 use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
 use super::state::TicketLease;
-use super::{Command, DAY_MS, Grant, Outcome, RequestKey, SessionId, WITH_LEVELS};
+use super::{Acquire, DAY_MS, Grant, Outcome, RequestKey, SessionId, WITH_LEVELS};
+use crate::name::Name;
 
 impl LockMachine {
-    /// Opens a session and makes its only request. Nothing remains after a refusal.
-    pub(super) fn take(&mut self, step: &mut Step, key: RequestKey, command: &Command) -> Outcome {
-        let (Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
-        | Command::TakeAndKeep {
-            wants,
-            owner,
-            meta,
-            ttl_ms,
-            waiting_ttl_ms,
-            wait_ms,
-            policy,
-            line,
-        }) = command
-        else {
-            return Outcome::SessionExpired;
-        };
-        let opened = self.open_session(step, *waiting_ttl_ms, owner, meta, true);
-        let Outcome::SessionOpened { session, .. } = opened else { return opened };
-        let mut nesting = Nesting::new(line, (*ttl_ms).max(step.settings.min_ttl_ms).min(DAY_MS));
-        if self.format < WITH_LEVELS {
-            nesting.read_renewer(meta);
-        } else if matches!(command, Command::TakeAndKeep { .. }) {
-            nesting.renewer = Renewer::Client;
-        }
-        let request = AcquireRequest {
-            key,
-            session,
-            owner,
-            wants,
-            wait_ms: *wait_ms,
-            policy: *policy,
-            age: self.nest(session, nesting),
-            max_hold_ms: 0,
-            note: "",
-            lease: TicketLease::Session,
-        };
-        self.only_request(step, &request)
-    }
-
-    /// The same in a session that was opened for it. After a refusal, the session has ended.
-    pub(super) fn take_in_session(
+    /// Makes the only request of a session, which it opens unless the key names one. After a refusal,
+    /// the session has ended.
+    pub(super) fn take(
         &mut self,
         step: &mut Step,
         key: RequestKey,
-        command: &Command,
+        ask: &Acquire,
+        line: &[u128],
+        self_renewing: bool,
     ) -> Outcome {
-        let (
-            RequestKey::Session { session: id, .. },
-            Command::TakeInSession {
-                wants,
-                waiting_ttl_ms,
-                wait_ms,
-                policy,
-                line,
-                self_renewing,
-                max_hold_ms,
-                note,
-            },
-        ) = (key, command)
-        else {
-            return Outcome::SessionExpired;
+        let (session, owner, ttl_ms) = match self.session_of_take(step, key, ask) {
+            Ok(found) => found,
+            Err(refusal) => return refusal,
         };
-        let is_used = self.state.nesting.contains_key(&id);
-        let Some(session) = self.state.sessions.get_mut(&id) else {
-            return Outcome::SessionExpired;
-        };
-        if is_used || !session.ephemeral || !session.is_idle() {
-            let text = "TakeInSession needs an ephemeral session of its own: open one";
-            return Outcome::Invalid(text.to_owned());
-        }
-        let mut nesting = Nesting::new(line, session.ttl_ms);
-        nesting.has_max_hold = *max_hold_ms > 0;
-        if *self_renewing {
+        let mut nesting = Nesting::new(line, ttl_ms);
+        nesting.has_max_hold = ask.max_hold_ms > 0;
+        if let Some(new) = ask.new_session().filter(|_| self.format < WITH_LEVELS) {
+            nesting.read_renewer(&new.meta);
+        } else if self_renewing {
             nesting.renewer = Renewer::Client;
         }
-        // Nothing is held, so nobody relies on the lease that was promised.
-        self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));
-        session.ttl_ms = session.ttl_ms.min((*waiting_ttl_ms).max(step.settings.min_ttl_ms));
-        session.expires_at_ms = step.now_ms.saturating_add(session.ttl_ms);
-        self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
-        let owner = session.owner.clone();
-        let request = AcquireRequest {
-            key,
-            session: id,
-            owner: &owner,
-            wants,
-            wait_ms: *wait_ms,
-            policy: *policy,
-            age: self.nest(id, nesting),
-            max_hold_ms: *max_hold_ms,
-            note,
-            lease: TicketLease::Take,
-        };
-        self.only_request(step, &request)
-    }
-
-    fn only_request(&mut self, step: &mut Step, request: &AcquireRequest<'_>) -> Outcome {
-        let outcome = self.acquire(step, request);
+        let age = self.nest(session, nesting);
+        // A ticket with a detached key is a take anyway.
+        let lease =
+            if ask.new_session().is_some() { TicketLease::Session } else { TicketLease::Take };
+        let outcome =
+            self.acquire(step, &AcquireRequest { ask, key, session, owner: &owner, age, lease });
         if let Outcome::Granted(grants) = outcome {
-            self.keep_alive(request.session);
-            return self.taken(request.session, grants);
+            self.keep_alive(session);
+            return self.taken(session, grants);
         }
         if !matches!(outcome, Outcome::Waits { .. }) {
-            self.remove_session(step, request.session, &Outcome::Cancelled);
+            self.remove_session(step, session, &Outcome::Cancelled);
         }
         outcome
+    }
+
+    /// Opens or finds the session of a take, and gives it the short lease. Returns it with its owner
+    /// and its lease from the grant on.
+    fn session_of_take(
+        &mut self,
+        step: &Step,
+        key: RequestKey,
+        ask: &Acquire,
+    ) -> Result<(SessionId, Name, u64), Outcome> {
+        let min_ttl_ms = step.settings.min_ttl_ms;
+        if let Some(new) = ask.new_session() {
+            self.name_history(key);
+            let opened = self.open_session(step, ask.waiting_ttl_ms, &new.owner, &new.meta, true);
+            let Outcome::SessionOpened { session, .. } = opened else { return Err(opened) };
+            return Ok((session, new.owner.clone(), new.ttl_ms.max(min_ttl_ms).min(DAY_MS)));
+        }
+        let RequestKey::Session { session: id, .. } = key else {
+            return Err(Outcome::SessionExpired);
+        };
+        let is_used = self.state.nesting.contains_key(&id);
+        let session = self.state.sessions.get_mut(&id).ok_or(Outcome::SessionExpired)?;
+        if is_used || !session.ephemeral || !session.is_idle() {
+            let text = "TakeInSession needs an ephemeral session of its own: open one";
+            return Err(Outcome::Invalid(text.to_owned()));
+        }
+        let ttl_ms = session.ttl_ms;
+        // Nothing is held, so nobody relies on the lease that was promised.
+        self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));
+        session.ttl_ms = ttl_ms.min(ask.waiting_ttl_ms.max(min_ttl_ms));
+        session.expires_at_ms = step.now_ms.saturating_add(session.ttl_ms);
+        self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
+        Ok((id, session.owner.clone(), ttl_ms))
     }
 
     /// The outcome of a granted `Take`.

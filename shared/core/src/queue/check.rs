@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::{
-    BATCH_BYTES_MAX, BATCH_MAX, Command, DELAY_MAX_MS, ERROR_MAX, ERRORS_KEPT, HEADERS_MAX,
-    INSTANT_MAX_MS, JobChange, LEASE_MAX_MS, LEASE_MIN_MS, LONG_DELAY_MAX_MS, Limits, NewJob,
-    PAYLOAD_MAX, PRIORITY_MAX, PROGRESS_MAX, RESULT_MAX, SCHEDULE_BYTES_MAX, ScheduleSwap,
-    Settings, SqsSettings, Submission,
+    Ack, BATCH_BYTES_MAX, BATCH_MAX, Command, DELAY_MAX_MS, ERROR_MAX, ERRORS_KEPT, HEADERS_MAX,
+    INSTANT_MAX_MS, JobChange, JobOptions, LEASE_MAX_MS, LEASE_MIN_MS, LONG_DELAY_MAX_MS, Limits,
+    NewJob, PAYLOAD_MAX, PRIORITY_MAX, PROGRESS_MAX, Push, RESULT_MAX, SCHEDULE_BYTES_MAX,
+    ScheduleSwap, Settings, SqsSettings, Submission,
 };
 use crate::fault::{Code, Fault};
+use crate::superseded_queue_command;
 
 /// Maximum size of a reason or an error message in a request.
 const TEXT_MAX: usize = 8 * 1024;
@@ -20,7 +21,9 @@ const TEXT_MAX: usize = 8 * 1024;
 /// `InvalidArgument`, or `LimitReached` if something is too large. The message contains the value.
 pub fn check(command: &Command) -> Result<(), Fault> {
     match command {
-        Command::Push { jobs } => check_jobs(jobs.iter(), check_short_times),
+        Command::Enqueue(push) => check_push(push),
+        Command::Finish(ack) => check_ack(ack),
+        superseded_queue_command!() => check(&command.current()),
         Command::Pop { max, lease_ms, .. } => {
             if *max == 0 {
                 return Err(invalid("a pop cannot ask for 0 jobs", "ask for 1 to 1000"));
@@ -28,9 +31,7 @@ pub fn check(command: &Command) -> Result<(), Fault> {
             check_count("jobs in one pop:", usize::try_from(*max).unwrap_or(usize::MAX))?;
             if *lease_ms == 0 { Ok(()) } else { check_lease(*lease_ms) }
         }
-        Command::Ack { receipts } | Command::Release { receipts } => {
-            check_count("receipts:", receipts.len())
-        }
+        Command::Release { receipts } => check_count("receipts:", receipts.len()),
         Command::Nack { receipts, delay_ms, error } => {
             check_count("receipts:", receipts.len())?;
             check_delay("the delay", delay_ms.unwrap_or(0))?;
@@ -59,8 +60,6 @@ pub fn check(command: &Command) -> Result<(), Fault> {
         | Command::GiveBack { .. }
         | Command::ClearFence { .. }
         | Command::SetClock { .. } => Ok(()),
-        Command::Submit { jobs } => check_submissions(jobs),
-        Command::Complete { result, .. } => check_size("the result", result.0.len(), RESULT_MAX),
         Command::Progress { text, .. } => check_size("the progress", text.len(), PROGRESS_MAX),
         Command::ChangeJob { change, .. } => check_change(change),
         Command::Configure { settings } => check_settings(settings),
@@ -206,9 +205,29 @@ fn check_limits(limits: &Limits) -> Result<(), Fault> {
     Ok(())
 }
 
-fn check_submissions(jobs: &[Submission]) -> Result<(), Fault> {
-    check_jobs(jobs.iter().map(|one| &one.job), check_long_times)?;
-    jobs.iter().try_for_each(|one| of_job(&one.job, check_options(one)))
+fn check_push(push: &Push) -> Result<(), Fault> {
+    if !push.is_basic {
+        return check_submissions(push.submissions());
+    }
+    if push.submissions().any(|one| one.options != JobOptions::default()) {
+        return Err(invalid("a job of a basic push has options", "leave them out"));
+    }
+    check_jobs(push.submissions().map(|one| &one.job), check_short_times)
+}
+
+fn check_ack(Ack { receipts, result, .. }: &Ack) -> Result<(), Fault> {
+    let Some(result) = result else { return check_count("receipts:", receipts.len()) };
+    if receipts.len() != 1 {
+        return Err(invalid(format!("a result has {} receipts", receipts.len()), "give it one"));
+    }
+    check_size("the result", result.0.len(), RESULT_MAX)
+}
+
+fn check_submissions<'a>(
+    mut jobs: impl ExactSizeIterator<Item = &'a Submission> + Clone,
+) -> Result<(), Fault> {
+    check_jobs(jobs.clone().map(|one| &one.job), check_long_times)?;
+    jobs.try_for_each(|one| of_job(&one.job, check_options(one)))
 }
 
 fn check_options(Submission { options, .. }: &Submission) -> Result<(), Fault> {
@@ -261,5 +280,5 @@ fn check_swap(swap: &ScheduleSwap) -> Result<(), Fault> {
         check_size("the schedule", new.definition.len(), SCHEDULE_BYTES_MAX)?;
         check_instant(new.next_ms)?;
     }
-    check_submissions(swap.job.as_slice())
+    check_submissions(swap.job.iter())
 }

@@ -11,9 +11,11 @@ mod details;
 mod job_change;
 mod new_job;
 mod query;
+mod records;
 mod rules;
 mod stored_schedule;
 mod submission;
+mod superseded;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +23,7 @@ pub use self::details::{JobDetails, JobEnd, JobLookup, JobResult, QueueDetails};
 pub use self::job_change::JobChange;
 pub use self::new_job::{Backoff, NewJob};
 pub use self::query::{JobView, Query, QueryResult};
+pub use self::records::{Ack, Push, PushItem};
 pub use self::stored_schedule::{ScheduleFilter, ScheduleSwap, StoredSchedule};
 pub use self::submission::{
     Fence, GROUP_HEADER, History, IfExists, JobOptions, Submission, TIMEOUT_HEADER,
@@ -133,7 +136,7 @@ pub enum Command {
         /// The command.
         command: Box<Self>,
     },
-    /// Adds jobs with options, in order. This and all further commands came with format 3.
+    /// Adds jobs with options, in order. This and the commands up to `SetClock` came with format 3.
     Submit {
         /// The jobs.
         jobs: Vec<Submission>,
@@ -177,6 +180,12 @@ pub enum Command {
         /// Milliseconds since 1970, minus cluster time.
         offset_ms: i64,
     },
+    /// Adds jobs. It supersedes `Push` and `Submit`, which nodes translate to it.
+    #[doc(hidden)]
+    Enqueue(Push),
+    /// Acknowledges jobs. It supersedes `Ack` and `Complete`, which nodes translate to it.
+    #[doc(hidden)]
+    Finish(Ack),
 }
 
 /// The minimum active format for [`Command::Once`] in a log.

@@ -4,24 +4,23 @@ use super::extra::{QueueExtra, Readmission};
 use super::machine::Step;
 use super::pop::PopOptions;
 use super::state::{Bucket, Queue};
-use super::{Command, JobOptions, Limits, Outcome, Popped, Settings, Settled};
+use super::{Ack, Command, Limits, Outcome, Popped, Settings, Settled};
+use crate::superseded_queue_command;
 
 /// The outcome of a command on a missing queue, if the queue need not be created.
 pub(super) fn of_no_queue(command: &Command) -> Option<Outcome> {
     match command {
-        Command::Push { .. }
-        | Command::Submit { .. }
+        Command::Enqueue(_)
         | Command::Pause { .. }
         | Command::Limit { .. }
         | Command::Configure { .. }
         | Command::SwapSchedule(_) => None,
         Command::Pop { .. } => Some(Outcome::Popped(Popped::default())),
-        Command::Ack { .. }
+        Command::Finish(_)
         | Command::Nack { .. }
         | Command::Reject { .. }
         | Command::Release { .. }
         | Command::Extend { .. }
-        | Command::Complete { .. }
         | Command::Progress { .. } => Some(Outcome::Settled(vec![Settled::Stale; command.items()])),
         Command::Resume | Command::SetClock { .. } => Some(Outcome::Set),
         Command::Purge
@@ -32,18 +31,15 @@ pub(super) fn of_no_queue(command: &Command) -> Option<Outcome> {
         | Command::ClearFence { .. } => Some(Outcome::Moved(0)),
         Command::ChangeJob { .. } => Some(Outcome::JobChanged { before: None, is_changed: false }),
         Command::Once { command, .. } => of_no_queue(command),
+        superseded_queue_command!() => of_no_queue(&command.current()),
     }
 }
 
 impl Queue {
     pub(super) fn execute_command(&mut self, step: &mut Step<'_>, command: &Command) -> Outcome {
         match command {
-            Command::Push { jobs } => {
-                let plain = JobOptions::default();
-                Outcome::Pushed(jobs.iter().map(|job| self.push_one(step, job, &plain)).collect())
-            }
-            Command::Submit { jobs } => {
-                let pushed = jobs.iter().map(|one| self.submit(step, one));
+            Command::Enqueue(push) => {
+                let pushed = push.submissions().map(|one| self.submit(step, one, push.is_basic));
                 Outcome::Pushed(pushed.collect())
             }
             Command::Pop { request, max, lease_ms, ack, consumer } => {
@@ -52,11 +48,8 @@ impl Queue {
                     PopOptions { request: *request, max: *max, lease_ms, ack: *ack, consumer };
                 Outcome::Popped(self.pop(step, &options))
             }
-            Command::Ack { receipts } => {
-                self.settle(step, receipts, |queue, step, r| queue.ack(step, r, None))
-            }
-            Command::Complete { receipt, result } => {
-                Outcome::Settled(vec![self.ack(step, receipt, Some(result))])
+            Command::Finish(Ack { receipts, result, .. }) => {
+                self.settle(step, receipts, |queue, step, r| queue.ack(step, r, result.as_ref()))
             }
             Command::Nack { receipts, delay_ms, error } => {
                 self.settle(step, receipts, |queue, step, r| queue.nack(step, r, *delay_ms, error))
@@ -99,6 +92,7 @@ impl Queue {
             Command::PurgeDead { ids, max } => Outcome::Moved(self.purge_dead(ids, *max)),
             Command::GiveBack { request } => Outcome::Moved(self.give_back(step, *request)),
             Command::Once { command, .. } => self.execute_command(step, command),
+            superseded_queue_command!() => self.execute_command(step, &command.current()),
         }
     }
 

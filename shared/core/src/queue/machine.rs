@@ -227,7 +227,7 @@ impl QueueMachine {
         applied.dropped.extend(forgotten.map(|answers| Dropped(Garbage::Answers(answers))));
         self.sweep_due(&mut applied);
         for request in &batch.requests {
-            let outcome = self.answer(&request.queue, &request.command, &mut applied);
+            let outcome = self.answer(&request.queue, &request.command.current(), &mut applied);
             applied.outcomes.push(outcome);
         }
         applied
@@ -243,8 +243,8 @@ impl QueueMachine {
         }
         let known = self.answers.get(self.now_ms, *key);
         let outcome = match (known, &**command) {
-            (Some(Outcome::Pushed(before)), Command::Push { .. } | Command::Submit { .. }) => {
-                let outcome = self.push_the_rest(queue, command, before.clone(), applied);
+            (Some(Outcome::Pushed(before)), Command::Enqueue(push)) => {
+                let outcome = self.push_the_rest(queue, push, before.clone(), applied);
                 if outcome == Outcome::Pushed(before) {
                     // A stored reply expires on schedule, however often it is repeated.
                     return outcome;
@@ -262,22 +262,12 @@ impl QueueMachine {
     fn push_the_rest(
         &mut self,
         queue: &Name,
-        push: &Command,
+        push: &super::Push,
         mut before: Vec<Pushed>,
         applied: &mut Applied,
     ) -> Outcome {
-        fn left<T: Clone>(jobs: &[T], before: &[Pushed]) -> Vec<T> {
-            let left = jobs.iter().zip(before).filter(|(_, pushed)| !pushed.is_accepted());
-            left.map(|(job, _)| job.clone()).collect()
-        }
-        let rest = if let Command::Submit { jobs } = push {
-            Command::Submit { jobs: left(jobs, &before) }
-        } else if let Command::Push { jobs } = push {
-            Command::Push { jobs: left(jobs, &before) }
-        } else {
-            return Outcome::Pushed(before);
-        };
-        let outcome = self.execute_command(queue, &rest, applied);
+        let rest = push.only(|at| before.get(at).is_some_and(|pushed| !pushed.is_accepted()));
+        let outcome = self.execute_command(queue, &Command::Enqueue(rest), applied);
         let Outcome::Pushed(now) = outcome else {
             return outcome;
         };

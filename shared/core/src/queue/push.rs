@@ -13,25 +13,21 @@ use super::{
 
 impl Queue {
     /// A job that is being cancelled is as good as gone, so it makes no duplicate of the next one.
-    /// Only a `Submit` can be told that its job follows.
-    pub(super) fn submit(&mut self, step: &mut Step<'_>, new: &Submission) -> Pushed {
+    /// The client of a basic push cannot be told that its job follows.
+    pub(super) fn submit(
+        &mut self,
+        step: &mut Step<'_>,
+        new: &Submission,
+        is_basic: bool,
+    ) -> Pushed {
         let found = self.order.find(&new.job.id);
-        let leased = found.filter(|_| !self.order.leases.is_empty());
+        let leased = found.filter(|_| !is_basic && !self.order.leases.is_empty());
         let extra = leased.and_then(|no| self.jobs.get(no)?.extra.as_ref());
         if extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none()) {
             let options = JobOptions { if_exists: IfExists::Again, ..new.options.clone() };
             return self.push_beside(step, found, &new.job, &options);
         }
         self.push_beside(step, found, &new.job, &new.options)
-    }
-
-    pub(super) fn push_one(
-        &mut self,
-        step: &mut Step<'_>,
-        job: &NewJob,
-        options: &JobOptions,
-    ) -> Pushed {
-        self.push_beside(step, self.order.find(&job.id), job, options)
     }
 
     /// Pushes a job; `found` is the one that has its id.

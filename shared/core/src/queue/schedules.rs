@@ -36,7 +36,7 @@ impl Queue {
         if stamp.is_none() && self.extra.schedules.len() >= SCHEDULES_MAX {
             return Outcome::LimitReached(too_many_text());
         }
-        let pushed = job.as_ref().map(|one| self.submit(step, one));
+        let pushed = job.as_ref().map(|one| self.submit(step, one, false));
         if let Some(Pushed::Refused(_) | Pushed::StaleFence(_)) = pushed {
             return Outcome::LimitReached(NO_ROOM.to_owned());
         }

@@ -124,7 +124,7 @@ impl Schedule {
             }
         }
         let jobs = vec![self.job(name, name.clone(), "1970-01-01T00:00:00Z")];
-        queue::check(&Command::Submit { jobs })
+        queue::check(&Command::push(jobs))
     }
 
     /// The job with this id, for the time with this text.

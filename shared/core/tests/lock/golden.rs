@@ -104,6 +104,7 @@ fn commands() -> Vec<Command> {
     ]
     .into_iter()
     .chain(commands_with_notes())
+    .chain(commands_with_notes().map(Command::into_current).into_iter().take(1))
     .collect()
 }
 
@@ -262,6 +263,7 @@ fn all() -> String {
     add(&mut out, "snapshot", &snapshot(Format::FIRST));
     add(&mut out, "snapshot", &snapshot(Format(2)));
     add(&mut out, "snapshot", &snapshot(Format(3)));
+    add(&mut out, "snapshot", &snapshot(Format(4)));
     out
 }
 
@@ -322,7 +324,7 @@ fn every_variant_has_its_golden_bytes() {
         assert_eq!(number(postcard::to_stdvec(outcome).unwrap()), place);
         assert_eq!(outcome_number(outcome), place);
     }
-    assert_eq!((commands().len(), outcomes().len(), events().len()), (17, 21, 5));
+    assert_eq!((commands().len(), outcomes().len(), events().len()), (18, 21, 5));
 }
 
 fn command_number(command: &Command) -> usize {
@@ -344,6 +346,7 @@ fn command_number(command: &Command) -> usize {
         Command::CloseLater { .. } => 14,
         Command::AcquireWith { .. } => 15,
         Command::TakeInSession { .. } => 16,
+        Command::Lock(_) => 17,
     }
 }
 

@@ -26,7 +26,7 @@ pub fn blank() -> Submission {
 
 /// The job, if it meets all rules that do not depend on a queue.
 pub(super) fn checked(job: Submission) -> Result<Submission> {
-    check(&Command::Submit { jobs: vec![job.clone()] }).map_err(Error::unsent)?;
+    check(&Command::push(vec![job.clone()])).map_err(Error::unsent)?;
     Ok(job)
 }
 

@@ -162,7 +162,7 @@ async fn push(
     durability: Option<Durability>,
 ) -> Result<Pushes> {
     let named_by_request = repetition::named_by_request(backend, &jobs);
-    let (count, command) = (jobs.len(), Command::Submit { jobs });
+    let (count, command) = (jobs.len(), Command::push(jobs));
     let reply = execute_as(backend, queue, command, Call::of(backend), durability).await?;
     if let Outcome::Pushed(pushed) = reply.outcome
         && pushed.len() == count

@@ -42,13 +42,13 @@ impl Operation for Ack {
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
         if self.result.is_none() && self.result_base64.is_none() {
-            return self.of.settle(backend, "ack", &|receipts| Command::Ack { receipts }).await;
+            return self.of.settle(backend, "ack", &Command::ack).await;
         }
         let result = JobResult(Base64::or_text(self.result_base64, self.result, "result")?);
         let [receipt] = self.of.receipts.as_slice() else {
             return Err(Error::usage("a result belongs to one job: give one receipt"));
         };
-        let command = |_| Command::Complete { receipt: receipt.clone(), result: result.clone() };
+        let command = |_| Command::ack_with_result(receipt.clone(), result.clone());
         self.of.settle(backend, "ack", &command).await
     }
 }
@@ -225,7 +225,7 @@ pub(super) async fn acknowledge(
         return None;
     }
     let all = Receipts { queue: queue.clone(), receipts };
-    Some(all.settle(backend, "ack", &|receipts| Command::Ack { receipts }).await.ok()?.items)
+    Some(all.settle(backend, "ack", &Command::ack).await.ok()?.items)
 }
 
 /// The result for each receipt, in their order.

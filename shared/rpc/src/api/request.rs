@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::access::Right;
+use dsync_core::format::Format;
 use dsync_core::spec::{Idempotency, Spec};
 use futures::future::BoxFuture;
 use tarpc::client::RpcError;
@@ -21,6 +22,18 @@ pub trait ServiceRequest: Clone + Send + Sync {
     /// A request that means the same to a node of an earlier version, if there is one.
     fn for_earlier_version(&self) -> Option<Self> {
         None
+    }
+
+    /// The same request in today's form, as the rules of nodes expect it.
+    #[must_use]
+    fn into_current(self) -> Self {
+        self
+    }
+
+    /// The same request in the form that a node of this format reads, if its `spec` allows that format.
+    #[must_use]
+    fn encoded_for(self, _format: Format) -> Self {
+        self
     }
 
     /// How much longer than other requests a healthy node may need for it.

@@ -27,6 +27,13 @@ const fn read(name: &'static str, kind: Kind, since: Format) -> Spec {
     Spec::new(name, Reader, kind, ReadOnly, since)
 }
 
+impl LockRequest {
+    fn map_command(self, change: impl FnOnce(lock::Command) -> lock::Command) -> Self {
+        let Self::Do(request) = self else { return self };
+        Self::Do(lock::Request { command: change(request.command), ..request })
+    }
+}
+
 impl ServiceRequest for LockRequest {
     type Reply = LockReply;
 
@@ -53,6 +60,14 @@ impl ServiceRequest for LockRequest {
             Self::WaitGraph => read("lock wait-graph", Kind::Read, FIRST),
             Self::Sessions { .. } => read("lock sessions", Kind::Read, FIRST),
         }
+    }
+
+    fn into_current(self) -> Self {
+        self.map_command(lock::Command::into_current)
+    }
+
+    fn encoded_for(self, format: Format) -> Self {
+        self.map_command(|command| command.encoded_for(format))
     }
 
     fn wait(&self) -> Duration {
@@ -176,6 +191,13 @@ impl ServiceRequest for AdminRequest {
     }
 }
 
+impl QueueRequest {
+    fn map_command(self, change: impl FnOnce(queue::Command) -> queue::Command) -> Self {
+        let Self::Do { queue, command, wait_ms, durability } = self else { return self };
+        Self::Do { queue, command: change(command), wait_ms, durability }
+    }
+}
+
 impl ServiceRequest for QueueRequest {
     type Reply = QueueReply;
 
@@ -194,6 +216,14 @@ impl ServiceRequest for QueueRequest {
         let Self::Do { queue, command, wait_ms, durability } = self else { return None };
         let (queue, command) = (queue.clone(), command.for_format(FIRST)?);
         Some(Self::Do { queue, command, wait_ms: *wait_ms, durability: *durability })
+    }
+
+    fn into_current(self) -> Self {
+        self.map_command(queue::Command::into_current)
+    }
+
+    fn encoded_for(self, format: Format) -> Self {
+        self.map_command(|command| command.encoded_for(format))
     }
 
     fn wait(&self) -> Duration {

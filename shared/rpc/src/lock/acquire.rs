@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dsync_core::lock::{Command, DAY_MS, DEFAULT_TTL_MS, Grant, LockSpec, Mode, Outcome};
+use dsync_core::lock::{
+    self, Command, DAY_MS, DEFAULT_TTL_MS, Grant, LockSpec, Mode, Outcome, Requester,
+};
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
 use tokio::time::Instant;
@@ -91,22 +93,14 @@ impl Session {
         &Acquire { policy, age, max_hold, .. }: &Acquire,
         (wait, is_short): (Duration, bool),
     ) -> Command {
-        let (wait_ms, max_hold_ms) = (millis(wait), max_hold.map_or(0, millis));
-        if !is_short && self.note.is_empty() {
-            return Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms };
-        }
-        let (note, waiting_ttl_ms) =
-            (self.note.to_string(), if is_short { millis(WAITING) } else { 0 });
-        Command::AcquireWith {
-            wants,
-            owner,
-            wait_ms,
+        Command::from(lock::Acquire {
+            wait_ms: millis(wait),
             policy,
-            age,
-            max_hold_ms,
-            note,
-            waiting_ttl_ms,
-        }
+            max_hold_ms: max_hold.map_or(0, millis),
+            waiting_ttl_ms: if is_short { millis(WAITING) } else { 0 },
+            note: self.note.to_string(),
+            ..lock::Acquire::new(wants, Requester::Owner { owner, age })
+        })
     }
 
     /// When the maximum hold time of a grant is over, on the boot clock, for a request that was `sent` then.

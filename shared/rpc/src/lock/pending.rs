@@ -93,7 +93,7 @@ async fn confirmed(
     request: &Request,
     end: Instant,
 ) -> Result<Outcome, LockError> {
-    if !matches!(request.command, Command::AcquireWith { waiting_ttl_ms: 1.., .. }) {
+    if !matches!(&request.command, Command::Lock(ask) if ask.waiting_ttl_ms > 0) {
         return settle(session, request, end).await;
     }
     let outcome = tokio::select! {

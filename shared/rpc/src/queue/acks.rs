@@ -29,7 +29,7 @@ impl ListCall for Acks {
 
     fn send(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Answers<Settled>> {
         let count = receipts.len();
-        let command = Command::Ack { receipts };
+        let command = Command::ack(receipts);
         let answers = move |asked: Result<_, QueueError>| match asked? {
             (Outcome::Settled(all), _) if all.len() == count => Ok(all),
             (other, _) => Err(QueueError::of(other)),

@@ -150,7 +150,7 @@ mod tests {
         let many = (0..400).map(|_| NewJob { headers: headers(2_000).collect(), ..job(100) });
         let mixed = (0..400).map(|at| job(at * 37 % 9_000));
         for batch in batches(many.chain(mixed)) {
-            let command = Command::Push { jobs: batch };
+            let command = Command::basic_push(batch);
             check(&command).unwrap();
             assert!(postcard::to_stdvec(&command).unwrap().len() < FRAME_MAX_CLIENT - 1_024);
         }
@@ -163,7 +163,7 @@ mod tests {
         let job = job.named_fence(&name, crate::lock::Token(1)).unwrap().into_submission();
         let mut batcher = SubmissionBatcher::new();
         let jobs = (0..=BATCH_MAX).find_map(|_| batcher.add(job.clone())).unwrap();
-        let frame = postcard::to_stdvec(&Command::Submit { jobs }).unwrap();
+        let frame = postcard::to_stdvec(&Command::push(jobs)).unwrap();
         assert!(frame.len() < FRAME_MAX_CLIENT - 1_024);
     }
 

@@ -254,7 +254,7 @@ impl Delivered {
     /// `LimitReached`: it has more than 64 KiB.
     pub fn set_result(&self, result: impl Into<Vec<u8>>) -> Result<(), QueueError> {
         let result = JobResult(result.into());
-        check(&Command::Complete { receipt: self.receipt().clone(), result: result.clone() })?;
+        check(&Command::ack_with_result(self.receipt().clone(), result.clone()))?;
         *self.0.result.lock() = Some(result);
         Ok(())
     }
@@ -345,7 +345,7 @@ impl JobGuard {
     }
 
     async fn say_once(&self, command: &Command) -> Result<Settled, QueueError> {
-        if !matches!(command, Command::Ack { .. }) {
+        if !matches!(command, Command::Finish(ack) if ack.result.is_none()) {
             // Boxed, so that the future of an ack stays small.
             return Box::pin(self.job.0.settle(command.clone(), CommandOptions::default())).await;
         }
@@ -373,7 +373,7 @@ impl JobGuard {
         let receipt = self.receipt().clone();
         let result = self.job.0.result.lock().take();
         if let Some(result) = result {
-            match self.say(Command::Complete { receipt: receipt.clone(), result }).await {
+            match self.say(Command::ack_with_result(receipt.clone(), result)).await {
                 // The work is done, and must not be repeated for want of a place for its result.
                 Err(error) if is_too_new(&error) => {
                     tracing::warn!(%receipt, %error, "the result of a job is not kept");
@@ -381,7 +381,7 @@ impl JobGuard {
                 said => return said.map(drop),
             }
         }
-        self.say(Command::Ack { receipts: vec![receipt] }).await.map(drop)
+        self.say(Command::ack(vec![receipt])).await.map(drop)
     }
 
     /// Reports a failure: the job is delivered again after `delay` (`None`: its own backoff), or

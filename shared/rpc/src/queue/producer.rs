@@ -257,7 +257,7 @@ impl Pushes {
         let ids: Vec<_> =
             jobs.iter().map(|one| (one.job.id.clone(), one.options.if_exists)).collect();
         let options = CommandOptions { durability: self.durability, ..CommandOptions::default() };
-        let asked = ask(&self.client, &self.queue, Command::Submit { jobs }, options).await?;
+        let asked = ask(&self.client, &self.queue, Command::push(jobs), options).await?;
         let (outcome, durability) = asked;
         let Outcome::Pushed(states) = outcome else { return Err(QueueError::of(outcome)) };
         if states.len() != ids.len() {

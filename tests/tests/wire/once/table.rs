@@ -290,7 +290,7 @@ fn lock_row(
             detached,
             C::TakeAndKeep { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line },
         ),
-        C::AcquireWith { .. } | C::TakeInSession { .. } => (own, kind.clone()),
+        C::AcquireWith { .. } | C::TakeInSession { .. } | C::Lock(_) => (own, kind.clone()),
         C::ReleaseLevel { .. } => (detached, C::ReleaseLevel { lock, token, session }),
         C::RenewLevel { .. } => (detached, C::RenewLevel { lock, token, session, ttl_ms: None }),
         C::CloseLater { .. } => (own, C::CloseLater { after_ms: HOUR_MS, meta }),

@@ -70,7 +70,7 @@ impl Message {
         new.options.group = self.group.map(|name| Name::parse("group", &name)).transpose()?;
         new.job.id = id;
         // Before the payload is there, which this would copy.
-        check(&Command::Submit { jobs: vec![new.clone()] })
+        check(&Command::push(vec![new.clone()]))
             .map_err(|fault| Kind::InvalidParameter.because(fault.message))?;
         new.job.payload = self.body.into_bytes();
         Ok((new, answer.into()))
@@ -146,7 +146,7 @@ async fn push(call: &Call<'_>, queue: &Name, mut jobs: Vec<Submission>) -> Resul
             bytes <= BATCH_BYTES_MAX
         };
         let count = jobs.iter().take_while(fits).count().max(1);
-        let command = Command::Submit { jobs: jobs.drain(..count).collect() };
+        let command = Command::push(jobs.drain(..count).collect());
         let reply = execute(&call.backend, queue, command).await?;
         if let Outcome::Pushed(pushed) = &reply.outcome
             && pushed.len() == count

@@ -46,7 +46,7 @@ async fn acknowledge(
     let parsed: Vec<_> = handles.iter().map(Handle::receipt).collect();
     let receipts: Vec<_> = parsed.iter().flatten().cloned().collect();
     if !receipts.is_empty() {
-        let settled = settle(call, queue, Command::Ack { receipts: receipts.clone() }).await?;
+        let settled = settle(call, queue, Command::ack(receipts.clone())).await?;
         for (Receipt { id, .. }, settled) in receipts.into_iter().zip(settled) {
             if settled == Settled::Stale && is_uuid(&id) {
                 let cancel = Command::ChangeJob { id, change: JobChange::Cancel };

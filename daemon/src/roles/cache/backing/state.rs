@@ -130,7 +130,7 @@ impl Batched for BackingState {
         matches!(command, Command::Write { write: WritePayload::Apply(_), .. })
     }
 
-    fn entry(commands: Vec<Command>, limit: &u64) -> Batch {
+    fn entry(commands: Vec<Command>, limit: &u64, _: Format) -> Batch {
         Batch { commands, limit: *limit }
     }
 

@@ -147,11 +147,13 @@ impl Batched for QueueState {
     }
 
     fn is_new_work(request: &Request) -> bool {
-        matches!(request.command.plain(), Command::Push { .. } | Command::Submit { .. })
+        matches!(request.command.plain(), Command::Enqueue(_))
     }
 
-    fn entry(requests: Vec<Request>, (): &()) -> Batch {
-        Batch { requests }
+    fn entry(requests: Vec<Request>, (): &(), format: Format) -> Batch {
+        let encode =
+            |Request { queue, command }| Request { queue, command: command.encoded_for(format) };
+        Batch { requests: requests.into_iter().map(encode).collect() }
     }
 
     fn outcomes(applied: Applied, metrics: &Metrics) -> Vec<Outcome> {

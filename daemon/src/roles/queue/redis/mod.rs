@@ -324,9 +324,7 @@ impl RedisQueues {
         };
         let command = earlier.as_ref().unwrap_or(&pending.command);
         let wait = pending.wait_until.saturating_duration_since(Instant::now());
-        if let (Some(durability), Command::Push { .. } | Command::Submit { .. }) =
-            (pending.durability, command)
-        {
+        if let (Some(durability), Command::Enqueue(_)) = (pending.durability, command) {
             let named = super::serve::named(&pending.queue, command, self.once(pending));
             let push = self.service.store.submit_durably(&pending.queue, named, Some(durability));
             let done = tokio::time::timeout_at(until, push).await;

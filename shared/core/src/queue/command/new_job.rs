@@ -49,11 +49,7 @@ impl NewJob {
         self.payload.len() + headers + self.id.as_str().len() + 64
     }
 
-    pub(super) fn fingerprint(&self, part: &mut impl FnMut(&[u8])) {
-        self.fingerprint_at(self.delay_ms, part);
-    }
-
-    /// The same, with another number for when it is due.
+    /// Passes the parts that distinguish it from other jobs, with this number for when it is due.
     pub(super) fn fingerprint_at(&self, due: u64, part: &mut impl FnMut(&[u8])) {
         part(self.id.as_str().as_bytes());
         part(&self.payload);

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use super::{Command, JobChange, NewJob, Submission, WITH_ONCE, WITH_OPTIONS};
+use super::{Command, IfExists, JobChange, Submission, WITH_ONCE, WITH_OPTIONS};
 use crate::access::Right;
 use crate::format::Format;
 use crate::name::Name;
 use crate::queue::reply_cache::SLICE_MS;
 use crate::queue::{DEDUP_MS, DEFAULT_LEASE_MS, JobId, POP_MEMORY_MS, Receipt};
+use crate::record::{OptionalFields, Record};
 use crate::spec::{Idempotency, RequestKind, Spec};
+use crate::superseded_queue_command;
 
 /// The idempotency of commands that nodes wrap in [`Command::Once`].
 const WITHIN_ONCE: Idempotency = Idempotency::for_ms(SLICE_MS);
@@ -18,14 +20,12 @@ const fn latest(name: &'static str, right: Right, kind: RequestKind, known: Idem
     Spec::new(name, right, kind, known, WITH_OPTIONS)
 }
 
-const fn all_keep(mut jobs: &[Submission]) -> bool {
-    while let [first, rest @ ..] = jobs {
-        if !matches!(first.options.if_exists, super::IfExists::Keep) {
-            return false;
-        }
-        jobs = rest;
-    }
-    true
+/// The description of a push. It is deduplicated by the ids of its jobs, unless the queue has a shorter
+/// dedup window, or a job replaces or follows another one.
+fn push<'a>(jobs: impl IntoIterator<Item = &'a Submission>, since: Format) -> Spec {
+    let by_id = jobs.into_iter().all(|one| one.options.if_exists == IfExists::Keep);
+    let known = if by_id { Idempotency::for_ms(DEDUP_MS) } else { WITHIN_ONCE };
+    Spec::new("queue push", Right::Writer, RequestKind::Push, known, since).adds_data()
 }
 
 impl JobChange {
@@ -41,10 +41,8 @@ impl JobChange {
 
 /// The jobs that a command is about.
 enum Items<'a> {
-    /// New jobs.
-    Jobs(&'a [NewJob]),
-    /// New jobs with options.
-    Submissions(&'a [Submission]),
+    /// So many new jobs.
+    Jobs(usize),
     /// Deliveries that end, or are extended.
     Receipts(&'a [Receipt]),
     /// Deliveries whose jobs go back into the queue, unless they move to the dead letters.
@@ -60,17 +58,15 @@ impl Command {
     /// The description of the command.
     #[inline]
     #[doc(hidden)]
-    pub const fn spec(&self) -> Spec {
+    pub fn spec(&self) -> Spec {
         use Idempotency::{Idempotent, NotIdempotent};
-        use RequestKind::{Manage, Pop, Push, Settle};
+        use RequestKind::{Manage, Pop, Settle};
         use Right::{Admin, Writer};
         const FIRST: Format = Format::FIRST;
         match self {
-            // Deduplicated by the ids of its jobs, unless the queue has a shorter dedup window.
-            Self::Push { .. } => {
-                Spec::new("queue push", Writer, Push, Idempotency::for_ms(DEDUP_MS), FIRST)
-                    .adds_data()
-            }
+            Self::Enqueue(all) => push(all.submissions(), all.first_format()),
+            Self::Push { .. } => push([], FIRST),
+            Self::Submit { jobs } => push(jobs, WITH_OPTIONS),
             // With a shorter lease it is forgotten earlier, but then its jobs have returned.
             Self::Pop { ack, lease_ms, .. } => {
                 let known = if *ack { WITHIN_ONCE } else { Idempotency::for_ms(POP_MEMORY_MS) };
@@ -78,6 +74,7 @@ impl Command {
                 Spec::new("queue pop", Writer, Pop, known, since)
             }
             // These refer to one delivery, and receipts are never reused.
+            Self::Finish(ack) => Spec::new("queue ack", Writer, Settle, Idempotent, ack.since()),
             Self::Ack { .. } => Spec::new("queue ack", Writer, Settle, Idempotent, FIRST),
             Self::Nack { .. } => Spec::new("queue nack", Writer, Settle, Idempotent, FIRST),
             Self::Reject { .. } => Spec::new("queue reject", Writer, Settle, Idempotent, FIRST),
@@ -89,7 +86,7 @@ impl Command {
             Self::Pause { .. } => Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, FIRST),
             Self::Resume => Spec::new("queue resume", Admin, Manage, WITHIN_ONCE, FIRST),
             Self::Limit { .. } => Spec::new("queue limit", Admin, Manage, WITHIN_ONCE, FIRST),
-            // These remove or move many jobs, and nodes of format 1 do not deduplicate them.
+            // Clients do not repeat these: see `may_repeat`.
             Self::Purge => Spec::new("queue purge", Admin, Manage, NotIdempotent, FIRST),
             Self::Delete => Spec::new("queue delete", Admin, Manage, NotIdempotent, FIRST),
             Self::Redrive { .. } => {
@@ -101,12 +98,6 @@ impl Command {
             // Refused if a client sends it.
             Self::Once { .. } => {
                 Spec::new("queue once", Admin, Manage, WITHIN_ONCE, WITH_ONCE).unaudited()
-            }
-            Self::Submit { jobs } => {
-                // A job that replaces or follows another one is not recognised by its id.
-                let by_id = all_keep(jobs.as_slice());
-                let known = if by_id { Idempotency::for_ms(DEDUP_MS) } else { WITHIN_ONCE };
-                Spec::new("queue push", Writer, Push, known, WITH_OPTIONS).adds_data()
             }
             Self::Complete { .. } => latest("queue ack", Writer, Settle, Idempotent),
             Self::Progress { .. } => latest("queue progress", Writer, Settle, Idempotent),
@@ -132,9 +123,11 @@ impl Command {
         if format >= WITH_OPTIONS {
             return None;
         }
-        if let Self::Submit { jobs } = self {
-            let plain = || Self::Push { jobs: jobs.iter().map(|one| one.job.clone()).collect() };
-            return jobs.iter().all(Submission::fits_a_push).then(plain);
+        if let Self::Enqueue(push) = &*self.current() {
+            let fits =
+                push.since() == Format::FIRST && push.submissions().all(Submission::fits_a_push);
+            let jobs = push.submissions().map(|one| one.job.clone());
+            return fits.then(|| Self::basic_push(jobs.collect()));
         }
         let Self::Pop { request, max, lease_ms: 0, ack, consumer } = self.clone() else {
             return None;
@@ -145,7 +138,8 @@ impl Command {
     /// Whether it needs the time of day.
     #[doc(hidden)]
     pub fn names_an_instant(&self) -> bool {
-        matches!(self, Self::Submit { jobs } if jobs.iter().any(|one| one.options.at_ms.is_some()))
+        let has_instant = |one: &Submission| one.options.at_ms.is_some();
+        matches!(&*self.current(), Self::Enqueue(push) if push.submissions().any(has_instant))
             || matches!(
                 self,
                 Self::ChangeJob { change: JobChange::Reschedule { at_ms: Some(_), .. }, .. }
@@ -156,7 +150,9 @@ impl Command {
     #[inline]
     const fn contents(&self) -> (Items<'_>, &str) {
         match self {
-            Self::Push { jobs } => (Items::Jobs(jobs.as_slice()), ""),
+            Self::Enqueue(push) => (Items::Jobs(push.jobs.len()), ""),
+            Self::Push { jobs } => (Items::Jobs(jobs.len()), ""),
+            Self::Finish(ack) => (Items::Receipts(ack.receipts.as_slice()), ""),
             Self::Pop { max, .. } => (Items::UpTo(*max, &[]), ""),
             Self::Ack { receipts } | Self::Extend { receipts, .. } => {
                 (Items::Receipts(receipts.as_slice()), "")
@@ -184,7 +180,7 @@ impl Command {
             | Self::ClearFence { .. }
             | Self::SwapSchedule(_)
             | Self::SetClock { .. } => (Items::None, ""),
-            Self::Submit { jobs } => (Items::Submissions(jobs.as_slice()), ""),
+            Self::Submit { jobs } => (Items::Jobs(jobs.len()), ""),
             Self::Complete { receipt, .. } => (Items::Receipts(std::slice::from_ref(receipt)), ""),
             Self::Progress { receipt, text } => {
                 (Items::Receipts(std::slice::from_ref(receipt)), text.as_str())
@@ -196,9 +192,10 @@ impl Command {
     /// Passes the parts that distinguish this command from others with the same request id. Returns
     /// false if the command can be repeated without [`Command::Once`]; one that is [`WITHIN_ONCE`] or
     /// not idempotent cannot.
-    fn fingerprint(&self, mut part: impl FnMut(&[u8])) -> bool {
+    fn fingerprint(&self, part: &mut impl FnMut(&[u8])) -> bool {
         match self {
-            Self::Push { jobs } => jobs.iter().for_each(|job| job.fingerprint(&mut part)),
+            Self::Enqueue(push) => push.fingerprint(part),
+            superseded_queue_command!() => return self.current().fingerprint(part),
             Self::Redrive { ids, max } | Self::PurgeDead { ids, max } => {
                 part(&[u8::from(matches!(self, Self::Redrive { .. }))]);
                 part(&max.to_be_bytes());
@@ -215,17 +212,15 @@ impl Command {
             // Clients fill in the limits that they leave as they are, so a repetition may have others.
             Self::Limit { .. } => part(b"limit"),
             Self::Configure { .. } => part(b"configure"),
-            Self::Submit { jobs } => jobs.iter().for_each(|job| job.fingerprint(&mut part)),
             Self::ChangeJob { id, change } => part(format!("{id} {change:?}").as_bytes()),
             Self::ClearFence { name } => part(format!("clear {name:?}").as_bytes()),
             Self::Pop { .. }
-            | Self::Ack { .. }
+            | Self::Finish(_)
             | Self::Nack { .. }
             | Self::Reject { .. }
             | Self::Release { .. }
             | Self::Extend { .. }
             | Self::GiveBack { .. }
-            | Self::Complete { .. }
             | Self::Progress { .. }
             | Self::SwapSchedule(_)
             | Self::SetClock { .. }
@@ -245,7 +240,7 @@ impl Command {
         let mut hash = xxhash_rust::xxh3::Xxh3::new();
         hash.update(&request.to_be_bytes());
         hash.update(queue.as_str().as_bytes());
-        let needs_a_name = self.fingerprint(|part| {
+        let needs_a_name = self.fingerprint(&mut |part| {
             hash.update(&part.len().to_be_bytes());
             hash.update(part);
         });
@@ -263,21 +258,21 @@ impl Command {
 
     /// How long after its execution a node can send it again without a second effect.
     #[doc(hidden)]
-    pub const fn known_for(&self) -> Duration {
+    pub fn known_for(&self) -> Duration {
         // Clients do not retry these, but nodes do, inside `Once`.
         if self.may_repeat() { self.spec().idempotency.window() } else { WITHIN_ONCE.window() }
     }
 
     /// Whether a client may repeat it by itself after a lost answer.
     pub const fn may_repeat(&self) -> bool {
-        !matches!(self.spec().idempotency, Idempotency::NotIdempotent)
+        // These remove or move many jobs, and nodes of format 1 do not deduplicate them.
+        !matches!(self, Self::Purge | Self::Delete | Self::Redrive { .. } | Self::PurgeDead { .. })
     }
 
     /// The number of jobs or receipts in it; 1 for a command without a list.
     pub const fn items(&self) -> usize {
         match self.contents().0 {
-            Items::Jobs(jobs) => jobs.len(),
-            Items::Submissions(jobs) => jobs.len(),
+            Items::Jobs(count) => count,
             Items::Receipts(receipts) | Items::Returned(receipts) => receipts.len(),
             Items::UpTo(..) | Items::None => 1,
         }
@@ -295,23 +290,23 @@ impl Command {
     pub fn size(&self) -> usize {
         let (items, text) = self.contents();
         let listed: usize = match items {
-            Items::Jobs(jobs) => jobs.iter().map(NewJob::size).sum(),
-            Items::Submissions(jobs) => jobs.iter().map(Submission::size).sum(),
             Items::Receipts(receipts) | Items::Returned(receipts) => {
                 receipts.iter().map(|receipt| receipt.id.as_str().len() + 12).sum()
             }
             Items::UpTo(_, ids) => ids.iter().map(|id| id.as_str().len() + 2).sum(),
-            Items::None => 0,
+            Items::Jobs(_) | Items::None => 0,
         };
-        listed + text.len() + self.plain().other_bytes() + 64
+        listed + text.len() + self.plain().current().other_bytes() + 64
     }
 
-    /// The size of what is neither in its list nor its text.
+    /// The size of what is neither a receipt, an id nor its text.
     fn other_bytes(&self) -> usize {
         if let Self::Pop { consumer, .. } = self {
             consumer.as_str().len()
-        } else if let Self::Complete { result, .. } = self {
-            result.0.len()
+        } else if let Self::Enqueue(push) = self {
+            push.size()
+        } else if let Self::Finish(ack) = self {
+            ack.optional_size()
         } else if let Self::SwapSchedule(swap) = self {
             let record = swap.new.as_ref().map_or(0, |new| new.definition.len());
             swap.name.as_str().len() + record + swap.job.as_ref().map_or(0, Submission::size)

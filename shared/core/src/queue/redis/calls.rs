@@ -7,7 +7,7 @@ use super::encode::encode_at;
 use crate::format::Format;
 use crate::name::Name;
 use crate::queue::reply_cache::SLICE_MS;
-use crate::queue::{Command, Outcome};
+use crate::queue::{Ack, Command, Outcome};
 use crate::redis::{Call, Reply};
 
 /// Commands in progress: send [`call`](Self::call), and [`read`](Self::read) its reply, as long as
@@ -27,7 +27,7 @@ pub struct Calls<'a> {
 impl<'a> Calls<'a> {
     /// Commands for a queue, while that format is active.
     pub fn new(format: Format, queue: &'a Name, commands: &'a [Command]) -> Self {
-        let (left, outcomes) = (Cow::Borrowed(commands), Vec::new());
+        let (left, outcomes) = (Command::all_current(commands), Vec::new());
         Self { format, queue, left, outcomes, begun: None, woken: false, full: false }
     }
 
@@ -88,12 +88,11 @@ impl<'a> Calls<'a> {
 fn without_jobs(command: &Command, count: usize) -> Command {
     if let Command::Once { key, command } = command {
         Command::Once { key: *key, command: Box::new(without_jobs(command, count)) }
-    } else if let Command::Push { jobs } = command {
-        Command::Push { jobs: jobs.iter().skip(count).cloned().collect() }
-    } else if let Command::Submit { jobs } = command {
-        Command::Submit { jobs: jobs.iter().skip(count).cloned().collect() }
-    } else if let Command::Ack { receipts } = command {
-        Command::Ack { receipts: receipts.iter().skip(count).cloned().collect() }
+    } else if let Command::Enqueue(push) = command {
+        Command::Enqueue(push.only(|position| position >= count))
+    } else if let Command::Finish(ack) = command {
+        let receipts = ack.receipts.iter().skip(count).cloned().collect();
+        Command::Finish(Ack { receipts, ..ack.clone() })
     } else {
         command.clone()
     }

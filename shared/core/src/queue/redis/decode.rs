@@ -44,7 +44,7 @@ pub struct ScriptResult {
 /// # Errors
 /// A reply that the script never sends; the text is for the log. It is unknown what the call did.
 pub fn decode(commands: &[Command], reply: Reply) -> Result<ScriptResult, String> {
-    decode_piece(commands, reply).map(|(done, _)| done)
+    decode_piece(&Command::all_current(commands), reply).map(|(done, _)| done)
 }
 
 /// The same, and the rest of the last command with an outcome, if it has left dead letters to move.
@@ -125,7 +125,7 @@ fn piece(run: &Run, commands: &[Command], answer: Reply) -> Read<(Reply, Option<
 /// Whether that is the outcome of only the first jobs of a push or an ack.
 pub(super) fn is_partial(command: &Command, outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Pushed(jobs) if jobs.len() < command.items())
-        || matches!((command, outcome), (Command::Ack { receipts }, Outcome::Settled(some)) if some.len() < receipts.len())
+        || matches!((command, outcome), (Command::Finish(ack), Outcome::Settled(some)) if some.len() < ack.receipts.len())
 }
 
 /// The number of commands that have an outcome, if the call has ended within this run.
@@ -190,7 +190,7 @@ fn single(command: &Command, count: u64) -> Read<Outcome> {
         | Command::Limit { .. }
         | Command::Configure { .. }
         | Command::SetClock { .. } => Ok(Outcome::Set),
-        Command::Complete { .. } | Command::Progress { .. } => {
+        Command::Finish(_) | Command::Progress { .. } => {
             Ok(Outcome::Settled(vec![if count > 0 { Settled::Done } else { Settled::Stale }]))
         }
         Command::ChangeJob { .. } => {
@@ -211,10 +211,9 @@ fn single(command: &Command, count: u64) -> Read<Outcome> {
         | Command::PurgeDead { .. }
         | Command::GiveBack { .. }
         | Command::ClearFence { .. } => Ok(Outcome::Moved(count)),
-        Command::Push { .. }
-        | Command::Submit { .. }
+        crate::superseded_queue_command!()
+        | Command::Enqueue(_)
         | Command::Pop { .. }
-        | Command::Ack { .. }
         | Command::Nack { .. }
         | Command::Reject { .. }
         | Command::Release { .. }

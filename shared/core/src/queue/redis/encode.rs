@@ -10,11 +10,12 @@ use crate::format::Format;
 use crate::name::Name;
 use crate::queue::by_id::forced_text;
 use crate::queue::{
-    Command, JobChange, JobId, Limits, NewJob, Overflow, Receipt, ScheduleSwap, WITH_ONCE,
+    Ack, Command, JobChange, JobId, Limits, NewJob, Overflow, Receipt, ScheduleSwap, WITH_ONCE,
     kept_error,
 };
 use crate::redis::Call;
 use crate::redis::bytes::{put, put_sized};
+use crate::superseded_queue_command;
 
 /// How the script executes a command.
 #[derive(Debug, Clone, Copy)]
@@ -33,9 +34,9 @@ pub(super) fn operation(command: &Command) -> Operation {
     let batched = |letter, kind| Operation { letter, kind, is_long: false };
     let single = |letter| batched(letter, Kind::Single);
     match command {
-        Command::Push { .. } | Command::Submit { .. } => batched("P", Kind::Push),
+        Command::Enqueue(_) => batched("P", Kind::Push),
         Command::Pop { .. } => batched("T", Kind::Pop),
-        Command::Ack { .. } => batched("A", Kind::Ack),
+        Command::Finish(Ack { result: None, .. }) => batched("A", Kind::Ack),
         Command::Nack { .. }
         | Command::Reject { .. }
         | Command::Release { .. }
@@ -46,7 +47,7 @@ pub(super) fn operation(command: &Command) -> Operation {
         Command::Delete => single("W"),
         Command::Limit { .. } => single("L"),
         Command::GiveBack { .. } => single("G"),
-        Command::Complete { .. } => single("C"),
+        Command::Finish(_) => single("C"),
         Command::Progress { .. } => single("O"),
         Command::ChangeJob { .. } => single("J"),
         Command::Configure { .. } => single("F"),
@@ -56,6 +57,7 @@ pub(super) fn operation(command: &Command) -> Operation {
         Command::Redrive { .. } => Operation { is_long: true, ..single("D") },
         Command::PurgeDead { .. } => Operation { is_long: true, ..single("X") },
         Command::Once { command, .. } => operation(command),
+        superseded_queue_command!() => operation(&command.current()),
     }
 }
 
@@ -75,7 +77,7 @@ pub fn is_long(command: &Command) -> bool {
 /// # Limits
 /// Redis does nothing else meanwhile, so a call may leave commands to [the next](super::Calls).
 pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
-    encode_at(Format::LATEST, queue, (commands, None), now_ms)
+    encode_at(Format::LATEST, queue, (&Command::all_current(commands), None), now_ms)
 }
 
 /// Encodes commands for that active format. `resumed`: they are the remainder of an earlier call,
@@ -108,7 +110,8 @@ pub(super) fn encode_at(
 
 /// The letter by which the script knows beforehand that it needs the part for this command.
 fn part_for(command: &Command) -> Option<u8> {
-    let has_options = matches!(command, Command::Submit { jobs } if !jobs.iter().all(is_plain));
+    let has_options =
+        matches!(command, Command::Enqueue(push) if !push.submissions().all(is_plain));
     match Kind::of(command) {
         Kind::Pop => Some(b't'),
         Kind::Settle => Some(b's'),
@@ -164,20 +167,23 @@ fn key_bytes(command: &Command) -> Vec<u8> {
 /// Encodes the arguments of one command. Returns its number of items in the run.
 fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
     match command {
-        Command::Push { jobs } => {
-            for job in jobs {
-                encode_job(args, job_head(job, &job.headers), job, &job.headers);
+        Command::Enqueue(push) => {
+            for one in push.submissions() {
+                if push.is_basic {
+                    let job = &one.job;
+                    encode_job(args, job_head(job, &job.headers), job, &job.headers);
+                } else {
+                    encode_submission(args, one);
+                }
             }
-            return jobs.len();
+            return push.jobs.len();
         }
-        Command::Submit { jobs } => {
-            for one in jobs {
-                encode_submission(args, one);
+        Command::Finish(Ack { receipts, result, .. }) => {
+            if let Some(result) = result {
+                args.extend([result.0.clone(), number(1)]);
             }
-            return jobs.len();
-        }
-        Command::Complete { receipt, result } => {
-            args.extend([result.0.clone(), number(1), receipt_bytes(receipt)]);
+            args.extend(receipts.iter().map(receipt_bytes));
+            return receipts.len();
         }
         Command::Progress { receipt, text } => {
             args.extend([receipt_bytes(receipt), text.as_str().into()]);
@@ -186,10 +192,6 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         Command::Configure { settings } => args.push(settings_bytes(settings)),
         Command::ClearFence { name } => args.push(name_bytes(name.as_ref()).into()),
         Command::SwapSchedule(swap) => encode_swap(args, swap),
-        Command::Ack { receipts } => {
-            args.extend(receipts.iter().map(receipt_bytes));
-            return receipts.len();
-        }
         Command::Pop { request, max, lease_ms, ack, consumer } => {
             let mut wish = Vec::with_capacity(13);
             put(&mut wish, 4, u64::from(*max));
@@ -214,6 +216,7 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         }
         Command::GiveBack { request } => args.push(request_bytes(*request)),
         Command::Once { command, .. } => return encode_command(args, command),
+        superseded_queue_command!() => return encode_command(args, &command.current()),
     }
     1
 }
@@ -356,9 +359,10 @@ impl Command {
             Self::Extend { receipts, lease_ms } => {
                 Self::Extend { receipts: left(receipts)?, lease_ms: *lease_ms }
             }
-            Self::Push { .. }
+            superseded_queue_command!()
+            | Self::Enqueue(_)
             | Self::Pop { .. }
-            | Self::Ack { .. }
+            | Self::Finish(_)
             | Self::Pause { .. }
             | Self::Resume
             | Self::Purge
@@ -368,8 +372,6 @@ impl Command {
             | Self::PurgeDead { .. }
             | Self::GiveBack { .. }
             | Self::Once { .. }
-            | Self::Submit { .. }
-            | Self::Complete { .. }
             | Self::Progress { .. }
             | Self::ChangeJob { .. }
             | Self::Configure { .. }

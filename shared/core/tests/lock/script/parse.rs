@@ -183,7 +183,11 @@ fn take(words: &Words<'_>) -> Command {
         policy: policy(words),
         line: words.value("line").into_iter().flat_map(ids).collect(),
     };
-    if words.has("keeps") { take.with_keeper_named() } else { take }
+    if words.has("keeps") {
+        take.with_keeper_named().encoded_for(dsync_core::format::Format(3))
+    } else {
+        take
+    }
 }
 
 fn acquire(words: &Words<'_>) -> Command {

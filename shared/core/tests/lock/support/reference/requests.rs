@@ -94,6 +94,7 @@ impl Reference {
             }
             Command::Acquire { .. } | Command::AcquireWith { .. } => self.acquire(key, command),
             Command::TakeInSession { .. } => self.take_in_session(key, command),
+            Command::Lock(_) => unreachable!("histories have the commands that it supersedes"),
             Command::Cancel { target } => self.cancel(key, *target),
             Command::Release { lock, token, owner, all } => {
                 self.release(key, lock, (*token, owner.as_ref()), *all)

@@ -1,0 +1,97 @@
+//! The pushes and acks of formats 1 to 3, translated to and from [`Push`] and [`Ack`].
+//!
+//! Nodes translate a command when it arrives and when they apply the log, so no rule sees these four.
+//! They are translated back for a node or a log of an earlier format. Neither direction loses anything.
+
+use std::borrow::Cow;
+
+use super::{Ack, Command, Push};
+use crate::format::Format;
+use crate::record::{Record, WITH_RECORDS};
+
+/// The pattern of all commands that [`Command::into_current`] replaces.
+#[macro_export]
+#[doc(hidden)]
+macro_rules! superseded_queue_command {
+    () => {
+        $crate::queue::Command::Push { .. }
+            | $crate::queue::Command::Submit { .. }
+            | $crate::queue::Command::Ack { .. }
+            | $crate::queue::Command::Complete { .. }
+    };
+}
+
+impl Command {
+    /// The same command in today's form.
+    #[must_use]
+    #[doc(hidden)]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is in today's form")]
+    pub fn into_current(self) -> Self {
+        match self {
+            Self::Push { jobs } => Self::basic_push(jobs),
+            Self::Submit { jobs } => Self::push(jobs),
+            Self::Ack { receipts } => Self::ack(receipts),
+            Self::Complete { receipt, result } => Self::ack_with_result(receipt, result),
+            Self::Once { key, command } if command.is_superseded() => {
+                Self::Once { key, command: Box::new(command.into_current()) }
+            }
+            current => current,
+        }
+    }
+
+    const fn is_superseded(&self) -> bool {
+        matches!(self, superseded_queue_command!())
+    }
+
+    /// The same, with a copy only if the form changes.
+    #[doc(hidden)]
+    pub fn current(&self) -> Cow<'_, Self> {
+        if self.plain().is_superseded() {
+            Cow::Owned(self.clone().into_current())
+        } else {
+            Cow::Borrowed(self)
+        }
+    }
+
+    /// The same for a list.
+    pub(in crate::queue) fn all_current(commands: &[Self]) -> Cow<'_, [Self]> {
+        if commands.iter().any(|command| command.plain().is_superseded()) {
+            commands.iter().cloned().map(Self::into_current).collect()
+        } else {
+            Cow::Borrowed(commands)
+        }
+    }
+
+    /// The same command in the form that a node or a log of this format has. The caller has checked that
+    /// the format has one: `spec().since`.
+    #[must_use]
+    #[doc(hidden)]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have only one form")]
+    pub fn encoded_for(self, format: Format) -> Self {
+        match self {
+            current if format >= WITH_RECORDS => current,
+            Self::Enqueue(push) if push.since() < WITH_RECORDS => superseded_push(push),
+            Self::Finish(ack) if ack.since() < WITH_RECORDS => superseded_ack(ack),
+            Self::Once { key, command } => {
+                Self::Once { key, command: Box::new(command.encoded_for(format)) }
+            }
+            other => other,
+        }
+    }
+}
+
+fn superseded_push(push: Push) -> Command {
+    let jobs = push.jobs.into_iter().map(|item| item.submission);
+    if push.is_basic {
+        Command::Push { jobs: jobs.map(|one| one.job).collect() }
+    } else {
+        Command::Submit { jobs: jobs.collect() }
+    }
+}
+
+fn superseded_ack(ack: Ack) -> Command {
+    match (ack.result, ack.receipts.first()) {
+        (Some(result), Some(receipt)) => Command::Complete { receipt: receipt.clone(), result },
+        _ => Command::Ack { receipts: ack.receipts },
+    }
+}

@@ -1,0 +1,126 @@
+//! Commands that are records mean the same as those which they supersede, in both directions.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+use dsync_core::format::Format;
+use dsync_core::lock::{self, Acquire, LockMachine, LockSpec, Mode, NewSession, Requester};
+use dsync_core::queue;
+use dsync_core::record::WITH_RECORDS;
+use dsync_core::spec::Idempotency;
+use dsync_tests::released::recording::Input;
+use dsync_tests::released::{Recording, recorded};
+use serde::de::DeserializeOwned;
+
+use super::golden_queue::name;
+use super::{golden, golden_queue};
+
+/// The last format without records.
+const EARLIER: Format = Format(3);
+
+fn recorded_batches<B: DeserializeOwned>(machine: &str) -> Vec<B> {
+    let logs = recorded().into_iter().map(|release| Recording::read(&release, machine));
+    let entries = logs.flat_map(|log| log.parts).flat_map(|part| part.entries);
+    let batch = |asked| {
+        let Input::Batch(bytes) = asked else { return None };
+        Some(postcard::from_bytes(&bytes).unwrap())
+    };
+    entries.filter_map(|entry| batch(entry.asked)).collect()
+}
+
+#[test]
+fn a_lock_command_is_translated_back_to_itself() {
+    for command in golden::commands_all() {
+        let current = command.clone().into_current();
+        assert!(!matches!(current, dsync_core::superseded_lock_command!()), "{command:?}");
+        assert_eq!((current.spec(), current.locks()), (command.spec(), command.locks()));
+        assert_eq!(current.clone().encoded_for(WITH_RECORDS), current);
+        assert_eq!(current.encoded_for(command.spec().since), command);
+    }
+}
+
+#[test]
+fn a_queue_command_is_translated_back_to_itself() {
+    let plain = golden_queue::commands_all().into_iter();
+    for command in plain.flat_map(|command| [command.clone().once(&name("q"), 1), command]) {
+        let current = command.clone().into_current();
+        assert!(!matches!(current.plain(), dsync_core::superseded_queue_command!()), "{command:?}");
+        assert_eq!((current.spec(), current.items()), (command.spec(), command.items()));
+        assert_eq!(current.may_repeat(), current.spec().idempotency != Idempotency::NotIdempotent);
+        assert_eq!(current.clone().encoded_for(WITH_RECORDS), current);
+        assert_eq!(current.encoded_for(command.spec().since), command);
+    }
+}
+
+/// A retry may reach a node of another version, which must give it the same key.
+#[test]
+fn a_push_has_the_key_that_released_nodes_give_it() {
+    let pushes = golden_queue::commands_all().into_iter().map(queue::Command::into_current);
+    let pushes = pushes.filter(|command| matches!(command, queue::Command::Enqueue(_)));
+    let key = |push: queue::Command| {
+        let queue::Command::Once { key, .. } = push.once(&name("q"), 1) else { panic!() };
+        key
+    };
+    assert_eq!(pushes.map(key).collect::<Vec<_>>(), [0, 0]);
+}
+
+#[test]
+fn no_command_of_a_recorded_log_loses_anything() {
+    let batches = recorded_batches::<lock::Batch>("lock");
+    let commands = batches.into_iter().flat_map(|batch| batch.requests).map(|one| one.command);
+    let mut records = 0;
+    for current in commands.map(lock::Command::into_current) {
+        let earlier = current.clone().encoded_for(EARLIER);
+        records += usize::from(earlier != current);
+        assert_eq!(earlier.into_current(), current);
+    }
+    for request in
+        recorded_batches::<queue::Batch>("queue").into_iter().flat_map(|all| all.requests)
+    {
+        let current = request.command.clone().into_current();
+        records += usize::from(current != request.command);
+        assert_eq!(current.encoded_for(EARLIER), request.command);
+    }
+    assert!(records > 1_000, "{records}");
+}
+
+#[test]
+fn a_take_that_opens_its_session_has_a_note_and_a_longest_hold_from_format_4() {
+    let session = Some(NewSession { owner: name("o"), meta: String::new(), ttl_ms: 60_000 });
+    let requester = Requester::Take { session, line: Vec::new(), self_renewing: false };
+    let plain = Acquire::new(vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }], requester);
+    let take = Acquire { waiting_ttl_ms: 5_000, max_hold_ms: 9_000, note: "n".into(), ..plain };
+    let command = lock::Command::from(take);
+    assert_eq!(command.spec().since, WITH_RECORDS);
+    assert_eq!(command.clone().encoded_for(EARLIER), command, "no earlier command has all of it");
+
+    let key = lock::RequestKey::Detached(1);
+    let requests = vec![lock::Request { key, first_outstanding: 0, command }];
+    let mut machine = LockMachine::new();
+    let at = lock::LogPosition { index: 1, term: 1, t_ms: 0 };
+    let outcomes = machine.apply(at, &lock::Batch { requests, ..lock::Batch::default() }).outcomes;
+    assert!(matches!(outcomes[..], [lock::Outcome::Taken { ttl_ms: 9_000, .. }]), "{outcomes:?}");
+    let holder = machine.holders(&[name("l")], 1).remove(0);
+    assert_eq!((holder.note.as_deref(), holder.hold_left_ms), (Some("n"), Some(9_000)));
+}
+
+#[test]
+fn what_no_earlier_queue_command_could_say_is_refused() {
+    let (mut pushes, mut acks) = (0, 0);
+    for command in golden_queue::commands_all().into_iter().map(queue::Command::into_current) {
+        if let queue::Command::Enqueue(push) = &command
+            && !push.is_basic
+        {
+            let basic = queue::Push { is_basic: true, ..push.clone() };
+            let refusal = queue::check(&queue::Command::Enqueue(basic)).unwrap_err();
+            assert_eq!(refusal.message, "a job of a basic push has options");
+            pushes += 1;
+        } else if let queue::Command::Finish(ack) = command
+            && ack.result.is_some()
+        {
+            let without = queue::Ack { receipts: Vec::new(), ..ack };
+            let refusal = queue::check(&queue::Command::Finish(without)).unwrap_err();
+            assert_eq!(refusal.message, "a result has 0 receipts");
+            acks += 1;
+        }
+    }
+    assert_eq!((pushes, acks), (1, 1));
+}
