@@ -1,5 +1,9 @@
 # What the scripts of this folder share.
 
+# The baseline of the API check, and where upgrades begin.
+# shellcheck disable=SC2034 # the other scripts use it
+latest_release=c9788df
+
 say() { printf '== %s (%d s)\n' "$*" "$SECONDS" >&2; }
 
 # Nine ports in a row on which nobody listens.

@@ -3,7 +3,7 @@
 # Before a release, every test has to pass at its first try.
 export NEXTEST_RETRIES=0
 
-parts=(api mutants redis7 valkey redis8 doors contract doctor losses containers sim1 sim2 sim3 sim4 soak)
+parts=(api releases properties mutants redis7 valkey redis8 doors contract doctor losses containers sim1 sim2 sim3 sim4 soak)
 
 with_server() {
   local folder
@@ -23,17 +23,34 @@ losses() {
   BENCH_PROFILE=release tests/bench served
 }
 
+# With seeds that are drawn: a failure prints its case.
+properties() {
+  local -x PROPTEST_RNG_SEED=$SRANDOM
+  say "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
+  cargo nextest run --release --workspace --exclude dsync-tests "${unoptimized[@]}"
+  build_whole
+  run_whole -E 'binary(/^(node|fuzz)$/)'
+}
+
+releases() {
+  if [[ -d ../shared/released ]]; then tests/releases --all; else say "no released programs: nothing is tested"; fi
+}
+
 containers() {
   image
+  tests/packaged
   cargo nextest run --release --workspace --test docker_secrets
-  if command -v docker-compose >/dev/null; then upgrades_in_compose; fi
+  if command -v docker-compose >/dev/null; then
+    cargo nextest run --release --workspace --test docker_compose --test docker_recipes "${unoptimized[@]}"
+    upgrades_in_compose
+  fi
   PATH=$(tests/servers compose):$PATH
   cargo nextest run --release --workspace --test 'docker_*' "${unoptimized[@]}"
   upgrades_in_compose
 }
 
 soak() {
-  local release=../shared/released/c9788df/programs.tar.xz
+  local release=../shared/released/$latest_release/programs.tar.xz
   if [[ -z ${DSYNC_SOAK_FROM-} && -f $release ]]; then
     DSYNC_SOAK_FROM=$(mktemp -d)
     export DSYNC_SOAK_FROM
@@ -57,7 +74,7 @@ part() {
     sim2) DSYNC_SIM_SEEDS=480 DSYNC_SIM_FROM=960 simulate 'test(/^lock::seeds_of_the_/)' ;;
     sim3) simulate 'test(/^lock::/) - test(/^lock::seeds_of_the_/)' ;;
     sim4) simulate 'not test(/^lock::/)' ;;
-    losses | containers | soak) "$1" ;;
+    properties | releases | losses | containers | soak) "$1" ;;
   esac
 }
 
