@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::api::*;
+use dsync_core::format::Format;
 use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
 use dsync_core::queue::*;
@@ -253,7 +254,7 @@ fn log_entries_and_snapshots() {
     // Those of the releases, so that a new command changes no line.
     let requests = commands_all()
         .into_iter()
-        .filter(|command| command.spec().since <= dsync_core::format::Format(2))
+        .filter(|command| command.spec().since <= Format(2))
         .filter(|command| !matches!(command, Command::Purge | Command::Pause { .. }))
         .map(|command| Request { queue: name("q"), command });
     let batch = Batch { requests: requests.collect() };
@@ -276,13 +277,25 @@ fn log_entries_and_snapshots() {
     insta::assert_snapshot!([entry, hex(&bytes)].join("\n"));
 }
 
-#[test]
-fn snapshots_of_format_3() {
+fn snapshot_in(format: Format) -> String {
     let request = |command| Request { queue: name("q"), command };
     let batch = Batch { requests: queue_samples::commands().into_iter().map(request).collect() };
     let mut machine = QueueMachine::new();
+    machine.set_format(format);
     machine.apply(LogPosition { index: 1, term: 1, t_ms: 1_000 }, &batch);
     let bytes = postcard::to_stdvec(&machine.frozen()).unwrap();
-    assert_eq!(QueueMachine::restore(postcard::from_bytes(&bytes).unwrap()).unwrap(), machine);
-    insta::assert_snapshot!(hex(&bytes));
+    let mut restored = QueueMachine::restore(postcard::from_bytes(&bytes).unwrap()).unwrap();
+    restored.set_format(format);
+    assert_eq!(restored, machine);
+    hex(&bytes)
+}
+
+#[test]
+fn snapshots_of_format_3() {
+    insta::assert_snapshot!(snapshot_in(Format(3)));
+}
+
+#[test]
+fn snapshots_of_format_4() {
+    insta::assert_snapshot!(snapshot_in(Format(4)));
 }

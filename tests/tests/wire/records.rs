@@ -59,7 +59,9 @@ fn a_push_has_the_key_that_released_nodes_give_it() {
         let queue::Command::Once { key, .. } = push.once(&name("q"), 1) else { panic!() };
         key
     };
-    assert_eq!(pushes.map(key).collect::<Vec<_>>(), [0, 0]);
+    let of_c9788df =
+        [0x4ce4_196a_a98c_283a_096d_ca0b_6e59_f537, 0x2328_c57d_cb82_0bec_ef27_bcfb_5c57_04bb];
+    assert_eq!(pushes.map(key).collect::<Vec<_>>(), of_c9788df);
 }
 
 #[test]
