@@ -5,8 +5,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dsync::CallOptions;
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, ServiceRequest as _,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
+    QueueReply, QueueRequest, ServiceRequest as _,
 };
 use dsync_core::name::Name;
 use dsync_ops::cluster::survey::EACH;
@@ -29,7 +29,7 @@ impl Backend for Ctx {
     async fn queue(&self, request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
         let is_remembered = request.rules().known_for() >= RETRY_BY_HAND;
         let options = self.options(self.settings.timeout + call.wait, None);
-        let answer = self.client().queue(request, CallOptions { request_id: call.id, ..options });
+        let answer = self.client().call(request, &CallOptions { request_id: call.id, ..options });
         served(self.outcome(answer.await).map_err(|failure| {
             let failure = failure.of_request(call.id);
             if is_remembered { failure } else { failure.once_only() }
@@ -38,13 +38,13 @@ impl Backend for Ctx {
 
     async fn cache(&self, request: CacheRequest, call: Call) -> Result<Served<CacheReply>> {
         let options = CallOptions { request_id: call.id, ..self.options(self.left(), None) };
-        served(self.outcome(self.client().cache(request, options).await))
+        served(self.outcome(self.client().call(request, &options).await))
     }
 
     async fn cache_at(&self, node: &NodeRef, request: CacheRequest) -> Result<Served<CacheReply>> {
         let route = self.route_to(node);
         let options = self.options(EACH, route.target.clone());
-        served(Ok(client(self, &route).cache(request, options).await?))
+        served_by_node(client(self, &route).call(request, &options).await?)
     }
 
     async fn nodes(&self) -> Result<Vec<NodeRef>> {
@@ -66,7 +66,7 @@ impl Backend for Ctx {
         limit: Duration,
     ) -> Result<Served<AdminReply>> {
         let options = self.options(limit, route.target.clone());
-        served(Ok(client(self, route).admin(request, options).await?))
+        served_by_node(client(self, route).call(request, &options).await?)
     }
 
     fn route_to(&self, node: &NodeRef) -> NodeRoute {
@@ -115,12 +115,16 @@ impl Backend for Ctx {
 }
 
 fn served<T>(answer: crate::error::Result<Answer<T>>) -> Result<Served<T>> {
-    let answer = answer.map_err(error)?;
+    served_by_node(answer.map_err(error)?.into())
+}
+
+fn served_by_node<T>(answer: NodeAnswer<T>) -> Result<Served<T>> {
     Ok(Served { reply: answer.result?, by: answer.served_by })
 }
 
 fn error(failure: Failure) -> Error {
     let mut error = Error::from(failure.fault);
+    error.cause = failure.cause;
     error.request_id = failure.request_id.map(Into::into);
     error
 }

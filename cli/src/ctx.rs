@@ -4,11 +4,12 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync::api::{AdminReply, AdminRequest, Answer, LockReply, LockRequest};
+use dsync::api::{AdminReply, AdminRequest, Answer, LockReply, LockRequest, NodeAnswer};
 use dsync::net::Net;
 use dsync::{CallOptions, Client};
+use dsync_core::Code;
+use dsync_core::error::Fault;
 use dsync_core::node::Role;
-use dsync_core::{Code, Fault};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -125,7 +126,7 @@ impl Ctx {
             self.client().agree().await?;
         }
         let options = self.options(self.settings.timeout + wait, None);
-        let answer = self.outcome(self.client().lock(request, options).await)?;
+        let answer = self.outcome(self.client().call(request, &options).await)?;
         if changes {
             self.remember_cluster();
         }
@@ -150,17 +151,17 @@ impl Ctx {
     ) -> Result<Answer<AdminReply>> {
         let options = self.options(self.left(), target);
         // Nodes do not store request ids for admin requests.
-        let answer = self.outcome(client.admin(request, options).await);
+        let answer = self.outcome(client.call(request, &options).await);
         answer.map_err(Failure::once_only)
     }
 
     /// Turns a fault of dsctl or of the node into a failure with the request id.
     pub(crate) fn outcome<T>(
         &self,
-        result: std::result::Result<Answer<T>, Fault>,
+        result: std::result::Result<NodeAnswer<T>, Fault>,
     ) -> Result<Answer<T>> {
         match result {
-            Ok(Answer { result: Err(fault), .. }) | Err(fault) => {
+            Ok(NodeAnswer { result: Err(fault), .. }) | Err(fault) => {
                 let other = fault.code == Code::WrongCluster;
                 let failure = Failure::from(fault).of_request(self.request_id);
                 let nodes = if self.settings.expected.is_empty() {
@@ -176,7 +177,7 @@ impl Ctx {
                     Some(_) | None => failure,
                 })
             }
-            Ok(answer) => Ok(answer),
+            Ok(answer) => Ok(answer.into()),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::num::NonZero;
 
+use dsync_core::error::{self, Cause};
 use dsync_core::{Code, Effect, Fault};
 use dsync_ops::{Error, Reason};
 use serde_json::{Value, json};
@@ -14,6 +15,8 @@ use dsync_ops::documents::ids::hex_id;
 pub(crate) struct Failure {
     /// The error.
     pub(crate) fault: Fault,
+    /// Its cause, if it is known.
+    pub(crate) cause: Option<Box<Cause>>,
     /// How the process ends.
     pub(crate) exit: Exit,
     /// Its name in JSON, if it is more specific than that of the error code.
@@ -45,9 +48,17 @@ impl AsRef<Fault> for Failure {
 
 impl From<Fault> for Failure {
     fn from(fault: Fault) -> Self {
+        error::Fault::from(fault).into()
+    }
+}
+
+impl From<error::Fault> for Failure {
+    fn from(fault: error::Fault) -> Self {
+        let (fault, cause) = fault.split();
         let exit = Exit::of(fault.code);
         Self {
             fault,
+            cause,
             exit,
             name: None,
             stderr: false,
@@ -65,6 +76,7 @@ impl From<Error> for Failure {
         let name = error.reason.map(Reason::as_str);
         let failure = Self {
             request_id: error.request_id.and_then(NonZero::new),
+            cause: error.cause,
             part: error.is_partial,
             busy: error.fault.code == Code::WouldBlock || error.reason == Some(Reason::NotGranted),
             ..error.fault.into()

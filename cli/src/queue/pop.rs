@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync::api::{ACK_WAIT, POP_WAIT_MAX_MS};
+use dsync_core::error::Fault;
 use dsync_core::queue::{Command, POP_MEMORY_MS, QueueDetails, Receipt, Stats};
 use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
@@ -75,12 +76,14 @@ async fn wait(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
         {
             Ok(popped) => popped,
             Err(failure) => {
-                doubt.add(begun - start, &failure.fault);
+                doubt.add(begun - start, &failure.fault.clone().into());
                 // A node that is briefly unreachable does not end the wait; the same request is
                 // repeated, if it is still known when its timeout ends.
                 let is_known = doubt.may_repeat(start.elapsed() + PAUSE + ctx.settings.timeout);
                 if !is_known || !goes_on(args, ctx, &failure, heard) || left.is_zero() {
-                    return Err(Failure { fault: doubt.worst(failure.fault), ..failure });
+                    let (fault, cause) =
+                        doubt.worst(Fault::join(failure.fault, failure.cause)).split();
+                    return Err(Failure { fault, cause, ..failure });
                 }
                 ctx.out.detail(&format!("still waiting: {}", failure.fault.message));
                 tokio::time::sleep(PAUSE.min(left)).await;

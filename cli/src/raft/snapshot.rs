@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest};
 use dsync::backup;
+use dsync_core::error::Cause;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
 use dsync_ops::documents::Document;
@@ -264,12 +265,12 @@ fn of_a_piece(mut failure: Failure, offset: u64, is_last: bool) -> Failure {
         // The file is invalid, not the usage.
         Code::InvalidArgument => failure.exit(Exit::Data),
         Code::Unavailable | Code::Timeout if offset > 0 && !is_last => {
-            let begins = "the restore was interrupted, and nothing was restored";
+            let cause = Cause::RestoreInterrupted;
             if fault.effect == Effect::Unknown {
                 fault.effect = Effect::None;
-                fault.message = format!("{begins}: the node no longer answers");
-            } else if !fault.message.starts_with(begins) {
-                fault.message = format!("{begins}: {}", fault.message);
+                fault.message = format!("{cause}: the node no longer answers");
+            } else if failure.cause.as_deref() != Some(&cause) {
+                fault.message = format!("{cause}: {}", fault.message);
             }
             failure.hint("run the command again")
         }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync::api::{AdminRequest, Answer, HOPS_MAX, NodeClient, RequestHeader, ServiceRequest};
+use dsync::api::{AdminRequest, HOPS_MAX, NodeAnswer, NodeClient, RequestHeader, ServiceRequest};
 use dsync::net::Net;
 use dsync::preamble::Plane;
 use dsync::{CallError, NodeConnection};
+use dsync_core::Code;
 use dsync_core::config::NodeConfig;
+use dsync_core::error::Fault;
 use dsync_core::vec_map::VecMap;
-use dsync_core::{Code, Fault};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -67,8 +68,8 @@ impl Forwarder {
     }
 
     /// Wraps a result of this node as an answer.
-    pub fn answer<T>(&self, result: Result<T, Fault>) -> Answer<T> {
-        Answer { served_by: self.node.clone(), address: self.address.clone(), result }
+    pub fn answer<T>(&self, result: Result<T, Fault>) -> NodeAnswer<T> {
+        NodeAnswer { served_by: self.node.clone(), address: self.address.clone(), result }
     }
 
     /// The current address of a member.
@@ -86,7 +87,7 @@ impl Forwarder {
         head: &RequestHeader,
         request: R,
         until: Instant,
-    ) -> Result<Answer<R::Reply>, Fault> {
+    ) -> Result<NodeAnswer<R::Reply>, Fault> {
         let way = self.way(address, request.rules().is_wait());
         let (client, head, left) = self.prepare(address, &way, head, until).await?;
         let sent = client.send(head, request, left).await;
@@ -215,8 +216,8 @@ impl Forwarder {
     fn finish<T>(
         &self,
         address: &str,
-        sent: Result<Answer<T>, CallError>,
-    ) -> Result<Answer<T>, Fault> {
+        sent: Result<NodeAnswer<T>, CallError>,
+    ) -> Result<NodeAnswer<T>, Fault> {
         let error = match sent {
             Ok(answer) => return Ok(answer),
             Err(error) => error,

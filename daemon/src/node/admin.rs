@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use dsync::api::{AdminReply, AdminRequest, Answer, RequestHeader, ServiceRequest as _};
+use dsync::api::{AdminReply, AdminRequest, NodeAnswer, RequestHeader, ServiceRequest as _};
+use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::node::same_node;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
 use super::{NodeService, RunningRole, environment};
@@ -20,7 +21,7 @@ impl NodeService {
         head: &RequestHeader,
         request: AdminRequest,
         until: Instant,
-    ) -> Answer<AdminReply> {
+    ) -> NodeAnswer<AdminReply> {
         let forwarder = &self.parts.forwarder;
         if let Some(target) = head.target.as_deref().filter(|t| !self.is_me(t)) {
             return match self.address_of_target(target) {
@@ -64,7 +65,7 @@ impl NodeService {
         head: &RequestHeader,
         request: AdminRequest,
         until: Instant,
-    ) -> Answer<AdminReply> {
+    ) -> NodeAnswer<AdminReply> {
         let forwarder = &self.parts.forwarder;
         let sent = forwarder.forward_request(address, head, request, until).await;
         sent.unwrap_or_else(|fault| forwarder.answer(Err(fault)))
@@ -178,7 +179,9 @@ impl NodeService {
             }
             AdminRequest::ClientProbe { role, within_ms } => {
                 let within = within.min(Duration::from_millis(within_ms));
-                Ok(AdminReply::Probed(Box::pin(self.probe(role, within)).await.err()))
+                Ok(AdminReply::Probed(
+                    Box::pin(self.probe(role, within)).await.err().map(Into::into),
+                ))
             }
             AdminRequest::Members(request) => Box::pin(self.change_members(request)).await,
             AdminRequest::Formats => self.upgrade().await,

@@ -1,15 +1,16 @@
 //! The request handlers of all connections.
 
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
-    QueueReply, QueueRequest, RequestHeader, ServiceRequest,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
+    NodeAnswer, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync::peer::{
     CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
 };
+use dsync_core::error::Fault;
 use dsync_core::node::{Hello, Role};
 use dsync_core::spec::RequestKind;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
 use super::hidden::{Listing as _, reserved, without_probes};
@@ -26,7 +27,7 @@ impl NodeService {
         head: &RequestHeader,
         kind: RequestKind,
         begun: Instant,
-        answer: &Answer<T>,
+        answer: &NodeAnswer<T>,
     ) {
         if head.hops > 0 {
             return;
@@ -43,7 +44,7 @@ impl NodeHandler for NodeService {
         call: Call,
         head: RequestHeader,
         request: LockRequest,
-    ) -> Answer<LockReply> {
+    ) -> NodeAnswer<LockReply> {
         let begun = Instant::now();
         let kind = request.spec().kind;
         // Boxed, so that the large future is not moved by each caller.
@@ -63,7 +64,7 @@ impl NodeHandler for NodeService {
         call: Call,
         head: RequestHeader,
         request: QueueRequest,
-    ) -> Answer<QueueReply> {
+    ) -> NodeAnswer<QueueReply> {
         let begun = Instant::now();
         let kind = request.spec().kind;
         let answer = if let (Some(queue), 0) = (request.changed_queue(), head.hops)
@@ -86,7 +87,7 @@ impl NodeHandler for NodeService {
         call: Call,
         head: RequestHeader,
         request: CacheRequest,
-    ) -> Answer<CacheReply> {
+    ) -> NodeAnswer<CacheReply> {
         let begun = Instant::now();
         let (kind, request) = (request.spec().kind, request.widened());
         let answer = if let (CacheRequest::Key(KeyRequest::Do { changes }), 0) =
@@ -109,7 +110,7 @@ impl NodeHandler for NodeService {
         &self,
         head: &RequestHeader,
         request: &CacheRequest,
-    ) -> Option<Answer<CacheReply>> {
+    ) -> Option<NodeAnswer<CacheReply>> {
         let (RunningRole::Cache(role), None) = (&self.parts.role, &head.target) else {
             return None;
         };
@@ -142,7 +143,7 @@ impl NodeHandler for NodeService {
         call: Call,
         head: RequestHeader,
         request: AdminRequest,
-    ) -> Answer<AdminReply> {
+    ) -> NodeAnswer<AdminReply> {
         let begun = Instant::now();
         let kind = request.spec().kind;
         // Use the timeout of the caller: replacing a node or a backup may take minutes.
@@ -157,7 +158,7 @@ impl NodeHandler for NodeService {
     }
 }
 
-fn warn_of_unknown<T>(head: &RequestHeader, call: &Call, answer: &Answer<T>) {
+fn warn_of_unknown<T>(head: &RequestHeader, call: &Call, answer: &NodeAnswer<T>) {
     if let Err(fault) = &answer.result
         && fault.effect == Effect::Unknown
     {

@@ -1,13 +1,14 @@
 //! Keeps the doctor's probes and the users apart: leaves them out of listings and events, and reserves their names.
 
 use dsync::api::{
-    Answer, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest, QueueReply, QueueRequest,
-    ServiceRequest,
+    CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest, NodeAnswer, QueueReply,
+    QueueRequest, ServiceRequest,
 };
+use dsync_core::Code;
 use dsync_core::doctor::is_probe;
+use dsync_core::error::Fault;
 use dsync_core::lock::EventKind;
 use dsync_core::queue::{Query, QueryResult};
-use dsync_core::{Code, Fault};
 
 /// The error for a client that changes a queue or a key of the probes: they would take its jobs and overwrite its values.
 pub(super) fn reserved(mut names: impl Iterator<Item = impl AsRef<str>>) -> Option<Fault> {
@@ -28,10 +29,10 @@ pub(super) trait Listing: ServiceRequest {
 }
 
 /// The answer to a listing, without probes.
-pub(super) async fn without_probes<R: Listing, F: Future<Output = Answer<R::Reply>>>(
+pub(super) async fn without_probes<R: Listing, F: Future<Output = NodeAnswer<R::Reply>>>(
     mut request: R,
     ask: impl Fn(R) -> F,
-) -> Answer<R::Reply> {
+) -> NodeAnswer<R::Reply> {
     loop {
         let mut answer = ask(request.clone()).await;
         if !answer.result.as_mut().is_ok_and(|reply| request.hide(reply)) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::{DialReport, NodeInfo, Setting};
 use dsync::preamble::Plane as HailPlane;
 use dsync_core::config::Key;
-use dsync_core::format::Format;
+use dsync_core::released_texts::format_pending;
 
 use super::NodeService;
 use crate::cluster::directory::OwnGreeting;
@@ -44,7 +44,7 @@ impl NodeService {
         let hello = self.hello_of_mine().await;
         let mut problems: Vec<String> =
             self.lasting_problems().into_iter().map(|one| one.cause).collect();
-        problems.extend(parts.raft.pending_format().await.map(Format::pending));
+        problems.extend(parts.raft.pending_format().await.map(format_pending));
         // A node that lost its data first receives the log, and only then votes; until then, do not
         // count on it.
         let votes = hello.voters.is_empty()

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dsync::api::{AdminReply, AdminRequest, Answer, LOGS_WAIT_MAX_MS, LogPage, RequestHeader};
-use dsync_core::Fault;
+use dsync::api::{AdminReply, AdminRequest, LOGS_WAIT_MAX_MS, LogPage, NodeAnswer, RequestHeader};
+use dsync_core::error::Fault;
 use tokio::time::Instant;
 
 use super::NodeService;
@@ -31,7 +31,7 @@ impl NodeService {
         head: &RequestHeader,
         request: AdminRequest,
         until: Instant,
-    ) -> Answer<AdminReply> {
+    ) -> NodeAnswer<AdminReply> {
         let elsewhere = head.target.as_deref().is_some_and(|target| !self.is_me(target));
         tokio::select! {
             answer = self.serve_admin(head, request, until) => answer,

@@ -1,12 +1,13 @@
 //! The other nodes of this node's Raft group, where they differ from its PEER_ADDRESSES.
 
 use dsync::api::{AdminReply, Setting};
+use dsync_core::Code;
 use dsync_core::doctor::{NodeProblem, PEERS_IN_FORCE};
+use dsync_core::error::Fault;
 use dsync_core::node::Hello;
 use dsync_core::raft::admission::{NAME_PEERS, NO_PEERS};
 use dsync_core::raft::change::MemberRequest;
 use dsync_core::raft::formation::PeerAnswer;
-use dsync_core::{Code, Fault};
 
 use super::NodeService;
 use crate::raft::Wanted;

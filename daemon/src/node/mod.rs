@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dsync::api::{
-    Answer, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest, QueueReply, QueueRequest,
-    RequestHeader, ServiceRequest, Setting,
+    CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest, NodeAnswer, QueueReply,
+    QueueRequest, RequestHeader, ServiceRequest, Setting,
 };
 use dsync::net::Net;
 use dsync_core::config::NodeConfig;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::node::{DirectoryEntry, Hello, Role};
 use dsync_core::raft::formation::{self, PeerAnswer};
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -85,6 +86,11 @@ impl RunningRole {
             Self::Lock(_) | Self::Queue(_) => None,
             Self::Cache(role) => role.not_ready_reason(),
         }
+    }
+
+    /// The cache, if this is a cache node.
+    fn cache(&self) -> Option<&CacheRole> {
+        if let Self::Cache(role) = self { Some(role) } else { None }
     }
 
     /// The lock service, if this is a lock node.
@@ -224,7 +230,7 @@ impl NodeService {
         head: &RequestHeader,
         request: LockRequest,
         until: Instant,
-    ) -> Answer<LockReply> {
+    ) -> NodeAnswer<LockReply> {
         if head.target.is_some() {
             return self.parts.forwarder.answer(Err(Fault::new(
                 Code::InvalidArgument,
@@ -243,7 +249,7 @@ impl NodeService {
         head: &RequestHeader,
         request: QueueRequest,
         until: Instant,
-    ) -> Answer<QueueReply> {
+    ) -> NodeAnswer<QueueReply> {
         if head.target.is_some() {
             return self.parts.forwarder.answer(Err(Fault::new(
                 Code::InvalidArgument,
@@ -266,7 +272,7 @@ impl NodeService {
         head: &RequestHeader,
         request: CacheRequest,
         until: Instant,
-    ) -> Answer<CacheReply> {
+    ) -> NodeAnswer<CacheReply> {
         if let Some(target) = head.target.as_deref() {
             if !is_about_one_node(&request) {
                 return self.parts.forwarder.answer(Err(Fault::new(
@@ -305,7 +311,7 @@ impl NodeService {
         head: &RequestHeader,
         request: R,
         until: Instant,
-    ) -> Answer<R::Reply> {
+    ) -> NodeAnswer<R::Reply> {
         let parts = &*self.parts;
         let known = parts.nodes.of_role(role);
         let others = &parts.me.config.cluster;

@@ -7,19 +7,21 @@
 use std::time::Duration;
 
 use dsync::api::{
-    Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply, QueueRequest,
+    CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer, QueueReply, QueueRequest,
     RequestHeader,
 };
+use dsync_core::Code;
 use dsync_core::cache::op::{self, Action, Condition, Value, no_room};
 use dsync_core::doctor::PROBE_NAME;
+use dsync_core::error::Fault;
 use dsync_core::lock::{self, Acquire, LockSpec, Mode, NewSession, Request, RequestKey, Requester};
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::queue::{self, Backoff, JobId, NewJob, Pushed};
-use dsync_core::{Code, Fault};
 use tokio::time::Instant;
 
 use super::NodeService;
+use crate::roles::cache::CacheRole;
 
 /// Maximum time of a probe.
 const LONGEST: Duration = Duration::from_secs(5);
@@ -66,7 +68,7 @@ fn refused(what: impl std::fmt::Debug) -> Fault {
 
 impl Probe<'_> {
     /// Sends a request, and repeats it under its id while that may help.
-    async fn ask<T, F: Future<Output = Answer<T>>>(
+    async fn ask<T, F: Future<Output = NodeAnswer<T>>>(
         &self,
         send: impl Fn(RequestHeader) -> F,
     ) -> Result<T, Fault> {
@@ -84,10 +86,10 @@ impl Probe<'_> {
 
     /// Sends a read to the nodes of another role. Whatever they answer, they were reached: their own probes tell more.
     async fn forward(&self, role: Role) -> Result<(), Fault> {
-        fn reached<T>(answer: Answer<T>, me: &Name) -> Answer<()> {
-            let Answer { served_by, address, result } = answer;
+        fn reached<T>(answer: NodeAnswer<T>, me: &Name) -> NodeAnswer<()> {
+            let NodeAnswer { served_by, address, result } = answer;
             let result = if served_by == me.as_str() { result.map(drop) } else { Ok(()) };
-            Answer { served_by, address, result }
+            NodeAnswer { served_by, address, result }
         }
         let (node, me, until) = (self.node, &self.node.parts().me.name, self.until);
         let send = |head| async move {
@@ -201,7 +203,9 @@ impl Probe<'_> {
             if let Ok(CacheReply::Done(all)) = &answer.result
                 && let Some(Err(fault)) = all.first()
             {
-                answer.result = Err(fault.clone());
+                // The error of one change cannot carry its cause.
+                let cause = self.node.parts.role.cache().and_then(CacheRole::store_failure);
+                answer.result = Err(Fault::join(fault.clone(), cause));
             }
             answer
         };

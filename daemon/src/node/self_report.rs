@@ -32,7 +32,7 @@ impl NodeService {
         let parts = self.parts();
         let mut problems = parts.raft.problems();
         if let RunningRole::Queue(role) = &parts.role {
-            problems.extend(role.write_refusal().as_deref().map(NodeProblem::of_message));
+            problems.extend(role.write_refusal().map(|it| NodeProblem::of_message(&it.message)));
         }
         let mut ages = parts.problem_ages.0.lock();
         ages.retain(|check, _| problems.iter().any(|problem| problem.check == *check));

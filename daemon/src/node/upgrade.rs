@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use dsync::api::AdminReply;
-use dsync_core::Fault;
-use dsync_core::format::{Format, IN_DOUBT};
+use dsync_core::error::{Cause, Fault};
+use dsync_core::format::Format;
 
 use super::NodeService;
 use crate::raft::RaftNode;
@@ -39,9 +39,15 @@ impl NodeService {
         upgrade.check()?;
         if !upgrade.is_finished() {
             let raised = parts.raft.set_format(upgrade.latest, within).await;
-            raised.map_err(|fault| fault.hint(IN_DOUBT))?;
+            raised.map_err(in_doubt)?;
             tracing::info!(format = %upgrade.latest, "the upgrade is finished");
         }
         self.upgrade().await
     }
+}
+
+/// A cause that the error has already stays: a gateway must still know that this node is cut off.
+fn in_doubt(fault: Fault) -> Fault {
+    let fault = fault.hint(Cause::FormatInDoubt.to_string());
+    if fault.cause.is_some() { fault } else { fault.because(Cause::FormatInDoubt) }
 }

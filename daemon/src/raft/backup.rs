@@ -11,10 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use dsync::api::AdminReply;
 use dsync::backup::{FORMAT, HEADER_MAX, Header};
+use dsync_core::Code;
+use dsync_core::error::{Cause, Fault};
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
 use dsync_core::tunable_limit::TunableLimit;
-use dsync_core::{Code, Fault};
 use dsync_ops::raft::Restored;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
@@ -66,8 +67,7 @@ fn not_done(error: &ProposeError) -> Fault {
 
 /// The last piece was not accepted yet, so the state is unchanged.
 fn interrupted(why: &str) -> Fault {
-    Fault::unavailable(format!("the restore was interrupted, and nothing was restored: {why}"))
-        .hint("run the command again")
+    Fault::outage(Cause::RestoreInterrupted).detail(why).hint("run the command again")
 }
 
 fn interrupted_by(error: &ProposeError) -> Fault {

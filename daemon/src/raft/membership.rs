@@ -6,11 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync_core::Code;
+use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, Hello, RaftId};
 use dsync_core::raft::formation::{self, Decision, PeerAnswer};
 use dsync_core::vec_map::VecMap;
-use dsync_core::{Code, Fault};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;

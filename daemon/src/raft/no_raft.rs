@@ -8,14 +8,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dsync::api::{AdminReply, Probe, RaftStatus};
 use dsync::peer::{Destination, RaftCall, RaftReply};
+use dsync_core::Code;
 use dsync_core::doctor::NodeProblem;
+use dsync_core::error::Fault;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::change::MemberList;
 use dsync_core::raft::formation::PeerAnswer;
+use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::formats::first_format;
 use dsync_core::vec_map::VecMap;
-use dsync_core::{Code, Fault};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -184,8 +186,8 @@ impl Group for NoGroup {
     fn problems(&self) -> Vec<NodeProblem> {
         let mut all = (self.problems)();
         all.extend(self.others.lock().iter().cloned());
-        all.extend(self.link.emptied());
-        all.extend(self.link.outages());
+        let of_redis = self.link.emptied().into_iter().chain(self.link.outages());
+        all.extend(of_redis.map(|fault| fault.message));
         all.iter().map(|message| NodeProblem::of_message(message)).collect()
     }
 
@@ -270,7 +272,8 @@ impl Group for NoGroup {
 
     async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault> {
         let raised = tokio::time::timeout(within, self.link.set_format(format)).await;
-        raised.map_err(|_| Fault::unavailable("Redis did not accept the format in time"))?
+        let late = || Fault::unavailable("Redis did not accept the format in time");
+        raised.map_err(|_| self.link.blame(KnownError::Silent, late()))?
     }
 
     async fn call(&self, _: Option<&str>, _: Destination, _: RaftCall) -> Result<RaftReply, Fault> {

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use dsync::peer::{Destination, Membership, RaftCall, RaftReply};
+use dsync_core::Code;
+use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
-use dsync_core::{Code, Fault};
 use openraft::alias::SnapshotOf;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,

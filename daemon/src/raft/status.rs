@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use dsync::api::{Probe, RaftStatus, Replication};
+use dsync_core::Code;
 use dsync_core::doctor::{About, NodeProblem};
+use dsync_core::error::Fault;
 use dsync_core::node::{Hello, RaftId};
-use dsync_core::{Code, Fault};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;

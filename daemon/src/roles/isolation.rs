@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::Fault;
+use dsync_core::error::{Cause, Fault};
 use tokio::time::Instant;
 
 use super::leader_route::{POLL_INTERVAL, others, ping_timeout};
@@ -16,16 +16,10 @@ use crate::cluster::forward::Forwarder;
 use crate::raft::Core;
 use crate::task::join_few;
 
-const CUT_OFF: &str = "has no connection to a majority";
-
 /// Adds to a refusal that its node is cut off.
 pub(super) fn cut_off(node: &str, fault: Fault) -> Fault {
-    Fault { message: format!("{fault}; {node} {CUT_OFF}"), ..fault }
-}
-
-/// Whether a refusal is that of a node that is cut off, so that only another node is worth asking.
-pub fn is_from_cut_off(fault: &Fault) -> bool {
-    fault.message.contains(CUT_OFF)
+    let cause = Cause::CutOff { node: node.to_owned() };
+    Fault { message: format!("{fault}; {cause}"), ..fault }.because(cause)
 }
 
 /// Whether this node has lost its leader, and reaches too few members to elect one. Cheap to clone.

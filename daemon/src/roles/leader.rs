@@ -6,10 +6,11 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::api::Answer;
+use dsync::api::NodeAnswer;
+use dsync_core::error::{Cause, Fault};
 use dsync_core::node::{RaftId, Role};
 use dsync_core::unknown_outcome::UnknownOutcome;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -50,7 +51,7 @@ pub trait LeaderCall: Sync {
         &self,
         address: &str,
         until: Instant,
-    ) -> impl Future<Output = Result<Answer<Self::Reply>, Fault>> + Send;
+    ) -> impl Future<Output = Result<NodeAnswer<Self::Reply>, Fault>> + Send;
 }
 
 /// Sends requests to the leader. Cheap to clone.
@@ -136,7 +137,7 @@ impl<M: Machine> LeaderClient<M> {
     ///
     /// # Cancel safety
     /// A request that was proposed may still be executed.
-    pub async fn call<C: LeaderCall>(&self, call: &C, until: Instant) -> Answer<C::Reply> {
+    pub async fn call<C: LeaderCall>(&self, call: &C, until: Instant) -> NodeAnswer<C::Reply> {
         let until = answer_by(until);
         if !call.is_long_poll() {
             return self.serve(call, until).await;
@@ -148,7 +149,7 @@ impl<M: Machine> LeaderClient<M> {
         }
     }
 
-    async fn serve<C: LeaderCall>(&self, call: &C, mut until: Instant) -> Answer<C::Reply> {
+    async fn serve<C: LeaderCall>(&self, call: &C, mut until: Instant) -> NodeAnswer<C::Reply> {
         let mut last = None;
         let or_no_leader = |last: Option<Fault>| last.unwrap_or_else(|| no_leader(self.role));
         let mut leadership = self.leadership.clone();
@@ -231,7 +232,7 @@ impl<M: Machine> LeaderClient<M> {
         (leader, address): (RaftId, String),
         leadership: &mut watch::Receiver<Leadership>,
         until: Instant,
-    ) -> Result<Answer<C::Reply>, Fault> {
+    ) -> Result<NodeAnswer<C::Reply>, Fault> {
         let transport = self.engine.transport();
         let around = transport.relay_route_address(leader).filter(|_| !call.was_handed_on());
         let may_go_around = around.is_none() && !call.was_handed_on();
@@ -263,7 +264,7 @@ impl<M: Machine> LeaderClient<M> {
         call: &C,
         by: &str,
         until: Instant,
-    ) -> Result<Answer<C::Reply>, Fault> {
+    ) -> Result<NodeAnswer<C::Reply>, Fault> {
         let lost = async {
             while matches!(self.route(), Route::Through(now) if now == by) {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -353,12 +354,12 @@ pub fn read_fault(error: ProposeError) -> Fault {
 
 /// The fault while the node is stopping.
 pub fn stopping() -> Fault {
-    Fault::unavailable("this node is stopping")
+    Fault::outage(Cause::Stopping)
 }
 
 /// The fault while there is no leader.
 pub fn no_leader(role: Role) -> Fault {
-    Fault::unavailable(format!("the {role} nodes have no leader at the moment")).hint(format!(
+    Fault::outage(Cause::NoLeader { role }).hint(format!(
         "see `dsctl raft leader`: a majority of the {role} nodes must run and reach each other"
     ))
 }
@@ -369,6 +370,6 @@ fn unanswered() -> Fault {
 }
 
 /// Whether the node that was asked is not the leader either.
-fn asks_elsewhere<T>(answer: &Answer<T>) -> bool {
+fn asks_elsewhere<T>(answer: &NodeAnswer<T>) -> bool {
     answer.result.as_ref().is_err_and(|f| f.retryable && f.code == Code::Unavailable)
 }

@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::raft::{Backlog, Pipeline, Ticks, pause_ms};
 use dsync_core::tunable_limit::TunableLimit;

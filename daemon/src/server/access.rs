@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
+    QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
 use futures::future::BoxFuture;
@@ -32,7 +32,7 @@ pub(crate) trait NodeAccess: Send + Sync {
         until: Instant,
         head: RequestHeader,
         request: LockRequest,
-    ) -> BoxFuture<'_, Answer<LockReply>>;
+    ) -> BoxFuture<'_, NodeAnswer<LockReply>>;
 
     /// The queue service.
     fn queue(
@@ -40,7 +40,7 @@ pub(crate) trait NodeAccess: Send + Sync {
         until: Instant,
         head: RequestHeader,
         request: QueueRequest,
-    ) -> BoxFuture<'_, Answer<QueueReply>>;
+    ) -> BoxFuture<'_, NodeAnswer<QueueReply>>;
 
     /// The cache service.
     fn cache(
@@ -48,7 +48,7 @@ pub(crate) trait NodeAccess: Send + Sync {
         until: Instant,
         head: RequestHeader,
         request: CacheRequest,
-    ) -> BoxFuture<'_, Answer<CacheReply>>;
+    ) -> BoxFuture<'_, NodeAnswer<CacheReply>>;
 
     /// Nodes and Raft.
     fn admin(
@@ -56,7 +56,7 @@ pub(crate) trait NodeAccess: Send + Sync {
         until: Instant,
         head: RequestHeader,
         request: AdminRequest,
-    ) -> BoxFuture<'_, Answer<AdminReply>>;
+    ) -> BoxFuture<'_, NodeAnswer<AdminReply>>;
 
     /// See [`NodeHandler::hit`]. Every role may read.
     fn hit(&self, key: &str) -> Option<Hit>;
@@ -81,7 +81,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         until: Instant,
         head: RequestHeader,
         request: LockRequest,
-    ) -> BoxFuture<'_, Answer<LockReply>> {
+    ) -> BoxFuture<'_, NodeAnswer<LockReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.lock(call, head, request);
         Box::pin(self.scope.answer("lock", head, request, handle))
@@ -92,7 +92,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         until: Instant,
         head: RequestHeader,
         request: QueueRequest,
-    ) -> BoxFuture<'_, Answer<QueueReply>> {
+    ) -> BoxFuture<'_, NodeAnswer<QueueReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.queue(call, head, request);
         Box::pin(self.scope.answer("queue", head, request, handle))
@@ -103,7 +103,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         until: Instant,
         head: RequestHeader,
         request: CacheRequest,
-    ) -> BoxFuture<'_, Answer<CacheReply>> {
+    ) -> BoxFuture<'_, NodeAnswer<CacheReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.cache(call, head, request);
         Box::pin(self.scope.answer("cache", head, request, handle))
@@ -114,7 +114,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         until: Instant,
         head: RequestHeader,
         request: AdminRequest,
-    ) -> BoxFuture<'_, Answer<AdminReply>> {
+    ) -> BoxFuture<'_, NodeAnswer<AdminReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.admin(call, head, request);
         Box::pin(self.scope.answer("admin", head, request, handle))

@@ -12,6 +12,7 @@ use dsync::preamble::{ClientHello, Plane, Refusal};
 use dsync::secure::member_of;
 use dsync::transport::StallTimeouts;
 use dsync::transport::serve::{ConnectionLimits, Link};
+use dsync_core::format::Format;
 use dsync_core::node::Role;
 use futures::future::OptionFuture;
 use tokio::io::AsyncReadExt as _;
@@ -73,7 +74,7 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
     from: SocketAddr,
     connection: u64,
 ) {
-    let RpcConnection { stream, hail, admission, leftover, slot_permit } = welcome;
+    let RpcConnection { stream, hail, peer_format, admission, leftover, slot_permit } = welcome;
     let ClientHello { plane, id, version, .. } = hail;
     let caller = Arc::new(Caller { id, version, plane, address: from, connection, admission });
     tracing::debug!(%from, id = %caller.id, %plane, connection, "connected");
@@ -89,8 +90,9 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
         Plane::Peer | Plane::Bulk => &shared.counters.peers,
     });
     let inbound_budget = (plane == Plane::Client).then(|| shared.intake.of(caller.admission.right));
+    let link = Link { stream, leftover, peer_format, stall_timeouts, inbound_budget };
     let ended = tokio::select! {
-        ended = talk(shared, Link { stream, leftover, stall_timeouts, inbound_budget }, &caller) => ended,
+        ended = talk(shared, link, &caller) => ended,
         () = token_invalidated(shared, &caller) => Ok(()),
     };
     note_end(&shared.counters, &caller, ended);
@@ -131,6 +133,7 @@ enum Accepted {
 struct RpcConnection {
     stream: Stream,
     hail: ClientHello,
+    peer_format: Format,
     admission: Admission,
     leftover: BytesMut,
     slot_permit: OwnedSemaphorePermit,
@@ -145,13 +148,20 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         () = shared.stop.cancelled() => return None,
     };
     let refused = match handshake {
-        Ok((Some(mut stream), HandshakeResult::Hail(hail, leftover))) => {
+        Ok((Some(mut stream), HandshakeResult::Hail(hail, peer_format, leftover))) => {
             let admitted = admit(shared, &stream, &hail);
             let seated = admitted.and_then(|a| Ok((a, reserve_slot(shared, hail.plane)?)));
             match seated {
                 Ok((admission, slot_permit)) => {
                     greeting::welcome(&mut stream, &shared.identity).await.ok()?;
-                    let welcome = RpcConnection { stream, hail, admission, leftover, slot_permit };
+                    let welcome = RpcConnection {
+                        stream,
+                        hail,
+                        peer_format,
+                        admission,
+                        leftover,
+                        slot_permit,
+                    };
                     return Some(Accepted::Greeted(Box::new(welcome)));
                 }
                 Err(refusal) => {

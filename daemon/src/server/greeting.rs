@@ -5,11 +5,12 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dsync::greet::{Line, read_line};
 use dsync::net::Stream;
-use dsync::preamble::{ClientHello, Greeting, Malformed, PROTO, Refusal};
+use dsync::preamble::{ClientHello, Greeting, Malformed, PROTO, Refusal, format_of};
 use dsync::protocol_sniff::{self, HttpHead, Protocol};
 use dsync::secure::{Acceptor, TlsError};
+use dsync_core::format::Format;
 use dsync_core::node::{ClusterId, Role};
-use dsync_core::resp::info;
+use dsync_core::released_texts;
 use dsync_core::resp::table::is_redis;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
@@ -58,8 +59,8 @@ impl Identity {
 
 /// The result of reading the greeting.
 pub(super) enum HandshakeResult {
-    /// A valid greeting, and the bytes that were read after it. The client waits for [`welcome`].
-    Hail(ClientHello, BytesMut),
+    /// A valid greeting, its format, and the bytes that were read after it. The client waits for [`welcome`].
+    Hail(ClientHello, Format, BytesMut),
     /// The head of an HTTP request, and what was read after it.
     Http(BytesMut),
     /// The beginning of a Redis command, and what was read after it.
@@ -104,7 +105,7 @@ pub(super) async fn unlock(
     }
     let protocol = protocol_sniff::client_protocol(&head);
     let answer = if protocol != Protocol::Http && is_redis(&head) == Some(true) {
-        resp::refuse(info::CLOSED)
+        resp::refuse(released_texts::CLOSED)
     } else {
         protocol_sniff::answer(protocol, "")
     };
@@ -180,8 +181,8 @@ pub(super) async fn receive(
             let told = other_protocol(stream, buffer, (node, answers_resp)).await;
             told.unwrap_or(HandshakeResult::Gone)
         }
-        Ok(Line::Ours(line)) => match ClientHello::parse(&line) {
-            Ok(hello) => HandshakeResult::Hail(hello, buffer),
+        Ok(Line::Ours(line)) => match parse(&line) {
+            Ok((hello, format)) => HandshakeResult::Hail(hello, format, buffer),
             Err(error) => {
                 let code =
                     if matches!(error, Malformed::Version(_)) { "version" } else { "malformed" };
@@ -191,6 +192,10 @@ pub(super) async fn receive(
             }
         },
     }
+}
+
+fn parse(line: &[u8]) -> Result<(ClientHello, Format), Malformed> {
+    Ok((ClientHello::parse(line)?, format_of(line)?))
 }
 
 /// Accepts the greeting.

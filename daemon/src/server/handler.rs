@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
+    QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::peer::{
     CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
 };
 use dsync::preamble::Plane;
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::node::Hello;
 use tokio::time::Instant;
 
@@ -70,7 +70,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         call: Call,
         head: RequestHeader,
         request: LockRequest,
-    ) -> impl Future<Output = Answer<LockReply>> + Send;
+    ) -> impl Future<Output = NodeAnswer<LockReply>> + Send;
 
     /// Nodes, Raft and membership.
     fn admin(
@@ -78,7 +78,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         call: Call,
         head: RequestHeader,
         request: AdminRequest,
-    ) -> impl Future<Output = Answer<AdminReply>> + Send;
+    ) -> impl Future<Output = NodeAnswer<AdminReply>> + Send;
 
     /// The queue service.
     fn queue(
@@ -86,7 +86,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         call: Call,
         head: RequestHeader,
         request: QueueRequest,
-    ) -> impl Future<Output = Answer<QueueReply>> + Send;
+    ) -> impl Future<Output = NodeAnswer<QueueReply>> + Send;
 
     /// The cache service.
     fn cache(
@@ -94,14 +94,14 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         call: Call,
         head: RequestHeader,
         request: CacheRequest,
-    ) -> impl Future<Output = Answer<CacheReply>> + Send;
+    ) -> impl Future<Output = NodeAnswer<CacheReply>> + Send;
 
     /// The answer of the cache service, if this node can give it without waiting.
     fn cache_at_once(
         &self,
         _head: &RequestHeader,
         _request: &CacheRequest,
-    ) -> Option<Answer<CacheReply>> {
+    ) -> Option<NodeAnswer<CacheReply>> {
         None
     }
 

@@ -6,12 +6,13 @@ use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-use dsync::api::{Answer, NodeRequest, NodeResponse, RequestHeader, ServiceRequest};
+use dsync::api::{NodeAnswer, NodeRequest, NodeResponse, RequestHeader, ServiceRequest};
 use dsync::peer::{PeerRequest, PeerResponse};
 use dsync::preamble::Plane;
 use dsync::transport::serve::Service;
+use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -90,13 +91,13 @@ impl Scope {
     }
 
     /// Checks the caller's right, and passes a client request to its handler.
-    pub(super) async fn answer<R: ServiceRequest, F: Future<Output = Answer<R::Reply>>>(
+    pub(super) async fn answer<R: ServiceRequest, F: Future<Output = NodeAnswer<R::Reply>>>(
         &self,
         what: &str,
         head: RequestHeader,
         request: R,
         handle: impl FnOnce(RequestHeader, R) -> F,
-    ) -> Answer<R::Reply> {
+    ) -> NodeAnswer<R::Reply> {
         if let Err(fault) = self.allow(&head, &request) {
             return self.refuse(fault);
         }
@@ -105,8 +106,8 @@ impl Scope {
         self.guard(what, id, handled, |fault| self.refuse(fault)).await
     }
 
-    fn refuse<T>(&self, fault: Fault) -> Answer<T> {
-        Answer {
+    fn refuse<T>(&self, fault: Fault) -> NodeAnswer<T> {
+        NodeAnswer {
             served_by: self.identity.node.clone(),
             address: self.identity.address.clone(),
             result: Err(fault),

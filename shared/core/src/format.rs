@@ -18,15 +18,6 @@ use serde::{Deserialize, Serialize};
 use crate::fault::{Code, Fault};
 use crate::node::Role;
 
-/// What to do if it is unknown whether a format was activated.
-#[doc(hidden)]
-pub const IN_DOUBT: &str = "the format may still become active, so going back to the earlier \
-    version is no longer safe: start what is down with this version, and finish the upgrade again";
-
-/// Follows the format in the problem of a node whose log has a raise that is not committed.
-const PENDING: &str = " is in the log, but not committed: it becomes active when a majority has \
-    it, so going back to the earlier version is no longer safe";
-
 /// A format level.
 ///
 /// `docs/formats.md` has the table of what each one contains.
@@ -52,19 +43,6 @@ impl Format {
              run the later version on this node",
             Self::LATEST
         ))
-    }
-
-    /// The problem that a node reports while the raise to this level is in its log, but not
-    /// committed. It is a problem like others, so that every version of `dsctl` shows it.
-    #[doc(hidden)]
-    pub fn pending(self) -> String {
-        format!("format {self}{PENDING}")
-    }
-
-    /// The level that a problem is about, if it is one of [`pending`](Self::pending).
-    #[doc(hidden)]
-    pub fn pending_in(problem: &str) -> Option<Self> {
-        problem.strip_prefix("format ")?.strip_suffix(PENDING)?.parse().ok().map(Self)
     }
 }
 

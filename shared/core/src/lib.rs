@@ -17,6 +17,8 @@ pub mod config;
 #[cfg_attr(promised, doc(hidden))]
 pub mod doctor;
 #[cfg_attr(promised, doc(hidden))]
+pub mod error;
+#[cfg_attr(promised, doc(hidden))]
 pub mod fault;
 #[cfg_attr(promised, doc(hidden))]
 pub mod format;
@@ -38,6 +40,8 @@ mod rank_map;
 pub mod record;
 #[cfg_attr(promised, doc(hidden))]
 pub mod redis;
+#[cfg_attr(promised, doc(hidden))]
+pub mod released_texts;
 #[cfg_attr(promised, doc(hidden))]
 pub mod resp;
 #[cfg_attr(promised, doc(hidden))]

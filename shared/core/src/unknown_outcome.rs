@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::fault::{Effect, Fault};
+use crate::error::Fault;
+use crate::fault::Effect;
 
 /// A retry must be answered this long before the stored reply expires: it may still be in transit
 /// briefly after its sender has given up.

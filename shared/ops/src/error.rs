@@ -2,6 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
+use dsync_core::error::{self, Cause};
 use dsync_core::{Code, Effect, Fault};
 use serde_json::{Map, Value};
 
@@ -17,7 +18,9 @@ pub struct Error(Box<Details>);
 pub struct Details {
     /// Its code, message, hint and effect.
     pub fault: Fault,
-    /// The cause, if programs can tell it from others with the same code.
+    /// The cause of the fault, if it is known.
+    pub cause: Option<Box<Cause>>,
+    /// What the verb makes of it, if that has a name, an exit code or a status of its own.
     pub reason: Option<Reason>,
     /// The hint for callers by HTTP, if the other one names flags or commands.
     pub http_hint: Option<&'static str>,
@@ -29,7 +32,7 @@ pub struct Details {
     pub is_partial: bool,
 }
 
-/// Causes that have a name, an exit code or a status of their own.
+/// Failures that have a name, an exit code or a status of their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     /// A payload, a value or a batch is too large.
@@ -115,14 +118,29 @@ impl AsRef<Fault> for Error {
 
 impl From<Fault> for Error {
     fn from(fault: Fault) -> Self {
+        error::Fault::from(fault).into()
+    }
+}
+
+impl From<error::Fault> for Error {
+    fn from(fault: error::Fault) -> Self {
+        let (fault, cause) = fault.split();
         Self(Box::new(Details {
             fault,
+            cause,
             reason: None,
             http_hint: None,
             fields: Map::new(),
             request_id: None,
             is_partial: false,
         }))
+    }
+}
+
+impl From<Error> for error::Fault {
+    fn from(error: Error) -> Self {
+        let Details { fault, cause, .. } = error.into_details();
+        Self::join(fault, cause)
     }
 }
 
@@ -150,7 +168,12 @@ impl Error {
         if is_large { error.because(Reason::TooLarge) } else { error }
     }
 
-    /// Names the cause.
+    /// An error whose message is the text of its cause.
+    pub fn of(code: Code, cause: Cause) -> Self {
+        error::Fault::new(code, cause.to_string()).because(cause).into()
+    }
+
+    /// Names the failure.
     #[must_use]
     pub fn because(mut self, reason: Reason) -> Self {
         self.reason = Some(reason);

@@ -14,6 +14,7 @@ use dsync_core::node::{ClusterId, DirectoryEntry, RaftId, Role};
 use dsync_core::raft::change::{MemberList, MemberRequest};
 use serde::{Deserialize, Serialize};
 
+mod answer;
 mod cache;
 mod logs;
 mod node_environment;
@@ -21,10 +22,10 @@ mod queue;
 mod request;
 mod request_rules;
 
+pub use answer::{Answer, NodeAnswer};
 pub use cache::{
-    CacheReply, CacheRequest, CacheStats, Changed, DELETED_THEN, GetResult, INVALIDATION_KNOWN,
-    Inspected, KEYS_MAX, KeyRequest, LineView, LoadTurn, LostKey, Source, ViewMember, ViewReport,
-    deleted_before,
+    CacheReply, CacheRequest, CacheStats, Changed, GetResult, INVALIDATION_KNOWN, Inspected,
+    KEYS_MAX, KeyRequest, LineView, LoadTurn, LostKey, Source, ViewMember, ViewReport,
 };
 pub use logs::{LOGS_MAX, LOGS_WAIT_MAX_MS, LogLevel, LogLine, LogPage};
 pub use node_environment::NodeEnvironment;
@@ -37,13 +38,13 @@ pub use request::{Affinity, Rules, ServiceRequest};
 #[tarpc::service]
 pub trait Node {
     /// Locks. Any node accepts the request, and forwards it if it cannot serve it.
-    async fn lock(head: RequestHeader, request: LockRequest) -> Answer<LockReply>;
+    async fn lock(head: RequestHeader, request: LockRequest) -> NodeAnswer<LockReply>;
     /// Nodes, Raft and membership.
-    async fn admin(head: RequestHeader, request: AdminRequest) -> Answer<AdminReply>;
+    async fn admin(head: RequestHeader, request: AdminRequest) -> NodeAnswer<AdminReply>;
     /// Job queues. Any node accepts the request, and forwards it if it cannot serve it.
-    async fn queue(head: RequestHeader, request: QueueRequest) -> Answer<QueueReply>;
+    async fn queue(head: RequestHeader, request: QueueRequest) -> NodeAnswer<QueueReply>;
     /// The coherent cache. Any node accepts the request; nodes of other roles forward it.
-    async fn cache(head: RequestHeader, request: CacheRequest) -> Answer<CacheReply>;
+    async fn cache(head: RequestHeader, request: CacheRequest) -> NodeAnswer<CacheReply>;
 }
 
 /// The header of every request.
@@ -59,17 +60,6 @@ pub struct RequestHeader {
 
 /// How often a request may be forwarded.
 pub const HOPS_MAX: u8 = 3;
-
-/// The envelope of every reply.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answer<T> {
-    /// NODE_ID of the node that answered, not of one that forwarded the request.
-    pub served_by: String,
-    /// Its address. A client may connect to it directly for the next request.
-    pub address: String,
-    /// The reply.
-    pub result: Result<T, Fault>,
-}
 
 /// Requests of the lock service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::node::{ClusterId, Role};
-use dsync_core::{Code, Fault};
+use dsync_core::{Code, Fault, error};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use crate::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader, ServiceRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
+    QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use crate::connection::CallError;
 use crate::net::Net;
@@ -249,6 +249,22 @@ impl Client {
         self.hand_on_cache(head(&options), request, options.timeout).await
     }
 
+    /// Sends a request of any service, and keeps the cause of its error.
+    ///
+    /// # Errors
+    /// Same as [`Self::lock`].
+    ///
+    /// # Cancel safety
+    /// Like [`Self::lock`].
+    #[doc(hidden)]
+    pub fn call<'a, R: ServiceRequest + 'a>(
+        &'a self,
+        request: R,
+        options: &CallOptions,
+    ) -> BoxFuture<'a, Result<NodeAnswer<R::Reply>, error::Fault>> {
+        self.run(request.with_own_id(), head(options), options.timeout).boxed()
+    }
+
     /// Forwards a request to the lock service unchanged; its header has the request id and the
     /// number of hops.
     ///
@@ -263,7 +279,7 @@ impl Client {
         request: LockRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<LockReply>, Fault>> {
-        self.run(request, head, timeout).boxed()
+        self.run(request, head, timeout).map(without_cause).boxed()
     }
 
     /// Forwards an admin request unchanged.
@@ -279,7 +295,7 @@ impl Client {
         request: AdminRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<AdminReply>, Fault>> {
-        self.run(request, head, timeout).boxed()
+        self.run(request, head, timeout).map(without_cause).boxed()
     }
 
     /// Forwards a request to the queue service unchanged.
@@ -295,7 +311,7 @@ impl Client {
         request: QueueRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<QueueReply>, Fault>> {
-        self.run(request, head, timeout).boxed()
+        self.run(request, head, timeout).map(without_cause).boxed()
     }
 
     fn hand_on_cache(
@@ -304,7 +320,7 @@ impl Client {
         request: CacheRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<CacheReply>, Fault>> {
-        self.run(request, head, timeout).boxed()
+        self.run(request, head, timeout).map(without_cause).boxed()
     }
 
     /// Callers box this future, because an `async fn` is compiled again in every crate that awaits
@@ -314,7 +330,7 @@ impl Client {
         request: R,
         head: RequestHeader,
         timeout: Duration,
-    ) -> Result<Answer<R::Reply>, Fault> {
+    ) -> Result<NodeAnswer<R::Reply>, error::Fault> {
         let mut trip = CallInProgress::new(self, &request, head, timeout);
         loop {
             if self.gives_up == GivesUp::IfAllFail
@@ -349,11 +365,11 @@ impl Client {
                 AttemptError::Connect(error) => trip.note(error),
                 AttemptError::Call(CallError::NotSent) => {}
                 AttemptError::Call(CallError::TooLarge(why)) => {
-                    return Err(Fault::new(Code::LimitReached, why)
+                    return Err(error::Fault::new(Code::LimitReached, why)
                         .hint("send less at once: a shorter text or a smaller part"));
                 }
                 AttemptError::Call(CallError::Unreadable(why)) => {
-                    return Err(Fault::new(
+                    return Err(error::Fault::new(
                         Code::Incompatible,
                         format!("{}: {why}", link.address()),
                     )
@@ -368,6 +384,10 @@ impl Client {
             }
         }
     }
+}
+
+fn without_cause<T>(result: Result<NodeAnswer<T>, error::Fault>) -> Result<Answer<T>, Fault> {
+    Ok(result?.into())
 }
 
 fn head(options: &CallOptions) -> RequestHeader {

@@ -1,6 +1,9 @@
 //! Encoding of messages. A frame is the length of its body (four bytes, big-endian), the CRC-32C of
 //! its body (four bytes), and the body in postcard format.
 //!
+//! From format 4 on, a record may follow a reply in its frame, with the cause of its error. A peer
+//! that announces an earlier format gets none, and the causes of its errors are read from their texts.
+//!
 //! Both directions have a limit:
 //! - A request that is too large fails only for its caller, before anything is sent.
 //! - A reply that is too large is replaced by a [`Fault`], and the connection stays open.
@@ -22,15 +25,20 @@ use std::io;
 use std::marker::PhantomData;
 
 use bytes::{Buf, BufMut, BytesMut};
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::error::Fault;
+use dsync_core::format::Format;
+use dsync_core::released_texts::{self, WITH_CAUSES};
+use dsync_core::{Code, Effect};
 use postcard::ser_flavors::Flavor;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tarpc::{ClientMessage, Response, ServerError};
 use tokio_util::codec::{Decoder, Encoder};
 
-use crate::api::{Answer, NodeResponse};
-use crate::peer::PeerResponse;
+mod reply;
+
+pub use self::reply::Reply;
+use self::reply::Trailer;
 
 /// Maximum frame size from and to clients.
 pub const FRAME_MAX_CLIENT: usize = 1024 * 1024;
@@ -55,53 +63,11 @@ pub enum Inbound<In, Out> {
     Long(usize),
 }
 
-/// A reply that can be replaced by an error if it is too large.
-pub trait Reply: Serialize {
-    /// The same reply with `fault` as its result.
-    #[must_use]
-    fn with_fault(&self, fault: Fault) -> Self;
-}
-
-fn faulty<T>(answer: &Answer<T>, fault: Fault) -> Answer<T> {
-    Answer {
-        served_by: answer.served_by.clone(),
-        address: answer.address.clone(),
-        result: Err(fault),
-    }
-}
-
-impl Reply for NodeResponse {
-    fn with_fault(&self, fault: Fault) -> Self {
-        match self {
-            Self::Lock(answer) => Self::Lock(faulty(answer, fault)),
-            Self::Admin(answer) => Self::Admin(faulty(answer, fault)),
-            Self::Queue(answer) => Self::Queue(faulty(answer, fault)),
-            Self::Cache(answer) => Self::Cache(faulty(answer, fault)),
-        }
-    }
-}
-
-impl<R: Reply> Reply for Box<R> {
-    fn with_fault(&self, fault: Fault) -> Self {
-        Self::new(R::with_fault(self, fault))
-    }
-}
-
-impl Reply for PeerResponse {
-    fn with_fault(&self, fault: Fault) -> Self {
-        match self {
-            Self::Hello(_) => Self::Hello(Err(fault)),
-            Self::Raft(_) => Self::Raft(Err(fault)),
-            Self::Cache(_) => Self::Cache(Err(fault)),
-            Self::Ends(_) => Self::Ends(Err(fault)),
-        }
-    }
-}
-
 /// The codec of the connecting side: sends requests, receives replies.
 #[derive(Debug)]
 pub struct ClientCodec<Req, Resp> {
     frame_max: usize,
+    peer_format: Format,
     kinds: PhantomData<fn(Req) -> Resp>,
 }
 
@@ -109,22 +75,23 @@ pub struct ClientCodec<Req, Resp> {
 #[derive(Debug)]
 pub struct ServerCodec<Req, Resp> {
     frame_max: usize,
+    peer_format: Format,
     /// True if the current long message was already reported.
     reported: bool,
     kinds: PhantomData<fn(Req) -> Resp>,
 }
 
 impl<Req, Resp> ClientCodec<Req, Resp> {
-    /// Creates a codec with this maximum frame size.
-    pub const fn new(frame_max: usize) -> Self {
-        Self { frame_max, kinds: PhantomData }
+    /// Creates a codec with this maximum frame size, for a peer that has announced this format.
+    pub const fn new(frame_max: usize, peer_format: Format) -> Self {
+        Self { frame_max, peer_format, kinds: PhantomData }
     }
 }
 
 impl<Req, Resp> ServerCodec<Req, Resp> {
-    /// Creates a codec with this maximum frame size.
-    pub const fn new(frame_max: usize) -> Self {
-        Self { frame_max, reported: false, kinds: PhantomData }
+    /// Creates a codec with this maximum frame size, for a peer that has announced this format.
+    pub const fn new(frame_max: usize, peer_format: Format) -> Self {
+        Self { frame_max, peer_format, reported: false, kinds: PhantomData }
     }
 }
 
@@ -141,12 +108,12 @@ impl<Req: Serialize, Resp> Encoder<ClientMessage<Req>> for ClientCodec<Req, Resp
     }
 }
 
-impl<Req, Resp: DeserializeOwned> Decoder for ClientCodec<Req, Resp> {
+impl<Req, Resp: DeserializeOwned + Reply> Decoder for ClientCodec<Req, Resp> {
     type Item = Inbound<Response<Resp>, ClientMessage<Req>>;
     type Error = io::Error;
     fn decode(&mut self, from: &mut BytesMut) -> io::Result<Option<Self::Item>> {
         let Some(frame) = frame(from, self.frame_max)? else { return Ok(None) };
-        let decoded = body(from, &frame).and_then(whole);
+        let decoded = body(from, &frame).and_then(|bytes| response(bytes, self.peer_format));
         from.advance(HEADER + frame.length);
         decoded.map(|message| Some(Inbound::Message(message)))
     }
@@ -154,8 +121,13 @@ impl<Req, Resp: DeserializeOwned> Decoder for ClientCodec<Req, Resp> {
 
 impl<Req, Resp: Reply> Encoder<Response<Resp>> for ServerCodec<Req, Resp> {
     type Error = io::Error;
-    fn encode(&mut self, item: Response<Resp>, to: &mut BytesMut) -> io::Result<()> {
-        let fault = match put(&item, self.frame_max, to) {
+    fn encode(&mut self, mut item: Response<Resp>, to: &mut BytesMut) -> io::Result<()> {
+        let cause = fault_in(&mut item).and_then(|fault| fault.cause.take());
+        let written = match cause.filter(|_| self.peer_format >= WITH_CAUSES) {
+            Some(cause) => put(&(&item, Trailer { cause: Some(cause) }), self.frame_max, to),
+            None => put(&item, self.frame_max, to),
+        };
+        let fault = match written {
             Ok(()) => return Ok(()),
             Err(PutError::TooLarge(size)) => Fault {
                 effect: Effect::Done,
@@ -248,8 +220,34 @@ fn whole<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
         Ok((_, rest)) => Err(bad(format!("a frame has {} extra bytes", rest.len()))),
-        Err(error) => Err(bad(format!("a frame cannot be decoded: {error}"))),
+        Err(error) => Err(undecodable(&error)),
     }
+}
+
+fn undecodable(error: &postcard::Error) -> io::Error {
+    bad(format!("a frame cannot be decoded: {error}"))
+}
+
+/// Decodes a reply, and gives its error its cause.
+fn response<Resp: DeserializeOwned + Reply>(
+    bytes: &[u8],
+    peer_format: Format,
+) -> io::Result<Response<Resp>> {
+    let (mut response, rest) =
+        postcard::take_from_bytes(bytes).map_err(|error| undecodable(&error))?;
+    let trailer: Trailer = if rest.is_empty() { Trailer::default() } else { whole(rest)? };
+    if let Some(fault) = fault_in(&mut response) {
+        fault.cause = if peer_format < WITH_CAUSES {
+            released_texts::cause_of(&fault.clone().into()).map(Box::new)
+        } else {
+            trailer.cause
+        };
+    }
+    Ok(response)
+}
+
+fn fault_in<Resp: Reply>(response: &mut Response<Resp>) -> Option<&mut Fault> {
+    response.message.as_mut().ok()?.fault_mut()
 }
 
 /// Decodes a request and limits its deadline; for an unknown request, decodes at least its id.

@@ -1,9 +1,12 @@
 use std::time::Duration;
 
+use dsync_core::error::Cause;
 use proptest::prelude::*;
 
 use super::*;
-use crate::api::{AdminRequest, LockReply, NodeRequest, RequestHeader};
+use crate::api::{
+    AdminRequest, Answer, LockReply, NodeAnswer, NodeRequest, NodeResponse, RequestHeader,
+};
 
 type Server = ServerCodec<NodeRequest, NodeResponse>;
 type Client = ClientCodec<NodeRequest, NodeResponse>;
@@ -33,7 +36,7 @@ fn ping() -> Vec<u8> {
 }
 
 fn time_left(bytes: &mut BytesMut) -> Duration {
-    match Server::new(1_024).decode(bytes).unwrap().unwrap() {
+    match Server::new(1_024, Format::LATEST).decode(bytes).unwrap().unwrap() {
         Inbound::Message(ClientMessage::Request(request)) => {
             assert_eq!(request.id, 7);
             request
@@ -61,7 +64,7 @@ fn hostile_deadlines_are_clamped() {
 
 #[test]
 fn a_long_message_is_told_once_before_it_is_whole() {
-    let mut codec = Server::new(FRAME_MAX_CLIENT);
+    let mut codec = Server::new(FRAME_MAX_CLIENT, Format::LATEST);
     let text = postcard::to_stdvec(&(9_u8, "x".repeat(2 * LONG))).unwrap();
     let mut whole = request_bytes(5, 0, &text);
     for _ in 0..2 {
@@ -80,7 +83,7 @@ fn a_long_message_is_told_once_before_it_is_whole() {
 
 #[test]
 fn an_unknown_request_is_answered_and_garbage_is_not() {
-    let mut codec = Server::new(1_024);
+    let mut codec = Server::new(1_024, Format::LATEST);
     for unknown in [&[9_u8, 1, 2, 3][..], &[]] {
         let mut bytes = request_bytes(5, 0, unknown);
         match codec.decode(&mut bytes).unwrap().unwrap() {
@@ -113,27 +116,27 @@ fn an_altered_frame_is_never_decoded() {
     };
     let request = request_bytes(5, 0, &ping());
     let mut reply = BytesMut::new();
-    let answer = Answer {
+    let answer = NodeAnswer {
         served_by: "n1".into(),
         address: "a:1".into(),
         result: Ok(LockReply::Events { items: Vec::new(), next_index: 1, gap: false }),
     };
     let response = Response { request_id: 3, message: Ok(NodeResponse::Lock(answer)) };
-    Server::new(1_000).encode(response, &mut reply).unwrap();
+    Server::new(1_000, Format::LATEST).encode(response, &mut reply).unwrap();
     for bit in LENGTH * 8..request.len() * 8 {
         let mut bytes = request.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        altered(Server::new(1_000).decode(&mut bytes).unwrap_err());
+        altered(Server::new(1_000, Format::LATEST).decode(&mut bytes).unwrap_err());
     }
     for bit in LENGTH * 8..reply.len() * 8 {
         let mut bytes = reply.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        altered(Client::new(1_000).decode(&mut bytes).unwrap_err());
+        altered(Client::new(1_000, Format::LATEST).decode(&mut bytes).unwrap_err());
     }
     // A shorter length gives other bytes; a longer one waits for more of them.
     let mut bytes = request;
     bytes[LENGTH - 1] -= 1;
-    altered(Server::new(1_000).decode(&mut bytes).unwrap_err());
+    altered(Server::new(1_000, Format::LATEST).decode(&mut bytes).unwrap_err());
 }
 
 /// What other programs may rely on.
@@ -144,7 +147,7 @@ fn the_bytes_of_a_frame() {
         message: Err(ServerError::new(io::ErrorKind::Other, String::new())),
     };
     let mut bytes = BytesMut::new();
-    Server::new(100).encode(message, &mut bytes).unwrap();
+    Server::new(100, Format::LATEST).encode(message, &mut bytes).unwrap();
     let body = bytes.split_off(8);
     assert_eq!(bytes[..4], u32::try_from(body.len()).unwrap().to_be_bytes());
     assert_eq!(bytes[4..], crc32c::crc32c(&body).to_be_bytes());
@@ -154,7 +157,7 @@ fn the_bytes_of_a_frame() {
 
 #[test]
 fn frames_have_a_limit_at_its_border() {
-    let mut codec = Server::new(100);
+    let mut codec = Server::new(100, Format::LATEST);
     let mut whole = request_bytes(5, 0, &ping());
     let mut half = whole.split_to(10);
     assert!(codec.decode(&mut half).unwrap().is_none());
@@ -171,10 +174,61 @@ fn frames_have_a_limit_at_its_border() {
     assert!(codec.decode(&mut bytes).unwrap().is_none(), "the limit itself is allowed");
 }
 
+/// The frame of an error, for a peer of that format.
+fn error_frame(fault: Fault, peer_format: Format) -> BytesMut {
+    let answer = NodeAnswer { served_by: "n1".into(), address: "a:1".into(), result: Err(fault) };
+    let response = Response { request_id: 3, message: Ok(NodeResponse::Lock(answer)) };
+    let mut bytes = BytesMut::new();
+    Server::new(1_000, peer_format).encode(response, &mut bytes).unwrap();
+    bytes
+}
+
+fn cause_in(mut frame: BytesMut, peer_format: Format) -> Option<Cause> {
+    let decoded = Client::new(1_000, peer_format).decode(&mut frame).unwrap().unwrap();
+    let Inbound::Message(mut response) = decoded else { panic!("{decoded:?}") };
+    fault_in(&mut response).unwrap().cause().cloned()
+}
+
+fn cut_off() -> Cause {
+    Cause::CutOff { node: "n1".into() }
+}
+
+#[test]
+fn a_cause_arrives_whatever_the_message_says() {
+    let frame = error_frame(Fault::unavailable("any words").because(cut_off()), WITH_CAUSES);
+    assert!(frame.ends_with(&[1, 1, 5, 1, 1, 2, b'n', b'1']), "{frame:?}");
+    assert_eq!(cause_in(frame, WITH_CAUSES), Some(cut_off()));
+}
+
+#[test]
+fn only_the_texts_of_released_peers_are_read() {
+    let frame = error_frame(Fault::unavailable(cut_off().to_string()), WITH_CAUSES);
+    assert_eq!(cause_in(frame.clone(), WITH_CAUSES), None);
+    assert_eq!(cause_in(frame, Format(3)), Some(cut_off()));
+}
+
+#[test]
+fn a_released_peer_gets_the_exported_answer_and_nothing_after_it() {
+    let fault = Fault::outage(cut_off());
+    let result = Err::<LockReply, _>(fault.clone().into());
+    let answer = Answer { served_by: "n1".into(), address: "a:1".into(), result };
+    // The id, `Ok`, and the variant `Lock`.
+    let released = framed(&postcard::to_stdvec(&(3_u64, 0_u32, 0_u32, answer)).unwrap());
+    assert_eq!(error_frame(fault, Format(3)), released);
+}
+
+#[test]
+fn a_cause_of_a_later_version_is_skipped() {
+    let mut body = error_frame(Fault::unavailable("any words"), WITH_CAUSES).split_off(HEADER);
+    // Two fields: a cause with the number 100, and one with the tag 2.
+    body.extend_from_slice(&[2, 1, 2, 1, 100, 2, 1, 7]);
+    assert_eq!(cause_in(framed(&body), Format(5)), None);
+}
+
 #[test]
 fn a_reply_that_is_too_large_becomes_a_fault() {
     let answer = |items| {
-        NodeResponse::Lock(Answer {
+        NodeResponse::Lock(NodeAnswer {
             served_by: "n1".into(),
             address: "a:1".into(),
             result: Ok(LockReply::Events { items, next_index: 1, gap: false }),
@@ -190,10 +244,10 @@ fn a_reply_that_is_too_large_becomes_a_fault() {
     };
     let mut bytes = BytesMut::from(&b"before"[..]);
     let response = Response { request_id: 3, message: Ok(answer(vec![event; 10])) };
-    Server::new(1_000).encode(response, &mut bytes).unwrap();
+    Server::new(1_000, Format::LATEST).encode(response, &mut bytes).unwrap();
     assert!(bytes.starts_with(b"before"));
     bytes.advance(6);
-    match Client::new(1_000).decode(&mut bytes).unwrap().unwrap() {
+    match Client::new(1_000, Format::LATEST).decode(&mut bytes).unwrap().unwrap() {
         Inbound::Message(Response { request_id: 3, message: Ok(NodeResponse::Lock(answer)) }) => {
             let fault = answer.result.unwrap_err();
             assert_eq!((fault.code, fault.effect), (Code::LimitReached, Effect::Done));
@@ -212,7 +266,9 @@ fn a_request_that_is_too_large_leaves_the_buffer_alone() {
     let message = NodeRequest::Admin { head, request: AdminRequest::Ping };
     let request = tarpc::Request { context: tarpc::context::current(), id: 1, message };
     let mut bytes = BytesMut::from(&b"before"[..]);
-    let error = Client::new(100).encode(ClientMessage::Request(request), &mut bytes).unwrap_err();
+    let error = Client::new(100, Format::LATEST)
+        .encode(ClientMessage::Request(request), &mut bytes)
+        .unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
     assert_eq!(&bytes[..], b"before");
 }
@@ -224,11 +280,11 @@ proptest! {
         seconds in any::<u64>(), nanos in any::<u32>(),
     ) {
         let mut raw = BytesMut::from(&bytes[..]);
-        drop(Server::new(1_024).decode(&mut raw));
-        drop(Client::new(1_024).decode(&mut BytesMut::from(&bytes[..])));
-        drop(Server::new(1_024).decode(&mut request_bytes(seconds, nanos, &bytes)));
-        drop(Server::new(1_024).decode(&mut framed(&bytes)));
-        drop(Client::new(1_024).decode(&mut framed(&bytes)));
+        drop(Server::new(1_024, Format::LATEST).decode(&mut raw));
+        drop(Client::new(1_024, Format::LATEST).decode(&mut BytesMut::from(&bytes[..])));
+        drop(Server::new(1_024, Format::LATEST).decode(&mut request_bytes(seconds, nanos, &bytes)));
+        drop(Server::new(1_024, Format::LATEST).decode(&mut framed(&bytes)));
+        drop(Client::new(1_024, Format::LATEST).decode(&mut framed(&bytes)));
     }
 
     /// Lengths inside a message that claim up to 2^64-1 bytes.
@@ -238,6 +294,6 @@ proptest! {
         let (before, after) = body.split_at(at.min(body.len() - 1));
         let claim = postcard::to_stdvec(&claim).unwrap();
         let hostile = [before, &claim, after].concat();
-        drop(Server::new(1_024).decode(&mut framed(&hostile)));
+        drop(Server::new(1_024, Format::LATEST).decode(&mut framed(&hostile)));
     }
 }

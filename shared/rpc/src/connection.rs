@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::node::Hello;
 use futures::FutureExt as _;
@@ -20,8 +20,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, NodeClient,
-    QueueReply, QueueRequest, RequestHeader, ServiceRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
+    NodeClient, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use crate::codec::{ClientCodec, FRAME_MAX_CLIENT, FRAME_MAX_PEER};
 use crate::dial::{ConnectError, Greeted, dial, whole_ms};
@@ -212,7 +212,7 @@ impl NodeConnection {
         head: RequestHeader,
         mut request: R,
         limit: Duration,
-    ) -> Result<Answer<R::Reply>, CallError> {
+    ) -> Result<NodeAnswer<R::Reply>, CallError> {
         if request.spec().since > self.format() {
             request = request.for_earlier_version().ok_or_else(|| {
                 CallError::Unreadable(format!(
@@ -239,7 +239,7 @@ impl NodeConnection {
         request: LockRequest,
         limit: Duration,
     ) -> Result<Answer<LockReply>, CallError> {
-        self.send(head, request, limit).await
+        self.send(head, request, limit).await.map(Answer::from)
     }
 
     /// Sends an admin request.
@@ -256,7 +256,7 @@ impl NodeConnection {
         request: AdminRequest,
         limit: Duration,
     ) -> Result<Answer<AdminReply>, CallError> {
-        self.send(head, request, limit).await
+        self.send(head, request, limit).await.map(Answer::from)
     }
 
     /// Calls the queue service.
@@ -272,7 +272,7 @@ impl NodeConnection {
         request: QueueRequest,
         limit: Duration,
     ) -> Result<Answer<QueueReply>, CallError> {
-        self.send(head, request, limit).await
+        self.send(head, request, limit).await.map(Answer::from)
     }
 
     /// Calls the cache service.
@@ -288,7 +288,7 @@ impl NodeConnection {
         request: CacheRequest,
         limit: Duration,
     ) -> Result<Answer<CacheReply>, CallError> {
-        self.send(head, request, limit).await
+        self.send(head, request, limit).await.map(Answer::from)
     }
 }
 
@@ -418,8 +418,8 @@ where
         Plane::Peer | Plane::Bulk | Plane::Forward => (FRAME_MAX_PEER, IN_FLIGHT_PEER),
     };
     let turns = PollCount::default();
-    let codec = ClientCodec::new(frame_max);
     let Greeted { stream, leftover, greeting, format } = greeted;
+    let codec = ClientCodec::new(frame_max, format);
     let wire = Transport::new(stream, leftover, codec, StallTimeouts::default(), turns.clone());
     let mut config = Config::default();
     config.max_in_flight_requests = in_flight;

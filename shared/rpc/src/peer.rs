@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};

@@ -140,10 +140,7 @@ impl ClientHello {
         if let Some(auth) = &self.auth {
             field(&mut line, "auth", auth);
         }
-        // Clients do not store records.
-        if self.plane != Plane::Client {
-            format_field(&mut line);
-        }
+        format_field(&mut line);
         finish(line)
     }
 

@@ -11,7 +11,7 @@ fn hail(id: &str) -> ClientHello {
 fn the_lines_as_they_travel() {
     assert_eq!(
         hail("node 1=é%").encode().unwrap(),
-        "DSYNC/1 plane=client id=node%201%3Dé%25 ver=0.1.0\r\n"
+        format!("DSYNC/1 plane=client id=node%201%3Dé%25 ver=0.1.0 format={}\r\n", Format::LATEST)
     );
     let greeting = Greeting {
         id: "n\r\n1".into(),

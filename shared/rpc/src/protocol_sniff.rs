@@ -1,5 +1,7 @@
 //! Detection of other protocols. Pure.
 
+use dsync_core::released_texts::NOT_REDIS;
+
 use crate::preamble::MAGIC;
 
 /// A protocol, detected by its first bytes.
@@ -132,8 +134,11 @@ pub fn answer(protocol: Protocol, node: &str) -> Vec<u8> {
             .into_bytes()
         }
         Protocol::Redis => {
-            format!("-ERR {what}, not Redis; it answers Redis clients only with RESP=true\r\n")
-                .into_bytes()
+            let name = if node.is_empty() { String::new() } else { format!("dsd {node}, ") };
+            format!(
+                "-ERR this is {name}{NOT_REDIS}; it answers Redis clients only with RESP=true\r\n"
+            )
+            .into_bytes()
         }
         // A fatal alert: protocol_version.
         Protocol::Tls => vec![0x15, 0x03, 0x01, 0x00, 0x02, 0x02, 0x46],

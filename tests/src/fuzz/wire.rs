@@ -10,6 +10,7 @@ use dsync::preamble::{ClientHello, LINE_MAX, MAGIC, parse_reply};
 use dsync::protocol_sniff::{
     Protocol, answer, begins_tls, client_protocol, may_be_ours, server_protocol,
 };
+use dsync_core::format::Format;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_util::codec::Decoder;
@@ -80,10 +81,12 @@ pub fn frames(bytes: &[u8]) {
     let Some((first, rest)) = bytes.split_first() else { return };
     let piece = usize::from(first >> 1) * 8 + 1;
     let stream = if first & 1 == 0 { rest.to_vec() } else { framed(rest) };
-    read(&mut ServerCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX), &stream, piece);
-    read(&mut ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX), &stream, piece);
-    read(&mut ServerCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX), &stream, piece);
-    read(&mut ClientCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX), &stream, piece);
+    // The errors of a released peer are read by their texts.
+    let format = if piece % 2 == 0 { Format::FIRST } else { Format::LATEST };
+    read(&mut ServerCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format), &stream, piece);
+    read(&mut ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format), &stream, piece);
+    read(&mut ServerCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format), &stream, piece);
+    read(&mut ClientCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format), &stream, piece);
 }
 
 /// Bodies, each after a byte that is its length, with the right checksums.

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use dsd::server::{Call, NodeHandler};
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader, ServiceRequest,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
+    QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
+use dsync_core::Code;
+use dsync_core::error::Fault;
 use dsync_core::lock::{
     Command, Grant, Holder, LockSpec, Lookup, Mode, Outcome, Request, RequestKey, SessionId, Token,
 };
 use dsync_core::name::Name;
-use dsync_core::{Code, Fault};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -334,7 +335,7 @@ impl Locks {
 }
 
 impl NodeHandler for Locks {
-    async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> Answer<LockReply> {
+    async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> NodeAnswer<LockReply> {
         let result = match request.encoded_for(dsync_core::format::Format::FIRST) {
             // As a node of the first format, which cannot read it.
             LockRequest::Do(Request { command: Command::Take { .. }, .. }) => {
@@ -354,21 +355,21 @@ impl NodeHandler for Locks {
                 Err(Fault::new(Code::InvalidArgument, "not in this test"))
             }
         };
-        Answer { served_by: "node-1".into(), address: String::new(), result }
+        NodeAnswer { served_by: "node-1".into(), address: String::new(), result }
     }
 
-    async fn admin(&self, _: Call, _: RequestHeader, _: AdminRequest) -> Answer<AdminReply> {
+    async fn admin(&self, _: Call, _: RequestHeader, _: AdminRequest) -> NodeAnswer<AdminReply> {
         let result = Ok(AdminReply::Pong);
-        Answer { served_by: "node-1".into(), address: String::new(), result }
+        NodeAnswer { served_by: "node-1".into(), address: String::new(), result }
     }
 
-    async fn queue(&self, _: Call, _: RequestHeader, _: QueueRequest) -> Answer<QueueReply> {
+    async fn queue(&self, _: Call, _: RequestHeader, _: QueueRequest) -> NodeAnswer<QueueReply> {
         let result = Err(Fault::new(Code::InvalidArgument, "not in this test"));
-        Answer { served_by: "node-1".into(), address: String::new(), result }
+        NodeAnswer { served_by: "node-1".into(), address: String::new(), result }
     }
 
-    async fn cache(&self, _: Call, _: RequestHeader, _: CacheRequest) -> Answer<CacheReply> {
+    async fn cache(&self, _: Call, _: RequestHeader, _: CacheRequest) -> NodeAnswer<CacheReply> {
         let result = Err(Fault::new(Code::InvalidArgument, "not in this test"));
-        Answer { served_by: "node-1".into(), address: String::new(), result }
+        NodeAnswer { served_by: "node-1".into(), address: String::new(), result }
     }
 }

@@ -9,6 +9,7 @@ use dsync::api::{NodeRequest, NodeResponse};
 use dsync::codec::{ClientCodec, FRAME_MAX_CLIENT, Inbound};
 use dsync::net::{Net, Stream};
 use dsync::preamble::ClientHello;
+use dsync_core::format::Format;
 use tarpc::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -125,7 +126,8 @@ impl Raw {
     /// # Errors
     /// What the network says; `UnexpectedEof` when the node has closed.
     pub async fn reply(&mut self) -> io::Result<Response<NodeResponse>> {
-        let mut codec = ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX_CLIENT);
+        let mut codec =
+            ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX_CLIENT, Format::LATEST);
         loop {
             if let Some(Inbound::Message(reply)) = codec.decode(&mut self.buffer)? {
                 return Ok(reply);

@@ -7,18 +7,19 @@ use std::time::Duration;
 
 use dsd::server::{Call, Counters, Handlers, Identity, Limits, NodeHandler, PeerHandler, Server};
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
+    QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::net::{Listener, Net, Network, TcpNetwork};
 use dsync::peer::{
     CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
 };
 use dsync::preamble::{ClientHello, Plane};
+use dsync_core::error::Fault;
 use dsync_core::lock::{LockView, Lookup, Outcome, Request, RequestKey, SessionId};
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, Role};
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -92,9 +93,9 @@ impl Service {
         }
     }
 
-    fn answer<T>(&self, result: Result<T, Fault>) -> Answer<T> {
+    fn answer<T>(&self, result: Result<T, Fault>) -> NodeAnswer<T> {
         let (served_by, address) = self.who.lock().clone();
-        Answer { served_by, address, result }
+        NodeAnswer { served_by, address, result }
     }
 
     async fn decide(&self, request: LockRequest) -> Result<LockReply, Fault> {
@@ -144,7 +145,7 @@ impl Service {
 }
 
 impl NodeHandler for Service {
-    async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> Answer<LockReply> {
+    async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> NodeAnswer<LockReply> {
         let mut watch = Watch::new(&self.seen);
         let result = self.decide(request).await;
         watch.ended = true;
@@ -156,17 +157,17 @@ impl NodeHandler for Service {
         call: Call,
         _: RequestHeader,
         request: AdminRequest,
-    ) -> Answer<AdminReply> {
+    ) -> NodeAnswer<AdminReply> {
         let pong = request == AdminRequest::Ping;
         let who = format!("{} on {}", call.caller.id, call.caller.plane);
         self.answer(Ok(if pong { AdminReply::Pong } else { AdminReply::Done(who) }))
     }
 
-    async fn queue(&self, _: Call, _: RequestHeader, _: QueueRequest) -> Answer<QueueReply> {
+    async fn queue(&self, _: Call, _: RequestHeader, _: QueueRequest) -> NodeAnswer<QueueReply> {
         self.answer(Err(Fault::new(Code::InvalidArgument, "not in this test")))
     }
 
-    async fn cache(&self, _: Call, _: RequestHeader, _: CacheRequest) -> Answer<CacheReply> {
+    async fn cache(&self, _: Call, _: RequestHeader, _: CacheRequest) -> NodeAnswer<CacheReply> {
         self.answer(Err(Fault::new(Code::InvalidArgument, "not in this test")))
     }
 
@@ -174,7 +175,7 @@ impl NodeHandler for Service {
         &self,
         _: &RequestHeader,
         request: &CacheRequest,
-    ) -> Option<Answer<CacheReply>> {
+    ) -> Option<NodeAnswer<CacheReply>> {
         let CacheRequest::Get { keys, .. } = request else { return None };
         let key = keys.first()?.as_str();
         assert_ne!(key, "panic", "as asked");

@@ -17,7 +17,6 @@ use dsd::roles::cache::{BackingState, BackingStore, Peers, RaftBacking, noop};
 use dsd::roles::leader::LeaderClient;
 use dsd::roles::proposer::COMMAND_MAX;
 use dsd::telemetry::Metrics;
-use dsync_core::Fault;
 use dsync_core::cache::command::{
     Command, CommandResult, HeartbeatRequest, Query, QueryResult, StoreReply, StoreRequest,
     WritePayload, Writer,
@@ -26,6 +25,7 @@ use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, VALUE_MAX, Va
 use dsync_core::cache::view::{HeartbeatReply, Member, View};
 use dsync_core::config::LimitsConfig;
 use dsync_core::config::Timers;
+use dsync_core::error::Fault;
 use dsync_core::node::{Hello, Role};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 const LIMIT: u64 = 4 * 1024 * 1024;
 
-fn name<T: TryFrom<String, Error = Fault>>(text: &str) -> T {
+fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
     text.to_owned().try_into().unwrap()
 }
 

@@ -13,12 +13,13 @@ use dsync_core::cache::command::{
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, Value};
 use dsync_core::cache::view::{HeartbeatReply, Member, View};
 use dsync_core::config::{Redis as Config, Store};
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::error::Fault;
+use dsync_core::{Code, Effect};
 use dsync_tests::process::{Redis, RedisPlan};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-fn name<T: TryFrom<String, Error = Fault>>(text: &str) -> T {
+fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
     text.to_owned().try_into().unwrap()
 }
 

@@ -313,7 +313,8 @@ async fn a_reply_of_another_service_leaves_the_outcome_unknown() {
             result: Ok(AdminReply::Pong),
         };
         // As tarpc lays out the reply to the first request.
-        let reply = postcard::to_stdvec(&(0_u64, Ok::<_, ()>(NodeResponse::Admin(pong)))).unwrap();
+        let reply =
+            postcard::to_stdvec(&(0_u64, Ok::<_, ()>(NodeResponse::Admin(pong.into())))).unwrap();
         for bytes in [GREETING, &frame(&reply)] {
             assert!(socket.read(&mut [0; 512]).await.unwrap() > 0);
             socket.write_all(bytes).await.unwrap();

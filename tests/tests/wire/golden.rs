@@ -470,8 +470,8 @@ fn services() {
     let lines = [
         encoded(&NodeRequest::Lock { head: head(), request: lock }),
         encoded(&NodeRequest::Admin { head: head(), request: admin }),
-        encoded(&NodeResponse::Lock(answer(LockReply::Lock(None)))),
-        encoded(&NodeResponse::Admin(answer(AdminReply::Pong))),
+        encoded(&NodeResponse::Lock(answer(LockReply::Lock(None)).into())),
+        encoded(&NodeResponse::Admin(answer(AdminReply::Pong).into())),
         encoded(&PeerRequest::Hello { from: hello() }),
         encoded(&PeerRequest::Raft { to, call }),
         encoded(&PeerResponse::Hello(Ok(hello()))),

@@ -442,7 +442,7 @@ fn services() {
     let call = PeerRequest::Cache { from, call: CacheCall::Open { epoch: 3, number: 5 } };
     let lines = [
         hex(&postcard::to_stdvec(&request).unwrap()),
-        hex(&postcard::to_stdvec(&NodeResponse::Cache(answer)).unwrap()),
+        hex(&postcard::to_stdvec(&NodeResponse::Cache(answer.into())).unwrap()),
         hex(&postcard::to_stdvec(&call).unwrap()),
         hex(&postcard::to_stdvec(&PeerResponse::Cache(Ok(CacheAnswer::Renewed))).unwrap()),
     ];

@@ -236,7 +236,7 @@ fn requests_and_replies() {
     let answer = Answer { served_by: "n".into(), address: "a:1".into(), result };
     let services = [
         hex(&postcard::to_stdvec(&request).unwrap()),
-        hex(&postcard::to_stdvec(&NodeResponse::Queue(answer)).unwrap()),
+        hex(&postcard::to_stdvec(&NodeResponse::Queue(answer.into())).unwrap()),
     ];
     insta::assert_snapshot!(
         [

@@ -14,6 +14,7 @@
 
 mod backend;
 mod cache;
+mod cause;
 mod cluster;
 mod context;
 mod index;
@@ -42,7 +43,8 @@ use bytes::BytesMut;
 use dsync::net::Stream;
 use dsync::preamble::Refusal;
 use dsync::transport::serve::finish_within;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::error::Fault;
+use dsync_core::{Code, Effect};
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;

@@ -2,7 +2,8 @@
 
 use std::ops::{Deref, DerefMut};
 
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::error::Fault;
+use dsync_core::{Code, Effect};
 use dsync_ops::batch::BatchItem;
 use dsync_ops::documents::ids::hex_id;
 use dsync_ops::{Error, Reason};
@@ -10,6 +11,8 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
+
+use super::cause::CauseDocument;
 
 /// Why a request failed. Boxed, because most succeed.
 #[derive(Debug)]
@@ -55,10 +58,16 @@ impl From<Fault> for Problem {
     }
 }
 
+impl From<dsync_core::Fault> for Problem {
+    fn from(fault: dsync_core::Fault) -> Self {
+        Fault::from(fault).into()
+    }
+}
+
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let error = error.into_details();
-        let mut problem = Self::from(error.fault);
+        let mut problem = Self::from(Fault::join(error.fault, error.cause));
         problem.more = error.fields;
         if let Some(hint) = error.http_hint {
             problem = problem.hint(hint);
@@ -100,6 +109,8 @@ pub(super) struct ProblemDocument<'a> {
     detail: &'a str,
     /// The name of the error, for programs.
     code: &'a str,
+    /// Tells errors with the same code apart; `null` if it is not known.
+    cause: Option<CauseDocument<'a>>,
     /// What the caller can do.
     hint: Option<&'a str>,
     /// The same request may succeed later.
@@ -195,6 +206,7 @@ impl Problem {
             status: self.status.as_u16(),
             detail: &fault.message,
             code: self.code,
+            cause: fault.cause().map(CauseDocument::from),
             hint: fault.hint.as_deref(),
             retryable: fault.retryable,
             outcome,

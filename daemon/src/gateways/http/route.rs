@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use dsync_core::Code;
+use dsync_core::error::Cause;
 use dsync_ops::parameters::Spec;
 use dsync_ops::{Answer as _, Operation, Parameters, Route};
 use futures::future::BoxFuture;
@@ -172,8 +173,8 @@ pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Endpoint, St
         others.push(endpoint.route.method.as_str());
     }
     if others.is_empty() {
-        let shown: String = path.chars().take(100).collect();
-        let problem = Problem::new(Code::NotFound, format!("there is no {shown}"));
+        let cause = Cause::NoRoute { path: path.chars().take(100).collect() };
+        let problem = Problem::from(dsync_ops::Error::of(Code::NotFound, cause));
         // With the code `not_found`, a client would take a wrong path for a missing key.
         return Err(problem.named(StatusCode::NOT_FOUND, "no_route").hint(
             "GET /v1/openapi.json lists all routes; a name follows its verb: /v1/lock/acquire/NAME",

@@ -10,7 +10,7 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync::cache::Selector;
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_ops::Served;
 use tokio::time::Instant;
@@ -171,7 +171,7 @@ impl Confined for CacheRequest {
     fn redact(reply: &mut CacheReply, _: &Limited<'_>) {
         let CacheReply::Done(results) = reply else { return };
         for fault in results.iter_mut().filter_map(|result| result.as_mut().err()) {
-            *fault = redaction::of_fault(fault.clone());
+            *fault = redaction::of_fault(fault.clone().into()).into();
         }
     }
 }

@@ -11,12 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
-    QueueRequest, RequestHeader,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
+    QueueReply, QueueRequest, RequestHeader,
 };
+use dsync_core::error::{Cause, Fault};
 use dsync_core::lock::SessionView;
 use dsync_core::unknown_outcome::UnknownOutcome;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 use dsync_ops::Served;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -24,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::limited::{Confined, Limited};
 use self::scope::NameScope;
-use crate::roles::isolation::is_from_cut_off;
 use crate::server::{Authenticator, NodeAccess};
 
 /// Time limit of a request, not counting its `wait`.
@@ -44,7 +44,7 @@ pub(super) trait Dispatch: Confined {
         node: &dyn NodeAccess,
         until: Instant,
         head: RequestHeader,
-    ) -> BoxFuture<'_, Answer<Self::Reply>>;
+    ) -> BoxFuture<'_, NodeAnswer<Self::Reply>>;
 }
 
 macro_rules! dispatch {
@@ -55,7 +55,7 @@ macro_rules! dispatch {
                 node: &dyn NodeAccess,
                 until: Instant,
                 head: RequestHeader,
-            ) -> BoxFuture<'_, Answer<$reply>> {
+            ) -> BoxFuture<'_, NodeAnswer<$reply>> {
                 node.$method(until, head, self)
             }
         }
@@ -142,7 +142,8 @@ impl Node {
             };
             doubt.add(sent, &fault);
             until = begun + doubt.deadline(until.saturating_duration_since(begun));
-            let again = fault.retryable && fault.effect != Effect::Done && !is_from_cut_off(&fault);
+            let is_cut_off = matches!(fault.cause(), Some(Cause::CutOff { .. }));
+            let again = fault.retryable && fault.effect != Effect::Done && !is_cut_off;
             let is_late = Instant::now() + PAUSE + LAST_ATTEMPT > until;
             if !again || is_late || self.stop.is_cancelled() {
                 if doubt.is_there() && fault.effect == Effect::None {

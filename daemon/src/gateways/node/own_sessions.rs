@@ -5,9 +5,10 @@
 //! it has not opened do not exist.
 
 use dsync::api::{LockReply, LockRequest};
+use dsync_core::Code;
+use dsync_core::error::Fault;
 use dsync_core::lock::{Command, Holder, Lookup, Outcome, Request, RequestKey, SessionId, Token};
 use dsync_core::name::Name;
-use dsync_core::{Code, Fault};
 use dsync_ops::{Error, Served};
 
 use super::limited::{Asked, Limited};
@@ -161,5 +162,5 @@ async fn not_holder(limited: &Limited<'_>, lock: &Name) -> Result<Outcome, Fault
 }
 
 fn unexpected(served_by: &str) -> Fault {
-    Error::unexpected(served_by).into_fault()
+    Error::unexpected(served_by).into()
 }

@@ -4,11 +4,11 @@
 //! Who holds or waits for a lock within the prefixes is no secret. Their other locks are.
 
 use dsync::api::{AdminReply, LockReply};
+use dsync_core::Code;
 use dsync_core::config::Key;
 use dsync_core::doctor::PEERS_IN_FORCE;
+use dsync_core::error::{Cause, Fault};
 use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
-use dsync_core::redis::errors::is_about_redis;
-use dsync_core::{Code, Fault};
 
 use super::limited::Limited;
 
@@ -121,35 +121,53 @@ fn of_problems(problems: &mut Vec<String>) {
     }
 }
 
-/// Redacts an error of the store: it has the address of Redis, and may quote what that said.
+/// Redacts an error. That of an outage may have the address of Redis, and quote what that said, even
+/// if Redis is not its cause. So only the text of a harmless cause is left.
 pub(in crate::gateways) fn of_fault(fault: Fault) -> Fault {
-    let is_of_store = is_about_redis(&fault.message) || fault.message.contains("REDIS_");
-    if !is_of_store || ![Code::Unavailable, Code::Internal].contains(&fault.code) {
+    if !matches!(fault.code, Code::Unavailable | Code::Internal) {
         return fault;
     }
-    let message = format!("the store of this service has a problem; {ASK_WITHOUT_PREFIX}");
-    Fault { message, hint: None, ..fault }
+    let what = match fault.cause() {
+        Some(
+            cause @ (Cause::NoLeader { .. }
+            | Cause::CutOff { .. }
+            | Cause::Stopping
+            | Cause::FormatInDoubt
+            | Cause::RestoreInterrupted
+            | Cause::UnknownParameter { .. }
+            | Cause::NoRoute { .. }),
+        ) => return Fault { message: cause.to_string(), hint: None, ..fault },
+        Some(Cause::Redis(_)) => "the store of this service has a problem",
+        Some(Cause::PartlyInvalidated { .. }) | None => "the request could not be served",
+    };
+    Fault { message: format!("{what}; {ASK_WITHOUT_PREFIX}"), hint: None, cause: None, ..fault }
 }
 
 #[cfg(test)]
 mod tests {
-    use dsync_core::doctor::cause_and_advice;
+    use dsync_core::redis::errors::KnownError;
 
     use super::*;
 
     #[test]
-    fn an_error_of_the_store_loses_its_address_and_gains_advice() {
-        for message in [
-            "Redis at r:1 did not answer",
-            "the server at r:1 does not answer like Redis",
-            "no sentinel knows the master: r:1",
-            "REDIS_HOST r:1 does not resolve",
-        ] {
-            let told = of_fault(Fault::unavailable(message).hint("redis-cli -h r"));
-            let cause = "the store of this service has a problem";
-            assert_eq!(cause_and_advice(&told.message), (cause, Some(ASK_WITHOUT_PREFIX)));
-            assert_eq!(told.hint, None);
+    fn an_outage_loses_the_address_of_redis_whatever_its_words_and_its_cause() {
+        let plain = Fault::unavailable("r:1 is silent").hint("redis-cli -h r");
+        let of_redis = plain.clone().because(KnownError::Silent.at("r:1"));
+        for fault in [plain.clone(), of_redis] {
+            let redacted = of_fault(fault);
+            assert!(redacted.message.ends_with(ASK_WITHOUT_PREFIX), "{redacted}");
+            assert!(!redacted.message.contains("r:1"), "{redacted}");
+            assert_eq!((redacted.hint, redacted.cause), (None, None));
         }
-        assert_eq!(of_fault(Fault::unavailable("no leader")).message, "no leader");
+        assert_eq!(of_fault(plain.because(Cause::Stopping)), Fault::outage(Cause::Stopping));
+    }
+
+    #[test]
+    fn a_name_hides_nothing() {
+        let cut_off = Fault::outage(Cause::CutOff { node: "sentinel-1".to_owned() });
+        let refusal = Fault::new(Code::NotOwner, "the lock \"Redis at r:1\" is held");
+        for fault in [cut_off, refusal] {
+            assert_eq!(of_fault(fault.clone()), fault);
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::resp::batch::Batch;
 use dsync_core::resp::client::{Client, Credentials};
 use dsync_core::resp::info::{self, About};

@@ -4,8 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync_core::Code;
+use dsync_core::error::Fault;
 use dsync_core::raft::disk_space::VoterDiskSpace;
-use dsync_core::{Code, Fault};
 use tokio::time::Instant;
 
 use super::Core;

@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync_core::Code;
 use dsync_core::doctor::{NodeProblem, is_loopback};
+use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId};
 use dsync_core::raft::admission::Admission;
 use dsync_core::raft::change::{MemberList, Pending, Seat, Seats, Step};
 use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::raft::roster::WITH_ROSTER;
-use dsync_core::{Code, Fault};
 use openraft::ChangeMembers;
 use openraft::raft::Precondition;
 use tokio::time::Instant;

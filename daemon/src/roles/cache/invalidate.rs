@@ -7,15 +7,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dsync::api::{
-    Answer, CacheReply, CacheRequest, DELETED_THEN, INVALIDATION_KNOWN, RequestHeader,
-};
+use dsync::api::{CacheReply, CacheRequest, INVALIDATION_KNOWN, NodeAnswer, RequestHeader};
+use dsync_core::Effect;
 use dsync_core::cache::command::{Command, KeyView, PAGE_MAX, Query, Selector};
 use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::op::{Action, Condition, KEY_MAX, Key, Op, Outcome};
 use dsync_core::cache::view::Member;
 use dsync_core::config::Store;
-use dsync_core::{Effect, Fault};
+use dsync_core::error::{Cause, Fault};
 use futures::StreamExt as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -45,9 +44,8 @@ pub(super) struct Invalidation {
 
 /// The error of an invalidation that may have deleted some keys.
 fn unfinished(deleted: &AtomicU64, fault: Fault) -> Fault {
-    let deleted = deleted.load(Ordering::Relaxed);
-    let message = format!("{deleted}{DELETED_THEN}{}", fault.message);
-    Fault { message, effect: Effect::Unknown, ..fault }
+    let cause = Cause::PartlyInvalidated { deleted: deleted.load(Ordering::Relaxed) };
+    Fault { message: format!("{cause}: {fault}"), effect: Effect::Unknown, ..fault }.because(cause)
 }
 
 impl CacheRole {
@@ -58,7 +56,7 @@ impl CacheRole {
         head: &RequestHeader,
         request: &CacheRequest,
         until: Instant,
-    ) -> Option<Answer<CacheReply>> {
+    ) -> Option<NodeAnswer<CacheReply>> {
         let shared = &*self.cache.shared;
         if !matches!(request, CacheRequest::Invalidate { .. }) || head.hops > 0 {
             return None;

@@ -19,7 +19,8 @@ use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::item::Item;
 use dsync_core::cache::line_events::{LineState, WaitError, WritePolicy};
 use dsync_core::cache::op::{Action, Key, Op, Outcome, Value};
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::error::Fault;
+use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
 use super::remote_calls::{Cache, count};
@@ -354,7 +355,7 @@ impl Cache {
             let problem = problem.unwrap_or_else(|| format!("{name} does not answer this node"));
             format!("{why}; this node has no lease: {problem}")
         };
-        Fault::unavailable(text).hint(
+        Fault { cause: self.shared.backing.failure(), ..Fault::unavailable(text) }.hint(
             "`dsctl cache view` shows the cache nodes; reads with --max-stale accept an \
                  older copy",
         )

@@ -6,9 +6,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dsync::api::{GetResult, LoadTurn, Source};
+use dsync_core::Code;
 use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult};
 use dsync_core::cache::op::Key;
-use dsync_core::{Code, Fault};
+use dsync_core::error::Fault;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

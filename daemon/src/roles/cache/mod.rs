@@ -45,14 +45,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use dsync::api::{
-    Answer, CacheReply, CacheRequest, KeyRequest, RequestHeader, ServiceRequest as _,
+    CacheReply, CacheRequest, KeyRequest, NodeAnswer, RequestHeader, ServiceRequest as _,
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
 use dsync_core::cache::membership::Membership;
 use dsync_core::cache::op::Bytes;
 use dsync_core::cache::view::Member;
 use dsync_core::config::CacheConfig;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::error::{Cause, Fault};
+use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -167,6 +168,11 @@ impl CacheRole {
         self.cache.shared.backing.problems().into_iter().chain(own).collect()
     }
 
+    /// Why its Redis cannot be used, or has not executed the last command.
+    pub fn store_failure(&self) -> Option<Box<Cause>> {
+        self.cache.shared.backing.failure()
+    }
+
     /// Whether the node is part of the cache: the backing store answers, and it is in the view.
     pub fn has_lease(&self) -> bool {
         self.cache.now() < self.cache.shared.active.read().until
@@ -239,7 +245,7 @@ impl CacheRole {
         head: &RequestHeader,
         request: CacheRequest,
         within: Duration,
-    ) -> Answer<CacheReply> {
+    ) -> NodeAnswer<CacheReply> {
         if let Some(answer) = self.call_at_once(&request) {
             return answer;
         }
@@ -250,7 +256,7 @@ impl CacheRole {
     }
 
     /// Answers the read of one key, if this node can do so alone.
-    pub fn call_at_once(&self, request: &CacheRequest) -> Option<Answer<CacheReply>> {
+    pub fn call_at_once(&self, request: &CacheRequest) -> Option<NodeAnswer<CacheReply>> {
         let key = if let CacheRequest::Get { keys, .. } = request
             && let [key] = &keys[..]
         {
@@ -270,7 +276,7 @@ impl CacheRole {
         head: &RequestHeader,
         request: CacheRequest,
         within: Duration,
-    ) -> Answer<CacheReply> {
+    ) -> NodeAnswer<CacheReply> {
         let many = matches!(
             request,
             CacheRequest::Invalidate { .. }
@@ -320,7 +326,7 @@ impl CacheRole {
         head: &RequestHeader,
         request: &CacheRequest,
         until: Instant,
-    ) -> Option<Answer<CacheReply>> {
+    ) -> Option<NodeAnswer<CacheReply>> {
         let keys = !matches!(
             request,
             CacheRequest::Key(KeyRequest::Inspect { .. } | KeyRequest::Line { .. })

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
+use dsync_core::Code;
 use dsync_core::cache::view::View;
-use dsync_core::{Code, Fault};
+use dsync_core::error::Fault;
 use tokio::time::Instant;
 
 use super::backing::{BackingStore, RaftBacking};

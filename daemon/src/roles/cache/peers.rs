@@ -8,7 +8,7 @@ use dsync::net::Net;
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, PeerClient};
 use dsync::preamble::Plane;
 use dsync::{CallError, PeerConnection};
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 use dsync_core::vec_map::VecMap;

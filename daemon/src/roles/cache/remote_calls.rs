@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
-use dsync_core::Fault;
 use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest, WritePayload as Put,
     Writer,
@@ -18,6 +17,7 @@ use dsync_core::cache::op::{Key, Op, Outcome, Value};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{Member, partition_of};
 use dsync_core::config::CacheConfig;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
@@ -435,7 +435,7 @@ impl Cache {
                     continue;
                 }
                 Answered::Done(_) => Executed::Not("the cache view has changed".to_owned()),
-                Answered::NotDone(why) => Executed::Not(why),
+                Answered::NotDone(why) => Executed::Not(why.message),
                 Answered::Unknown => Executed::Unknown,
             };
         };

@@ -8,12 +8,12 @@ use dsync::api::{
     ViewMember, ViewReport,
 };
 use dsync::peer::{CacheAnswer, CacheCall};
-use dsync_core::Fault;
 use dsync_core::cache::command::{Query, QueryResult, Size, StoreReply, StoreRequest};
 use dsync_core::cache::line_events::LineState;
 use dsync_core::cache::op::{Key, Tag};
 use dsync_core::cache::store::Policy;
 use dsync_core::cache::view::{Member, partition_of};
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use tokio::time::Instant;
 

@@ -7,14 +7,15 @@ use dsync::api::{
     CacheReply, CacheRequest, Changed, GetResult, KEYS_MAX, KeyRequest, RequestHeader,
     ServiceRequest as _,
 };
+use dsync_core::Code;
 use dsync_core::cache::command::{
     Command, CommandResult, KeyView, PAGE_MAX, Query, QueryResult, Selector,
 };
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
 use dsync_core::cache::op::{Action, Key, Op, check_stored};
+use dsync_core::error::Fault;
 use dsync_core::format::Format;
-use dsync_core::{Code, Fault};
 use futures::StreamExt as _;
 use tokio::time::Instant;
 
@@ -94,7 +95,8 @@ impl CacheRole {
                     // As a whole, it can be repeated at another node.
                     return Err(stopping());
                 }
-                return Ok(CacheReply::Done(made));
+                let made = made.into_iter().map(|one| one.map_err(Into::into));
+                return Ok(CacheReply::Done(made.collect()));
             }
             KeyRequest::Inspect { key } => {
                 return self.inspect(&key, until).await.map(CacheReply::Inspected);

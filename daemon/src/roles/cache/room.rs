@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
+use dsync_core::Code;
 use dsync_core::cache::command::{Query, QueryResult};
 use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::eviction::{
@@ -16,7 +17,7 @@ use dsync_core::cache::eviction::{
 use dsync_core::cache::op::{Key, Op};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
-use dsync_core::{Code, Fault};
+use dsync_core::error::Fault;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};

@@ -8,7 +8,8 @@ use dsync_core::cache::command::{
 };
 use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::pacing::{Attempts, Next};
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::error::Fault;
+use dsync_core::{Code, Effect};
 use dsync_ops::human::millis;
 use tokio::time::Instant;
 
@@ -21,7 +22,7 @@ const FORMING: Duration = Duration::from_secs(5);
 pub(super) enum Answered {
     Done(CommandResult),
     /// It was never sent, or it was refused: nothing was done.
-    NotDone(String),
+    NotDone(Fault),
     /// It may have been executed, or may still be.
     Unknown,
 }
@@ -61,7 +62,7 @@ impl Cache {
             loop {
                 if next == Next::GiveUp || !wanted() {
                     let is_uncertain = attempts.is_uncertain;
-                    let none = Answered::NotDone(fault.message);
+                    let none = Answered::NotDone(fault);
                     return (
                         sent,
                         if is_uncertain { Answered::Unknown } else { none },
@@ -96,7 +97,9 @@ impl Cache {
         let sending = Box::pin(self.command(command, || Instant::now() < until));
         match tokio::time::timeout_at(until, sending).await {
             Ok((_, Answered::Done(done), _)) => Ok(done),
-            Ok((_, Answered::NotDone(why), _)) => Err(self.unavailable(&why)),
+            Ok((_, Answered::NotDone(why), _)) => {
+                Err(Fault { cause: why.cause, ..self.unavailable(&why.message) })
+            }
             Ok((_, Answered::Unknown, _)) | Err(_) => {
                 let late = self.unavailable("the backing store did not answer in time");
                 Err(Fault { effect: Effect::Unknown, ..late })

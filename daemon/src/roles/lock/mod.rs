@@ -10,13 +10,14 @@ mod watchers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::api::{Answer, LockReply, LockRequest, RequestHeader};
+use dsync::api::{LockReply, LockRequest, NodeAnswer, RequestHeader};
 use dsync_core::config::NodeConfig;
+use dsync_core::error::Fault;
 use dsync_core::lock::{
     Batch, Command, Outcome, Request, RequestKey, Settings, WITH_LEVELS, check,
 };
 use dsync_core::logs::NodeEvent;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
 use self::proposer::Change;
@@ -80,11 +81,11 @@ impl LockRole {
         head: &RequestHeader,
         request: LockRequest,
         within: Duration,
-    ) -> Answer<LockReply> {
+    ) -> NodeAnswer<LockReply> {
         if let LockRequest::Do(request) = &request
             && let Err(fault) = check(request)
         {
-            return self.to_leader.forwarder().answer(Err(fault));
+            return self.to_leader.forwarder().answer(Err(fault.into()));
         }
         let until = Instant::now() + within.min(BUDGET);
         self.to_leader.call(&LockCall { role: self, head, request }, until).await
@@ -199,7 +200,7 @@ impl LeaderCall for LockCall<'_> {
         self.role.here(&self.request, until).await
     }
 
-    async fn there(&self, address: &str, until: Instant) -> Result<Answer<LockReply>, Fault> {
+    async fn there(&self, address: &str, until: Instant) -> Result<NodeAnswer<LockReply>, Fault> {
         let forwarder = self.role.to_leader.forwarder();
         forwarder.forward_request(address, self.head, self.request.clone(), until).await
     }

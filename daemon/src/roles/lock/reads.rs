@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::lock::{AdjustAge, GrantStatus, LockMachine, Lookup, RequestKey, Token};
 use dsync_core::name::Name;
 use dsync_core::tunable_limit::TunableLimit;

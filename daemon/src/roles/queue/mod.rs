@@ -12,12 +12,14 @@ mod waiting;
 use std::time::Duration;
 
 use dsync::api::{
-    ACK_WAIT, Answer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader, ServiceRequest as _,
+    ACK_WAIT, NodeAnswer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader,
+    ServiceRequest as _,
 };
+use dsync_core::error::Fault;
 use dsync_core::queue::{Batch, Command, Outcome, check};
 use dsync_core::spec::Spec;
 use dsync_core::unknown_outcome::UnknownOutcome;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -61,7 +63,7 @@ impl QueueRole {
         head: &RequestHeader,
         request: QueueRequest,
         within: Duration,
-    ) -> Answer<QueueReply> {
+    ) -> NodeAnswer<QueueReply> {
         let Some(wait) = wait_of(&request) else {
             return self.ask(head, request, within).await;
         };
@@ -80,7 +82,7 @@ impl QueueRole {
         head: &RequestHeader,
         (request, wait): (QueueRequest, Duration),
         within: Duration,
-    ) -> Answer<QueueReply> {
+    ) -> NodeAnswer<QueueReply> {
         let begun = Instant::now();
         loop {
             let [wait, within] = [wait, within].map(|time| time.saturating_sub(begun.elapsed()));
@@ -98,7 +100,7 @@ impl QueueRole {
         head: &RequestHeader,
         request: QueueRequest,
         within: Duration,
-    ) -> Answer<QueueReply> {
+    ) -> NodeAnswer<QueueReply> {
         let knows_once = match self {
             Self::Raft(queues) => queues.knows_once(),
             Self::Redis(queues) => queues.knows_once(),
@@ -127,7 +129,7 @@ impl QueueRole {
         head: &RequestHeader,
         at_once: QueueRequest,
         within: Duration,
-    ) -> Answer<QueueReply> {
+    ) -> NodeAnswer<QueueReply> {
         let mut answer = self.ask(head, at_once, within.min(LAST_ANSWER)).await;
         if is_empty(&answer) {
             answer.result = Err(stopping());
@@ -147,7 +149,7 @@ impl QueueRole {
 
     /// False if Redis is reachable but accepts no writes. Commands that only remove jobs may still
     /// Why its Redis, which is reachable, accepts no writes.
-    pub fn write_refusal(&self) -> Option<String> {
+    pub fn write_refusal(&self) -> Option<Fault> {
         match self {
             Self::Raft(_) => None,
             Self::Redis(queues) => queues.write_refusal(),
@@ -245,7 +247,7 @@ const fn acknowledges(request: &QueueRequest) -> bool {
 }
 
 /// Whether it is the answer to a pop that found no job.
-fn is_empty(answer: &Answer<QueueReply>) -> bool {
+fn is_empty(answer: &NodeAnswer<QueueReply>) -> bool {
     matches!(
         &answer.result,
         Ok(QueueReply::Outcome { outcome: Outcome::Popped(popped), .. }) if popped.jobs.is_empty()
@@ -260,5 +262,5 @@ fn without_effect(fault: Fault) -> Fault {
 /// The fault for an unsuccessful outcome.
 fn not_done(outcome: Outcome) -> Fault {
     let other = || Fault::new(Code::Internal, "the reply belongs to another command");
-    outcome.into_result().err().unwrap_or_else(other)
+    outcome.into_result().err().map_or_else(other, Fault::from)
 }

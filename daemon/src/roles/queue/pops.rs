@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Outcome, Popped};
 use parking_lot::Mutex;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Outcome, Popped};
 use tokio::time::Instant;

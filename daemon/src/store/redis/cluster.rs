@@ -25,6 +25,8 @@ use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use dsync_core::config::Redis;
+use dsync_core::error::Fault;
+use dsync_core::redis::errors::KnownError;
 
 pub(super) use self::topology::hash_tag;
 use self::topology::{Topology, slot_of, slot_of_command};
@@ -92,7 +94,7 @@ impl Cluster {
     }
 
     /// Describes each master that does not answer.
-    pub(super) fn outages(&self) -> Vec<String> {
+    pub(super) fn outages(&self) -> Vec<Fault> {
         let masters = self.shared.masters.lock();
         let down = masters.iter().filter_map(|(at, master)| Some((at, master.as_ref().err()?)));
         down.map(|(address, why)| outage(address, why)).collect()
@@ -100,7 +102,8 @@ impl Cluster {
 
     /// The error if no master answers.
     pub(super) fn silence(&self) -> RedisError {
-        not_sent(self.outages().into_iter().next().unwrap_or_else(|| "it has no master".to_owned()))
+        let first = self.outages().into_iter().next();
+        first.map_or_else(|| not_sent("it has no master"), not_sent)
     }
 
     /// A master that answers, and a token that is cancelled when it no longer does.
@@ -311,11 +314,12 @@ fn redirection(answer: &Value, asked: &str) -> Option<(bool, u16, String)> {
     Some((is_for_good, slot.parse().ok()?, topology::address(host, port, asked)))
 }
 
-fn outage(address: &str, why: &str) -> String {
-    format!("the master {address} of the Redis Cluster does not answer, and its queues wait: {why}")
+fn outage(address: &str, why: &str) -> Fault {
+    let failure = KnownError::MasterDown.at(address);
+    Fault::unavailable(format!("{failure}, and its queues wait: {why}")).because(failure)
 }
 
 /// The error of a command that no server has seen, like that of a refused connection.
-fn not_sent(why: String) -> RedisError {
+fn not_sent(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> RedisError {
     io::Error::new(io::ErrorKind::ConnectionRefused, why).into()
 }

@@ -3,10 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
-use dsync_core::Fault;
 use dsync_core::config::Redis;
+use dsync_core::error::Fault;
 use dsync_core::format::Format;
+use dsync_core::redis::errors::{KnownError, RedisFailure};
 use dsync_core::redis::formats;
+use dsync_core::released_texts::REDIS_AT;
+use dsync_core::{Code, Effect};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::io::tcp::{TcpSettings, socket2};
 use redis::{
@@ -16,9 +19,10 @@ use redis::{
 
 use super::cluster::Cluster;
 use super::dns::Names;
-use super::fault::{classify, denied, error_message};
+use super::fault::{classify, denied, error_message, unreachable};
 use super::format::{self, StoreState};
 use super::history;
+use super::inspect;
 use super::losses;
 use super::sentinel;
 use super::server::Server;
@@ -36,16 +40,19 @@ pub enum CannotConnect {
     /// A temporary problem.
     NotNow(Fault),
     /// The server may lose data, or contains data of another program.
-    Refused(String),
+    Refused(Fault),
 }
 
 impl fmt::Display for CannotConnect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotNow(fault) => write!(f, "{fault}"),
-            Self::Refused(why) => f.write_str(why),
+            Self::NotNow(fault) | Self::Refused(fault) => fault.fmt(f),
         }
     }
+}
+
+fn refused(failure: RedisFailure, message: String) -> CannotConnect {
+    CannotConnect::Refused(Fault::new(Code::Unavailable, message).because(failure))
 }
 
 /// A single server or a Redis Cluster.
@@ -121,7 +128,7 @@ pub(super) async fn find(redis: &Redis) -> Result<(String, u16), CannotConnect> 
     if redis.sentinels.is_empty() {
         return Ok((redis.host.clone(), redis.port));
     }
-    sentinel::master(redis).await.map_err(|why| CannotConnect::NotNow(Fault::unavailable(why)))
+    sentinel::master(redis).await.map_err(CannotConnect::NotNow)
 }
 
 pub(super) fn settings(redis: &Redis) -> RedisConnectionInfo {
@@ -202,10 +209,13 @@ pub(super) fn options(redis: &Redis, connect: Duration, answer: Duration) -> Asy
 
 /// A node speaks the protocol of Redis, but runs none of the scripts.
 pub(super) fn own_node(address: &str, said: &str) -> CannotConnect {
-    CannotConnect::Refused(format!(
-        "{address} is the port of a dsync node ({said}): set REDIS_HOST and REDIS_PORT to those of a \
+    refused(
+        KnownError::Foreign.at(address),
+        format!(
+            "{address} is the port of a dsync node ({said}): set REDIS_HOST and REDIS_PORT to those of a \
          Redis server, or STORE=raft"
-    ))
+        ),
+    )
 }
 
 /// An error before any request was sent, so it had no effect.
@@ -215,20 +225,13 @@ fn not_now(address: &str, error: &redis::RedisError) -> CannotConnect {
     }
     let mut fault = classify(address, error).fault;
     let foreign = error.kind() == redis::ErrorKind::Parse;
-    if !foreign
-        && fault.code == dsync_core::Code::Unavailable
-        && fault.effect != dsync_core::Effect::None
-    {
-        let said = error_message(error);
-        let whose = if said.contains("certificate") {
-            "; REDIS_TLS_CA must contain the CA that signed its certificate, and the certificate \
-             must be valid for REDIS_HOST"
-        } else {
-            ""
-        };
-        fault = Fault::unavailable(format!("Redis at {address} cannot be reached: {said}{whose}"));
+    if !foreign && fault.code == Code::Unavailable && fault.effect != Effect::None {
+        fault = unreachable(address, error);
+        if fault.redis().is_some_and(|failure| failure.kind == KnownError::Certificate) {
+            fault.message = format!("{fault}; {}", KnownError::Certificate.fix(address));
+        }
     }
-    fault.effect = dsync_core::Effect::None;
+    fault.effect = Effect::None;
     if fault.hint.is_none() {
         fault.hint = Some(
             "is redis-server running there? check REDIS_HOST and REDIS_PORT (under Compose \
@@ -248,7 +251,8 @@ pub(super) async fn connect(
     learned: &[String],
 ) -> Result<CheckedConnection, CannotConnect> {
     if let Some(file) = &redis.tls_ca {
-        crate::security::certificates("REDIS_TLS_CA", file).map_err(CannotConnect::Refused)?;
+        crate::security::certificates("REDIS_TLS_CA", file)
+            .map_err(|why| refused(KnownError::Certificate.at(inspect::name(redis)), why))?;
     }
     let (mut wire, address) = if redis.cluster.is_empty() {
         let (connection, address) = one(redis, ANSWER).await?;
@@ -263,16 +267,14 @@ pub(super) async fn connect(
         return Err(own_node(&address, &what));
     }
     if !server.master {
-        return Err(CannotConnect::NotNow(Fault::unavailable(format!(
-            "Redis at {address} is a replica: it accepts no writes"
-        ))));
+        return Err(CannotConnect::NotNow(Fault::outage(KnownError::Replica.at(address))));
     }
-    let found = server.unsafe_settings();
-    if !found.is_empty() && !redis.allow_unsafe {
-        return Err(CannotConnect::Refused(format!(
-            "Redis at {address} may lose data: {}; or set REDIS_ALLOW_UNSAFE=true",
-            found.join("; ")
-        )));
+    let (kinds, found): (Vec<_>, Vec<_>) = server.unsafe_settings().into_iter().unzip();
+    if let Some(kind) = kinds.last().filter(|_| !redis.allow_unsafe) {
+        let found = found.join("; ");
+        let text =
+            format!("{REDIS_AT}{address} may lose data: {found}; or set REDIS_ALLOW_UNSAFE=true");
+        return Err(refused(kind.at(address), text));
     }
     let identify = async {
         let store = losses::number(&mut wire, known.number, seed | 1).await?;
@@ -280,9 +282,9 @@ pub(super) async fn connect(
     };
     let (store, home, promotion) = identify.await.map_err(|error| not_now(&address, &error))?;
     let store = store.parse().map_err(|_| {
-        CannotConnect::Refused(format!(
-            "dsync:store in Redis at {address} is {store:?}: it was not written by dsync"
-        ))
+        let text =
+            format!("dsync:store in {REDIS_AT}{address} is {store:?}: it was not written by dsync");
+        refused(KnownError::Rejected.at(&address), text)
     })?;
     // The state of another store is irrelevant.
     let before = known.standing.filter(|_| known.number == Some(store));
@@ -382,13 +384,16 @@ fn weakest(servers: Vec<Server>) -> Server {
 }
 
 fn unknown_layout(address: &str, layout: &str) -> CannotConnect {
-    let why = match formats::format_of(layout).map(Format::check) {
-        Some(Err(why)) => format!("Redis at {address}: {why}"),
-        Some(Ok(_)) | None => format!(
-            "the data in Redis at {address} has layout {layout:?}, but this program knows {:?}: \
+    let (kind, why) = match formats::format_of(layout).map(Format::check) {
+        Some(Err(why)) => (KnownError::LaterFormat, format!("{REDIS_AT}{address}: {why}")),
+        Some(Ok(_)) | None => (
+            KnownError::Rejected,
+            format!(
+                "the data in {REDIS_AT}{address} has layout {layout:?}, but this program knows {:?}: \
              it was not written by dsync",
-            formats::layout(Format::LATEST)
+                formats::layout(Format::LATEST)
+            ),
         ),
     };
-    CannotConnect::Refused(why)
+    refused(kind.at(address), why)
 }

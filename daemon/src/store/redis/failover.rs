@@ -9,13 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
+use dsync_core::error::Fault;
+use dsync_core::redis::errors::KnownError;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::sentinel::{self, Event, MasterInfo, SHUT};
+use super::sentinel::{self, Event, MasterInfo, SentinelError};
 use crate::task::spawn;
 
 /// Interval at which a Sentinel is asked how its failover goes.
@@ -37,7 +39,7 @@ pub(super) struct Failovers {
     state: watch::Sender<State>,
     switched: Arc<Notify>,
     /// Why Sentinels that refuse this node cannot be followed, by address.
-    unheard: Arc<Mutex<BTreeMap<String, String>>>,
+    unheard: Arc<Mutex<BTreeMap<String, Fault>>>,
 }
 
 #[derive(Debug, Default)]
@@ -86,7 +88,7 @@ impl Failovers {
     }
 
     /// Describes each Sentinel that refuses this node.
-    pub(super) fn unheard(&self) -> Vec<String> {
+    pub(super) fn unheard(&self) -> Vec<Fault> {
         self.unheard.lock().values().cloned().collect()
     }
 
@@ -141,17 +143,16 @@ impl Failovers {
     }
 
     /// Remembers why a Sentinel refuses this node, or that it does not. One that is down leads no failover.
-    fn note(&self, address: &str, failure: Option<&String>) {
+    fn note(&self, address: &str, failure: Option<&SentinelError>) {
         let mut unheard = self.unheard.lock();
-        let Some(why) = failure.filter(|why| why.ends_with(SHUT)) else {
+        let Some(why) = failure.filter(|why| matches!(why, SentinelError::Refused(_))) else {
             unheard.remove(address);
             return;
         };
-        let text = format!(
-            "cannot follow the Sentinel at {address}, so a failover that it leads can lose 2 s of \
-             writes: {why}"
-        );
-        if unheard.insert(address.to_owned(), text.clone()).is_none() {
+        let failure = KnownError::SentinelRefuses.at(address);
+        let text = format!("{failure}, so a failover that it leads can lose 2 s of writes: {why}");
+        if unheard.insert(address.to_owned(), Fault::unavailable(&text).because(failure)).is_none()
+        {
             tracing::warn!("{text}");
         }
     }

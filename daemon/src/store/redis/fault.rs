@@ -1,7 +1,14 @@
 //! Converts Redis errors and connection errors to faults.
 
-use dsync_core::redis::errors::KnownError;
-use dsync_core::{Code, Effect, Fault};
+use std::error::Error;
+use std::io;
+use std::sync::Arc;
+
+use dsync::net::NameError;
+use dsync_core::error::Fault;
+use dsync_core::redis::errors::{KnownError, RedisFailure, code_of};
+use dsync_core::released_texts::REDIS_AT;
+use dsync_core::{Code, Effect};
 use redis::{ErrorKind, RedisError};
 
 /// The consequences of an error for the request and the connection.
@@ -15,9 +22,10 @@ pub(super) struct ErrorClass {
 }
 
 /// Errors after which the connection leads to the wrong server, or is of no use.
-const BREAKING: [&str; 10] = [
+const BREAKING: [&str; 11] = [
     "READONLY",
     "REPLACED",
+    "ROLLEDBACK",
     "DSYNCFORMAT",
     "MASTERDOWN",
     "CLUSTERDOWN",
@@ -31,93 +39,90 @@ const BREAKING: [&str; 10] = [
 /// Classifies an error of a command that was sent to `server`.
 pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
     if error.kind() == ErrorKind::Io || error.is_io_error() || error.is_timeout() {
-        return of_the_way(server, error);
+        return ErrorClass { fault: of_transport(server, error), broken: true, no_script: false };
     }
-    let code = code(error);
+    let code = code_of(error.code().unwrap_or_default(), error.detail().unwrap_or_default());
     let said = error_message(error);
-    let known = KnownError::of_code(code);
-    let (fault, broken) = match known.or_else(|| is_hidden(&said).then(|| KnownError::of(&said))) {
+    let by_words = KnownError::of_words(&said);
+    let missing = by_words.filter(|kind| *kind == KnownError::MissingCommand);
+    let (fault, broken) = match KnownError::of_code(code).or(missing) {
         Some(known) => {
             // An operator must mend rights, passwords and commands: a retry does not help.
-            let retryable = !matches!(known.check, "DS-REDIS-003" | "DS-REDIS-006");
-            (Fault { retryable, ..worded(server, known, &said) }, BREAKING.contains(&code))
+            let retryable = !matches!(known.check(), "DS-REDIS-003" | "DS-REDIS-006");
+            (
+                Fault { retryable, ..with_fix(known.at(server)).detail(said) },
+                BREAKING.contains(&code),
+            )
         }
         None if error.kind() == ErrorKind::Parse => {
-            let text = format!("the server at {server} does not answer like Redis");
-            let fault = Fault { code: Code::Unavailable, ..Fault::unknown(text) };
-            let fix = KnownError::of(&fault.message).fix(server);
-            (fault.hint(fix), true)
+            (Fault { effect: Effect::Unknown, ..with_fix(KnownError::Foreign.at(server)) }, true)
         }
         None if error.kind() == ErrorKind::AuthenticationFailed => (denied(server, &said), true),
         None => {
-            let text = format!("Redis at {server} rejected a command of this node: {said}");
-            (Fault { effect: Effect::Unknown, ..Fault::new(Code::Internal, text) }, false)
+            let text = format!("{} of this node: {said}", KnownError::Rejected.at(server));
+            let fault = Fault { effect: Effect::Unknown, ..Fault::new(Code::Internal, text) };
+            (fault.because(by_words.unwrap_or(KnownError::Rejected).at(server)), false)
         }
     };
     ErrorClass { fault, broken, no_script: code == "NOSCRIPT" }
 }
 
-/// True if a command is not available there, directly or in a script.
-fn is_hidden(said: &str) -> bool {
-    let said = said.to_ascii_lowercase();
-    said.contains("unknown command") || said.contains("unknown redis command")
+fn of_transport(server: &str, error: &RedisError) -> Fault {
+    if error.is_connection_refusal() {
+        return unreachable(server, error);
+    }
+    // The reply is missing, so the request may have been executed.
+    let fault = unavailable(transport_kind(error).at(server), "did not answer");
+    Fault { effect: Effect::Unknown, ..fault.detail(error_message(error)) }
 }
 
-/// Error messages of commands in scripts, with the error code that the command alone would have.
-const IN_SCRIPTS: [(&str, &str); 4] = [
-    ("ACL failure in script", "NOPERM"),
-    ("executing the script can't", "NOPERM"),
-    ("non local key in a cluster", "MOVED"),
-    ("Script attempted to access keys that do not hash to the same slot", "TRYAGAIN"),
-];
-
-/// The code of an error. Before Redis 7, the code of a command in a script is inside the text: `ERR
-/// Error running script (…): @user_script:7: -OOM command not allowed …`.
-fn code(error: &RedisError) -> &str {
-    let outer = error.code().unwrap_or_default();
-    let known = IN_SCRIPTS
-        .iter()
-        .find(|(words, _)| error.detail().is_some_and(|said| said.contains(words)));
-    if let (Some((_, code)), "ERR") = (known, outer) {
-        return code;
-    }
-    let inner = || error.detail()?.split_once(": -")?.1.split_whitespace().next();
-    match inner() {
-        Some(inner) if outer == "ERR" && inner.bytes().all(|b| b.is_ascii_uppercase()) => inner,
-        _ => outer,
-    }
+/// No request was sent, because there is no connection.
+pub(super) fn unreachable(server: &str, error: &RedisError) -> Fault {
+    unavailable(transport_kind(error).at(server), "cannot be reached").detail(error_message(error))
 }
 
-/// The reply is missing, so the request may have been executed.
-fn of_the_way(server: &str, error: &RedisError) -> ErrorClass {
-    let fault = if error.is_connection_refusal() {
-        unavailable(server, "cannot be reached", &error_message(error))
+fn transport_kind(error: &RedisError) -> KnownError {
+    let inner = own_error(error);
+    if let Some(failure) = inner.and_then(|inner| inner.downcast_ref::<Fault>()?.redis()) {
+        failure.kind
+    } else if error.is_connection_refusal()
+        || inner.is_some_and(<dyn Error + Send + Sync>::is::<NameError>)
+    {
+        KnownError::Unreachable
     } else {
-        Fault { code: Code::Unavailable, ..Fault::unknown(lost(server, &error_message(error))) }
-    };
-    ErrorClass { fault, broken: true, no_script: false }
+        KnownError::of_words(&error_message(error)).unwrap_or(KnownError::Silent)
+    }
 }
 
-fn lost(server: &str, why: &str) -> String {
-    format!("Redis at {server} did not answer: {why}")
+/// The error that this program has passed through the client library, in an I/O error.
+fn own_error(error: &RedisError) -> Option<&(dyn Error + Send + Sync + 'static)> {
+    let source = error.source()?.downcast_ref::<Arc<dyn Error + Send + Sync>>()?;
+    source.downcast_ref::<io::Error>()?.get_ref()
 }
 
-fn unavailable(server: &str, what: &str, said: &str) -> Fault {
-    Fault::unavailable(format!("Redis at {server} {what}: {said}"))
+/// A temporary error of Redis, which `what` describes better than its kind does.
+pub(super) fn unavailable(failure: RedisFailure, what: &str) -> Fault {
+    Fault::unavailable(format!("{REDIS_AT}{} {what}", failure.server)).because(failure)
 }
 
-fn worded(server: &str, known: KnownError, said: &str) -> Fault {
-    unavailable(server, known.what, said).hint(known.fix(server))
+fn with_fix(failure: RedisFailure) -> Fault {
+    let fix = failure.kind.fix(&failure.server);
+    Fault::outage(failure).hint(fix)
 }
 
 /// The memory of Redis is full.
 pub(super) fn out_of_memory(server: &str, said: &str) -> Fault {
-    worded(server, KnownError::of("OOM"), said)
+    with_fix(KnownError::OutOfMemory.at(server)).detail(said)
 }
 
 /// A retry does not help: an operator must fix this.
 pub(super) fn denied(server: &str, said: &str) -> Fault {
-    Fault { retryable: false, ..worded(server, KnownError::of("NOAUTH"), said) }
+    Fault { retryable: false, ..with_fix(KnownError::Unauthenticated.at(server)).detail(said) }
+}
+
+/// The server is no longer the process that this node has checked.
+pub(super) fn restarted(server: &str) -> Fault {
+    unavailable(KnownError::Silent.at(server), "was restarted, or is a different server")
 }
 
 /// The message of Redis, or of the system.
@@ -131,6 +136,16 @@ pub(super) fn error_message(error: &RedisError) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_of_ours_keeps_its_kind_through_the_client_library() {
+        let kind = |error: io::Error| classify("r:1", &error.into()).fault.redis().unwrap().kind;
+        let refused = io::ErrorKind::ConnectionRefused;
+        let outage = Fault::unavailable("any words").because(KnownError::MasterDown.at("r:2"));
+        assert_eq!(kind(io::Error::new(refused, outage)), KnownError::MasterDown);
+        assert_eq!(kind(refused.into()), KnownError::Unreachable);
+        assert_eq!(kind(io::ErrorKind::TimedOut.into()), KnownError::Silent);
+    }
 
     #[test]
     fn an_error_in_a_script_is_known_from_every_version() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync_core::config::Redis;
 use dsync_core::doctor::{RedisClass, RedisObservation, UNSYNCED};
-use dsync_core::resp::info::{CLOSED, NOT_REDIS};
+use dsync_core::released_texts::is_refusal_by_node;
 use dsync_core::vec_map::VecMap;
 use futures::future::select_ok;
 use redis::RedisError;
@@ -53,7 +53,7 @@ pub async fn inspect(
     }
 }
 
-fn name(redis: &Redis) -> String {
+pub(super) fn name(redis: &Redis) -> String {
     if !redis.cluster.is_empty() {
         // Nodes may list the servers of one cluster in any order.
         let mut servers = redis.cluster.clone();
@@ -166,7 +166,7 @@ pub(super) async fn dsync_node(redis: &Redis) -> Option<(String, String)> {
             first.map_or_else(|| Some((redis.host.clone(), redis.port)), |it| split(it))?;
         let said =
             exchange(connect(redis, &host, port).await.ok()?, b"INFO server\r\n").await.ok()?;
-        let refusal = said.contains(NOT_REDIS) || said.contains(CLOSED);
+        let refusal = is_refusal_by_node(&said);
         let refusal = refusal.then(|| said.trim_start_matches("-ERR").trim().to_owned());
         Some((format!("{host}:{port}"), refusal.or_else(|| Server::read(&said, &[]).as_dsync())?))
     };
@@ -199,9 +199,7 @@ async fn greet(to: TcpStream) -> Result<(), InspectError> {
         // answers PING like this.
         "+PONG" | "-NOAUTH" | "-NOPERM" | "-MISCONF" => Ok(()),
         "" => Err((RedisClass::Foreign, "it closed the connection without an answer".to_owned())),
-        _ if first.contains(NOT_REDIS) || first.contains(CLOSED) => {
-            Err((RedisClass::Foreign, first))
-        }
+        _ if is_refusal_by_node(&first) => Err((RedisClass::Foreign, first)),
         _ if first.starts_with(['-', '+']) => Err((RedisClass::Other, first)),
         _ => Err((RedisClass::Foreign, format!("it answers {first:?}"))),
     }

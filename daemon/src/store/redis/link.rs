@@ -5,13 +5,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use dsync_core::Effect;
 use dsync_core::config::Redis;
+use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, data_id};
+use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::formats::Announcement;
 use dsync_core::redis::{Call, Reply};
-use dsync_core::{Code, Fault};
+use dsync_core::released_texts::REDIS_AT;
 use parking_lot::Mutex;
 use redis::{Cmd, RedisError, Value};
 use tokio::sync::{Notify, watch};
@@ -20,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::connect::{self, CannotConnect, CheckedConnection, LastKnownStore, RedisConnection};
 use super::failover::Failovers;
-use super::fault::{ErrorClass, classify, out_of_memory};
+use super::fault::{ErrorClass, classify, out_of_memory, restarted, unavailable};
 use super::inspect;
 use super::reply::reply;
 use super::script::Script;
@@ -65,7 +68,7 @@ struct Shared {
     me: Mutex<Option<Announcement>>,
     last_used: Option<LastUsed>,
     /// Runs of servers that have lost their data, with a description.
-    losses: Mutex<BTreeMap<String, String>>,
+    losses: Mutex<BTreeMap<String, Fault>>,
     stop: CancellationToken,
 }
 
@@ -138,8 +141,9 @@ impl RedisLink {
         if let Err(refused @ CannotConnect::Refused(_)) = first {
             return Err(refused);
         }
-        let state = watch::Sender::new(State::Down(CannotConnect::NotNow(Fault::unavailable(
-            "Redis has not been reached yet",
+        let state = watch::Sender::new(State::Down(CannotConnect::NotNow(unavailable(
+            KnownError::Silent.at(inspect::name(&redis)),
+            "has not been reached yet",
         ))));
         let shared = Shared {
             failovers: Failovers::follow(&redis, &stop),
@@ -163,14 +167,30 @@ impl RedisLink {
     fn up(&self) -> Result<Arc<Up>, Fault> {
         match &*self.shared.state.borrow() {
             State::Up(up) => Ok(Arc::clone(up)),
-            State::Down(CannotConnect::NotNow(fault)) => Err(fault.clone()),
-            State::Down(CannotConnect::Refused(why)) => Err(Fault::new(Code::Unavailable, why)),
+            State::Down(CannotConnect::NotNow(fault) | CannotConnect::Refused(fault)) => {
+                Err(fault.clone())
+            }
         }
     }
 
     /// Why Redis cannot be used, if it cannot.
-    pub fn problem(&self) -> Option<String> {
-        self.up().err().map(|fault| fault.to_string())
+    pub fn problem(&self) -> Option<Fault> {
+        self.up().err()
+    }
+
+    /// The settings of the server that may lose data, while it is connected.
+    pub fn unsafe_settings(&self) -> Vec<Fault> {
+        let Ok(up) = self.up() else { return Vec::new() };
+        let found = up.server.lock().unsafe_settings().into_iter();
+        found
+            .map(|(kind, text)| Fault::unavailable(text).because(kind.at(&up.met.address)))
+            .collect()
+    }
+
+    /// Gives an error that concerns this Redis its cause.
+    pub fn blame(&self, kind: KnownError, fault: Fault) -> Fault {
+        let address = self.up().map(|up| up.met.address.clone());
+        fault.because(kind.at(address.unwrap_or_else(|_| inspect::name(self.redis()))))
     }
 
     /// Information about the server, while it is connected.
@@ -258,7 +278,7 @@ impl RedisLink {
     /// The server for error messages: the current address, or the configured one.
     pub fn name(&self) -> String {
         match self.up() {
-            Ok(up) => format!("Redis at {}", up.met.address),
+            Ok(up) => format!("{REDIS_AT}{}", up.met.address),
             Err(_) => self.shared.redis.in_words(),
         }
     }
@@ -308,9 +328,7 @@ impl RedisLink {
         let CheckedConnection { home, promotion, .. } = &up.met;
         let run = self.run_of(&up.met);
         if self.is_cluster() || home.is_empty() || wanted.is_some_and(|wanted| wanted != run) {
-            let address = &up.met.address;
-            let text = format!("Redis at {address} was restarted, or is a different server");
-            return Err(Fault::unavailable(text));
+            return Err(restarted(&up.met.address));
         }
         let mut connection = up.met.wire.clone();
         let mut command = script.call(&call.keys, &call.args);
@@ -357,7 +375,7 @@ impl RedisLink {
         let (up, _) = way;
         let is_deposed = || self.shared.failovers.begun() != up.failovers;
         if is_deposed() {
-            return Err(Fault::unavailable(sentinel::replacing(&up.met.address)));
+            return Err(sentinel::replacing(&up.met.address));
         }
         let answer = match self.send(way, connection, command).await {
             Err((_, true)) => {
@@ -368,8 +386,7 @@ impl RedisLink {
         };
         let value = answer.map_err(|(fault, _)| fault)?;
         if is_deposed() && !self.is_replicated(way, connection).await {
-            let fault = Fault::unknown(sentinel::replacing(&up.met.address));
-            return Err(Fault { code: Code::Unavailable, ..fault });
+            return Err(Fault { effect: Effect::Unknown, ..sentinel::replacing(&up.met.address) });
         }
         Ok(value)
     }

@@ -5,6 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
+use dsync_core::error::Fault;
+use dsync_core::redis::errors::KnownError;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use redis::aio::MultiplexedConnection;
@@ -18,8 +20,18 @@ use crate::task::join_few;
 const SENTINEL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Ends the error of a Sentinel that answers, but refuses this node.
-pub(super) const SHUT: &str = "; a sentinel must have no password, or the same one as Redis \
+const SHUT: &str = "; a sentinel must have no password, or the same one as Redis \
     (REDIS_PASSWORD), and permit what \"Failovers of Redis\" in docs/operations.md lists";
+
+/// Why a Sentinel has not answered a question.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SentinelError {
+    /// It answers, but refuses this node.
+    #[error("{0}{SHUT}")]
+    Refused(String),
+    #[error("{0}")]
+    Other(String),
+}
 
 /// What a Sentinel knows about the master.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,13 +90,13 @@ impl Event {
 }
 
 /// Why the master at that address gets no writes.
-pub(super) fn replacing(address: &str) -> String {
-    format!("Sentinel is replacing the master at {address}: writes wait for the new one")
+pub(super) fn replacing(address: &str) -> Fault {
+    Fault::outage(KnownError::Failover.at(address)).detail("writes wait for the new one")
 }
 
 /// The address of the master. One Sentinel is not enough: if it is cut off from the others, or has
 /// the wrong password of the servers, it still names the master of before the last failover.
-pub(super) async fn master(redis: &Redis) -> Result<(String, u16), String> {
+pub(super) async fn master(redis: &Redis) -> Result<(String, u16), Fault> {
     let answers = redis.sentinels.iter().map(|sentinel| async move {
         ask(sentinel, redis).await.map_err(|why| format!("{sentinel}: {why}"))
     });
@@ -99,7 +111,7 @@ pub(super) async fn master(redis: &Redis) -> Result<(String, u16), String> {
         return Err(replacing(&format!("{host}:{port}")));
     }
     latest(known).ok_or_else(|| {
-        format!("no sentinel knows the master {:?}: {}", redis.sentinel_master, failures.join("; "))
+        Fault::outage(KnownError::NoMaster.at(&redis.sentinel_master)).detail(failures.join("; "))
     })
 }
 
@@ -111,9 +123,9 @@ fn latest(known: Vec<MasterInfo>) -> Option<(String, u16)> {
 }
 
 /// What the Sentinel at that address knows about the master.
-pub(super) async fn ask(sentinel: &str, redis: &Redis) -> Result<MasterInfo, String> {
+pub(super) async fn ask(sentinel: &str, redis: &Redis) -> Result<MasterInfo, SentinelError> {
     let found = logged_in(sentinel, redis, ask_as).await?;
-    found.ok_or_else(|| "it does not know a master of that name".to_owned())
+    found.ok_or_else(|| SentinelError::Other("it does not know a master of that name".to_owned()))
 }
 
 /// The addresses of the Sentinels that the configured ones know; `None`: none of them has answered.
@@ -133,7 +145,7 @@ pub(super) async fn others(redis: &Redis) -> Option<BTreeSet<String>> {
 pub(super) async fn events(
     sentinel: &str,
     redis: &Redis,
-) -> Result<BoxStream<'static, Event>, String> {
+) -> Result<BoxStream<'static, Event>, SentinelError> {
     let subscribe = async |(host, port), redis: Redis| {
         let subscribed = async {
             let mut pubsub = connect::open(&redis, host, port)?.get_async_pubsub().await?;
@@ -158,8 +170,9 @@ async fn logged_in<T, F: Future<Output = RedisResult<T>>>(
     sentinel: &str,
     redis: &Redis,
     attempt: impl Fn((String, u16), Redis) -> F,
-) -> Result<T, String> {
-    let place = split(sentinel).ok_or("it is not HOST:PORT")?;
+) -> Result<T, SentinelError> {
+    let place =
+        split(sentinel).ok_or_else(|| SentinelError::Other("it is not HOST:PORT".to_owned()))?;
     // Sentinels have no databases.
     let of_servers = Redis { db: 0, ..redis.clone() };
     let by_password = Redis { username: None, ..of_servers.clone() };
@@ -173,8 +186,8 @@ async fn logged_in<T, F: Future<Output = RedisResult<T>>>(
         found = attempt(place.clone(), caller).await;
     }
     found.map_err(|error| {
-        let more = if is_shut(&error) { SHUT } else { "" };
-        format!("{}{more}", error_message(&error))
+        let said = error_message(&error);
+        if is_shut(&error) { SentinelError::Refused(said) } else { SentinelError::Other(said) }
     })
 }
 

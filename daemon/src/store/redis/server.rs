@@ -1,7 +1,8 @@
 //! Information about a Redis server, and whether it is safe for data.
 
 use dsync_core::doctor::VALKEY;
-use dsync_core::resp::info::NOT_REDIS;
+use dsync_core::redis::errors::KnownError;
+use dsync_core::released_texts::{NOT_REDIS, REDIS_EVICTS, REDIS_TOO_OLD};
 use dsync_core::vec_map::VecMap;
 use std::collections::BTreeMap;
 
@@ -157,25 +158,27 @@ impl Server {
     }
 
     /// Settings that may lose data, each with a fix.
-    pub fn unsafe_settings(&self) -> Vec<String> {
+    pub fn unsafe_settings(&self) -> Vec<(KnownError, String)> {
         let mut found = Vec::new();
         if self.version < OLDEST {
             let (major, minor, patch) = self.version;
-            found.push(format!("its version is {major}.{minor}.{patch}: dsync needs 6.2 or later"));
+            let text = format!("its version is {major}.{minor}.{patch}: {REDIS_TOO_OLD} or later");
+            found.push((KnownError::TooOld, text));
         }
         if !matches!(self.eviction.as_str(), "noeviction" | "") {
-            found.push(format!(
-                "maxmemory-policy is {}: it would evict data when its memory is full; CONFIG SET \
+            let text = format!(
+                "{REDIS_EVICTS} {}: it would evict data when its memory is full; CONFIG SET \
                  maxmemory-policy noeviction",
                 self.eviction
-            ));
+            );
+            found.push((KnownError::Evicts, text));
         }
         found
     }
 
     /// All problematic settings, including those that are not refused.
     pub fn warnings(&self) -> Vec<String> {
-        let mut found = self.unsafe_settings();
+        let mut found: Vec<_> = self.unsafe_settings().into_iter().map(|(_, text)| text).collect();
         if !self.aof {
             found.push(
                 "it has no append-only file: if it is killed, everything since its last snapshot \
@@ -316,7 +319,7 @@ mod tests {
         let info = "redis_version:5.0.3\nrole:slave\nmaxmemory_policy:allkeys-lru\naof_enabled:0\n";
         let server = Server::read(info, &config("always", "no"));
         assert!(!server.master && server.flush == Flush::Soon);
-        let found = server.unsafe_settings().join("; ");
+        let found = server.unsafe_settings().into_iter().map(|(_, text)| text).collect::<String>();
         assert!(found.contains("5.0.3") && found.contains("allkeys-lru"), "{found}");
         assert!(!found.contains("append-only"), "a warning, no reason to refuse");
         let server = Server::read(info, &[]);

@@ -3,7 +3,8 @@
 //! Commands share their connection with the heartbeats. If they or their copies fill it, the node loses its lease; and
 //! if each copy gets the same time as the one before, none is ever answered in time again.
 
-use crate::{Effect, Fault};
+use crate::Effect;
+use crate::error::Fault;
 
 /// Time for the first answer.
 const ANSWER_MS: u64 = 1_000;

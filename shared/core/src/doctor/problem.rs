@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::node::Role;
-use crate::redis::errors::{KnownError, is_about_redis};
+use crate::redis::errors::{KnownError, RedisFailure};
+use crate::released_texts::redis_failure;
 
 /// The check of a node that does not serve for a reason that has no check of its own.
 pub const NOT_SERVING: &str = "DS-NET-014";
@@ -72,14 +73,17 @@ impl NodeProblem {
         if message.contains("unique NODE_ID") {
             return Self::failure("DS-NET-006", message, "").about(About::Group);
         }
-        if !is_about_redis(message) {
-            return Self::waiting(message);
-        }
-        let known = KnownError::of(message);
-        let server = message.split_once("Redis at ").and_then(|(_, rest)| rest.split(' ').next());
-        let problem = Self::failure(known.check, message, known.fix(server.unwrap_or_default()));
+        redis_failure(message)
+            .map_or_else(|| Self::waiting(message), |failure| Self::of_redis(&failure, message))
+    }
+
+    /// An error of Redis, with the message of the part that has met it.
+    #[doc(hidden)]
+    pub fn of_redis(failure: &RedisFailure, message: &str) -> Self {
+        let RedisFailure { kind, server } = failure;
+        let problem = Self::failure(kind.check(), message, kind.fix(server));
         // Without one of its Sentinels the node still serves.
-        Self { is_failure: known.check != "DS-REDIS-017", ..problem.about(About::Store) }
+        Self { is_failure: *kind != KnownError::SentinelRefuses, ..problem.about(About::Store) }
     }
 }
 

@@ -6,6 +6,7 @@ use super::problem::About;
 use super::settings::Settings;
 use super::{Check, Status, Subject, list, merge, off, reported};
 use crate::redis::errors::{KnownError, PERSIST, redis_cli};
+use crate::released_texts::redis_failure;
 
 /// Clock differences above this are reported.
 const SKEW_MS: u64 = 1_000;
@@ -133,21 +134,22 @@ fn unreached(node: &NodeObservation, redis: &RedisObservation) -> Check {
         let check = Check::fail("DS-REDIS-002", text).because(said);
         return check.fix("REDIS_HOST=redis, the name of the service");
     }
-    let sign = match redis.class {
-        RedisClass::Dns => "does not resolve",
-        RedisClass::Refused => "connection refused",
-        RedisClass::Foreign => "does not answer like Redis",
-        RedisClass::Auth => "NOAUTH",
-        RedisClass::Protected => "DENIED",
-        RedisClass::Denied => "NOPERM",
-        RedisClass::Loading => "LOADING",
-        RedisClass::Timeout | RedisClass::Other | RedisClass::Ok => detail,
+    let known = match redis.class {
+        RedisClass::Dns | RedisClass::Refused => KnownError::Unreachable,
+        RedisClass::Foreign => KnownError::Foreign,
+        RedisClass::Auth => KnownError::Unauthenticated,
+        RedisClass::Protected => KnownError::ProtectedMode,
+        RedisClass::Denied => KnownError::Forbidden,
+        RedisClass::Loading => KnownError::Loading,
+        RedisClass::Timeout | RedisClass::Other | RedisClass::Ok => {
+            redis_failure(detail).map_or_else(|| KnownError::of(detail), |failure| failure.kind)
+        }
     };
-    refused(at, KnownError::of(sign), detail).because(said)
+    refused(at, known, detail).because(said)
 }
 
 fn refused(at: &str, known: KnownError, said: &str) -> Check {
-    Check::fail(known.check, format!("Redis at {at} {}: {said}", known.what)).fix(known.fix(at))
+    Check::fail(known.check(), format!("Redis at {at} {}: {said}", known.what())).fix(known.fix(at))
 }
 
 fn of_server(node: &NodeObservation, redis: &RedisObservation) -> Vec<Check> {
@@ -208,7 +210,7 @@ fn disk(redis: &RedisObservation) -> RedisFinding {
         "DS-REDIS-009",
         format!("the Redis at {} cannot write to its disk", redis.address),
     )
-    .fix(KnownError::of("MISCONF").fix(&redis.address));
+    .fix(KnownError::DiskFull.fix(&redis.address));
     Some((check, why))
 }
 

@@ -263,7 +263,7 @@ impl Queue {
         // A part of the state, as the next reason is: nodes of two versions must write the same.
         let who = job.consumer.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
         let error = match job.exceeded_limit(until) {
-            Some(limit) => format!("the time limit of {limit} ms was exceeded"),
+            Some(limit) => crate::released_texts::time_limit_exceeded(limit),
             None => format!("the lease{who} ran out"),
         };
         self.failed(step, no, &error, 0);

@@ -8,11 +8,6 @@ use crate::cache::eviction::{Policy, Usage};
 
 /// Libraries choose their commands by it: from 7.0 on `EXPIRE … NX`, and from 7.4 on `CLIENT TRACKING`.
 pub const REDIS_VERSION: &str = "7.2.4";
-/// Part of what a node with `RESP=false` says to a Redis client.
-pub const NOT_REDIS: &str = "a dsync node, not Redis";
-/// What a node with a secret says to a client without TLS.
-pub const CLOSED: &str =
-    "this cluster is closed: connect by TLS (rediss://), with a token as password";
 
 /// A node.
 #[derive(Debug, Clone, Copy)]

@@ -202,6 +202,12 @@ pub enum Failure {
     Refused(String),
 }
 
+impl From<crate::error::Fault> for Failure {
+    fn from(fault: crate::error::Fault) -> Self {
+        Fault::from(fault).into()
+    }
+}
+
 impl From<Fault> for Failure {
     fn from(fault: Fault) -> Self {
         if fault.effect != Effect::None {

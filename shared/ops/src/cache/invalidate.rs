@@ -1,8 +1,9 @@
 //! `cache invalidate`.
 
 use clap::Args;
-use dsync::api::{CacheReply, CacheRequest, deleted_before};
+use dsync::api::{CacheReply, CacheRequest};
 use dsync::cache::{Selector, Tag};
+use dsync_core::error::Cause;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -67,8 +68,12 @@ impl Operation for Invalidate {
                     Err(error) => error,
                 };
             // Under the same id, a node goes on where it has stopped.
-            match deleted_before(&error.fault) {
-                Some(deleted) if deleted > before && !backend.is_paged() => before = deleted,
+            match error.cause.as_deref() {
+                Some(&Cause::PartlyInvalidated { deleted })
+                    if deleted > before && !backend.is_paged() =>
+                {
+                    before = deleted
+                }
                 Some(_) | None => return Err(error),
             }
             backend.renew_time();

@@ -63,7 +63,6 @@ async fn report(
 /// The node knows the request, but cannot answer it now.
 fn is_outage(fault: &Fault) -> bool {
     matches!(fault.code, Code::Unavailable | Code::Timeout)
-        && !fault.message.contains("earlier version")
 }
 
 /// Adds the problems of the node, because a timeout does not tell what it waits for.

@@ -3,8 +3,9 @@
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync_core::Code;
-use dsync_core::format::{Format, IN_DOUBT};
+use dsync_core::error::Cause;
 use dsync_core::node::Role;
+use dsync_core::released_texts::format_pending_in;
 use serde_json::Value;
 
 use super::formats::{UpgradeReport, upgrades};
@@ -103,8 +104,8 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
     if let Some(mut first) = refused.next() {
         for more in refused {
             first.fault.message = format!("{}; {}", first.fault.message, more.fault.message);
-            if more.fault.hint.as_deref() == Some(IN_DOUBT) {
-                first = first.hint(IN_DOUBT);
+            if more.cause.as_deref() == Some(&Cause::FormatInDoubt) {
+                first = in_doubt(first);
             }
         }
         return Err(first);
@@ -117,10 +118,15 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
 fn pending(replies: &[NodeReply<NodeInfo>]) -> Vec<Pending<'_>> {
     let infos = replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let pending = infos.filter_map(|info| {
-        let format = info.problems.iter().find_map(|problem| Format::pending_in(problem))?;
+        let format = info.problems.iter().find_map(|problem| format_pending_in(problem))?;
         Some(Pending { role: info.role, node: &info.node, format })
     });
     pending.collect()
+}
+
+fn in_doubt(mut error: Error) -> Error {
+    error.cause = Some(Box::new(Cause::FormatInDoubt));
+    error.hint(Cause::FormatInDoubt.to_string())
 }
 
 async fn finish(told: &mut UpgradeReport, backend: &dyn Backend) -> Result<()> {
@@ -133,11 +139,11 @@ async fn finish(told: &mut UpgradeReport, backend: &dyn Backend) -> Result<()> {
     }
     let answer = backend.admin_at(&backend.route_to(&told.by), AdminRequest::FinishUpgrade).await;
     // The last attempt does not tell what earlier ones have left in the log.
-    let in_doubt = |error: Error| {
+    let explain = |error: Error| {
         let is_lost = matches!(error.fault.code, Code::Timeout | Code::Unavailable);
-        if is_lost { error.hint(IN_DOUBT) } else { error }
+        if is_lost { in_doubt(error) } else { error }
     };
-    let Served { reply, by } = answer.map_err(in_doubt)?;
+    let Served { reply, by } = answer.map_err(explain)?;
     let AdminReply::Formats(upgrade) = reply else { return Err(Error::unexpected(&by)) };
     told.upgrade = *upgrade;
     Ok(())

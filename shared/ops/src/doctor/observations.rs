@@ -8,7 +8,7 @@ use dsync_core::doctor::{
     About, Departure, Dial, DialClass, NOT_SERVING, NodeObservation, NodeProblem, RaftObservation,
     SelfReport,
 };
-use dsync_core::format::Format;
+use dsync_core::released_texts::format_pending_in;
 
 /// A dial, if its class is one that is known.
 pub fn dial(report: DialReport) -> Option<Dial> {
@@ -125,7 +125,7 @@ pub fn report_of(info: &NodeInfo) -> SelfReport {
             ms_ago: ago.trim().parse::<u64>().ok()?.saturating_mul(1_000),
         })
     };
-    let texts = info.problems.iter().filter(|text| Format::pending_in(text).is_none());
+    let texts = info.problems.iter().filter(|text| format_pending_in(text).is_none());
     let departures = info.peers.iter().filter_map(departure).collect();
     SelfReport { problems: texts.map(problem).collect(), departures }
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::hash::{Hash as _, Hasher};
 
+use dsync_core::Code;
+use dsync_core::error::Cause;
 use dsync_core::text::utf8;
 use percent_encoding::percent_decode_str;
 use serde_json::value::RawValue;
@@ -67,7 +69,12 @@ impl Given {
             given.add_raw(specs, fields)
         };
         added.map(|()| given).map_err(|mut error| {
-            error.fault.hint = error.fault.hint.take().map(|hint| hint.replace("this route", "it"));
+            // It is a field of the object, not a parameter of the route.
+            let is_unknown =
+                |cause: &mut Box<Cause>| matches!(**cause, Cause::UnknownParameter { .. });
+            if error.cause.take_if(is_unknown).is_some() {
+                error.fault.hint = Some(format!("it takes {}", names(specs)));
+            }
             error
         })
     }
@@ -183,13 +190,16 @@ fn find(name: &str, specs: &[Spec]) -> Result<(&'static str, Shape)> {
 }
 
 fn unknown(name: &str, specs: &[Spec]) -> Error {
-    let shown: String = name.chars().take(64).collect();
+    let cause = Cause::UnknownParameter { name: name.chars().take(64).collect() };
+    Error::of(Code::InvalidArgument, cause).hint(format!("this route takes {}", names(specs)))
+}
+
+fn names(specs: &[Spec]) -> String {
     let own = specs.iter().filter(|spec| spec.location == Location::Query);
-    let hint = match own.map(|spec| spec.name).collect::<Vec<_>>().as_slice() {
-        [] => "this route takes no parameters".to_owned(),
-        names => format!("this route takes {}", names.join(", ")),
-    };
-    Error::usage(format!("unknown parameter {shown:?}")).hint(hint)
+    match own.map(|spec| spec.name).collect::<Vec<_>>().as_slice() {
+        [] => "no parameters".to_owned(),
+        names => names.join(", "),
+    }
 }
 
 fn missing(spec: &Spec) -> Error {

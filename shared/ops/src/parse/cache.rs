@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync::cache::LongKey as Key;
 
-use super::{positive, with_hint};
+use super::{duration, with_hint};
 
 /// A key of the cache.
 pub fn key(text: &str) -> Result<Key, String> {
@@ -13,13 +13,12 @@ pub fn key(text: &str) -> Result<Key, String> {
 
 /// A time to live of a key: 1 ms or longer.
 pub fn ttl_of_key(text: &str) -> Result<Duration, String> {
-    let ttl = positive(text).map_err(|why| {
-        if why == super::ZERO {
-            format!("{text:?} is not a time to live; write 10m; a key without one does not expire")
-        } else {
-            why
-        }
-    })?;
+    let ttl = duration(text)?;
+    if ttl.is_zero() {
+        return Err(format!(
+            "{text:?} is not a time to live; write 10m; a key without one does not expire"
+        ));
+    }
     if ttl < Duration::from_millis(1) {
         return Err(format!("{text:?} is shorter than 1ms, the shortest time to live"));
     }

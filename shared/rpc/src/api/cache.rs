@@ -18,17 +18,6 @@ pub const KEYS_MAX: usize = 256;
 /// How long a node keeps the answer to an invalidation.
 pub const INVALIDATION_KNOWN: Duration = Duration::from_secs(30);
 
-/// Stands in the error of an invalidation between the number of deleted keys and the cause.
-#[doc(hidden)]
-pub const DELETED_THEN: &str = " keys were deleted, then: ";
-
-/// How many keys an invalidation had deleted when it failed with this error.
-#[doc(hidden)]
-pub fn deleted_before(fault: &dsync_core::Fault) -> Option<u64> {
-    let (before, _) = fault.message.split_once(DELETED_THEN)?;
-    before.rsplit(' ').next()?.parse().ok()
-}
-
 /// Requests of the cache service. Those that name a key take only keys of up to 255 bytes, and all versions know
 /// them; [`KeyRequest`] has them for any key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

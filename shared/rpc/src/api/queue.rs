@@ -69,17 +69,6 @@ impl QueueRequest {
                 if ids.is_empty()
         )
     }
-
-    /// Marks it as the only request with its id: by a wait, which means nothing else for such a command
-    /// in any version.
-    pub(crate) fn with_own_id(mut self) -> Self {
-        if self.may_share_its_id()
-            && let Self::Do { wait_ms, .. } = &mut self
-        {
-            *wait_ms = 1;
-        }
-        self
-    }
 }
 
 /// The durability of an acknowledged command.

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use tarpc::client::RpcError;
 use tarpc::context::Context;
 
-use super::{Answer, NodeClient, NodeRequest, NodeResponse, RequestHeader};
+use super::{NodeAnswer, NodeClient, NodeRequest, NodeResponse, RequestHeader};
 
 /// A request of a client. `request_rules.rs` implements it for each service.
 pub trait ServiceRequest: Clone + Send + Sync {
@@ -33,6 +33,12 @@ pub trait ServiceRequest: Clone + Send + Sync {
     /// The same request in the form that a node of this format reads, if its `spec` allows that format.
     #[must_use]
     fn encoded_for(self, _format: Format) -> Self {
+        self
+    }
+
+    /// The request as a client sends it, with an id that no other request has.
+    #[must_use]
+    fn with_own_id(self) -> Self {
         self
     }
 
@@ -70,7 +76,7 @@ pub trait ServiceRequest: Clone + Send + Sync {
     fn into_message(self, head: RequestHeader) -> NodeRequest;
 
     /// Its answer, unless the response is that of another service.
-    fn answer_in(response: NodeResponse) -> Option<Answer<Self::Reply>>;
+    fn answer_in(response: NodeResponse) -> Option<NodeAnswer<Self::Reply>>;
 }
 
 impl NodeClient {

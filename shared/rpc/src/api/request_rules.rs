@@ -16,8 +16,8 @@ use dsync_core::{lock, queue};
 
 use super::request::{Affinity, ServiceRequest};
 use super::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, INVALIDATION_KNOWN, KeyRequest,
-    LockReply, LockRequest, NodeRequest, NodeResponse, QueueReply, QueueRequest, RequestHeader,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, INVALIDATION_KNOWN, KeyRequest, LockReply,
+    LockRequest, NodeAnswer, NodeRequest, NodeResponse, QueueReply, QueueRequest, RequestHeader,
 };
 
 const FIRST: Format = Format::FIRST;
@@ -102,7 +102,7 @@ impl ServiceRequest for LockRequest {
         NodeRequest::Lock { head, request: self }
     }
 
-    fn answer_in(response: NodeResponse) -> Option<Answer<LockReply>> {
+    fn answer_in(response: NodeResponse) -> Option<NodeAnswer<LockReply>> {
         if let NodeResponse::Lock(answer) = response { Some(answer) } else { None }
     }
 }
@@ -186,7 +186,7 @@ impl ServiceRequest for AdminRequest {
         NodeRequest::Admin { head, request: self }
     }
 
-    fn answer_in(response: NodeResponse) -> Option<Answer<AdminReply>> {
+    fn answer_in(response: NodeResponse) -> Option<NodeAnswer<AdminReply>> {
         if let NodeResponse::Admin(answer) = response { Some(answer) } else { None }
     }
 }
@@ -200,6 +200,17 @@ impl QueueRequest {
 
 impl ServiceRequest for QueueRequest {
     type Reply = QueueReply;
+
+    /// Marks it as the only request with its id: by a wait, which means nothing else for such a command
+    /// in any version.
+    fn with_own_id(mut self) -> Self {
+        if self.may_share_its_id()
+            && let Self::Do { wait_ms, .. } = &mut self
+        {
+            *wait_ms = 1;
+        }
+        self
+    }
 
     #[inline]
     fn spec(&self) -> Spec {
@@ -260,7 +271,7 @@ impl ServiceRequest for QueueRequest {
         NodeRequest::Queue { head, request: self }
     }
 
-    fn answer_in(response: NodeResponse) -> Option<Answer<QueueReply>> {
+    fn answer_in(response: NodeResponse) -> Option<NodeAnswer<QueueReply>> {
         if let NodeResponse::Queue(answer) = response { Some(answer) } else { None }
     }
 }
@@ -358,7 +369,7 @@ impl ServiceRequest for CacheRequest {
         NodeRequest::Cache { head, request: self }
     }
 
-    fn answer_in(response: NodeResponse) -> Option<Answer<CacheReply>> {
+    fn answer_in(response: NodeResponse) -> Option<NodeAnswer<CacheReply>> {
         if let NodeResponse::Cache(answer) = response { Some(answer) } else { None }
     }
 }

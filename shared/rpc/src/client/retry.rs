@@ -4,15 +4,16 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync_core::error::Fault;
 use dsync_core::node::Role;
 use dsync_core::unknown_outcome::UnknownOutcome;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
 use super::link::{Link, PooledConnection};
 use super::route::Routes;
 use super::{Client, DEFAULT_TIMEOUT, GivesUp};
-use crate::api::{Affinity, Answer, RequestHeader, Rules, ServiceRequest};
+use crate::api::{Affinity, NodeAnswer, RequestHeader, Rules, ServiceRequest};
 use crate::connection::CallError;
 use crate::dial::{Class, ConnectError, whole_ms};
 
@@ -40,8 +41,8 @@ pub(super) enum AttemptError {
 
 /// How to continue after an answer.
 pub(super) enum Verdict<T> {
-    Final(Answer<T>),
-    Again(Answer<T>),
+    Final(NodeAnswer<T>),
+    Again(NodeAnswer<T>),
 }
 
 /// One call with all of its attempts.
@@ -128,7 +129,7 @@ impl<'a> CallInProgress<'a> {
         &mut self,
         link: &Arc<Link>,
         request: &R,
-    ) -> Result<Answer<R::Reply>, AttemptError> {
+    ) -> Result<NodeAnswer<R::Reply>, AttemptError> {
         let routes = &self.client.routes;
         let limit = routes.config.connect_timeout.min(self.left());
         let lane = match self.role() {
@@ -153,7 +154,10 @@ impl<'a> CallInProgress<'a> {
                         self.check_cluster(link, &lane, &answer.served_by, &answer.address).await
                 {
                     let fault = Fault::new(Code::WrongCluster, error.to_string());
-                    return Ok(Answer { result: Err(fault.hint("check the endpoints")), ..answer });
+                    return Ok(NodeAnswer {
+                        result: Err(fault.hint("check the endpoints")),
+                        ..answer
+                    });
                 }
                 let is_stuck =
                     |fault: &Fault| matches!(fault.code, Code::Unavailable | Code::Timeout);
@@ -221,7 +225,7 @@ impl<'a> CallInProgress<'a> {
         Ok(())
     }
 
-    pub(super) fn classify<T>(&mut self, answer: Answer<T>) -> Verdict<T> {
+    pub(super) fn classify<T>(&mut self, answer: NodeAnswer<T>) -> Verdict<T> {
         let Err(fault) = &answer.result else { return Verdict::Final(answer) };
         if !fault.retryable || fault.effect == Effect::Done {
             return Verdict::Final(answer);
@@ -235,7 +239,7 @@ impl<'a> CallInProgress<'a> {
 
     /// Adjusts the final answer: if an earlier attempt may have been executed, the error must not
     /// claim that the request had no effect.
-    pub(super) fn mark_uncertain<T>(&self, mut answer: Answer<T>) -> Answer<T> {
+    pub(super) fn mark_uncertain<T>(&self, mut answer: NodeAnswer<T>) -> NodeAnswer<T> {
         if let (Err(fault), Some(unknown_outcome)) = (&mut answer.result, &self.in_doubt)
             && fault.effect == Effect::None
         {

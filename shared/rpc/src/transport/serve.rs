@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use dsync_core::format::Format;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
@@ -50,6 +51,8 @@ pub struct Link {
     pub stream: Stream,
     /// What was read after the greeting.
     pub leftover: BytesMut,
+    /// The format that the other side has announced.
+    pub peer_format: Format,
     /// How long it may make no progress.
     pub stall_timeouts: StallTimeouts,
     /// Long messages wait here for memory.
@@ -161,7 +164,7 @@ async fn serve<Req: DeserializeOwned + RequestName, Resp: Reply>(
 ) -> io::Result<()> {
     let turns = PollCount::default();
     let limit = InFlightLimit::new(room.in_flight);
-    let codec = Answering { codec: ServerCodec::new(room.frame_max), service };
+    let codec = Answering { codec: ServerCodec::new(room.frame_max, link.peer_format), service };
     let mut wire =
         Transport::new(link.stream, link.leftover, codec, link.stall_timeouts, turns.clone())
             .gated(Arc::clone(&limit));

@@ -3,6 +3,7 @@
 mod batches;
 mod bursts;
 mod cache;
+mod causes;
 mod closed;
 mod frozen;
 mod generated;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::queue::history::{StatsHistory, pause_ms};
 use dsync_core::queue::{Query, QueryResult, Stats};
 use dsync_ops::queue::service::query;
@@ -84,7 +84,7 @@ impl Sampler {
                     }
                     Err(error) => {
                         found.history.miss();
-                        found.fault = Some(error.into_fault());
+                        found.fault = Some(error.into());
                     }
                 });
                 sleep(Duration::from_millis(pause)).await;

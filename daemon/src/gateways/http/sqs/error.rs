@@ -136,6 +136,12 @@ impl From<Fault> for Error {
     }
 }
 
+impl From<dsync_core::error::Fault> for Error {
+    fn from(fault: dsync_core::error::Fault) -> Self {
+        Fault::from(fault).into()
+    }
+}
+
 impl From<dsync_ops::Error> for Error {
     fn from(error: dsync_ops::Error) -> Self {
         error.into_details().fault.into()
@@ -149,7 +155,7 @@ impl From<Problem> for Error {
             StatusCode::UNAUTHORIZED => Kind::InvalidToken
                 .because(format!("{message} (the access key must be a token of dsync)")),
             StatusCode::PAYLOAD_TOO_LARGE => Kind::InvalidParameter.because(message),
-            _ => problem.fault.clone().into(),
+            _ => Fault::from(problem.fault.clone()).into(),
         }
     }
 }

@@ -6,10 +6,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use dsync_core::Effect;
 use dsync_core::cache::pacing::CallWindow;
 use dsync_core::cache::redis::{Gathered, gathered_replies};
+use dsync_core::error::Fault;
 use dsync_core::redis::{Call, Reply};
-use dsync_core::{Effect, Fault};
 use dsync_ops::human::millis;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;

@@ -12,9 +12,9 @@ mod raft;
 mod redis;
 mod state;
 
-use dsync_core::Fault;
 use dsync_core::cache::command::{StoreReply, StoreRequest};
 use dsync_core::config::Store as StoreKind;
+use dsync_core::error::{Cause, Fault};
 use dsync_core::format::Format;
 use tokio::time::Instant;
 
@@ -105,7 +105,13 @@ impl BackingStore {
     pub fn problems(&self) -> Vec<String> {
         match self {
             Self::Raft(_) => Vec::new(),
-            Self::Redis(backing) => backing.problems(),
+            Self::Redis(backing) => backing.problems().into_iter().map(|it| it.message).collect(),
         }
+    }
+
+    /// Why its Redis cannot be used, or has not executed the last command.
+    pub fn failure(&self) -> Option<Box<Cause>> {
+        let Self::Redis(backing) = self else { return None };
+        backing.failure()
     }
 }

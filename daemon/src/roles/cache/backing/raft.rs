@@ -4,9 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::api::Answer;
+use dsync::api::NodeAnswer;
 use dsync::peer::{CacheAnswer, CacheCall};
-use dsync_core::Fault;
 use dsync_core::cache::command::{
     Command, CommandResult, HeartbeatRequest, Query, QueryResult, StoreReply, StoreRequest,
     WritePayload,
@@ -14,6 +13,7 @@ use dsync_core::cache::command::{
 use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::snapshot::RAFT_RUN;
 use dsync_core::cache::view::HeartbeatReply;
+use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::node::Role;
 use parking_lot::Mutex;
@@ -228,7 +228,7 @@ impl LeaderCall for StoreCall<'_> {
         self.backing.here(self.ask, until).await
     }
 
-    async fn there(&self, address: &str, until: Instant) -> Result<Answer<StoreReply>, Fault> {
+    async fn there(&self, address: &str, until: Instant) -> Result<NodeAnswer<StoreReply>, Fault> {
         let ask = self.ask.clone();
         let passes_on = !self.handed_on && self.backing.passes_on(address);
         let call = if passes_on { CacheCall::PassOn(ask) } else { CacheCall::Memory(ask) };

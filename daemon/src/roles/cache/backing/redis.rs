@@ -15,12 +15,14 @@ use dsync_core::cache::command::{
 };
 use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::eviction::Policy;
-use dsync_core::cache::redis::{COMMANDS, READS, ROLLBACK, WENT_BACK, decode, encode, go_on};
+use dsync_core::cache::redis::{COMMANDS, READS, ROLLBACK, decode, encode, go_on};
 use dsync_core::cache::view::View;
+use dsync_core::error::{Cause, Fault};
 use dsync_core::format::Format;
+use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::{Call, Reply};
 use dsync_core::unique_numbers::CountFrom;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -52,7 +54,9 @@ struct LastLive {
     /// The highest version that this run has answered.
     version: u64,
     /// Why the last `Live` failed although Redis is reachable.
-    refused: Option<String>,
+    refused: Option<Fault>,
+    /// Why the last command has failed.
+    failed: Option<Box<Cause>>,
     /// The policy that the store had, in case it loses its data.
     policy: Option<Policy>,
 }
@@ -285,6 +289,9 @@ impl RedisBacking {
 
     fn note(&self, request: &StoreRequest, result: &Result<(StoreReply, String), Fault>) {
         let mut known = self.known.lock();
+        if let StoreRequest::Do(_) = request {
+            known.failed = result.as_ref().err().and_then(|fault| fault.cause.clone());
+        }
         match (request, result) {
             (_, Ok((StoreReply::Seen(query_result), run))) => {
                 if known.run != *run {
@@ -310,8 +317,12 @@ impl RedisBacking {
                 known.policy = Some(usage.policy);
             }
             // The script has removed the view, so the next one skips what was lost.
-            (_, Err(fault)) if fault.message.contains(WENT_BACK) => known.version = 0,
-            (StoreRequest::Live(_), Err(fault)) => known.refused = Some(fault.message.clone()),
+            (_, Err(fault))
+                if fault.redis().is_some_and(|it| it.kind == KnownError::RolledBack) =>
+            {
+                known.version = 0
+            }
+            (StoreRequest::Live(_), Err(fault)) => known.refused = Some(fault.clone()),
             // This node has activated the view itself.
             (
                 StoreRequest::Do(Command::Replace { view, .. }),
@@ -328,14 +339,18 @@ impl RedisBacking {
         self.link.name()
     }
 
-    /// Current problems, as text.
-    pub fn problems(&self) -> Vec<String> {
+    /// Current problems.
+    pub fn problems(&self) -> Vec<Fault> {
         if let Some(why) = self.link.problem() {
             return vec![why];
         }
         let refused = self.known.lock().refused.clone();
-        let found = self.link.server().map(|server| server.unsafe_settings());
-        refused.into_iter().chain(found.into_iter().flatten()).collect()
+        refused.into_iter().chain(self.link.unsafe_settings()).collect()
+    }
+
+    /// Why Redis cannot be used, or has not executed the last command.
+    pub fn failure(&self) -> Option<Box<Cause>> {
+        self.link.problem().map_or_else(|| self.known.lock().failed.clone(), |fault| fault.cause)
     }
 
     /// The connection to Redis.

@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync::api::{
-    Answer, Durability, QueueReply, QueueRequest, RequestHeader, Ring, RingMember,
+    Durability, NodeAnswer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember,
     ServiceRequest as _,
 };
-use dsync_core::Fault;
 use dsync_core::config::Store as StoreKind;
+use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::{
@@ -78,7 +78,7 @@ impl RaftQueues {
         head: &RequestHeader,
         request: QueueRequest,
         within: Duration,
-    ) -> Answer<QueueReply> {
+    ) -> NodeAnswer<QueueReply> {
         if matches!(request, QueueRequest::Clock) {
             return self.to_leader.forwarder().answer(Ok(self.clock()));
         }
@@ -241,7 +241,7 @@ impl LeaderCall for QueueCall<'_> {
         self.queues.here((&self.request, self.head.request_id), until).await
     }
 
-    async fn there(&self, address: &str, until: Instant) -> Result<Answer<QueueReply>, Fault> {
+    async fn there(&self, address: &str, until: Instant) -> Result<NodeAnswer<QueueReply>, Fault> {
         let forwarder = self.queues.to_leader.forwarder();
         forwarder.forward_request(address, self.head, self.request.clone(), until).await
     }

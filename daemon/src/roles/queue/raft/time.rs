@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Query, QueryResult};
 use tokio::time::Instant;

@@ -1,10 +1,11 @@
 //! The calls of the script that carry out one batch of commands.
 
 use dsync::api::Durability;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{Call, Calls, Reply, ScriptResult};
 use dsync_core::queue::{Command, Outcome};
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Effect};
 
 use super::dispatch::Inner;
 use crate::store::redis::Written;

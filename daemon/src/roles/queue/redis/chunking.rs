@@ -1,10 +1,11 @@
 //! Splits commands that move many jobs: while Redis executes a call, it does nothing else, so one
 //! call moves about half a megabyte between jobs and dead letters.
 
+use dsync_core::Effect;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::SETTLED_TOGETHER;
 use dsync_core::queue::{Command, Outcome};
-use dsync_core::{Effect, Fault};
 
 use super::dispatch::Dispatch;
 use crate::roles::queue::pops::Store;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::Durability;
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{COMMANDS, Kind, ScriptResult, StoredAnswers};
 use dsync_core::queue::{BATCH_MAX, Command, Outcome};

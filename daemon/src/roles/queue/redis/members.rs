@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{MEMBERS, decode_beats, encode_beat};
@@ -51,7 +51,7 @@ pub(super) struct Members {
     view: watch::Sender<View>,
     name_conflict: Arc<Mutex<Option<String>>>,
     /// Why the last heartbeat could not be written although Redis is reachable.
-    refused: Arc<Mutex<Option<String>>>,
+    refused: Arc<Mutex<Option<Fault>>>,
     left: Arc<AtomicBool>,
 }
 
@@ -100,7 +100,7 @@ impl Members {
                 let beaten = self.beat().await;
                 // The link itself reports if Redis cannot be reached.
                 if self.link.problem().is_none() {
-                    self.note(beaten.err().map(|fault| fault.message));
+                    self.note(beaten.err());
                 }
             }
         })
@@ -108,7 +108,7 @@ impl Members {
     }
 
     /// Logs once that Redis accepts no writes, or accepts them again.
-    fn note(&self, refused: Option<String>) {
+    fn note(&self, refused: Option<Fault>) {
         let before = std::mem::replace(&mut *self.refused.lock(), refused.clone());
         match refused {
             Some(why) if before.as_ref() != Some(&why) => {
@@ -120,7 +120,7 @@ impl Members {
     }
 
     /// Why Redis, which is reachable, accepts no writes.
-    pub(super) fn write_refusal(&self) -> Option<String> {
+    pub(super) fn write_refusal(&self) -> Option<Fault> {
         self.refused.lock().clone()
     }
 

@@ -11,8 +11,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::api::{Answer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember};
+use dsync::api::{NodeAnswer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember};
+use dsync_core::Code;
 use dsync_core::config::Store as StoreKind;
+use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
@@ -22,7 +24,6 @@ use dsync_core::queue::redis::{
 use dsync_core::queue::{Command, Query, QueryResult, Stats, WITH_ONCE, partition_of};
 use dsync_core::spec::Spec;
 use dsync_core::unknown_outcome::UnknownOutcome;
-use dsync_core::{Code, Fault};
 use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -173,7 +174,7 @@ impl RedisQueues {
     }
 
     /// Why Redis, which is reachable, accepts no writes.
-    pub(super) fn write_refusal(&self) -> Option<String> {
+    pub(super) fn write_refusal(&self) -> Option<Fault> {
         self.members.write_refusal().filter(|_| self.link.problem().is_none())
     }
 
@@ -183,7 +184,12 @@ impl RedisQueues {
 
     /// Current problems, as text.
     pub fn problems(&self) -> Vec<String> {
-        self.link.problem().into_iter().chain(self.members.name_conflict()).collect()
+        self.link
+            .problem()
+            .map(|fault| fault.message)
+            .into_iter()
+            .chain(self.members.name_conflict())
+            .collect()
     }
 
     /// The id of the store, once it is known.
@@ -207,7 +213,7 @@ impl RedisQueues {
         head: &RequestHeader,
         request: QueueRequest,
         within: Duration,
-    ) -> Answer<QueueReply> {
+    ) -> NodeAnswer<QueueReply> {
         let until = match super::admit(&request, within) {
             Ok(until) => answer_by(until),
             Err(fault) => return self.forwarder.answer(Err(fault)),
@@ -245,7 +251,7 @@ impl RedisQueues {
         head: &RequestHeader,
         pending: &PendingCommand,
         mut until: Instant,
-    ) -> Answer<QueueReply> {
+    ) -> NodeAnswer<QueueReply> {
         let partition = partition_of(&pending.queue);
         // A request from another node is served here. Otherwise two nodes that disagree would
         // forward it to each other.
@@ -293,7 +299,7 @@ impl RedisQueues {
         head: &RequestHeader,
         pending: &PendingCommand,
         until: Instant,
-    ) -> Option<Answer<QueueReply>> {
+    ) -> Option<NodeAnswer<QueueReply>> {
         let wait = pending.wait_until.saturating_duration_since(Instant::now());
         let request = QueueRequest::Do {
             queue: pending.queue.clone(),

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use dsync::api::{Answer, QueueReply, QueueRequest, RequestHeader};
+use dsync::api::{NodeAnswer, QueueReply, QueueRequest, RequestHeader};
+use dsync_core::Effect;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::{Query, QueryResult, partition_of};
 use dsync_core::schedule::ScheduleRequest;
-use dsync_core::{Effect, Fault};
 use futures::FutureExt as _;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -27,7 +28,7 @@ impl RedisQueues {
         head: &RequestHeader,
         (queue, request): (Name, ScheduleRequest),
         until: Instant,
-    ) -> Answer<QueueReply> {
+    ) -> NodeAnswer<QueueReply> {
         let owner = self.members.owner_elsewhere(partition_of(&queue)).filter(|_| head.hops == 0);
         let mut is_in_doubt = false;
         if let Some((_, address)) = owner {

@@ -4,8 +4,9 @@ use std::sync::LazyLock;
 
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
+use dsync_core::Code;
+use dsync_core::error::Fault;
 use dsync_core::schedule::Timing;
-use dsync_core::{Code, Fault};
 use jiff::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 

@@ -5,12 +5,13 @@ mod calendar;
 mod requests;
 mod scheduler;
 
+use dsync_core::Code;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::{
     Command, JobId, Outcome, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
 };
 use dsync_core::schedule::Record;
-use dsync_core::{Code, Fault};
 use tokio::time::Instant;
 
 pub(super) use self::requests::answer;

@@ -1,7 +1,7 @@
 //! Answers the requests of users about schedules.
 
 use dsync::api::QueueReply;
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::{JobId, ScheduleFilter, ScheduleSwap, StoredSchedule};
 use dsync_core::schedule::{
@@ -97,7 +97,7 @@ fn decide(
         ScheduleChange::Pause | ScheduleChange::Run | ScheduleChange::Delete => None,
     };
     let times = schedule.map(|schedule| Times::of(&schedule.timing)).transpose()?;
-    change((name, old), (asked, id), now_ms, &|ms| times.as_ref()?.after(ms))
+    Ok(change((name, old), (asked, id), now_ms, &|ms| times.as_ref()?.after(ms))?)
 }
 
 fn view(name: &JobId, record: Record) -> ScheduleView {

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dsync_core::Code;
+use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::{JobId, ScheduleFilter, ScheduleSwap, StoredSchedule};
 use dsync_core::schedule::{Firing, GRACE_MS, Record, retry_ms};
-use dsync_core::{Code, Fault};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;

@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
+use dsync_core::redis::errors::KnownError;
 
 use super::{RedisLink, Up};
 use crate::raft::fs::{Fs, read_all, replace};
 use crate::store::redis::connect::CheckedConnection;
-use crate::store::redis::fault::classify;
+use crate::store::redis::fault::{classify, unavailable};
 use crate::store::redis::losses;
 use crate::store::redis::server::Server;
 
@@ -161,20 +162,19 @@ impl RedisLink {
         losses.retain(|run, _| server.runs.contains_key(run) && lost.contains(run));
         for (run, at) in server.runs.iter().filter(|(run, _)| lost.contains(*run)) {
             losses.entry(run.clone()).or_insert_with(|| {
-                let words = format!(
-                    "Redis at {} has lost all its data: it was emptied, started without its \
-                     files, or is a different server; \"Back up and restore\" in \
-                     docs/operations.md explains how to restore a backup",
-                    if at.is_empty() { address } else { at }
+                let address = if at.is_empty() { address } else { at };
+                let fault = Fault::outage(KnownError::DataLost.at(address)).detail(
+                    "it was emptied, started without its files, or is a different server; \
+                     \"Back up and restore\" in docs/operations.md explains how to restore a backup",
                 );
-                tracing::error!(event = %NodeEvent::RedisEmptied, "{words}");
-                words
+                tracing::error!(event = %NodeEvent::RedisEmptied, "{fault}");
+                fault
             });
         }
     }
 
     /// Describes which servers have lost their data, until they are restarted.
-    pub fn emptied(&self) -> Vec<String> {
+    pub fn emptied(&self) -> Vec<Fault> {
         self.shared.losses.lock().values().cloned().collect()
     }
 
@@ -193,8 +193,8 @@ impl RedisLink {
         let (number, lost) =
             asked.await.map_err(|error| classify(&up.met.address, &error).fault)?;
         if number != up.met.store.to_string() {
-            let text = format!("Redis at {} is a different store now", up.met.address);
-            return Err(Fault::unavailable(text));
+            let failure = KnownError::Silent.at(&up.met.address);
+            return Err(unavailable(failure, "is a different store now"));
         }
         let place = self.shared.redis.in_words();
         let last_used = self.shared.last_used.as_ref();

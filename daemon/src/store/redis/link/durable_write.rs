@@ -4,8 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use dsync::api::Durability;
+use dsync_core::Code;
+use dsync_core::error::Fault;
+use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::{Call, Reply};
-use dsync_core::{Code, Fault};
 
 use self::confirm::Confirmer;
 use super::{RedisLink, Up};
@@ -61,7 +63,8 @@ impl RedisLink {
             Durability::Replica if server.replicas > 0 => return Ok(true),
             // After a failover, the replicas soon follow the new master.
             Durability::Replica if !self.shared.redis.sentinels.is_empty() => {
-                return Err(Fault::unavailable("this Redis has no connected replica now"));
+                let fault = Fault::unavailable("this Redis has no connected replica now");
+                return Err(self.blame(KnownError::TooFewReplicas, fault));
             }
             Durability::Replica => "this Redis has no replica".to_owned(),
             Durability::Quorum => "only STORE=raft has a quorum".to_owned(),

@@ -1,6 +1,6 @@
 //! The format of the store behind a link, and the announcements of its nodes.
 
-use dsync_core::Fault;
+use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::redis::fence::{self, FENCE, WITH_FENCE};
 use dsync_core::redis::formats::{Announcement, FORMATS, HEARTBEAT_KEYS, Users};

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::Fault;
 use dsync_core::config::Redis;
+use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
+use dsync_core::redis::errors::KnownError;
+use dsync_core::released_texts::REDIS_AT;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -38,7 +40,7 @@ impl RedisLink {
                 State::Up(Arc::new(up))
             }
             Err(why) => {
-                if self.problem() != Some(why.to_string()) {
+                if self.problem().is_none_or(|before| before.message != why.to_string()) {
                     tracing::warn!(event = %NodeEvent::RedisLost, "{why}");
                 }
                 State::Down(why)
@@ -55,10 +57,12 @@ impl RedisLink {
                     biased;
                     () = failovers.begins_after(up.failovers) => sentinel::replacing(&up.met.address),
                     () = self.watch(&up) => {
-                        format!("the connection to Redis at {} broke", up.met.address)
+                        let address = &up.met.address;
+                        Fault::unavailable(format!("the connection to {REDIS_AT}{address} broke"))
+                            .because(KnownError::Silent.at(address))
                     }
                 };
-                self.enter(Err(CannotConnect::NotNow(Fault::unavailable(why))), 0);
+                self.enter(Err(CannotConnect::NotNow(why)), 0);
             } else {
                 tokio::time::sleep(AGAIN).await;
             }
@@ -152,7 +156,7 @@ impl RedisLink {
     }
 
     /// Remembers the servers of a Redis Cluster, and logs what has changed since these `outages`.
-    fn follow_cluster(&self, up: &Up, outages: &mut Vec<String>) {
+    fn follow_cluster(&self, up: &Up, outages: &mut Vec<Fault>) {
         let RedisConnection::Cluster(cluster) = &up.met.wire else { return };
         self.learn(cluster.servers());
         let now = cluster.outages();
@@ -168,7 +172,7 @@ impl RedisLink {
 
     /// Describes each master of a Redis Cluster that does not answer, while others do, and each Sentinel
     /// that refuses this node.
-    pub fn outages(&self) -> Vec<String> {
+    pub fn outages(&self) -> Vec<Fault> {
         match self.up().as_ref().map(|up| &up.met.wire) {
             Ok(RedisConnection::Cluster(cluster)) => cluster.outages(),
             Ok(RedisConnection::One(_)) | Err(_) => self.shared.failovers.unheard(),

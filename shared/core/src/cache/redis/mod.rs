@@ -40,12 +40,9 @@ pub const COMMANDS: &str = concat!(
     include_str!("lua/main.lua"),
 );
 
-/// Goes before [`COMMANDS`] and takes one more argument: fails with [`WENT_BACK`] if the store has older data
+/// Goes before [`COMMANDS`] and takes one more argument: fails with the code `ROLLEDBACK` if the store has older data
 /// than it had.
 pub const ROLLBACK: &str = include_str!("lua/rollback.lua");
-
-/// Part of the error of [`ROLLBACK`].
-pub const WENT_BACK: &str = "its versions went back";
 
 /// The script for reads. It writes nothing.
 pub const READS: &str = concat!(
@@ -81,10 +78,11 @@ mod tests {
     use crate::cache::eviction::LOCK_BYTES_MAX;
     use crate::cache::marks::{FENCE_MS, INVALIDATIONS_MAX};
     use crate::cache::records::GONE_MS;
+    use crate::redis::errors::KnownError;
 
     #[test]
     fn a_script_says_what_the_constants_say() {
-        assert!(ROLLBACK.contains(WENT_BACK));
+        assert!(KnownError::find(ROLLBACK) == Some(KnownError::RolledBack));
         for line in [
             format!("GONE_MS = {GONE_MS}\n"),
             format!("FENCE_MS = {FENCE_MS}\n"),

@@ -12,15 +12,15 @@
 use std::time::Duration;
 
 use dsync::api::Durability;
-use dsync_core::Fault;
 use dsync_core::config::Redis;
+use dsync_core::error::Fault;
 use redis::{RedisResult, Value};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::CONFIRM;
 use crate::store::redis::connect::{self, ANSWER, CannotConnect, RedisConnection};
-use crate::store::redis::fault::error_message;
+use crate::store::redis::fault::{error_message, restarted, unreachable};
 use crate::store::redis::server::{Flush, Server};
 use crate::task::spawn;
 
@@ -107,16 +107,13 @@ impl Confirmer {
 async fn open(redis: &Redis, known: &Server) -> Result<(RedisConnection, Server), Fault> {
     let not_now = |why| match why {
         CannotConnect::NotNow(fault) => fault,
-        CannotConnect::Refused(why) => Fault::unavailable(why),
+        CannotConnect::Refused(fault) => Fault { retryable: true, ..fault },
     };
     let (connection, address) = connect::one(redis, ANSWER + CONFIRM).await.map_err(not_now)?;
     let mut wire = RedisConnection::One(connection);
-    let server = connect::look(&mut wire).await.map_err(|error| {
-        Fault::unavailable(format!("Redis at {address}: {}", error_message(&error)))
-    })?;
+    let server = connect::look(&mut wire).await.map_err(|error| unreachable(&address, &error))?;
     if !server.runs.keys().eq(known.runs.keys()) {
-        let text = format!("Redis at {address} was restarted, or is a different server");
-        return Err(Fault::unavailable(text));
+        return Err(restarted(&address));
     }
     Ok((wire, server.after(known)))
 }

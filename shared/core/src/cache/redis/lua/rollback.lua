@@ -7,7 +7,7 @@ do
     if redis.call('TYPE', state).ok ~= 'hash' then state = string.sub(state, 1, -2) .. 'state' end
     if (tonumber(redis.call('HGET', state, 'version')) or told) < told then
       redis.call('HDEL', state, 'view', 'epoch', 'members', 'serving')
-      return redis.error_reply('REPLACED its versions went back')
+      return redis.error_reply('ROLLEDBACK its versions went back')
     end
   end
 end

@@ -1,0 +1,68 @@
+//! The cause of an error, as HTTP shows it. Programs compare these names.
+
+use dsync_core::error::Cause;
+use dsync_core::redis::errors::{KnownError, RedisFailure};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The cause of an error. Later versions may add kinds.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+#[schemars(rename = "Cause")]
+pub(super) enum CauseDocument<'a> {
+    /// The nodes of a role have no leader.
+    NoLeader {
+        /// `lock`, `queue` or `cache`.
+        role: &'a str,
+    },
+    /// A node reaches no majority of its group: ask another one.
+    CutOff {
+        /// Its NODE_ID.
+        node: &'a str,
+    },
+    /// The node is stopping: ask another one.
+    Stopping,
+    /// The node cannot use its Redis.
+    Redis {
+        /// What is wrong, such as `unreachable` or `out_of_memory`.
+        #[schemars(with = "String")]
+        error: KnownError,
+        /// Usually `host:port`.
+        server: &'a str,
+    },
+    /// An invalidation stopped halfway.
+    PartlyInvalidated {
+        /// Number of keys deleted so far.
+        deleted: u64,
+    },
+    /// It is unknown whether the upgrade was finished.
+    FormatInDoubt,
+    /// A restore was interrupted, and changed nothing.
+    RestoreInterrupted,
+    /// The route does not take this parameter.
+    UnknownParameter {
+        /// Its name.
+        name: &'a str,
+    },
+    /// No route has this path.
+    NoRoute {
+        /// The path, as the node got it.
+        path: &'a str,
+    },
+}
+
+impl<'a> From<&'a Cause> for CauseDocument<'a> {
+    fn from(cause: &'a Cause) -> Self {
+        match cause {
+            Cause::NoLeader { role } => Self::NoLeader { role: role.as_str() },
+            Cause::CutOff { node } => Self::CutOff { node },
+            Cause::Stopping => Self::Stopping,
+            Cause::Redis(RedisFailure { kind, server }) => Self::Redis { error: *kind, server },
+            Cause::PartlyInvalidated { deleted } => Self::PartlyInvalidated { deleted: *deleted },
+            Cause::FormatInDoubt => Self::FormatInDoubt,
+            Cause::RestoreInterrupted => Self::RestoreInterrupted,
+            Cause::UnknownParameter { name } => Self::UnknownParameter { name },
+            Cause::NoRoute { path } => Self::NoRoute { path },
+        }
+    }
+}
