@@ -6,6 +6,7 @@
 pub mod app;
 pub mod cluster;
 mod gateways;
+mod inbound;
 pub mod node;
 pub mod raft;
 pub mod roles;

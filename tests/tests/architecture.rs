@@ -10,6 +10,7 @@ use std::process::Command;
 use dsync_tests::source::{Source, root, sources};
 use serde_json::Value;
 
+mod layers;
 mod pages;
 mod public_api;
 
@@ -221,12 +222,8 @@ fn roles_do_not_import_each_other() {
 }
 
 /// The upper layers of the daemon, each with the other folders that may import it.
-const LAYERS: [(&str, &[&str]); 4] = [
-    ("app", &[]),
-    ("node", &["app"]),
-    ("gateways", &["server"]),
-    ("server", &["app", "node", "gateways", "telemetry"]),
-];
+const LAYERS: [(&str, &[&str]); 4] =
+    [("app", &[]), ("node", &["app"]), ("gateways", &["server"]), ("server", &["app", "node"])];
 
 #[test]
 fn lower_layers_of_the_daemon_do_not_import_upper_ones() {

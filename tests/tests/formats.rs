@@ -15,15 +15,14 @@ use dsd::raft::identity::Identity;
 use dsd::raft::log::{LogOptions, LogStore};
 use dsd::raft::snapshot::SnapshotStore;
 use dsd::raft::{
-    Core, Encode, Engine, EngineOptions, Group as _, Machine, RaftGroup, Read, Transport,
-    encode_later, follow,
+    Core, Encode, Engine, EngineOptions, Machine, RaftGroup, Read, Transport, encode_later, follow,
 };
 use dsd::telemetry::Metrics;
 use dsync_core::config::{LimitsConfig, Timers};
 use dsync_core::format::Format;
-use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, Role};
+use dsync_core::raft::LogPosition;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use dsync_core::config::{NodeConfig, Refused};
+use dsync_core::node::Role;
 use futures::FutureExt as _;
 
 use crate::app::args::{Args, BackupArgs, Command, NodeArgs};
@@ -12,10 +13,13 @@ use crate::app::bootstrap::CannotStart;
 use crate::app::config::{self, Loaded};
 use crate::app::{data_dir, demo, dev, exit, last_words, report, run};
 use crate::raft::fs::{RealFs, write_new};
-use crate::raft::offline;
+use crate::raft::offline::{self, EmptyMachine};
+use crate::roles::cache::BackingState;
+use crate::roles::lock::LockState;
+use crate::roles::queue::QueueState;
 use crate::security::Security;
 use crate::telemetry::Recent;
-use crate::telemetry::{self, Telemetry};
+use crate::telemetry::{self, Metrics, Telemetry};
 
 const NO_FILE: &str = "no --env-file was given; `dsd --env-file envs/lock_node1.env --node-type \
      lock` starts an example node, `dsd dev` a whole cluster";
@@ -139,7 +143,7 @@ fn cluster(level: &str, work: impl AsyncFnOnce(Recent) -> ExitCode) -> ExitCode 
 
 /// Creates a backup, and prints its owner for `dsctl`.
 fn backup(args: &BackupArgs) -> ExitCode {
-    let (owner, whole) = match offline::backup(&RealFs, &args.from) {
+    let (owner, whole) = match offline::backup(&RealFs, &args.from, machine_of) {
         Ok(done) => done,
         Err(why) => return fail(exit::INTERNAL, why),
     };
@@ -148,6 +152,14 @@ fn backup(args: &BackupArgs) -> ExitCode {
     }
     report::line(owner.node);
     ExitCode::SUCCESS
+}
+
+fn machine_of(role: Role) -> EmptyMachine {
+    match role {
+        Role::Lock => EmptyMachine::new(LockState::new(Metrics::new())),
+        Role::Queue => EmptyMachine::new(QueueState::new()),
+        Role::Cache => EmptyMachine::new(BackingState::new()),
+    }
 }
 
 fn in_runtime(work: impl Future<Output = ExitCode>) -> ExitCode {

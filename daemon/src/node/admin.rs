@@ -52,7 +52,7 @@ impl NodeService {
                 return self.forward_request(&leader.address, &head, request, until).await;
             }
             // This request also works without a leader.
-            if !self.parts.raft.has_leader() && request != AdminRequest::Formats {
+            if !self.parts.storage.is_available() && request != AdminRequest::Formats {
                 return forwarder.answer(Err(no_leader(self.parts.me.config.role)));
             }
         }
@@ -109,10 +109,7 @@ impl NodeService {
     /// The leader, if it is another node that can read the request.
     fn leader_elsewhere(&self, request: &AdminRequest) -> Option<RaftNode> {
         let parts = &*self.parts;
-        if parts.raft.leads() {
-            return None;
-        }
-        let (id, node) = parts.raft.leader()?;
+        let (id, node) = parts.storage.raft().filter(|raft| !raft.leads())?.leader()?;
         // A leader of an earlier version would take its own format for the end of the upgrade.
         let is_upgrade = matches!(request, AdminRequest::Formats | AdminRequest::FinishUpgrade);
         let needed = if is_upgrade { Format::LATEST } else { request.spec().since };
@@ -124,7 +121,7 @@ impl NodeService {
 
     async fn restore(&self, piece: backup::Upload, within: Duration) -> Result<AdminReply, Fault> {
         let (parts, done) = (&*self.parts, piece.done);
-        let written = parts.raft.write_backup(piece, within).await?;
+        let written = Box::pin(parts.storage.require_raft()?.write_backup(piece, within)).await?;
         if done && matches!(parts.role, RunningRole::Cache(_)) {
             // Until the nodes learn of the restore, they answer from their cache lines, for at most one lease.
             let lease = Duration::from_millis(parts.me.config.cache.lease_ms);
@@ -136,25 +133,28 @@ impl NodeService {
     async fn admin_here(&self, request: AdminRequest, until: Instant) -> Result<AdminReply, Fault> {
         let parts = &*self.parts;
         let within = until.saturating_duration_since(Instant::now());
+        let raft = || parts.storage.require_raft();
         match request {
             AdminRequest::Ping => Ok(AdminReply::Pong),
             AdminRequest::NodeInfo => Ok(AdminReply::Node(Box::new(self.info().await))),
             AdminRequest::Directory => Ok(AdminReply::Directory(parts.nodes.list())),
             AdminRequest::RaftStatus => {
                 let me = self.hello_of_mine().await;
-                parts.raft.status(&me).map(|status| AdminReply::Raft(Box::new(status)))
+                Ok(AdminReply::Raft(Box::new(raft()?.status(&me))))
             }
-            AdminRequest::RaftProbe => parts.raft.probe(within).await.map(AdminReply::Probe),
+            AdminRequest::RaftProbe => Box::pin(raft()?.probe(within)).await.map(AdminReply::Probe),
             AdminRequest::RaftTransfer { to } => {
-                parts.raft.transfer(&self.named(to), within).await.map(AdminReply::Done)
+                Box::pin(raft()?.transfer(&self.named(to), within)).await.map(AdminReply::Done)
             }
             AdminRequest::RaftReplace { node } => {
                 // Its last greeting may be from before its data was lost.
                 let (me, answers) = self.greet().await;
-                parts.raft.replace(&self.named(node), &me, &answers).await.map(AdminReply::Done)
+                Box::pin(raft()?.replace(&self.named(node), &me, &answers))
+                    .await
+                    .map(AdminReply::Done)
             }
             AdminRequest::SnapshotRead { id, offset } => {
-                parts.raft.read_backup(id, offset, within).await
+                Box::pin(raft()?.read_backup(id, offset, within)).await
             }
             AdminRequest::SnapshotWrite { id, offset, data, done } => {
                 self.restore(backup::Upload { id, offset, data, done }, within).await
@@ -164,7 +164,7 @@ impl NodeService {
                 Ok(AdminReply::Dial(self.dial_check(&address).await))
             }
             AdminRequest::Surroundings { writes } => {
-                let servers = parts.raft.redis().map(RedisLink::servers).unwrap_or_default();
+                let servers = parts.storage.redis().map(RedisLink::servers).unwrap_or_default();
                 let seen =
                     environment::look(&parts.me.config, &servers, writes, &parts.redis_probes)
                         .await;

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::node::{NodeService, RunningRole};
-use crate::raft::Leadership;
+use crate::raft::{EngineStats, Leadership};
 use crate::telemetry::{HeldBack, Plane, RaftState, TurnedAway};
 
 /// Interval of updates.
@@ -69,8 +69,8 @@ async fn refresh(service: &NodeService, now: &Leadership) {
         }
         RunningRole::Cache(role) => role.show(&metrics.cache),
     }
-    let initialized = parts.raft.initialized().await;
-    let raft = parts.raft.figures(initialized);
+    let initialized = parts.storage.initialized().await;
+    let raft = parts.storage.raft().map_or(EngineStats::NONE, |raft| raft.figures(initialized));
     metrics.raft_term.set(raft.term);
     metrics.raft_committed.set(raft.committed);
     metrics.raft_applied.set(raft.applied);
@@ -79,23 +79,23 @@ async fn refresh(service: &NodeService, now: &Leadership) {
     metrics.raft_voters.set(u64::try_from(raft.voters).unwrap_or(u64::MAX));
     metrics.raft_changing.set(u64::from(raft.is_changing));
     metrics.raft_state(raft.state);
-    let redis_up = raft.redis.is_some_and(|redis| redis.up);
-    let takes_writes = raft.redis.is_some_and(|redis| redis.has_room) && !is_refused;
+    let redis_up = parts.storage.redis().is_some_and(|link| link.problem().is_none());
+    let takes_writes = parts.storage.redis().is_some_and(|link| !link.is_full()) && !is_refused;
     metrics.redis_up.set(u64::from(redis_up));
     metrics.redis_takes_writes.set(u64::from(redis_up && takes_writes));
     let readiness = &parts.telemetry.readiness;
-    let waiting = parts.raft.waiting_for();
+    let waiting = parts.storage.waiting_for();
     if stopping(service) {
         return;
     }
-    match (&now.stopped, initialized, parts.raft.has_leader()) {
+    match (&now.stopped, initialized, parts.storage.is_available()) {
         (Some(why), _, _) => readiness.set_not_ready(format!("raft has stopped: {why}")),
         (None, false, _) => {
             readiness.set_not_ready(format!("the cluster has not formed yet: {waiting}"));
         }
         (None, true, false) if raft.state == RaftState::None => readiness.set_not_ready(waiting),
         (None, true, false) => readiness.set_not_ready("no leader with a quorum"),
-        (None, true, true) if !parts.raft.has_caught_up() => {
+        (None, true, true) if !parts.storage.has_caught_up() => {
             readiness.set_not_ready("it is still receiving the log that it missed");
         }
         (None, true, true) => match parts.role.not_ready_reason() {

@@ -187,7 +187,7 @@ impl PeerHandler for NodeService {
         vouch(&call, from.node.as_str(), from.role)?;
         self.parts.greeter.heard(&from);
         let me = self.hello_of_mine().await;
-        if let Some(link) = self.parts.raft.redis()
+        if let Some(link) = self.parts.storage.redis()
             && me.other_store(&from, "").is_some()
         {
             link.peer_differs();
@@ -209,7 +209,7 @@ impl PeerHandler for NodeService {
     ) -> Result<RaftReply, Fault> {
         vouch(&call, &call.caller.id, self.parts.me.config.role)?;
         let by = call.caller.admission.member.as_ref().map(|member| member.node.as_str());
-        self.parts.raft.call(by, to, request).await
+        Box::pin(self.parts.storage.require_raft()?.call(by, to, request)).await
     }
 
     async fn cache(

@@ -44,16 +44,18 @@ impl NodeService {
         let hello = self.hello_of_mine().await;
         let mut problems: Vec<String> =
             self.lasting_problems().into_iter().map(|one| one.cause).collect();
-        problems.extend(parts.raft.pending_format().await.map(format_pending));
+        if let Some(raft) = parts.storage.raft() {
+            problems.extend(raft.pending_format().await.map(format_pending));
+        }
         // A node that lost its data first receives the log, and only then votes; until then, do not
         // count on it.
         let votes = hello.voters.is_empty()
             || hello.voters.iter().any(|(_, voter)| *voter == hello.raft_id);
-        let state = match (hello.initialized && votes, parts.raft.has_leader()) {
+        let state = match (hello.initialized && votes, parts.storage.is_available()) {
             (false, _) => "forming",
-            (true, false) => parts.raft.idle_state(),
+            (true, false) => parts.storage.idle_state(),
             (true, true) if parts.role.not_ready_reason().is_some() => "joining",
-            (true, true) if !parts.raft.has_caught_up() => CATCHING_UP,
+            (true, true) if !parts.storage.has_caught_up() => CATCHING_UP,
             (true, true) => "serving",
         };
         let mut settings = security::with_tokens(&me.settings, parts.security.as_deref());

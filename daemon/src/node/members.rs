@@ -10,7 +10,7 @@ use dsync_core::raft::change::MemberRequest;
 use dsync_core::raft::formation::PeerAnswer;
 
 use super::NodeService;
-use crate::raft::Wanted;
+use crate::raft::{RaftGroup, Wanted};
 use crate::task::join_few;
 
 /// Maximum number of nodes in one request, and of strangers that a new node asks.
@@ -19,7 +19,7 @@ const NODES_MAX: usize = 16;
 impl NodeService {
     /// Answers a request about the members, at the leader.
     pub(super) async fn change_members(&self, request: MemberRequest) -> Result<AdminReply, Fault> {
-        let (raft, greeter) = (&self.parts.raft, &self.parts.greeter);
+        let (storage, greeter) = (&self.parts.storage, &self.parts.greeter);
         let (me, peers) = match &request {
             // A newcomer may have greeted only a follower so far.
             MemberRequest::Add(_) => self.greet().await,
@@ -36,14 +36,18 @@ impl NodeService {
                     format!("name 1 to {NODES_MAX} nodes"),
                 ));
             }
-            MemberRequest::Show => raft.change(Wanted::Nothing, &me, &peers).await,
-            MemberRequest::Remove(nodes) => raft.change(Wanted::Removed(&nodes), &me, &peers).await,
+            MemberRequest::Show => {
+                storage.require_raft()?.change(Wanted::Nothing, &me, &peers).await
+            }
+            MemberRequest::Remove(nodes) => {
+                storage.require_raft()?.change(Wanted::Removed(&nodes), &me, &peers).await
+            }
             MemberRequest::Add(nodes) => {
                 let addresses = nodes.iter().map(|node| self.address_of_newcomer(node));
                 let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
                 let answers =
                     join_few(addresses.iter().map(|address| greeter.meet(address, &me))).await;
-                raft.change(Wanted::Added(&answers), &me, &peers).await
+                storage.require_raft()?.change(Wanted::Added(&answers), &me, &peers).await
             }
         };
         list.map(|list| AdminReply::Members(Box::new(list)))
@@ -53,7 +57,7 @@ impl NodeService {
     fn address_of_newcomer(&self, given: &str) -> Result<String, Fault> {
         let (parts, config) = (&*self.parts, &self.parts.me.config);
         parts.nodes.find(given).map(|entry| entry.address).ok_or_else(|| {
-            let members = parts.raft.names();
+            let members = parts.storage.names();
             let others = parts.nodes.of_role(config.role).into_iter();
             let others =
                 others.filter(|entry| members.iter().all(|name| name != entry.node.as_str()));
@@ -74,7 +78,8 @@ impl NodeService {
 
     /// The addresses of the other members, once one was added or removed: the node's file may be older.
     pub(crate) fn peers_in_force(&self) -> Option<Vec<String>> {
-        let (members, me) = (self.parts.raft.edited_members()?, &self.parts.me.config.node_id);
+        let (members, me) =
+            (self.parts.storage.raft()?.edited_members()?, &self.parts.me.config.node_id);
         Some(
             members
                 .into_iter()
@@ -112,8 +117,8 @@ impl NodeService {
         if me.initialized {
             // A leader that has moved checks its new address, as it does those of others.
             let has_moved =
-                parts.raft.voters().get(&me.raft_id).is_some_and(|it| it.address != me.address);
-            return if has_moved && parts.raft.leads() {
+                parts.storage.voters().get(&me.raft_id).is_some_and(|it| it.address != me.address);
+            return if has_moved && parts.storage.raft().is_some_and(RaftGroup::leads) {
                 vec![parts.greeter.meet(&me.address, me).await]
             } else {
                 Vec::new()

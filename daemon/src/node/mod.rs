@@ -21,7 +21,6 @@ use self::environment::RedisProbeCache;
 use crate::cluster::directory::Nodes;
 use crate::cluster::forward::Forwarder;
 use crate::cluster::greeting::Greeter;
-use crate::raft::Group;
 use crate::raft::fs::Fs;
 use crate::roles::cache::CacheRole;
 use crate::roles::lock::LockRole;
@@ -44,9 +43,11 @@ mod probes;
 mod refused;
 pub mod self_report;
 mod stop;
+mod storage;
 mod upgrade;
 
 pub use self::info::CATCHING_UP;
+pub use self::storage::Storage;
 
 /// Maximum number of nodes of another role that are tried for one request.
 const ELSEWHERE_MAX: usize = 5;
@@ -117,8 +118,8 @@ pub struct Parts {
     pub greeter: Greeter,
     /// Forwards requests.
     pub forwarder: Arc<Forwarder>,
-    /// Its Raft group.
-    pub raft: Arc<dyn Group>,
+    /// Its Raft group, or its Redis.
+    pub storage: Storage,
     /// Its role.
     pub role: RunningRole,
     /// Logs and metrics.
@@ -159,18 +160,18 @@ impl NodeService {
         let parts = &*self.parts;
         let me = &parts.me;
         let members = me.config.members();
-        let voters = parts.raft.voters();
+        let voters = parts.storage.voters();
         Hello {
             node: me.name.clone(),
             role: me.config.role,
             address: me.config.advertise.clone(),
             incarnation: me.incarnation,
             version: crate::version::get().to_owned(),
-            raft_id: parts.raft.redis().map_or(me.raft_id, RedisLink::data_id),
+            raft_id: parts.storage.redis().map_or(me.raft_id, RedisLink::data_id),
             fingerprint: formation::fingerprint(&members),
             members,
-            initialized: parts.raft.initialized().await,
-            cluster: *parts.raft.cluster().borrow(),
+            initialized: parts.storage.initialized().await,
+            cluster: *parts.storage.cluster().borrow(),
             voters: voters.into_iter().map(|(id, node)| (node.node, id)).collect(),
             directory: parts.nodes.list(),
         }
@@ -198,15 +199,15 @@ impl NodeService {
         self.parts.nodes.merge([self.entry_of_mine()]);
         self.parts.nodes.keep(self.belonging());
         answers.extend(Box::pin(self.further_answers(&me, &answers)).await);
-        self.parts.raft.step(&me, &answers).await;
-        self.parts.raft.settle(&self.parts.greeter).await;
+        self.parts.storage.step(&me, &answers).await;
+        self.parts.storage.settle(&self.parts.greeter).await;
     }
 
     async fn greet(&self) -> (Hello, Vec<PeerAnswer>) {
         let me = self.hello_of_mine().await;
-        let members: BTreeSet<String> = self.parts.raft.names().into_iter().collect();
-        if let Some(peers) = self.peers_in_force() {
-            let (mut gone, roster) = (self.parts.greeter.follow(peers), self.parts.raft.roster());
+        let members: BTreeSet<String> = self.parts.storage.names().into_iter().collect();
+        if let Some((peers, raft)) = self.peers_in_force().zip(self.parts.storage.raft()) {
+            let (mut gone, roster) = (self.parts.greeter.follow(peers), raft.roster());
             // Others have moved, or wait to be added; and one that has never joined does not ask about its removal.
             gone.retain(|hello| hello.cluster.is_some() && roster.has_removed_id(hello.raft_id));
             self.parts.nodes.keep(self.belonging());
@@ -220,7 +221,7 @@ impl NodeService {
     /// Nodes that are never forgotten: members by name, configured nodes by address.
     fn belonging(&self) -> BTreeSet<String> {
         let config = &self.parts.me.config;
-        let members = self.parts.raft.names().into_iter();
+        let members = self.parts.storage.names().into_iter();
         let peers = self.peers_in_force().unwrap_or_else(|| config.peers.clone());
         members.chain(peers).chain(config.cluster.iter().cloned()).collect()
     }

@@ -30,7 +30,7 @@ impl NodeService {
     /// The problems of its group and its store, with their ages. Call it regularly, so that these are right.
     pub(super) fn lasting_problems(&self) -> Vec<NodeProblem> {
         let parts = self.parts();
-        let mut problems = parts.raft.problems();
+        let mut problems = parts.storage.problems();
         if let RunningRole::Queue(role) = &parts.role {
             problems.extend(role.write_refusal().map(|it| NodeProblem::of_message(&it.message)));
         }
@@ -47,14 +47,14 @@ impl NodeService {
     /// All its problems, and the last words of other nodes.
     pub(super) async fn self_report(&self) -> SelfReport {
         let parts = self.parts();
-        if let Some(link) = parts.raft.redis() {
+        if let Some(link) = parts.storage.redis() {
             // The regular check may be two seconds away. A slow Redis keeps its last result.
             drop(tokio::time::timeout(LOOK, link.check_now()).await);
         }
         let mut problems = self.lasting_problems();
         let since_ms = millis(parts.me.started.elapsed());
         // Data that was left behind is not missed if the node has copied it from the same cluster.
-        let cluster = parts.raft.cluster().borrow().map(|id| format!("of cluster {id}"));
+        let cluster = parts.storage.cluster().borrow().map(|id| format!("of cluster {id}"));
         let is_back = |text: &str| cluster.as_ref().is_some_and(|cluster| text.contains(cluster));
         let mistakes = parts.telemetry.recent.mistakes();
         let at_start = mistakes.into_iter().filter(|text| !is_back(text)).map(|text| {

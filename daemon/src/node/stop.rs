@@ -17,7 +17,7 @@ impl NodeService {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn note_time(&self) {
-        let raft = &self.parts().raft;
+        let Some(raft) = self.parts().storage.raft() else { return };
         if raft.leader().is_none() || !raft.has_leader() {
             return;
         }

@@ -21,7 +21,7 @@ impl NodeService {
 
     /// The formats that the nodes of this role support.
     pub(super) async fn upgrade(&self) -> Result<AdminReply, Fault> {
-        let upgrade = self.parts().raft.upgrade(&self.parts().greeter).await?;
+        let upgrade = self.parts().storage.upgrade(&self.parts().greeter).await?;
         Ok(AdminReply::Formats(Box::new(upgrade)))
     }
 
@@ -34,11 +34,11 @@ impl NodeService {
         // version.
         self.greet().await;
         let parts = self.parts();
-        parts.raft.settle(&parts.greeter).await;
-        let upgrade = parts.raft.upgrade(&parts.greeter).await?;
+        parts.storage.settle(&parts.greeter).await;
+        let upgrade = parts.storage.upgrade(&parts.greeter).await?;
         upgrade.check()?;
         if !upgrade.is_finished() {
-            let raised = parts.raft.set_format(upgrade.latest, within).await;
+            let raised = parts.storage.set_format(upgrade.latest, within).await;
             raised.map_err(in_doubt)?;
             tracing::info!(format = %upgrade.latest, "the upgrade is finished");
         }

@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use dsync::api::{AdminReply, Probe, RaftStatus};
 use dsync::peer::{Destination, RaftCall, RaftReply};
 use dsync_core::doctor::NodeProblem;
@@ -31,112 +30,9 @@ use super::service::RaftService;
 use super::status;
 use super::types::RaftNode;
 use crate::cluster::greeting::Greeter;
-use crate::store::redis::RedisLink;
 
 /// Timeout for closing the log during a stop.
 const CLOSED_WITHIN: Duration = Duration::from_secs(3);
-
-/// Operations on a Raft group that do not depend on the replicated state.
-#[async_trait]
-pub trait Group: fmt::Debug + Send + Sync {
-    /// True while this node leads.
-    fn leads(&self) -> bool;
-    /// The leader as known here; may be this node.
-    fn leader(&self) -> Option<(RaftId, RaftNode)>;
-    /// True if this node leads with a quorum, or hears a leader.
-    fn has_leader(&self) -> bool;
-    /// Whether this node has the log that it missed while it was down or cut off.
-    fn has_caught_up(&self) -> bool {
-        true
-    }
-    /// The state name of a node that does not serve requests.
-    fn idle_state(&self) -> &'static str {
-        "no-leader"
-    }
-    /// The connection to Redis, if the role uses that instead of a Raft group.
-    fn redis(&self) -> Option<&RedisLink> {
-        None
-    }
-    /// Watches the leadership.
-    fn leadership(&self) -> watch::Receiver<Leadership>;
-    /// The cluster of this node.
-    fn cluster(&self) -> watch::Receiver<Option<ClusterId>>;
-    /// Names of voters and learners.
-    fn names(&self) -> Vec<String>;
-    /// Voters, by raft id.
-    fn voters(&self) -> VecMap<RaftId, RaftNode>;
-    /// True once the log contains a membership.
-    async fn initialized(&self) -> bool;
-    /// Why this node is not a member yet; empty if it is.
-    fn waiting_for(&self) -> String;
-    /// Called after each round of greetings.
-    async fn step(&self, me: &Hello, peers: &[PeerAnswer]);
-    /// The status of Raft.
-    ///
-    /// # Errors
-    /// `WrongRole`: the node has no Raft group.
-    fn status(&self, me: &Hello) -> Result<RaftStatus, Fault>;
-    /// Current problems.
-    fn problems(&self) -> Vec<NodeProblem>;
-    /// The state for metrics.
-    fn figures(&self, initialized: bool) -> EngineStats;
-    /// Proposes an empty entry and measures its stages.
-    async fn probe(&self, within: Duration) -> Result<Probe, Fault>;
-    /// Transfers leadership to that voter.
-    async fn transfer(&self, node: &str, within: Duration) -> Result<String, Fault>;
-    /// Replaces the voter with that name by the node that now uses the name.
-    async fn replace(&self, node: &str, me: &Hello, peers: &[PeerAnswer]) -> Result<String, Fault>;
-    /// Adds or removes members, and lists them.
-    async fn change(
-        &self,
-        wanted: Wanted<'_>,
-        me: &Hello,
-        peers: &[PeerAnswer],
-    ) -> Result<MemberList, Fault>;
-    /// The members by name with their addresses, if one was ever added or removed.
-    fn edited_members(&self) -> Option<VecMap<String, String>> {
-        None
-    }
-    /// What operators have asked of the members.
-    fn roster(&self) -> Arc<Roster> {
-        Arc::default()
-    }
-    /// Cancelled when this node learns that it was removed.
-    fn removal(&self) -> CancellationToken {
-        CancellationToken::new()
-    }
-    /// Returns a piece of a backup.
-    async fn read_backup(&self, id: u64, at: u64, within: Duration) -> Result<AdminReply, Fault>;
-    /// Receives a piece of a backup.
-    async fn write_backup(&self, piece: Upload, within: Duration) -> Result<String, Fault>;
-    /// Passes the formats of other nodes to the store, after a round of greetings.
-    async fn settle(&self, _heard: &Greeter) {}
-    /// The progress of an upgrade, as known here.
-    ///
-    /// # Errors
-    /// `Unavailable`: the store does not answer.
-    async fn upgrade(&self, heard: &Greeter) -> Result<Upgrade, Fault>;
-    /// A format above the active one that is in the log of this node, but not committed.
-    async fn pending_format(&self) -> Option<Format> {
-        None
-    }
-    /// Activates a format on all nodes.
-    ///
-    /// # Errors
-    /// `Unavailable`: it may still be activated.
-    async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault>;
-    /// Handles a call of a peer.
-    async fn call(
-        &self,
-        by: Option<&str>,
-        to: Destination,
-        call: RaftCall,
-    ) -> Result<RaftReply, Fault>;
-    /// Transfers leadership, if this node leads.
-    async fn hand_over(&self, within: Duration);
-    /// Stops the engine.
-    async fn shutdown(&self);
-}
 
 /// The group that replicates a machine.
 pub struct RaftGroup {
@@ -174,25 +70,19 @@ impl RaftGroup {
             noop,
         }
     }
-}
 
-impl fmt::Debug for RaftGroup {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RaftGroup").field("engine", &self.engine).finish_non_exhaustive()
-    }
-}
-
-#[async_trait]
-impl Group for RaftGroup {
-    fn leads(&self) -> bool {
+    /// True while this node leads.
+    pub fn leads(&self) -> bool {
         self.engine.leader_time().is_some()
     }
 
-    fn leader(&self) -> Option<(RaftId, RaftNode)> {
+    /// The leader as known here; may be this node.
+    pub fn leader(&self) -> Option<(RaftId, RaftNode)> {
         self.engine.leader()
     }
 
-    fn has_leader(&self) -> bool {
+    /// True if this node leads with a quorum, or hears a leader.
+    pub fn has_leader(&self) -> bool {
         let known = self.leadership.borrow().clone();
         if known.mine {
             return self.engine.quorum_lost_for().is_none();
@@ -200,36 +90,39 @@ impl Group for RaftGroup {
         known.leader.is_some() && self.engine.hears_leader()
     }
 
-    fn has_caught_up(&self) -> bool {
+    /// Whether this node has the log that it missed while it was down or cut off.
+    pub fn has_caught_up(&self) -> bool {
         let (_, applied) = self.engine.covered();
         self.leads() || applied >= self.engine.transport().owed()
     }
 
-    fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.leadership.clone()
-    }
-
-    fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
+    /// The cluster of this node.
+    pub fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
         self.engine.transport().watch_cluster()
     }
 
-    fn names(&self) -> Vec<String> {
+    /// Names of voters and learners.
+    pub fn names(&self) -> Vec<String> {
         self.members.names().collect()
     }
 
-    fn voters(&self) -> VecMap<RaftId, RaftNode> {
+    /// Voters, by raft id.
+    pub fn voters(&self) -> VecMap<RaftId, RaftNode> {
         self.members.voters()
     }
 
-    async fn initialized(&self) -> bool {
+    /// True once the log contains a membership.
+    pub async fn initialized(&self) -> bool {
         self.members.initialized().await
     }
 
-    fn waiting_for(&self) -> String {
+    /// Why this node is not a member yet; empty if it is.
+    pub fn waiting_for(&self) -> String {
         self.members.waiting_for()
     }
 
-    async fn step(&self, me: &Hello, peers: &[PeerAnswer]) {
+    /// Called after each round of greetings.
+    pub async fn step(&self, me: &Hello, peers: &[PeerAnswer]) {
         let formats = peers
             .iter()
             .filter_map(|peer| Some((peer.hello.as_ref().ok()?.node.to_string(), peer.format)));
@@ -238,34 +131,58 @@ impl Group for RaftGroup {
         self.members.step(me, peers).await;
     }
 
-    fn status(&self, me: &Hello) -> Result<RaftStatus, Fault> {
-        Ok(status::status(&self.engine, me, &self.members.waiting_for()))
+    /// The status of Raft.
+    pub fn status(&self, me: &Hello) -> RaftStatus {
+        status::status(&self.engine, me, &self.members.waiting_for())
     }
 
-    fn problems(&self) -> Vec<NodeProblem> {
+    /// Current problems.
+    pub fn problems(&self) -> Vec<NodeProblem> {
         let mut found = status::problems(&self.engine, &self.members.waiting_for());
         found.extend(self.members.problem());
         found
     }
 
-    fn figures(&self, initialized: bool) -> EngineStats {
+    /// The state for metrics.
+    pub fn figures(&self, initialized: bool) -> EngineStats {
         let is_changing = self.members.pending().is_some();
         EngineStats { is_changing, ..self.engine.figures(initialized) }
     }
 
-    async fn probe(&self, within: Duration) -> Result<Probe, Fault> {
+    /// Proposes an empty entry and measures its stages.
+    ///
+    /// # Errors
+    /// The entry was not committed in time.
+    pub async fn probe(&self, within: Duration) -> Result<Probe, Fault> {
         status::probe(&self.engine, self.noop.clone(), within).await
     }
 
-    async fn transfer(&self, node: &str, within: Duration) -> Result<String, Fault> {
+    /// Transfers leadership to that voter.
+    ///
+    /// # Errors
+    /// The node is no voter, or did not take over in time.
+    pub async fn transfer(&self, node: &str, within: Duration) -> Result<String, Fault> {
         self.members.transfer(node, within).await
     }
 
-    async fn replace(&self, node: &str, me: &Hello, peers: &[PeerAnswer]) -> Result<String, Fault> {
+    /// Replaces the voter with that name by the node that now uses the name.
+    ///
+    /// # Errors
+    /// The replacement is refused, or was not committed.
+    pub async fn replace(
+        &self,
+        node: &str,
+        me: &Hello,
+        peers: &[PeerAnswer],
+    ) -> Result<String, Fault> {
         self.members.replace_named(node, me, peers).await
     }
 
-    async fn change(
+    /// Adds or removes members, and lists them.
+    ///
+    /// # Errors
+    /// The change is refused, or was not committed.
+    pub async fn change(
         &self,
         wanted: Wanted<'_>,
         me: &Hello,
@@ -274,50 +191,76 @@ impl Group for RaftGroup {
         self.members.change(wanted, me, peers).await
     }
 
-    fn edited_members(&self) -> Option<VecMap<String, String>> {
+    /// The members by name with their addresses, if one was ever added or removed.
+    pub fn edited_members(&self) -> Option<VecMap<String, String>> {
         self.engine.roster().is_edited().then(|| self.members.addresses())
     }
 
-    fn roster(&self) -> Arc<Roster> {
+    /// What operators have asked of the members.
+    pub fn roster(&self) -> Arc<Roster> {
         self.engine.roster()
     }
 
-    fn removal(&self) -> CancellationToken {
+    /// Cancelled when this node learns that it was removed.
+    pub fn removal(&self) -> CancellationToken {
         self.engine.removal().clone()
     }
 
-    async fn read_backup(&self, id: u64, at: u64, within: Duration) -> Result<AdminReply, Fault> {
+    /// Returns a piece of a backup.
+    ///
+    /// # Errors
+    /// The backup cannot be made, or is no longer kept.
+    pub async fn read_backup(
+        &self,
+        id: u64,
+        at: u64,
+        within: Duration,
+    ) -> Result<AdminReply, Fault> {
         self.backups.read(&self.engine, self.role, id, at, within).await
     }
 
-    async fn write_backup(&self, piece: Upload, within: Duration) -> Result<String, Fault> {
+    /// Receives a piece of a backup.
+    ///
+    /// # Errors
+    /// The piece or the whole backup is refused, or was not committed.
+    pub async fn write_backup(&self, piece: Upload, within: Duration) -> Result<String, Fault> {
         self.backups.write(&self.engine, self.role, piece, within).await
     }
 
-    async fn upgrade(&self, heard: &Greeter) -> Result<Upgrade, Fault> {
+    /// The progress of an upgrade, as known here.
+    pub fn upgrade(&self, heard: &Greeter) -> Upgrade {
         let members = self.members.addresses();
         let members = members.iter().map(|(node, at)| heard.announced(self.role, node, at));
-        Ok(Upgrade {
+        Upgrade {
             role: self.role,
             in_force: self.engine.format(),
             latest: Format::LATEST,
             // The cluster has not been formed yet.
             by_itself: self.engine.transport().cluster().is_none(),
             members: members.collect(),
-        })
+        }
     }
 
-    async fn pending_format(&self) -> Option<Format> {
+    /// A format above the active one that is in the log of this node, but not committed.
+    pub async fn pending_format(&self) -> Option<Format> {
         self.engine.pending_format().await
     }
 
-    async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault> {
+    /// Activates a format on all nodes.
+    ///
+    /// # Errors
+    /// `Unavailable`: it may still be activated.
+    pub async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault> {
         let done = tokio::time::timeout(within, self.engine.set_format(format)).await;
         done.map_err(|_| Fault::unavailable("no quorum accepted the format in time"))?
             .map_err(|error| Fault::unavailable(error.to_string()))
     }
 
-    async fn call(
+    /// Handles a call of a peer.
+    ///
+    /// # Errors
+    /// The call is not meant for this node, or the engine has stopped.
+    pub async fn call(
         &self,
         by: Option<&str>,
         to: Destination,
@@ -326,7 +269,8 @@ impl Group for RaftGroup {
         self.service.call(by, to, call).await
     }
 
-    async fn hand_over(&self, within: Duration) {
+    /// Transfers leadership, if this node leads.
+    pub async fn hand_over(&self, within: Duration) {
         if self.leadership.borrow().mine {
             self.members.hand_over(within).await;
             // Once its server stops, it cannot learn what became of the entries that callers wait for.
@@ -336,8 +280,10 @@ impl Group for RaftGroup {
         }
     }
 
+    /// Stops the engine.
+    ///
     /// Returns when the log is closed: its last record shows the next start that it is complete.
-    async fn shutdown(&self) {
+    pub async fn shutdown(&self) {
         self.engine.learn();
         let seen = self.engine.peer_reports().of(&self.members.voters());
         self.engine.shutdown().await;
@@ -348,5 +294,11 @@ impl Group for RaftGroup {
         if let Err(error) = self.identity.lock().remember(seen) {
             tracing::warn!(%error, "cannot save the log positions of the other nodes");
         }
+    }
+}
+
+impl fmt::Debug for RaftGroup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RaftGroup").field("engine", &self.engine).finish_non_exhaustive()
     }
 }

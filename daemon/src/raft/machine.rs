@@ -10,8 +10,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use dsync_core::format::Format;
-use dsync_core::lock::LogPosition;
 use dsync_core::node::ClusterId;
+use dsync_core::raft::LogPosition;
 use dsync_core::raft::ObservedTime;
 use dsync_core::raft::roster::Roster;
 use futures::{Stream, TryStreamExt};

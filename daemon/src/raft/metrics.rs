@@ -27,17 +27,20 @@ pub struct EngineStats {
     pub is_changing: bool,
     /// The state of this node.
     pub state: RaftState,
-    /// The state of its Redis, if it uses one.
-    pub redis: Option<RedisStats>,
 }
 
-/// The state of a Redis.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RedisStats {
-    /// It can be used.
-    pub up: bool,
-    /// It has free memory.
-    pub has_room: bool,
+impl EngineStats {
+    /// What the metrics show at a node without Raft.
+    pub const NONE: Self = Self {
+        term: 0,
+        committed: 0,
+        applied: 0,
+        compared: 0,
+        differing: 0,
+        voters: 0,
+        is_changing: false,
+        state: RaftState::None,
+    };
 }
 
 /// A member counts as live for this long after its last answer.
@@ -86,7 +89,6 @@ impl Core {
             voters: raft.membership_config.membership().voter_ids().count(),
             is_changing: false,
             state,
-            redis: None,
         }
     }
 }

@@ -1,32 +1,49 @@
 //! Backups from the data directory of a stopped node: the last resort if a majority of the nodes is
 //! lost.
 
+use std::fmt;
 use std::io;
 use std::path::Path;
 
 use dsync::backup::{FORMAT, Header};
-use dsync_core::lock::LogPosition;
 use dsync_core::node::{ClusterId, Role};
+use dsync_core::raft::LogPosition;
 use openraft::entry::EntryPayload;
 
 use super::backup::whole;
 use super::fs::Fs;
 use super::identity::Owner;
 use super::log;
-use super::machine::Encode;
+use super::machine::{Encode, Machine};
 use super::replica::Replica;
 use super::snapshot::{self, Snapshot};
 use super::types::{Entry, LogId};
-use crate::roles::cache::BackingState;
-use crate::roles::lock::LockState;
-use crate::roles::queue::QueueState;
-use crate::telemetry::Metrics;
+
+/// The machine of a role, before its first entry.
+pub struct EmptyMachine(Box<Replica>);
+
+impl EmptyMachine {
+    /// Hides the type of the machine.
+    pub fn new<M: Machine>(machine: M) -> Self {
+        Self(Box::new(Replica::new(machine)))
+    }
+}
+
+impl fmt::Debug for EmptyMachine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EmptyMachine").finish_non_exhaustive()
+    }
+}
 
 /// The state in a data directory as a backup, with its owner. The directory is not changed.
 ///
 /// # Errors
 /// The node is running, the directory does not belong to a member, or its data is damaged.
-pub fn backup(fs: &dyn Fs, dir: &Path) -> Result<(Owner, Vec<u8>), String> {
+pub fn backup(
+    fs: &dyn Fs,
+    dir: &Path,
+    machine_of: fn(Role) -> EmptyMachine,
+) -> Result<(Owner, Vec<u8>), String> {
     let at = dir.display();
     let owner = Owner::of(fs, dir).map_err(|error| error.to_string())?;
     let lock = fs.lock(&dir.join("lock"));
@@ -57,11 +74,7 @@ pub fn backup(fs: &dyn Fs, dir: &Path) -> Result<(Owner, Vec<u8>), String> {
         return Err(format!("{at}: the snapshot of the entries up to {purged} is missing"));
     }
     let held = StoredData { cluster, snapshot: found, entries };
-    let state = match owner.role {
-        Role::Lock => held.replay(&mut Replica::new(LockState::new(Metrics::new()))),
-        Role::Queue => held.replay(&mut Replica::new(QueueState::new())),
-        Role::Cache => held.replay(&mut Replica::new(BackingState::new())),
-    };
+    let state = held.replay(&mut machine_of(owner.role).0);
     let (index, t_ms, state) = state.map_err(|error| format!("{at}: {error}"))?;
     let header = Header { format: FORMAT, role: owner.role, index, t_ms };
     let whole = whole(&header, state).map_err(|fault| fault.to_string())?;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dsync_core::format::Format;
-use dsync_core::lock::LogPosition;
+use dsync_core::raft::LogPosition;
 use dsync_core::raft::roster::{Intent, Roster, WITH_ROSTER};
 use dsync_core::unique_numbers::{self, Origin, SECOND_BITS, WITH_ORIGIN};
 use serde::{Deserialize, Serialize};

@@ -8,22 +8,19 @@ use std::sync::Arc;
 use dsync::net::{Listener, Stream};
 use dsync::secure::Acceptor;
 use dsync::transport::InboundBudget;
-use dsync_core::access::Right;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 
 use super::connect::connect;
-use super::counters::{Counters, count};
-use super::greeting::Identity;
 use super::handler::{Handlers, NodeHandler, PeerHandler};
-use super::handshake_slots::{HandshakeSlots, Slot};
-use super::limits::Limits;
 use super::log_throttle::LogThrottle;
 use super::turns::Turns;
 use crate::gateways::http::{Sampler, UsedKeys};
 use crate::gateways::resp;
+use crate::inbound::handshake_slots::{HandshakeSlots, Slot};
+use crate::inbound::{Counters, Identity, Limits, MessageBudget, count};
 use crate::security::Security;
 
 /// A server on one listener.
@@ -59,37 +56,24 @@ pub(super) struct ConnectionSlots {
     pub(super) waits: Arc<Semaphore>,
 }
 
-/// Memory for long messages of clients while they are received. Clients that only read have a
-/// separate part, so that they delay only each other.
-#[derive(Debug, Clone)]
-pub(crate) struct MessageBudget {
-    readers: Arc<InboundBudget>,
-    writers: Arc<InboundBudget>,
-}
-
-impl MessageBudget {
-    fn new(bytes: usize, counters: &Arc<Counters>, log_throttle: &Arc<LogThrottle>) -> Self {
-        let inbound_budget = |bytes: usize| {
-            let (counters, log_throttle) = (Arc::clone(counters), Arc::clone(log_throttle));
-            InboundBudget::new(bytes, move || {
-                count(&counters.waited);
-                if log_throttle.now("arriving") {
-                    tracing::warn!(
-                        "{bytes} bytes of long messages are being received (MAX_ARRIVING_BYTES): \
-                         further long messages wait"
-                    );
-                }
-            })
-        };
-        Self { readers: inbound_budget(bytes / 4), writers: inbound_budget(bytes) }
-    }
-
-    pub(crate) fn of(&self, right: Right) -> Arc<InboundBudget> {
-        Arc::clone(match right {
-            Right::Reader => &self.readers,
-            Right::Writer | Right::Admin => &self.writers,
+/// A budget that counts and logs the messages that wait for it.
+fn message_budget(
+    bytes: usize,
+    counters: &Arc<Counters>,
+    log_throttle: &Arc<LogThrottle>,
+) -> MessageBudget {
+    MessageBudget::new(bytes, |bytes| {
+        let (counters, log_throttle) = (Arc::clone(counters), Arc::clone(log_throttle));
+        InboundBudget::new(bytes, move || {
+            count(&counters.waited);
+            if log_throttle.now("arriving") {
+                tracing::warn!(
+                    "{bytes} bytes of long messages are being received (MAX_ARRIVING_BYTES): \
+                     further long messages wait"
+                );
+            }
         })
-    }
+    })
 }
 
 /// Access control.
@@ -147,7 +131,7 @@ impl Server {
         );
         let log_throttle = Arc::new(LogThrottle::default());
         let shared = Arc::new(Shared {
-            intake: MessageBudget::new(limits.arriving, &self.counters, &log_throttle),
+            intake: message_budget(limits.arriving, &self.counters, &log_throttle),
             identity: Arc::new(self.identity),
             limits,
             counters: self.counters,

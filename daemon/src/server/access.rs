@@ -13,63 +13,12 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::connect::note_refusal;
-use super::counters::{Counters, count};
-use super::greeting::Identity;
-use super::handler::{Caller, NodeHandler};
+use super::handler::NodeHandler;
 use super::log_throttle::LogThrottle;
 use super::serve::{NodeService, Scope};
+use crate::inbound::{Authenticator, Caller, Counters, Identity, NodeAccess, count};
 use crate::roles::cache::Hit;
 use crate::security::{Admission, Security};
-
-/// Requests of one caller. Each is checked for its rights, counted, and answered even if its handler panics.
-pub(crate) trait NodeAccess: Send + Sync {
-    /// The authenticated caller.
-    fn caller(&self) -> &Caller;
-
-    /// The lock service. The caller waits until that time.
-    fn lock(
-        &self,
-        until: Instant,
-        head: RequestHeader,
-        request: LockRequest,
-    ) -> BoxFuture<'_, NodeAnswer<LockReply>>;
-
-    /// The queue service.
-    fn queue(
-        &self,
-        until: Instant,
-        head: RequestHeader,
-        request: QueueRequest,
-    ) -> BoxFuture<'_, NodeAnswer<QueueReply>>;
-
-    /// The cache service.
-    fn cache(
-        &self,
-        until: Instant,
-        head: RequestHeader,
-        request: CacheRequest,
-    ) -> BoxFuture<'_, NodeAnswer<CacheReply>>;
-
-    /// Nodes and Raft.
-    fn admin(
-        &self,
-        until: Instant,
-        head: RequestHeader,
-        request: AdminRequest,
-    ) -> BoxFuture<'_, NodeAnswer<AdminReply>>;
-
-    /// See [`NodeHandler::hit`]. Every role may read.
-    fn hit(&self, key: &str) -> Option<Hit>;
-
-    /// See [`NodeHandler::count_hits`].
-    fn count_hits(&self, hits: u64);
-
-    /// See [`NodeHandler::count_refusal`].
-    fn count_refusal(&self);
-
-    /// See [`NodeHandler::is_out_of_cache`].
-    fn is_out_of_cache(&self) -> bool;
-}
 
 impl<N: NodeHandler> NodeAccess for NodeService<N> {
     fn caller(&self) -> &Caller {
@@ -136,33 +85,6 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     fn is_out_of_cache(&self) -> bool {
         self.handler.is_out_of_cache()
     }
-}
-
-/// Lets in the callers on one connection, each by its own token.
-pub(crate) trait Authenticator: Send + Sync {
-    /// The node, for a caller with this token.
-    ///
-    /// # Errors
-    /// The reason, for the caller.
-    fn admit(&self, token: Option<&str>) -> Result<Arc<dyn NodeAccess>, Refusal>;
-
-    /// The node, for a load balancer that has no token. Nothing that it answers may be passed on.
-    fn for_probe(&self) -> Arc<dyn NodeAccess>;
-
-    /// Returns when the token of a caller is revoked, or expires.
-    fn invalidated(&self, caller: &Caller) -> BoxFuture<'static, ()>;
-
-    /// Notes that a caller was not let in.
-    fn turned_away(&self, refusal: &Refusal);
-
-    /// Notes that a caller was let in, but has no right to what it asked for.
-    fn denied(&self);
-
-    /// Whether anybody may ask anything.
-    fn is_open(&self) -> bool;
-
-    /// The certificates by which clients verify the nodes, in PEM.
-    fn authorities(&self) -> Option<String>;
 }
 
 /// The entrance to a node with this handler.

@@ -21,14 +21,14 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::accept::Shared;
-use super::counters::{Counters, Gauge, count};
 use super::greeting::{self, HandshakeResult};
-use super::handler::{Caller, NodeHandler, PeerHandler};
-use super::handshake_slots::Slot;
+use super::handler::{NodeHandler, PeerHandler};
 use super::log_throttle::LogThrottle;
 use super::serve::{NodeService, PeerService, Scope};
 use super::visitors::{self, HttpConnection, RespConnection};
 use crate::gateways::{http, resp};
+use crate::inbound::handshake_slots::Slot;
+use crate::inbound::{Caller, Counters, Gauge, count};
 use crate::security::Admission;
 
 /// Greets and serves one connection.

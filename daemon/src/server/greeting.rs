@@ -5,57 +5,17 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dsync::greet::{Line, read_line};
 use dsync::net::Stream;
-use dsync::preamble::{ClientHello, Greeting, Malformed, PROTO, Refusal, format_of};
+use dsync::preamble::{ClientHello, Malformed, Refusal, format_of};
 use dsync::protocol_sniff::{self, HttpHead, Protocol};
 use dsync::secure::{Acceptor, TlsError};
 use dsync_core::format::Format;
-use dsync_core::node::{ClusterId, Role};
 use dsync_core::released_texts;
 use dsync_core::resp::table::is_redis;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::watch;
 
 use crate::gateways::http::HEAD_MAX;
 use crate::gateways::resp;
-
-/// The identity of the node.
-#[derive(Debug, Clone)]
-pub struct Identity {
-    /// NODE_ID.
-    pub node: String,
-    /// Its role.
-    pub role: Role,
-    /// Its advertised address, which the server adds to answers.
-    pub address: String,
-    /// `TLS_NAMES`: more names by which HTTP clients know it.
-    pub names: Vec<String>,
-    /// `RESP_PUBLIC_ADDRESS`: where Redis clients from other networks reach it.
-    pub public_address: Option<String>,
-    /// Version of the program.
-    pub version: String,
-    /// The cluster that it belongs to, if any.
-    pub cluster: watch::Receiver<Option<ClusterId>>,
-}
-
-impl Identity {
-    /// Checks that the greeting fits into its line. A very long NODE_ID may prevent that.
-    ///
-    /// # Errors
-    /// The violated rule. A node that starts nevertheless cannot accept connections.
-    pub fn check(&self) -> Result<(), Malformed> {
-        self.greeting().encode().map(drop)
-    }
-
-    fn greeting(&self) -> Greeting {
-        Greeting {
-            id: self.node.clone(),
-            role: self.role,
-            cluster: *self.cluster.borrow(),
-            proto: (PROTO, PROTO),
-            version: self.version.clone(),
-        }
-    }
-}
+use crate::inbound::Identity;
 
 /// The result of reading the greeting.
 pub(super) enum HandshakeResult {

@@ -6,7 +6,6 @@
 
 use std::fmt;
 use std::future::Future;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,30 +16,12 @@ use dsync::api::{
 use dsync::peer::{
     CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
 };
-use dsync::preamble::Plane;
 use dsync_core::error::Fault;
 use dsync_core::node::Hello;
 use tokio::time::Instant;
 
+use crate::inbound::Caller;
 use crate::roles::cache::Hit;
-use crate::security::Admission;
-
-/// The other side of a connection, as far as it identified itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Caller {
-    /// Its NODE_ID, or the name of a client.
-    pub id: String,
-    /// Version of its program.
-    pub version: String,
-    /// The purpose of the connection.
-    pub plane: Plane,
-    /// Its address.
-    pub address: SocketAddr,
-    /// Number of the connection since the start.
-    pub connection: u64,
-    /// Its authorisation.
-    pub admission: Admission,
-}
 
 /// The context of a request.
 #[derive(Debug, Clone)]

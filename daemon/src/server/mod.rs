@@ -29,20 +29,14 @@
 mod accept;
 mod access;
 mod connect;
-mod counters;
 mod greeting;
 mod handler;
-pub(crate) mod handshake_slots;
-mod limits;
 mod log_throttle;
 mod serve;
 mod turns;
 mod visitors;
 
-pub(crate) use accept::MessageBudget;
 pub use accept::Server;
-pub(crate) use access::{Authenticator, NodeAccess};
-pub use counters::{CounterSnapshot, Counters};
-pub use greeting::Identity;
-pub use handler::{Call, Caller, Handlers, NodeHandler, PeerHandler};
-pub use limits::Limits;
+pub use handler::{Call, Handlers, NodeHandler, PeerHandler};
+
+pub use crate::inbound::{Caller, CounterSnapshot, Counters, Identity, Limits};

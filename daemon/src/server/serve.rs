@@ -17,10 +17,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::access::NodeAccess;
-use super::counters::{Counters, Gauge, count};
-use super::greeting::Identity;
-use super::handler::{Call, Caller, NodeHandler, PeerHandler};
+use super::handler::{Call, NodeHandler, PeerHandler};
+use crate::inbound::{Caller, Counters, Gauge, Identity, NodeAccess, count};
 use crate::telemetry::ADMIN;
 
 /// What the requests of one connection share.

@@ -9,10 +9,10 @@ use dsync::net::Stream;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::accept::Shared;
-use super::access::{Authenticator, NodeAuthenticator};
-use super::counters::{Gauge, count};
+use super::access::NodeAuthenticator;
 use super::handler::NodeHandler;
 use crate::gateways::{http, resp};
+use crate::inbound::{Authenticator, Gauge, count};
 
 /// A connection with an HTTP request.
 pub(super) struct HttpConnection {

@@ -26,8 +26,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use super::Telemetry;
+use crate::inbound::handshake_slots::{HandshakeSlots, Slot};
 use crate::security::Security;
-use crate::server::handshake_slots::{HandshakeSlots, Slot};
 
 /// Maximum number of silent connections, and of active ones: half of all connections each.
 const CONNECTIONS_MAX: usize = 32;

@@ -5,7 +5,7 @@ use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::Key;
 use dsync_core::cache::redis::{COMMANDS, READS, decode, encode};
 use dsync_core::cache::view::HeartbeatReply;
-use dsync_core::lock::LogPosition;
+use dsync_core::raft::LogPosition;
 use redis::{Connection, Value};
 
 use super::random::Now;

@@ -3,8 +3,9 @@
 use std::fmt::Debug;
 
 use dsync_core::cache::machine::{BackingMachine, Batch as CacheBatch};
-use dsync_core::lock::{Batch as LockBatch, LockMachine, LogPosition, Request as LockRequest};
+use dsync_core::lock::{Batch as LockBatch, LockMachine, Request as LockRequest};
 use dsync_core::queue::{Batch as QueueBatch, Query, QueryResult, QueueMachine};
+use dsync_core::raft::LogPosition;
 use dsync_core::{Fault, cache, queue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

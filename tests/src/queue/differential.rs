@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
     Applied, Batch, Command, JobChange, JobDetails, JobId, JobLookup, Outcome, Popped, Query,
     QueryResult, QueueMachine, Receipt, Request, ScheduleFilter, State,
 };
+use dsync_core::raft::LogPosition;
 
 use super::scripts::Scripts;
 

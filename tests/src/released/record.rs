@@ -1,7 +1,7 @@
 //! Records a log: random commands, at random times, with all that befalls a cluster in between.
 
 use dsync_core::format::Format;
-use dsync_core::lock::LogPosition;
+use dsync_core::raft::LogPosition;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -12,7 +12,7 @@ use dsd::cluster::forward::Forwarder;
 use dsd::raft::identity::Identity;
 use dsd::raft::log::{LogOptions, LogStore};
 use dsd::raft::snapshot::SnapshotStore;
-use dsd::raft::{Core, Engine, EngineOptions, Group as _, RaftGroup, Transport, follow};
+use dsd::raft::{Core, Engine, EngineOptions, RaftGroup, Transport, follow};
 use dsd::roles::cache::{BackingState, BackingStore, Peers, RaftBacking, noop};
 use dsd::roles::leader::LeaderClient;
 use dsd::roles::proposer::COMMAND_MAX;

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use dsync_core::format::Format;
-use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Batch, Command, NewJob, Outcome, QueueMachine, Request};
+use dsync_core::raft::LogPosition;
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job};
 use dsync_tests::process::{Redis, RedisPlan};

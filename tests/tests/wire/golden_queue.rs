@@ -4,9 +4,9 @@
 
 use dsync::api::*;
 use dsync_core::format::Format;
-use dsync_core::lock::LogPosition;
 use dsync_core::name::Name;
 use dsync_core::queue::*;
+use dsync_core::raft::LogPosition;
 use dsync_core::schedule::{ScheduleReply, ScheduleRequest};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::{golden, hex};

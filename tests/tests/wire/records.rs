@@ -97,7 +97,7 @@ fn a_take_that_opens_its_session_has_a_note_and_a_longest_hold_from_format_4() {
     let key = lock::RequestKey::Detached(1);
     let requests = vec![lock::Request { key, first_outstanding: 0, command }];
     let mut machine = LockMachine::new();
-    let at = lock::LogPosition { index: 1, term: 1, t_ms: 0 };
+    let at = dsync_core::raft::LogPosition { index: 1, term: 1, t_ms: 0 };
     let outcomes = machine.apply(at, &lock::Batch { requests, ..lock::Batch::default() }).outcomes;
     assert!(matches!(outcomes[..], [lock::Outcome::Taken { ttl_ms: 9_000, .. }]), "{outcomes:?}");
     let holder = machine.holders(&[name("l")], 1).remove(0);

@@ -9,8 +9,9 @@
 use dsync_core::Fault;
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::format::Format;
-use dsync_core::lock::{Applied, Batch, LockMachine, LogPosition, Settings};
+use dsync_core::lock::{Applied, Batch, LockMachine, Settings};
 use dsync_core::queue::QueueMachine;
+use dsync_core::raft::LogPosition;
 use dsync_tests::released::recording::Input;
 use dsync_tests::released::{Machine, Recording, recorded, releases, replay};
 

@@ -16,12 +16,12 @@ use super::{CannotStart, Common, Host, RaftBase, Replicated, Started, on_redis};
 use crate::cluster::directory::OwnGreeting;
 use crate::node::RunningRole;
 use crate::raft::fs::FsLock;
-use crate::raft::{Group as _, NoGroup, Problems};
 use crate::roles::cache::{
     BackingState, BackingStore, CacheRole, Parts, Peers, RaftBacking, RedisBacking, noop,
 };
 use crate::roles::leader::LeaderClient;
 use crate::roles::proposer::COMMAND_MAX;
+use crate::store::redis::{Problems, RedisStore};
 use crate::telemetry::Telemetry;
 
 /// The identity of this run of a cache node.
@@ -124,8 +124,7 @@ pub(super) async fn on_redis(
         let _held = &lock;
         watched.problems()
     });
-    let raft =
-        NoGroup::new(cluster, problems, (link, store), Role::Cache).with_mismatch_flag(mismatch);
-    let leadership = raft.leadership();
-    Ok((common, Started { role: RunningRole::Cache(role), raft: Arc::new(raft), leadership }))
+    let store =
+        RedisStore::new(cluster, problems, (link, store), Role::Cache).with_mismatch_flag(mismatch);
+    Ok((common, Started::on_redis(RunningRole::Cache(role), store)))
 }

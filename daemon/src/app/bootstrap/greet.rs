@@ -17,7 +17,7 @@ const IN_DOUBT: Duration = Duration::from_millis(150);
 
 pub(super) async fn keep_greeting(service: NodeService, stop: CancellationToken) {
     while !stop.is_cancelled() {
-        let redis = service.parts().raft.redis().map(|link| (link, link.data_id()));
+        let redis = service.parts().storage.redis().map(|link| (link, link.data_id()));
         service.greet_round().await;
         // A node at another server than its peers must know that before a lease of the cache has run out.
         let in_doubt = async {
@@ -25,7 +25,7 @@ pub(super) async fn keep_greeting(service: NodeService, stop: CancellationToken)
             tokio::time::sleep(IN_DOUBT).await;
             link.needs_comparing(compared).await;
         };
-        let formed = service.parts().raft.initialized().await;
+        let formed = service.parts().storage.initialized().await;
         let warns = !service.parts().greeter.former().is_empty();
         let pause = match (formed, warns) {
             (false, _) => FORMING,

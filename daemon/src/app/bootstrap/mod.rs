@@ -28,20 +28,21 @@ use crate::cluster::forward::Forwarder;
 use crate::cluster::greeting::Greeter;
 use crate::node::environment::RedisProbeCache;
 use crate::node::self_report::ProblemAges;
-use crate::node::{LocalNode, NodeService, Parts, RunningRole};
+use crate::node::{LocalNode, NodeService, Parts, RunningRole, Storage};
 use crate::raft::fs::Fs;
 use crate::raft::identity::Identity;
 use crate::raft::log::{LogEndFile, LogOptions, LogStore};
 use crate::raft::snapshot::SnapshotStore;
 use crate::raft::{
-    COMMAND_MAX, Core, Engine, EngineOptions, Group, Leadership, Machine, RaftGroup, Transport,
-    follow, keep_short, scrub,
+    COMMAND_MAX, Core, Engine, EngineOptions, Leadership, Machine, RaftGroup, Transport, follow,
+    keep_short, scrub,
 };
 use crate::roles::leader::LeaderClient;
 use crate::roles::lock::{self, LockRole, LockState};
 use crate::roles::queue::{self, QueueRole, QueueState, RaftQueues};
 use crate::security::Security;
 use crate::server::{Counters, Handlers, Identity as ServerIdentity, Limits, Server};
+use crate::store::redis::RedisStore;
 use crate::task::spawn;
 use crate::telemetry::{ADMIN, Telemetry};
 
@@ -194,6 +195,9 @@ impl RunningNode {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn failed(&self) -> String {
+        if self.service.parts().storage.raft().is_none() {
+            return std::future::pending().await;
+        }
         let mut leadership = self.leadership.clone();
         let stopped = leadership.wait_for(|now| now.stopped.is_some()).await;
         stopped.ok().and_then(|now| now.stopped.clone()).unwrap_or_else(|| "raft ended".to_owned())
@@ -204,7 +208,10 @@ impl RunningNode {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn removed(&self) {
-        self.service.parts().raft.removal().cancelled().await;
+        match self.service.parts().storage.raft() {
+            Some(raft) => raft.removal().cancelled().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Transfers leadership, finishes requests in flight, and stops.
@@ -228,17 +235,22 @@ impl RunningNode {
                 drop(tokio::time::timeout(HAND_OVER, role.leave()).await);
             }
         }
-        self.service.parts().raft.hand_over(HAND_OVER).await;
+        let raft = self.service.parts().storage.raft();
+        if let Some(raft) = raft {
+            raft.hand_over(HAND_OVER).await;
+        }
         self.stop.cancel();
         self.server.wait().await;
         self.background.cancel();
         let parts = self.service.parts();
         // A member of a Raft group is missed until it is back.
-        let is_missed = parts.me.raft_id != 0 && !parts.raft.removal().is_cancelled();
+        let is_missed = raft.is_some_and(|raft| !raft.removal().is_cancelled());
         if let (Some(notice), false) = (&self.notice, is_missed) {
             notice.leave(parts.nodes.list()).await;
         }
-        self.service.parts().raft.shutdown().await;
+        if let Some(raft) = raft {
+            raft.shutdown().await;
+        }
         tracing::info!("stopped");
     }
 }
@@ -310,11 +322,19 @@ struct Replicated<M: Machine> {
     noop: M::Command,
 }
 
-/// A started role and its Raft group.
+/// A started role and its store.
 struct Started {
     role: RunningRole,
-    raft: Arc<dyn Group>,
+    storage: Storage,
     leadership: watch::Receiver<Leadership>,
+}
+
+impl Started {
+    /// Such a node never has a leader.
+    fn on_redis(role: RunningRole, store: RedisStore) -> Self {
+        let (_, leadership) = watch::channel(Leadership::default());
+        Self { role, storage: Storage::Redis(Box::new(store)), leadership }
+    }
 }
 
 impl RaftBase {
@@ -347,7 +367,7 @@ impl RaftBase {
         let role = role(to_leader, &config);
         let incarnation = identity.lock().incarnation();
         let common = Common { config, nodes, own_greeting, forwarder, incarnation, raft_id };
-        Ok((common, Started { role, raft: Arc::new(raft), leadership }))
+        Ok((common, Started { role, storage: Storage::Raft(Box::new(raft)), leadership }))
     }
 }
 
@@ -392,7 +412,7 @@ async fn build(
         net: Arc::clone(&host.net),
         fs: Arc::clone(&host.fs),
         greeter: Greeter::new(Arc::clone(&host.net), own_greeting, &config, Arc::clone(&nodes)),
-        raft: started.raft,
+        storage: started.storage,
         me: LocalNode { name, settings, incarnation, raft_id, started: Instant::now(), config },
         nodes,
         forwarder,
@@ -455,6 +475,6 @@ fn server_identity(service: &NodeService) -> ServerIdentity {
         names: me.config.security.names.clone(),
         public_address: me.config.resp_public_address.clone(),
         version: crate::version::get().to_owned(),
-        cluster: service.parts().raft.cluster(),
+        cluster: service.parts().storage.cluster(),
     }
 }

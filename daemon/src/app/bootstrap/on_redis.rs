@@ -13,9 +13,8 @@ use super::{CannotStart, Common, Host, Started};
 use crate::cluster::directory::{Nodes, OwnGreeting};
 use crate::cluster::forward::Forwarder;
 use crate::node::RunningRole;
-use crate::raft::{Group as _, NoGroup, Problems};
 use crate::roles::queue::{self, QueueRole, RedisQueues};
-use crate::store::redis::{LastUsed, RedisLink};
+use crate::store::redis::{LastUsed, Problems, RedisLink, RedisStore};
 use crate::telemetry::Telemetry;
 
 /// Parts of a node that stores its state in Redis.
@@ -88,8 +87,7 @@ pub(super) async fn queues(
     .map_err(CannotStart::config)?;
     let watched = queues.clone();
     let problems: Problems = Box::new(move || watched.problems());
-    let raft = NoGroup::new(queues.cluster(), problems, (link, store), Role::Queue);
-    let leadership = raft.leadership();
+    let store = RedisStore::new(queues.cluster(), problems, (link, store), Role::Queue);
     let role = RunningRole::Queue(QueueRole::Redis(queues));
-    Ok((common, Started { role, raft: Arc::new(raft), leadership }))
+    Ok((common, Started::on_redis(role, store)))
 }

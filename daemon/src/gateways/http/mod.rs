@@ -60,7 +60,7 @@ use self::problem::Problem;
 use self::slow_client::{Progress, TimeoutStream};
 pub(crate) use self::sqs::LastAttributes;
 pub(crate) use self::used_keys::UsedKeys;
-use crate::server::{Authenticator, Identity, Limits, MessageBudget};
+use crate::inbound::{Authenticator, Identity, Limits, MessageBudget};
 
 /// Maximum size of the first line and the headers of a request.
 pub(crate) const HEAD_MAX: usize = 16 * 1024;

@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::rollback::Rollback;
-use crate::server::Limits;
+use crate::inbound::Limits;
 
 /// Maximum time between the first and the last byte of a request, as in dsync's own protocol.
 pub(super) const WHOLE: Duration = Duration::from_secs(20);

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::limited::{Confined, Limited};
 use self::scope::NameScope;
-use crate::server::{Authenticator, NodeAccess};
+use crate::inbound::{Authenticator, NodeAccess};
 
 /// Time limit of a request, not counting its `wait`.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

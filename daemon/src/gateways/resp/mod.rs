@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::common::Common;
 pub(crate) use self::connection::serve;
-use crate::server::{Authenticator, Counters, Identity, Limits, MessageBudget};
+use crate::inbound::{Authenticator, Counters, Identity, Limits, MessageBudget};
 
 /// What the commands on one connection need.
 pub(crate) struct RespState {

@@ -71,7 +71,7 @@ impl Session {
         *self.revoked.get_mut() = None;
     }
 
-    fn node_for(&self, access: Arc<dyn crate::server::NodeAccess>, token: Option<&str>) -> Node {
+    fn node_for(&self, access: Arc<dyn crate::inbound::NodeAccess>, token: Option<&str>) -> Node {
         let (authenticator, stop) =
             (Arc::clone(&self.state.authenticator), self.state.stop.clone());
         Node { access, authenticator, token: token.map(Arc::from), stop }

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::io;
 
 use dsync_core::format::Format;
-use dsync_core::lock::LogPosition;
+use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

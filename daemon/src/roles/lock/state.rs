@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use dsync_core::format::Format;
 use dsync_core::lock::{
-    AdjustAge, Applied, Batch, Event, GrantStatus, LockMachine, LogPosition, Lookup, Outcome,
-    PAGE_BYTES, PageBudget, RequestKey, Snapshot, Token,
+    AdjustAge, Applied, Batch, Event, GrantStatus, LockMachine, Lookup, Outcome, PAGE_BYTES,
+    PageBudget, RequestKey, Snapshot, Token,
 };
 use dsync_core::name::Name;
+use dsync_core::raft::LogPosition;
 use dsync_core::tunable_limit::TunableLimit;
 use dsync_core::unique_numbers::Origin;
 use tokio::sync::{oneshot, watch};

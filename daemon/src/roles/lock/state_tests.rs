@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest, RequestHeader};
 use dsync_core::lock::{
-    Batch, Command, Event, GrantStatus, LockSpec, LogPosition, Mode, Outcome, Policy, Request,
-    RequestKey, SessionId, Token,
+    Batch, Command, Event, GrantStatus, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
+    SessionId, Token,
 };
 use dsync_core::name::Name;
+use dsync_core::raft::LogPosition;
 
 use super::LockState;
 use crate::app::dev::{lock_node, start_node};

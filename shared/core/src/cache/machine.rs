@@ -16,8 +16,8 @@ use super::op::{Key, Value};
 use super::records::Records;
 use super::view::View;
 use crate::format::Format;
-use crate::lock::LogPosition;
 use crate::name::Name;
+use crate::raft::LogPosition;
 use crate::tunable_limit::TunableLimit;
 use crate::unique_numbers::Origin;
 

@@ -6,10 +6,11 @@ use super::machine::LockMachine;
 use super::merge::NAMELESS;
 use super::snapshot::Snapshot;
 use super::state::{Lock, LostGrant, State};
-use super::{Batch, DEFAULT_LOCK_DELAY_MS, LogPosition, Mode, SessionId, Token};
+use super::{Batch, DEFAULT_LOCK_DELAY_MS, Mode, SessionId, Token};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::Name;
+use crate::raft::LogPosition;
 use crate::raft::moved;
 use crate::unique_numbers::{Origin, Restore, WITH_ORIGIN};
 

@@ -4,9 +4,9 @@
 
 use super::*;
 use crate::lock::{
-    Batch, Command, LockSpec, LogPosition, Outcome, Policy, REMEMBER_MS, Request, RequestKey,
-    Settings,
+    Batch, Command, LockSpec, Outcome, Policy, REMEMBER_MS, Request, RequestKey, Settings,
 };
+use crate::raft::LogPosition;
 
 const TTL: u64 = 15_000;
 

@@ -10,12 +10,13 @@ use super::nested_waiters::Rechecks;
 use super::snapshot::WITH_HISTORY;
 use super::state::{State, TicketId};
 use super::{
-    Applied, Batch, Command, Event, EventKind, LogPosition, Outcome, Request, RequestKey,
-    SessionId, Settings, Token, WITH_LEVELS,
+    Applied, Batch, Command, Event, EventKind, Outcome, Request, RequestKey, SessionId, Settings,
+    Token, WITH_LEVELS,
 };
 use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::Name;
+use crate::raft::LogPosition;
 use crate::superseded_lock_command;
 
 /// The replicated state of the lock service.

@@ -287,10 +287,11 @@ mod tests {
     use super::*;
     use crate::lock::state::TicketStatus;
     use crate::lock::{
-        Batch, Command, LockSpec, LogPosition, Mode, Outcome, Policy, Request, RequestKey,
-        SessionId, Settings, Token,
+        Batch, Command, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId, Settings,
+        Token,
     };
     use crate::name::Name;
+    use crate::raft::LogPosition;
     use crate::tree::Tree;
 
     /// One session that holds `x`, and another owner of it that waits.

@@ -71,11 +71,11 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use crate::lock::LogPosition;
     use crate::name::Name;
     use crate::queue::{
         Backoff, Batch, Command, JobId, NewJob, Outcome, QueueMachine, Receipt, Request,
     };
+    use crate::raft::LogPosition;
 
     fn job(n: u32) -> NewJob {
         NewJob {

@@ -13,8 +13,8 @@ use super::{
     Command, JobEventCounts, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX, WITH_ONCE, WITH_OPTIONS,
 };
 use crate::format::Format;
-use crate::lock::LogPosition;
 use crate::name::Name;
+use crate::raft::LogPosition;
 use crate::unique_numbers::Origin;
 
 /// A command for a queue.

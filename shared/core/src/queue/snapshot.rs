@@ -299,8 +299,8 @@ impl Snapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lock::LogPosition;
     use crate::queue::{Backoff, Batch, Command, JobId, NewJob, Request};
+    use crate::raft::LogPosition;
 
     #[test]
     fn nothing_is_copied_to_freeze_a_state() {

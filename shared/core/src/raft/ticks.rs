@@ -76,9 +76,9 @@ pub fn pause_ms(deadline: u64, t: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lock::LogPosition;
     use crate::name::Name;
     use crate::queue::{Backoff, Batch, Command, JobId, NewJob, QueueMachine, Request};
+    use crate::raft::LogPosition;
 
     const DUE: u64 = 8_000;
 

@@ -6,7 +6,7 @@ use dsync_core::cache::command::{
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, Value, tags_of};
 use dsync_core::cache::view::View;
-use dsync_core::lock::LogPosition;
+use dsync_core::raft::LogPosition;
 
 pub(crate) fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
     text.to_owned().try_into().unwrap()

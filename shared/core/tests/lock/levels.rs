@@ -2,9 +2,10 @@
 //! and however late the others renew and release.
 
 use dsync_core::lock::{
-    Batch, Command, LockMachine, LockSpec, LogPosition, Mode, Outcome, Policy, Request, RequestKey,
+    Batch, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
     SELF_RENEWING_LABELS, SessionId, Settings, Token,
 };
+use dsync_core::raft::LogPosition;
 use proptest::prelude::*;
 
 use crate::support::history::name;

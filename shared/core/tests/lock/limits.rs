@@ -1,10 +1,10 @@
 //! Limits, growth, and input that no client of ours would send.
 
 use dsync_core::lock::{
-    Batch, Command, DAY_MS, GRANTS_MAX, LockMachine, LockSpec, LogPosition, META_MAX, Mode,
-    Outcome, Policy, Request, RequestKey, SESSIONS_MAX, SessionId, Settings, Token, WAITERS_MAX,
-    check,
+    Batch, Command, DAY_MS, GRANTS_MAX, LockMachine, LockSpec, META_MAX, Mode, Outcome, Policy,
+    Request, RequestKey, SESSIONS_MAX, SessionId, Settings, Token, WAITERS_MAX, check,
 };
+use dsync_core::raft::LogPosition;
 use dsync_core::{Code, Fault};
 use proptest::prelude::*;
 

@@ -7,9 +7,10 @@
 use std::hash::{Hash, Hasher};
 
 use dsync_core::lock::{
-    Applied, Batch, Command, LockMachine, LockSpec, LogPosition, Lookup, Mode, Outcome, Policy,
-    Request, RequestKey, SessionId, Settings, Token,
+    Applied, Batch, Command, LockMachine, LockSpec, Lookup, Mode, Outcome, Policy, Request,
+    RequestKey, SessionId, Settings, Token,
 };
+use dsync_core::raft::LogPosition;
 use stateright::{Checker, Model, Property};
 
 use crate::support::history::name;

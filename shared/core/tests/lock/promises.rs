@@ -2,9 +2,10 @@
 
 use dsync_core::format::Format;
 use dsync_core::lock::{
-    Applied, Batch, Command, LockMachine, LockSpec, LogPosition, Lookup, Mode, Outcome, Policy,
-    Request, RequestKey, SessionId, Settings, Snapshot, Token,
+    Applied, Batch, Command, LockMachine, LockSpec, Lookup, Mode, Outcome, Policy, Request,
+    RequestKey, SessionId, Settings, Snapshot, Token,
 };
+use dsync_core::raft::LogPosition;
 use dsync_core::tunable_limit::draw;
 
 use crate::support::history::name;

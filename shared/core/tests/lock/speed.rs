@@ -7,9 +7,9 @@
 use std::time::Instant;
 
 use dsync_core::lock::{
-    Batch, Command, LockMachine, LockSpec, LogPosition, Mode, Outcome, Policy, Request, RequestKey,
-    SessionId,
+    Batch, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId,
 };
+use dsync_core::raft::LogPosition;
 
 use crate::support::history::name;
 

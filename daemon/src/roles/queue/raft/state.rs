@@ -3,10 +3,10 @@
 use std::io;
 
 use dsync_core::format::Format;
-use dsync_core::lock::LogPosition;
 use dsync_core::queue::{
     Applied, Batch, Command, Dropped, Outcome, QueueMachine, Request, Snapshot, WITH_ONCE,
 };
+use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
 

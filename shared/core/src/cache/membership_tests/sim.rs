@@ -11,8 +11,8 @@ use super::super::command::{Command, CommandResult};
 use super::super::machine::{BackingMachine, Batch};
 use super::super::membership::{Membership, MembershipAction};
 use super::super::view::{HeartbeatReply, Member, MemberHeartbeat, View};
-use crate::lock::LogPosition;
 use crate::name::Name;
+use crate::raft::LogPosition;
 
 /// How long a node waits for an answer of the backing store, in parts of its lease.
 const PATIENCE: u64 = 2;

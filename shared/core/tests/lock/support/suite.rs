@@ -1,9 +1,9 @@
 //! Runs one history over the real machine: the invariants first, then the reference model.
 
 use dsync_core::lock::{
-    Applied, Batch, EventKind, LockMachine, LogPosition, Outcome, RequestKey, SessionId, Settings,
-    Snapshot,
+    Applied, Batch, EventKind, LockMachine, Outcome, RequestKey, SessionId, Settings, Snapshot,
 };
+use dsync_core::raft::LogPosition;
 
 use super::history::{Clients, Event, Op};
 use super::invariants::Checkers;

@@ -1,12 +1,12 @@
 //! One queue under test, with its clock in the test's hand.
 
-use crate::api::lock::LogPosition;
 use crate::api::name::Name;
 use crate::api::queue::{
     Backoff, Batch, Command, Delivery, JobChange, JobId, JobLookup, JobOptions, JobView, NewJob,
     Outcome, Popped, Pushed, Query, QueryResult, QueueMachine, Receipt, Request, Settings, Settled,
     State, Stats, Submission,
 };
+use crate::api::raft::LogPosition;
 
 pub(crate) fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()

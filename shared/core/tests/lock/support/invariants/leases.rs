@@ -1,8 +1,9 @@
 //! L7 and its other side: nothing ends before its time, and nothing long after it.
 
 use dsync_core::lock::{
-    Applied, Batch, Command, Event, EventKind, LockMachine, LogPosition, Outcome, SessionId,
+    Applied, Batch, Command, Event, EventKind, LockMachine, Outcome, SessionId,
 };
+use dsync_core::raft::LogPosition;
 
 use super::super::suite::Violation;
 use super::{Checkers, is_nested, violation};

@@ -11,10 +11,11 @@ mod waiting;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dsync_core::lock::{
-    Applied, Batch, Command, Event, EventKind, Grant, Holder, LockMachine, LockView, LogPosition,
-    Mode, Outcome, RequestKey, SessionId, Token,
+    Applied, Batch, Command, Event, EventKind, Grant, Holder, LockMachine, LockView, Mode, Outcome,
+    RequestKey, SessionId, Token,
 };
 use dsync_core::name::Name;
+use dsync_core::raft::LogPosition;
 
 use super::history::{NESTED, name};
 use super::suite::Violation;

@@ -9,10 +9,11 @@ mod view;
 mod waiting;
 
 use dsync_core::lock::{
-    Applied, Batch, Event, EventKind, LockSpec, LogPosition, Mode, Outcome, RequestKey, SessionId,
-    Settings, Token,
+    Applied, Batch, Event, EventKind, LockSpec, Mode, Outcome, RequestKey, SessionId, Settings,
+    Token,
 };
 use dsync_core::name::Name;
+use dsync_core::raft::LogPosition;
 
 #[derive(Debug, Clone)]
 struct Session {

@@ -7,7 +7,7 @@ macro_rules! counters {
         /// The counters of one server.
         #[derive(Debug, Default)]
         pub struct Counters {
-            $(pub(super) $name: AtomicU64,)+
+            $(pub(crate) $name: AtomicU64,)+
         }
 
         /// The values at one moment.
@@ -71,10 +71,10 @@ counters! {
 
 /// Increments a counter, and decrements it when dropped.
 #[derive(Debug)]
-pub(super) struct Gauge<'a>(&'a AtomicU64);
+pub(crate) struct Gauge<'a>(&'a AtomicU64);
 
 impl<'a> Gauge<'a> {
-    pub(super) fn up(of: &'a AtomicU64) -> Self {
+    pub(crate) fn up(of: &'a AtomicU64) -> Self {
         of.fetch_add(1, Ordering::Relaxed);
         Self(of)
     }
@@ -86,6 +86,6 @@ impl Drop for Gauge<'_> {
     }
 }
 
-pub(super) fn count(of: &AtomicU64) {
+pub(crate) fn count(of: &AtomicU64) {
     of.fetch_add(1, Ordering::Relaxed);
 }

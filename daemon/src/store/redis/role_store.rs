@@ -1,36 +1,23 @@
-//! Nodes without Raft, whose state is in another store.
+//! Redis as the store of a role: whether it serves, whether the peers use the same one, and its format.
 
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
-use dsync::api::{AdminReply, Probe, RaftStatus};
-use dsync::peer::{Destination, RaftCall, RaftReply};
-use dsync_core::Code;
 use dsync_core::doctor::NodeProblem;
 use dsync_core::error::Fault;
 use dsync_core::format::{Format, Upgrade};
-use dsync_core::node::{ClusterId, Hello, RaftId, Role};
-use dsync_core::raft::change::MemberList;
+use dsync_core::node::{ClusterId, Hello, Role};
 use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::formats::first_format;
-use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::backup::Upload;
-use super::group::Group;
-use super::membership::Wanted;
-use super::metrics::{EngineStats, RedisStats};
-use super::monitor::Leadership;
-use super::types::RaftNode;
+use super::RedisLink;
 use crate::cluster::greeting::Greeter;
-use crate::store::redis::RedisLink;
-use crate::telemetry::RaftState;
 
 /// How long nodes may be at different servers before that is reported: they follow a failover one by one.
 const SETTLE: Duration = Duration::from_millis(1_500);
@@ -38,11 +25,9 @@ const SETTLE: Duration = Duration::from_millis(1_500);
 /// Returns the reasons why a node does not serve; empty if it does.
 pub type Problems = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// Replaces the Raft group in a node without Raft.
-pub struct NoGroup {
+/// The store of a node with `STORE=redis`.
+pub struct RedisStore {
     cluster: watch::Receiver<Option<ClusterId>>,
-    /// Kept so that watchers wait instead of failing.
-    leadership: watch::Sender<Leadership>,
     problems: Problems,
     /// Description of the store.
     store: String,
@@ -58,7 +43,7 @@ pub struct NoGroup {
     behind: Mutex<Vec<String>>,
 }
 
-impl NoGroup {
+impl RedisStore {
     /// `cluster` is the number of the store behind `link`, which `store` describes.
     pub fn new(
         cluster: watch::Receiver<Option<ClusterId>>,
@@ -66,21 +51,10 @@ impl NoGroup {
         (link, store): (RedisLink, String),
         role: Role,
     ) -> Self {
-        let (leadership, others) = (watch::Sender::default(), Mutex::default());
+        let others = Mutex::default();
         let (differs_since, store_mismatch, behind) =
             (Mutex::default(), Arc::default(), Mutex::default());
-        Self {
-            cluster,
-            leadership,
-            problems,
-            store,
-            link,
-            role,
-            others,
-            differs_since,
-            store_mismatch,
-            behind,
-        }
+        Self { cluster, problems, store, link, role, others, differs_since, store_mismatch, behind }
     }
 
     /// Uses this flag to report that more peers have a different store than the same one.
@@ -89,65 +63,28 @@ impl NoGroup {
         Self { store_mismatch, ..self }
     }
 
-    fn refusal() -> Fault {
-        Fault::new(Code::WrongRole, "this node keeps its state in Redis and has no Raft group")
-            .hint("ask a lock node, or a node with STORE=raft")
-    }
-}
-
-impl fmt::Debug for NoGroup {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NoGroup").finish_non_exhaustive()
-    }
-}
-
-#[async_trait]
-impl Group for NoGroup {
-    fn leads(&self) -> bool {
-        false
-    }
-
-    fn leader(&self) -> Option<(RaftId, RaftNode)> {
-        None
-    }
-
-    fn has_leader(&self) -> bool {
+    /// True if nothing keeps the role from serving.
+    pub fn is_available(&self) -> bool {
         (self.problems)().is_empty()
     }
 
-    fn idle_state(&self) -> &'static str {
-        "no-store"
+    /// The connection to Redis.
+    pub fn link(&self) -> &RedisLink {
+        &self.link
     }
 
-    fn redis(&self) -> Option<&RedisLink> {
-        Some(&self.link)
-    }
-
-    fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.leadership.subscribe()
-    }
-
-    fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
+    /// The number of the store.
+    pub fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
         self.cluster.clone()
     }
 
-    fn names(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn voters(&self) -> VecMap<RaftId, RaftNode> {
-        VecMap::new()
-    }
-
-    async fn initialized(&self) -> bool {
-        true
-    }
-
-    fn waiting_for(&self) -> String {
+    /// Why the role does not serve; empty if it does.
+    pub fn waiting_for(&self) -> String {
         (self.problems)().join("; ")
     }
 
-    async fn step(&self, me: &Hello, answers: &[PeerAnswer]) {
+    /// Compares the stores of the peers with this one, after a round of greetings.
+    pub fn compare_peers(&self, me: &Hello, answers: &[PeerAnswer]) {
         let earlier = answers.iter().filter(|answer| answer.format < self.link.format());
         let earlier = earlier.filter_map(|answer| answer.hello.as_ref().ok());
         let behind = earlier
@@ -179,11 +116,8 @@ impl Group for NoGroup {
         *known = found;
     }
 
-    fn status(&self, _: &Hello) -> Result<RaftStatus, Fault> {
-        Err(Self::refusal())
-    }
-
-    fn problems(&self) -> Vec<NodeProblem> {
+    /// Current problems.
+    pub fn problems(&self) -> Vec<NodeProblem> {
         let mut all = (self.problems)();
         all.extend(self.others.lock().iter().cloned());
         let of_redis = self.link.emptied().into_iter().chain(self.link.outages());
@@ -191,52 +125,8 @@ impl Group for NoGroup {
         all.iter().map(|message| NodeProblem::of_message(message)).collect()
     }
 
-    fn figures(&self, _: bool) -> EngineStats {
-        let up = self.link.problem().is_none();
-        let redis = Some(RedisStats { up, has_room: !self.link.is_full() });
-        EngineStats {
-            term: 0,
-            committed: 0,
-            applied: 0,
-            compared: 0,
-            differing: 0,
-            voters: 0,
-            is_changing: false,
-            state: RaftState::None,
-            redis,
-        }
-    }
-
-    async fn probe(&self, _: Duration) -> Result<Probe, Fault> {
-        Err(Self::refusal())
-    }
-
-    async fn transfer(&self, _: &str, _: Duration) -> Result<String, Fault> {
-        Err(Self::refusal())
-    }
-
-    async fn replace(&self, _: &str, _: &Hello, _: &[PeerAnswer]) -> Result<String, Fault> {
-        Err(Self::refusal())
-    }
-
-    async fn change(
-        &self,
-        _: Wanted<'_>,
-        _: &Hello,
-        _: &[PeerAnswer],
-    ) -> Result<MemberList, Fault> {
-        Err(Self::refusal())
-    }
-
-    async fn read_backup(&self, _: u64, _: u64, _: Duration) -> Result<AdminReply, Fault> {
-        Err(Self::refusal())
-    }
-
-    async fn write_backup(&self, _: Upload, _: Duration) -> Result<String, Fault> {
-        Err(Self::refusal())
-    }
-
-    async fn settle(&self, heard: &Greeter) {
+    /// Passes the formats of other nodes to the store, after a round of greetings.
+    pub async fn settle(&self, heard: &Greeter) {
         if self.link.format() >= Format::LATEST {
             return;
         }
@@ -259,7 +149,11 @@ impl Group for NoGroup {
         }
     }
 
-    async fn upgrade(&self, heard: &Greeter) -> Result<Upgrade, Fault> {
+    /// The progress of an upgrade, as known here.
+    ///
+    /// # Errors
+    /// `Unavailable`: Redis does not answer.
+    pub async fn upgrade(&self, heard: &Greeter) -> Result<Upgrade, Fault> {
         let users = self.link.users().await?;
         let mut mine = users.waits_for(&heard.peers());
         mine.push(heard.node().to_owned());
@@ -270,17 +164,19 @@ impl Group for NoGroup {
         Ok(Upgrade { role: self.role, in_force, latest: Format::LATEST, by_itself, members })
     }
 
-    async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault> {
+    /// Activates a format on all nodes.
+    ///
+    /// # Errors
+    /// `Unavailable`: it may still be activated.
+    pub async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault> {
         let raised = tokio::time::timeout(within, self.link.set_format(format)).await;
         let late = || Fault::unavailable("Redis did not accept the format in time");
         raised.map_err(|_| self.link.blame(KnownError::Silent, late()))?
     }
+}
 
-    async fn call(&self, _: Option<&str>, _: Destination, _: RaftCall) -> Result<RaftReply, Fault> {
-        Err(Self::refusal())
+impl fmt::Debug for RedisStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RedisStore").finish_non_exhaustive()
     }
-
-    async fn hand_over(&self, _: Duration) {}
-
-    async fn shutdown(&self) {}
 }

@@ -1,0 +1,17 @@
+//! What accepted connections share, whatever their protocol: limits, counters, and who is at either
+//! end. The server and the gateways both build on it, so that the gateways need not know the server.
+
+mod access;
+mod budget;
+mod counters;
+pub(crate) mod handshake_slots;
+mod identity;
+mod limits;
+
+pub use access::Caller;
+pub(crate) use access::{Authenticator, NodeAccess};
+pub(crate) use budget::MessageBudget;
+pub use counters::{CounterSnapshot, Counters};
+pub(crate) use counters::{Gauge, count};
+pub use identity::Identity;
+pub use limits::Limits;

@@ -1,0 +1,71 @@
+//! Imports that would close a circle between two folders.
+
+use dsync_tests::source::sources;
+
+use crate::leaves;
+
+/// Files whose path begins so must not use this item of their crate, nor anything in it.
+const FORBIDDEN: [(&str, &str); 8] = [
+    // The server hands connections to the gateways; what both need is in `inbound`.
+    ("daemon/src/gateways/", "server"),
+    ("daemon/src/inbound/", "server"),
+    ("daemon/src/inbound/", "gateways"),
+    // Redis is an alternative to Raft, and `node` chooses between them.
+    ("daemon/src/raft/", "store"),
+    // Roles give their machines to the engine.
+    ("daemon/src/raft/", "roles"),
+    // What all machines need is in `raft`, which therefore knows none of them.
+    ("shared/core/src/raft/", "lock"),
+    ("shared/core/src/raft/", "queue"),
+    ("shared/core/src/raft/", "cache"),
+];
+
+#[test]
+fn no_import_closes_a_circle() {
+    let (sources, mut found) = (sources(), Vec::new());
+    for (folder, item) in FORBIDDEN {
+        let files: Vec<_> = sources.iter().filter(|file| file.path.starts_with(folder)).collect();
+        assert!(!files.is_empty(), "{folder} has no files");
+        let users = files.into_iter().filter(|file| uses(&file.product, item));
+        found.extend(users.map(|file| format!("{} uses crate::{item}", file.path)));
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+/// Of Raft's folder, Redis needs only the file operations.
+#[test]
+fn a_store_is_no_raft_group() {
+    for file in sources().iter().filter(|file| file.path.starts_with("daemon/src/store/")) {
+        for path in paths(&file.product).iter().filter(|path| is_within(path, "raft")) {
+            assert!(is_within(path, "raft::fs"), "{} uses crate::{path}", file.path);
+        }
+    }
+}
+
+#[test]
+fn imports_are_found_in_every_form() {
+    assert!(uses("use crate::store;", "store"));
+    assert!(uses("use crate::{task, store::{redis::Link}};", "store"));
+    assert!(uses("fn open(link: &crate::store::Link) {}", "store"));
+    assert!(!uses("use crate::store_calls::Call;", "store"));
+}
+
+fn uses(code: &str, item: &str) -> bool {
+    paths(code).iter().any(|path| is_within(path, item))
+}
+
+fn is_within(path: &str, item: &str) -> bool {
+    path.strip_prefix(item).is_some_and(|rest| rest.is_empty() || rest.starts_with([':', ' ']))
+}
+
+/// All paths that the code names after `crate::`.
+fn paths(code: &str) -> Vec<String> {
+    let mut paths = Vec::new();
+    for (at, prefix) in code.match_indices("crate::") {
+        let (is_import, rest) = (code[..at].ends_with("use "), &code[at + prefix.len()..]);
+        let is_in_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
+        let end = rest.find(|c| if is_import { c == ';' } else { !is_in_path(c) });
+        leaves(&rest[..end.unwrap_or(rest.len())], &mut paths);
+    }
+    paths
+}
