@@ -265,12 +265,17 @@ fn print_unwritten(text: &str) {
     line_to_stderr(text.trim_end());
 }
 
+/// Whether there is a terminal at which somebody can answer a question.
+pub(crate) fn can_ask() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
 /// Asks the user on the terminal. Without a terminal, this fails with a hint to the flag.
 pub(crate) fn confirm(question: &str, yes: bool) -> Result<()> {
     if yes {
         return Ok(());
     }
-    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+    if !can_ask() {
         return Err(Failure::usage(format!("{question} Not done without confirmation"))
             .hint("add --yes to confirm"));
     }

@@ -43,7 +43,7 @@ pub(crate) struct Export {
     /// Name of the queue
     #[arg(value_parser = parse::name)]
     queue: Name,
-    /// File to write; - or nothing: stdout. Replacing one needs a confirmation, or --yes
+    /// File to write; - or nothing: stdout. At a terminal, replacing one needs a confirmation, or --yes
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// Include dead letters
@@ -126,8 +126,8 @@ fn destination(file: Option<&Path>, ctx: &Ctx) -> Result<Option<PathBuf>> {
         return Ok(None);
     };
     let file = output::replaceable(file)?;
-    // An empty one has nothing to lose, and `mktemp` makes such files.
-    if fs::metadata(&file).is_ok_and(|there| there.len() > 0) {
+    // A nightly script replaces its file. An empty one has nothing to lose.
+    if output::can_ask() && fs::metadata(&file).is_ok_and(|there| there.len() > 0) {
         output::confirm(&format!("{} exists. Replace it?", file.display()), ctx.settings.yes)?;
     }
     Ok(Some(file))

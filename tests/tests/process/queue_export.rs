@@ -2,11 +2,11 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
-use std::io::Read as _;
-use std::process::Stdio;
+use std::io::{Read as _, Write as _};
+use std::process::{Command, Stdio};
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, Run, dsctl};
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, Run, binaries, dsctl};
 use dsync_tests::released::data::Opened;
 use dsync_tests::released::releases;
 use serde_json::{Value, json};
@@ -176,6 +176,20 @@ async fn a_queue_moves_from_redis_to_raft() {
     comes_back(&on_redis(&redis).await, &on_raft().await).await;
 }
 
+/// The exit code of dsctl in a terminal of util-linux `script`, at which the answer is typed.
+fn at_a_terminal(cluster: &Cluster, words: &str, answer: &str) -> Option<i32> {
+    let (program, endpoints) = (binaries::dsctl(), cluster.endpoints());
+    let inner = format!("{} -e {endpoints} --timeout 60s {words}", program.display());
+    let mut script = Command::new("script");
+    script.args(["-qec", &inner, "/dev/null"]).env_clear();
+    script.env("PATH", binaries::path()).env("SHELL", "/bin/sh").env("HOME", cluster.folder());
+    let mut script = script.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    // Open until the end, or `script` would end the input before the question.
+    let mut keys = script.stdin.take().unwrap();
+    writeln!(keys, "{answer}").unwrap();
+    script.wait().unwrap().code()
+}
+
 #[tokio::test]
 async fn files_are_neither_lost_nor_taken_for_whole() {
     let cluster = on_raft().await;
@@ -184,8 +198,11 @@ async fn files_are_neither_lost_nor_taken_for_whole() {
     let path = written(&cluster, "old", &old);
     assert_eq!(run(format!("import q {path}")).await.ok()["created"], 1);
     run("limit q --max-jobs 1".to_owned()).await.ok();
-    run(format!("export q {path}")).await.expect(64);
+    run(format!("export none {path}")).await.expect(66);
+    assert_eq!(at_a_terminal(&cluster, &format!("queue export q {path}"), "n"), Some(64));
     assert_eq!(lines_in(&fs::read_to_string(&path).unwrap()), old);
+    run(format!("export q {path}")).await.ok();
+    assert_ne!(lines_in(&fs::read_to_string(&path).unwrap()), old, "a script is not asked");
     run(format!("export q {path} --yes")).await.ok();
     assert_eq!(run(format!("push jobs @{path} --jsonl")).await.ok()["created"], 1);
 
