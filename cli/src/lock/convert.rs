@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use dsync::oneshot_acquire;
-use dsync_core::lock::{Command, Lease, Outcome, RequestKey};
+use dsync::wait::{Waiter as _, drive};
+use dsync_core::lock::wait::{End, Wait};
+use dsync_core::lock::{Outcome, RequestKey};
 use dsync_ops::lock;
-use dsync_ops::lock::service::{decided, execute, find};
+use dsync_ops::lock::service::execute;
 
 use crate::error::Result;
 use crate::exit::Exit;
@@ -14,8 +15,8 @@ use crate::output::progress;
 use crate::signals::{Signals, interrupted};
 
 use super::Ctx;
-use super::lease::renewer::LeaseRenewer;
-use super::lease::take::await_decision;
+use super::lease::service::CommandWaiter;
+use super::lease::take::{CLEANUP_TIMEOUT, withdraw};
 use crate::verbs::{Execute, print};
 
 #[derive(Debug, Args)]
@@ -39,37 +40,28 @@ impl Execute for Convert {
     }
 }
 
-/// Waits for the decision and keeps the grant's session alive. A signal withdraws the request.
+/// Waits for the decision and keeps the grant's session alive. A signal or a failure withdraws the request.
 async fn wait(ctx: &Ctx, args: &lock::Convert, key: RequestKey) -> Result<Outcome> {
     let mut signals = Signals::ending()?;
-    let sent = ctx.net().boot_time();
-    let holders = find(ctx, &args.name).await?.map(|lock| lock.holders).unwrap_or_default();
-    let Some(own) = holders.iter().find(|holder| holder.token == args.token) else {
-        // It may have been decided meanwhile, which gives the lock another token.
-        return Ok(decided(ctx, key).await?.unwrap_or(Outcome::NotHolder { current: holders }));
-    };
-    let lease = Lease { confirmed: sent, ttl: Duration::from_millis(own.shortest_lease_ms()) };
-    let mut renewer = LeaseRenewer::start(ctx.client(), ctx.net(), own.session, lease, &[]);
+    let waiter = CommandWaiter::new(ctx);
+    let own = args.lease(ctx, waiter.now()).await?;
+    let mut wait = Wait::new(key, waiter.limits(own.map_or(Duration::ZERO, |(_, own)| own.ttl)));
+    if let Some((session, lease)) = own {
+        wait.keep(session, lease);
+    }
     let spinner = progress::spinner(
         &ctx.out,
         format!("waiting for the other holders to release {}", args.name),
     );
-    let decided = tokio::select! {
-        decided = await_decision(ctx, key, args.name.as_str(), &mut renewer) => decided,
-        signal = signals.next_ending() => {
-            withdraw(ctx, key).await;
-            Err(interrupted(signal))
-        }
+    let end = tokio::select! {
+        end = drive(&waiter, &mut wait) => end,
+        signal = signals.next_ending() => Err(interrupted(signal)),
     };
     spinner.finish_and_clear();
-    decided.map(|(outcome, _)| outcome)
-}
-
-/// Withdraws a waiting request, within a second.
-async fn withdraw(ctx: &Ctx, key: RequestKey) {
-    let cancel =
-        oneshot_acquire::change(ctx, oneshot_acquire::new_key(), Command::Cancel { target: key });
-    if tokio::time::timeout(Duration::from_millis(900), cancel).await.is_err() {
+    if let Some(withdrawal) = wait.withdrawal()
+        && !withdraw(ctx, withdrawal, CLEANUP_TIMEOUT).await
+    {
         ctx.out.note("the cancellation was not confirmed");
     }
+    Ok(if let End::Decided(outcome) = end? { outcome } else { Outcome::SessionExpired })
 }

@@ -11,6 +11,9 @@ use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
 use crate::dial::millis;
 
+/// Maximum time between two checks of the clock: tokio's timers stop while the machine is
+/// suspended, but the lease does not.
+pub(crate) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum wait of one long poll.
 const SLICE: Duration = Duration::from_secs(2);
 /// Pause after a failed poll.

@@ -46,6 +46,8 @@ pub mod preamble;
 pub mod protocol_sniff;
 #[doc(hidden)]
 pub mod transport;
+#[doc(hidden)]
+pub mod wait;
 
 pub use client::{CallOptions, Client, ClientConfig, DEFAULT_TIMEOUT};
 pub use connection::{CallError, Connection, NodeConnection, PeerConnection};

@@ -56,7 +56,6 @@ mod keepalive;
 mod pending;
 mod seqs;
 mod session;
-mod waiting_lease;
 
 pub use dsync_core::public_api::lock::{
     CycleStep, Delay, Grant, Holder, HolderDetails, Mode, Policy, SessionId, Token,

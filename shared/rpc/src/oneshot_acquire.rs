@@ -4,16 +4,17 @@
 use std::future::Future;
 use std::time::Duration;
 
+use dsync_core::lock::wait::{Status, Take, Wait, Withdrawal};
 use dsync_core::lock::{
-    Acquire, Command, Grant, Holder, LockSpec, NewSession, Outcome, Policy, Request, RequestKey,
-    Requester, SessionId,
+    Acquire, Command, Grant, Holder, Lease, LockSpec, NewSession, Outcome, Policy, Request,
+    RequestKey, Requester, SessionId,
 };
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
 
 use crate::api::{LockReply, LockRequest};
 use crate::dial::millis;
-use crate::lease::has_ended;
+use crate::wait::Waiter;
 
 /// Maximum lease of a waiting request, which its caller renews. A shorter one would cancel waits on
 /// machines that are briefly suspended or overloaded.
@@ -70,50 +71,6 @@ pub async fn change<S: Service>(
     }
 }
 
-/// Renews the lease of a session, and returns the time left; `None`: the session has ended.
-///
-/// # Errors
-/// Any error of the service.
-pub async fn keep_alive<S: Service>(
-    service: &S,
-    session: SessionId,
-) -> Result<Option<Duration>, S::Failure> {
-    match service.ask(LockRequest::KeepAlive { session }).await {
-        Ok((LockReply::KeptAlive { expires_in_ms }, _)) => {
-            Ok(Some(Duration::from_millis(expires_in_ms)))
-        }
-        Ok((_, served_by)) => Err(service.unexpected(&served_by)),
-        Err(failure) if has_ended(failure.as_ref()) => Ok(None),
-        Err(failure) => Err(failure),
-    }
-}
-
-/// The same for a caller that waits to use these grants: a keep-alive would wait for company in the log.
-/// `ttl` replaces the length of the lease, unless the cluster has not finished its upgrade.
-///
-/// # Errors
-/// Any error of the service.
-pub async fn renew_grants<S: Service>(
-    service: &S,
-    session: SessionId,
-    grants: &[Grant],
-    ttl: Option<Duration>,
-) -> Result<Option<Duration>, S::Failure> {
-    let Some(Grant { lock, token, .. }) = grants.first() else { return Ok(None) };
-    let command =
-        Command::RenewLevel { lock: lock.clone(), token: *token, session, ttl_ms: ttl.map(millis) };
-    match change(service, new_key(), command).await {
-        Ok((Outcome::Renewed { expires_in_ms, .. }, _)) => {
-            Ok(Some(Duration::from_millis(expires_in_ms)))
-        }
-        Ok(_) => Ok(None),
-        Err(failure) if failure.as_ref().code == Code::Incompatible => {
-            keep_alive(service, session).await
-        }
-        Err(failure) => Err(failure),
-    }
-}
-
 /// A request for one lock, or for several of which all or none are granted.
 #[derive(Debug, Clone)]
 pub struct AcquireRequest {
@@ -149,7 +106,7 @@ pub struct PendingAcquire {
     /// Its session.
     pub session: SessionId,
     /// The current lease: the waiting lease while the request is queued.
-    pub ttl: Duration,
+    ttl: Duration,
     /// True if the cluster starts the requested lease without a `Renew`.
     by_itself: bool,
     /// The grants; `Err`: the request is queued.
@@ -179,31 +136,50 @@ impl AcquireRequest {
         names.join(", ")
     }
 
-    /// True if these grants can be the answer to this request. If not, its id belongs to another one.
-    pub fn is_answered_by(&self, grants: &[Grant]) -> bool {
-        // A grant that is entered keeps its own mode.
-        let fits = |(grant, want): (&Grant, &LockSpec)| {
-            grant.lock == want.lock
-                && (grant.mode == want.mode || grant.count > 1 && grant.mode.covers(want.mode))
-        };
-        grants.len() == self.wants.len() && grants.iter().zip(&self.wants).all(fits)
-    }
-
     /// True if it needs format 3.
     fn has_options(&self) -> bool {
         !self.note.is_empty() || self.max_hold.is_some()
     }
 
-    /// Sends the request with this id. `opened` gets the session before anything else can fail.
+    /// Sends the request with this id, and readies `wait` for [`drive`](crate::wait::drive).
     ///
     /// # Errors
-    /// Nothing is held or queued, unless the effect is unknown or `opened` was called: then clean
-    /// up with [`withdraw`] or [`close`].
-    pub async fn begin<S: Service>(
+    /// It was refused, or the service has failed. [`Wait::withdrawal`] says what may be left.
+    pub async fn start<S: Service>(
+        &self,
+        (service, waiter): (&S, &impl Waiter),
+        id: u128,
+        may_be_repeated: bool,
+        wait: &mut Wait,
+    ) -> Result<PendingAcquire, S::Failure> {
+        let (sent, parks) = (waiter.now(), wait.limits().parks);
+        let opened = |session| wait.opened(session);
+        let pending = if parks {
+            // A ticket names the session, by which any node finds the request.
+            self.begin_in_session(service, id, opened).await
+        } else {
+            self.begin(service, id, opened).await
+        };
+        let pending = pending.inspect_err(|failure| wait.ask_failed(failure.as_ref().effect))?;
+        let granted = |grants| Status::Granted { grants, asked: self.ttl, may_be_repeated };
+        let take = Take {
+            key: pending.key,
+            session: pending.session,
+            lease: Lease { confirmed: sent, ttl: pending.ttl },
+            wants: self.wants.clone(),
+            ttl: (!pending.by_itself).then_some(self.ttl),
+            status: pending.grants.clone().map_or(Status::Queued, granted),
+        };
+        wait.resume(take, waiter.now());
+        Ok(pending)
+    }
+
+    /// Sends the request with this id. `opened` gets the session before anything else can fail.
+    async fn begin<S: Service>(
         &self,
         service: &S,
         id: u128,
-        opened: impl Fn(SessionId),
+        mut opened: impl FnMut(SessionId),
     ) -> Result<PendingAcquire, S::Failure> {
         if self.has_options() {
             return self.begin_in_session(service, id, opened).await;
@@ -279,14 +255,11 @@ impl AcquireRequest {
     /// Like [`Self::begin`], with two commands. The request's key derives from its session, so any
     /// caller that knows the session can resume the wait. Until an upgrade is finished, the request
     /// waits with the whole lease, because that caller would not know which one to begin.
-    ///
-    /// # Errors
-    /// See [`Self::begin`].
-    pub async fn begin_in_session<S: Service>(
+    async fn begin_in_session<S: Service>(
         &self,
         service: &S,
         id: u128,
-        opened: impl Fn(SessionId),
+        mut opened: impl FnMut(SessionId),
     ) -> Result<PendingAcquire, S::Failure> {
         let key = RequestKey::Detached(id);
         match change(service, key, self.open(self.ttl)).await? {
@@ -352,33 +325,9 @@ impl AcquireRequest {
             served_by,
         })
     }
-
-    /// Starts the requested lease after a queued request was granted, and returns its length;
-    /// `None`: the locks are no longer held.
-    ///
-    /// # Errors
-    /// Any error of the service.
-    pub async fn begin_lease<S: Service>(
-        &self,
-        service: &S,
-        pending: &PendingAcquire,
-        grants: &[Grant],
-    ) -> Result<Option<Duration>, S::Failure> {
-        let Some(grant) = grants.first().filter(|_| !pending.by_itself) else {
-            return renew_grants(service, pending.session, grants, None).await;
-        };
-        let (lock, ttl_ms) = (grant.lock.clone(), Some(millis(self.ttl)));
-        let command = Command::Renew { lock, token: grant.token, ttl_ms };
-        Ok(match change(service, new_key(), command).await? {
-            (Outcome::Renewed { expires_in_ms, .. }, _) => {
-                Some(Duration::from_millis(expires_in_ms))
-            }
-            _ => None,
-        })
-    }
 }
 
-/// The key of the only request in a session that [`AcquireRequest::begin_in_session`] has opened.
+/// The key of the only request in a session that was opened for it.
 pub const fn only_request(session: SessionId) -> RequestKey {
     RequestKey::Session { session, seq: 1 }
 }
@@ -399,17 +348,20 @@ pub async fn close_later<S: Service>(
     Ok(matches!(change(service, key, command).await?, (Outcome::Renewed { .. }, _)))
 }
 
-/// Withdraws a request whose answer has not arrived, or releases what it was granted.
+/// Withdraws a request, or releases what it was granted.
 ///
 /// # Errors
 /// Any error of the service. The request then ends when its lease expires.
-pub async fn withdraw<S: Service>(service: &S, id: u128) -> Result<(), S::Failure> {
-    let command = Command::Cancel { target: RequestKey::Detached(id) };
-    let (outcome, _) = change(service, new_key(), command).await?;
-    if let Outcome::SessionOpened { session, .. } = outcome {
-        close(service, session).await?;
-    }
-    Ok(())
+pub async fn withdraw<S: Service>(service: &S, withdrawal: Withdrawal) -> Result<(), S::Failure> {
+    let session = match withdrawal {
+        Withdrawal::Close(session) => session,
+        Withdrawal::Cancel(target) => {
+            let (outcome, _) = change(service, new_key(), Command::Cancel { target }).await?;
+            let Outcome::SessionOpened { session, .. } = outcome else { return Ok(()) };
+            session
+        }
+    };
+    close(service, session).await.map(drop)
 }
 
 /// Closes a session, which releases its locks and withdraws its requests. Returns whether it was

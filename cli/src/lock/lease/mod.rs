@@ -3,5 +3,5 @@
 
 pub(crate) mod deadline;
 pub(crate) mod renewer;
-mod service;
+pub(crate) mod service;
 pub(crate) mod take;

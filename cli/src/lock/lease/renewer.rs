@@ -1,8 +1,5 @@
 //! Renews a session's lease in the background, and reports when the session or one of its grants is
 //! lost.
-//!
-//! `lock run`, `lock acquire --keepalive` and all waits use only this interface, so the
-//! implementation can be replaced.
 
 use std::time::Duration;
 
@@ -113,19 +110,6 @@ impl LeaseRenewer {
     /// The current state.
     pub(crate) fn now(&self) -> LeaseState {
         self.state.borrow().clone()
-    }
-
-    /// Waits until the session is certainly lost, and returns the reason.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
-    pub(crate) async fn lost(&mut self) -> String {
-        loop {
-            if let Some(why) = self.now().lost {
-                return why;
-            }
-            self.changed().await;
-        }
     }
 
     /// Waits for a change.

@@ -1,16 +1,24 @@
 //! The lock service, as requests for locks reach it.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use dsync::CallOptions;
 use dsync::api::{LockReply, LockRequest};
 use dsync::oneshot_acquire::{AcquireRequest, Service};
+use dsync::wait::Waiter;
 use dsync_core::lock::Outcome;
+use dsync_core::lock::wait::Limits;
 use dsync_ops::lock::refusal::not_granted;
 
 use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
 use crate::lock::refusal;
+
+/// Minimum time without an answer after which a wait ends.
+const NO_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time for the answer of the last poll.
+const LAST_ANSWER: Duration = Duration::from_millis(200);
 
 impl Service for Ctx {
     type Failure = Failure;
@@ -34,14 +42,60 @@ impl Service for Ctx {
     }
 }
 
-/// The lock service for what is left to do when the time for a command is over.
+/// The lock service for a command that waits.
 #[derive(Debug)]
-pub(super) struct CleanupService<'a> {
+pub(crate) struct CommandWaiter<'a> {
+    ctx: &'a Ctx,
+    /// NODE_ID of the node that sent the latest reply.
+    pub(super) served_by: RefCell<String>,
+}
+
+impl<'a> CommandWaiter<'a> {
+    pub(crate) fn new(ctx: &'a Ctx) -> Self {
+        Self { ctx, served_by: RefCell::default() }
+    }
+
+    /// The rest of the command's time. No outage ends the wait that its `lease` may outlast.
+    pub(crate) fn limits(&self, lease: Duration) -> Limits {
+        let deadline = self.now() + self.ctx.left();
+        let patience = self.ctx.settings.timeout.max(lease).max(NO_ANSWER_TIMEOUT);
+        Limits { until: deadline.saturating_sub(LAST_ANSWER), parks: false, deadline, patience }
+    }
+}
+
+impl Waiter for CommandWaiter<'_> {
+    type Failure = Failure;
+
+    fn now(&self) -> Duration {
+        self.ctx.net().boot_time()
+    }
+
+    async fn send(&self, request: LockRequest, timeout: Option<Duration>) -> Result<LockReply> {
+        let ctx = self.ctx;
+        let (reply, by) = if let Some(within) = timeout {
+            TimedService { ctx, within }.ask(request).await?
+        } else if let LockRequest::Await { wait_ms, .. } = request {
+            let answer = ctx.lock_waiting(request, Duration::from_millis(wait_ms)).await;
+            let answer = answer.inspect_err(|failure| {
+                ctx.out.detail(&format!("still waiting: {}", failure.fault.message));
+            })?;
+            (answer.result?, answer.served_by)
+        } else {
+            ctx.ask(request).await?
+        };
+        self.served_by.replace(by);
+        Ok(reply)
+    }
+}
+
+/// The lock service with a timeout of its own, which also holds when the time for the command is over.
+#[derive(Debug)]
+pub(super) struct TimedService<'a> {
     pub(super) ctx: &'a Ctx,
     pub(super) within: Duration,
 }
 
-impl Service for CleanupService<'_> {
+impl Service for TimedService<'_> {
     type Failure = Failure;
 
     async fn ask(&self, request: LockRequest) -> Result<(LockReply, String)> {

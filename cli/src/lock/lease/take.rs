@@ -1,37 +1,31 @@
 //! Acquires locks: sends the request, waits for the decision, and withdraws what is not wanted any
 //! more.
 
-use std::cell::Cell;
 use std::time::Duration;
 
-use dsync::api::{LockReply, LockRequest};
-use dsync::oneshot_acquire::{self, AcquireRequest, PendingAcquire, Service as _, Waiting};
-use dsync_core::lock::{Grant, Holder, Lease, Lookup, Outcome, RequestKey, SessionId};
+use dsync::oneshot_acquire::{self, AcquireRequest, Service as _, Waiting};
+use dsync::wait::drive;
+use dsync_core::lock::wait::{End, Wait, Withdrawal};
+use dsync_core::lock::{Grant, Lease, Outcome, RequestKey, SessionId};
 use dsync_core::{Code, Effect};
 use futures::FutureExt as _;
 
 use dsync_ops::Reason;
 use dsync_ops::lock::Holders;
 use dsync_ops::lock::refusal::id_reused;
-use dsync_ops::lock::service::time_left;
 
-use crate::ctx::{Ctx, unexpected};
+use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::lock::refusal;
-use crate::output::{human, progress};
-use crate::signals::{INTERRUPTED, Signals, interrupted};
+use crate::output::progress;
+use crate::signals::{Signals, interrupted};
 
-use super::renewer::LeaseRenewer;
-use super::service::CleanupService;
+use super::service::{CommandWaiter, TimedService};
 
-/// Maximum wait of one long poll.
-const SLICE: Duration = Duration::from_secs(5);
 /// Maximum time for withdrawing a request at the end.
-const CLEANUP_TIMEOUT: Duration = Duration::from_millis(900);
+pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_millis(900);
 /// Maximum time for a release after a signal.
 const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Minimum time without an answer after which a wait ends.
-const NO_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a command wants.
 #[derive(Debug, Clone)]
@@ -60,9 +54,10 @@ pub(crate) async fn take(
     options: &AcquireOptions,
     signals: &mut Signals,
 ) -> Result<Acquired> {
-    let session = Cell::new(None);
+    let waiter = CommandWaiter::new(ctx);
+    let mut wait = Wait::new(RequestKey::Detached(options.id), waiter.limits(options.ask.waiting));
     let result = tokio::select! {
-        held = acquire(ctx, options, &session) => held,
+        held = acquire(ctx, options, &waiter, &mut wait) => held,
         signal = signals.next_ending() => Err(interrupted(signal)),
     };
     // One that came at the same time as the grant.
@@ -78,18 +73,10 @@ pub(crate) async fn take(
         return result;
     }
     // Another signal does not cancel this: nobody would get the lock until the lease ends.
-    if let Some(session) = session.get() {
-        close(ctx, session, CLEANUP_TIMEOUT).await;
-    } else if unknown || failure.name == Some(INTERRUPTED) {
-        withdraw(ctx, options.id).await;
+    if let Some(withdrawal) = wait.withdrawal() {
+        withdraw(ctx, withdrawal, CLEANUP_TIMEOUT).await;
     }
     result
-}
-
-/// Withdraws a request whose answer has not arrived.
-async fn withdraw(ctx: &Ctx, id: u128) {
-    let last = CleanupService { ctx, within: CLEANUP_TIMEOUT };
-    drop(tokio::time::timeout(CLEANUP_TIMEOUT, oneshot_acquire::withdraw(&last, id)).await);
 }
 
 /// Closes a session at the end, which releases its locks. A signal does not cancel this, because
@@ -100,7 +87,7 @@ pub(crate) async fn give_back(
     limit: Duration,
     signals: &mut Signals,
 ) -> bool {
-    let mut closing = std::pin::pin!(close(ctx, session, limit));
+    let mut closing = std::pin::pin!(withdraw(ctx, Withdrawal::Close(session), limit));
     tokio::select! {
         done = &mut closing => return done,
         _ = signals.next_ending() => {}
@@ -108,14 +95,13 @@ pub(crate) async fn give_back(
     tokio::time::timeout(SIGNAL_CLEANUP_TIMEOUT, closing).await.unwrap_or(false)
 }
 
-/// Closes a session within `limit`, which releases its locks. If that fails, it ends with its
-/// lease.
-async fn close(ctx: &Ctx, session: SessionId, limit: Duration) -> bool {
-    let last = CleanupService { ctx, within: limit };
+/// Returns whether the cluster has confirmed it within `limit`. If not, the lease or the wait ends the request.
+pub(crate) async fn withdraw(ctx: &Ctx, withdrawal: Withdrawal, limit: Duration) -> bool {
+    let last = TimedService { ctx, within: limit };
     let closing = async {
         loop {
-            match oneshot_acquire::close(&last, session).await {
-                Ok(_) => return true,
+            match oneshot_acquire::withdraw(&last, withdrawal).await {
+                Ok(()) => return true,
                 // The cluster may be back in time.
                 Err(Failure { fault, .. })
                     if fault.retryable || fault.effect == Effect::Unknown =>
@@ -133,40 +119,41 @@ async fn close(ctx: &Ctx, session: SessionId, limit: Duration) -> bool {
 async fn acquire(
     ctx: &Ctx,
     options: &AcquireOptions,
-    session: &Cell<Option<SessionId>>,
+    waiter: &CommandWaiter<'_>,
+    wait: &mut Wait,
 ) -> Result<Acquired> {
     let (ask, what) = (&options.ask, options.ask.what());
-    let sent = ctx.net().boot_time();
-    let pending = ask.begin(ctx, options.id, |opened| session.set(Some(opened))).await?;
-    let mut lease = Lease { confirmed: sent, ttl: pending.ttl };
-    let (grants, served_by) = match &pending.grants {
-        Ok(grants) => (grants.clone(), pending.served_by.clone()),
-        Err(Waiting { position, blockers }) => {
-            let mut renewer =
-                LeaseRenewer::start(ctx.client(), ctx.net(), pending.session, lease, &[]);
-            let text = waiting_text(&what, *position, blockers);
-            ctx.out.detail(&text);
-            let spinner = progress::spinner(&ctx.out, text);
-            let decided = await_decision(ctx, pending.key, &what, &mut renewer).await;
-            spinner.finish_and_clear();
-            match decided? {
-                (Outcome::Granted(grants) | Outcome::Taken { grants, .. }, by) => (grants, by),
-                (other, _) => return Err(ctx.not_granted(&other, ask).await),
-            }
-        }
-    };
-    if !ask.is_answered_by(&grants) {
-        return Err(id_reused(&what).into());
-    }
     let repeated = ctx.settings.request_id == Some(options.id);
-    let short = lease.ttl < ask.ttl;
-    // The machine may have been suspended meanwhile.
-    let late = lease.left(ctx.net().boot_time()).is_zero();
-    if pending.grants.is_err() || repeated || short || late {
-        lease = confirm(ctx, ask, &pending, &grants, repeated).await?;
+    let pending = ask.start((ctx, waiter), options.id, repeated, wait).await?;
+    waiter.served_by.replace(pending.served_by);
+    let spinner = pending.grants.err().map(|waiting| {
+        let text = waiting_text(&what, &waiting);
+        ctx.out.detail(&text);
+        progress::spinner(&ctx.out, text)
+    });
+    let end = drive(waiter, wait).await;
+    if let Some(spinner) = spinner {
+        spinner.finish_and_clear();
     }
-    let hold_ends = end_of_hold(ctx, ask, &grants).await;
-    Ok(Acquired { grants, session: pending.session, lease, hold_ends, served_by })
+    let end = end.map_err(|mut failure| {
+        if wait.is_confirming() {
+            // An earlier run may depend on the grant, so it is not released.
+            failure.fault.effect = Effect::Unknown;
+        }
+        failure
+    })?;
+    match end {
+        End::Held { grants, lease } => {
+            let hold_ends = end_of_hold(ctx, ask, &grants).await;
+            let (session, served_by) = (pending.session, waiter.served_by.take());
+            Ok(Acquired { grants, session, lease, hold_ends, served_by })
+        }
+        End::Decided(outcome) => Err(ctx.not_granted(&outcome, ask).await),
+        End::Parked { .. } => Err(refusal::of(&Outcome::Timeout, &what)),
+        End::Forgotten => Err(refusal::of(&Outcome::SessionExpired, &what)),
+        End::Lapsed | End::PartlyLost => Err(lapsed(&what, repeated)),
+        End::KeyReused => Err(id_reused(&what).into()),
+    }
 }
 
 /// The cluster is asked: the grant may be older than its answer, and one that was entered has its own time.
@@ -182,89 +169,16 @@ async fn end_of_hold(ctx: &Ctx, ask: &AcquireRequest, grants: &[Grant]) -> Optio
     left.chain(ask.max_hold).min().map(|left| asked + left)
 }
 
-/// Begins the lease that was asked for, and checks that the locks are still held: the machine may
-/// have been suspended while the request waited, and a repeated request gets the same answer,
-/// however old it is.
-async fn confirm(
-    ctx: &Ctx,
-    ask: &AcquireRequest,
-    pending: &PendingAcquire,
-    grants: &[Grant],
-    repeated: bool,
-) -> Result<Lease> {
-    let sent = ctx.net().boot_time();
-    let lost = || {
-        let (when, hint) = if repeated {
-            ("under this request id, but its lease has expired since", "try again with a new one")
-        } else {
-            ("too late: its lease has expired meanwhile", "the machine may have been suspended")
-        };
-        let text = format!("{} was granted {when}", ask.what());
-        Failure::new(Code::SessionExpired, text).hint(hint)
+fn lapsed(what: &str, repeated: bool) -> Failure {
+    let (when, hint) = if repeated {
+        ("under this request id, but its lease has expired since", "try again with a new one")
+    } else {
+        ("too late: its lease has expired meanwhile", "the machine may have been suspended")
     };
-    let left = ask.begin_lease(ctx, pending, grants).await.map_err(|mut failure| {
-        // An earlier run may depend on the grant, so it is not released.
-        failure.fault.effect = Effect::Unknown;
-        failure
-    })?;
-    let lease = Lease { confirmed: sent, ttl: left.ok_or_else(lost)? };
-    // A session outlasts all but the last of its grants.
-    if grants.len() > 1 && time_left(ctx, grants).await?.is_none() {
-        return Err(lost());
-    }
-    if lease.left(ctx.net().boot_time()).is_zero() { Err(lost()) } else { Ok(lease) }
+    Failure::new(Code::SessionExpired, format!("{what} was granted {when}")).hint(hint)
 }
 
-/// Polls until a queued request is decided.
-pub(crate) async fn await_decision(
-    ctx: &Ctx,
-    key: RequestKey,
-    what: &str,
-    renewer: &mut LeaseRenewer,
-) -> Result<(Outcome, String)> {
-    let mut heard = ctx.net().boot_time();
-    let patience = ctx.settings.timeout.max(renewer.now().lease.ttl).max(NO_ANSWER_TIMEOUT);
-    loop {
-        let slice = SLICE.min(ctx.left());
-        let asked = ctx.net().boot_time();
-        let request = LockRequest::Await { key, wait_ms: human::millis(slice) };
-        let answer = tokio::select! {
-            answer = ctx.lock_waiting(request, slice) => answer,
-            // A renewal must not begin the poll anew: only its timeout shows that a node is frozen.
-            why = renewer.lost() => return Err(Failure::new(Code::SessionExpired, why)),
-        };
-        let answer = match answer {
-            Ok(answer) => answer,
-            // A node that is briefly unreachable does not end the wait. The place in the queue is
-            // kept as long as the session may be valid. What counts is when the attempt began: the
-            // machine may have been suspended since, and then the next one has the answer.
-            Err(failure)
-                if failure.fault.retryable
-                    && ctx.left() > Duration::from_millis(100)
-                    && asked < heard + patience =>
-            {
-                ctx.out.detail(&format!("still waiting: {}", failure.fault.message));
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-            Err(failure) => return Err(failure),
-        };
-        heard = ctx.net().boot_time();
-        match answer.result {
-            Ok(LockReply::Lookup(Lookup::Done(outcome))) => return Ok((outcome, answer.served_by)),
-            Ok(LockReply::Lookup(Lookup::Pending { .. } | Lookup::Unknown)) => {
-                if ctx.left().is_zero() {
-                    return Err(refusal::of(&Outcome::Timeout, what));
-                }
-                // A node that does not know the request yet answers immediately.
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            _ => return Err(unexpected(&answer.served_by)),
-        }
-    }
-}
-
-fn waiting_text(what: &str, position: u32, blockers: &[Holder]) -> String {
+fn waiting_text(what: &str, Waiting { position, blockers }: &Waiting) -> String {
     match blockers.first() {
         Some(first) => format!("waiting for {what}, held by {} (position {position})", first.owner),
         None => format!("waiting for {what} (position {position})"),

@@ -135,6 +135,8 @@ mod superseded;
 mod take;
 mod view;
 mod view_age;
+#[doc(hidden)]
+pub mod wait;
 mod waiting_lease;
 
 pub use acquire_command::{Acquire, NewSession, Requester};

@@ -15,3 +15,4 @@ mod script;
 mod speed;
 mod support;
 mod transcripts;
+mod wait;

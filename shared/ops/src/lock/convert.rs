@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use dsync_core::lock::{Command, Grant, Mode, Outcome, Token};
+use dsync_core::lock::{Command, Grant, Lease, Mode, Outcome, SessionId, Token};
 use dsync_core::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::refusal;
+use super::{Validate, refusal};
 use crate::documents::ids::mode;
 use crate::parameters::word_parameters;
 use crate::view::View;
-use crate::{Answer, Long, Parameters, Result, human, parse};
+use crate::{Answer, Backend, Long, Parameters, Result, human, parse};
 
 /// Convert a lock between shared and exclusive
 ///
@@ -59,6 +59,18 @@ impl Convert {
         };
         let (lock, wait_ms) = (self.name.clone(), human::millis(self.wait));
         Command::Convert { lock, token: self.token, to, wait_ms }
+    }
+
+    /// The session to renew while the conversion waits, and its lease as of `now`. `None`: it was decided
+    /// meanwhile, and an upgrade has a new token.
+    pub async fn lease(
+        &self,
+        backend: &dyn Backend,
+        now: Duration,
+    ) -> Result<Option<(SessionId, Lease)>> {
+        let own = Validate { name: self.name.clone(), token: self.token }.holder(backend).await?;
+        let lease = |ms| Lease { confirmed: now, ttl: Duration::from_millis(ms) };
+        Ok(own.map(|own| (own.session, lease(own.shortest_lease_ms()))))
     }
 
     /// The answer for the decision.

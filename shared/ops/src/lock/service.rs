@@ -1,16 +1,11 @@
 //! The requests that the verbs of locks send.
 
-use std::time::Duration;
-
 use dsync::api::{LockReply, LockRequest};
 use dsync::oneshot_acquire::{self, AcquireRequest, Service};
-use dsync_core::lock::{
-    Command, Grant, LockView, Lookup, Outcome, RequestKey, SessionId, SessionView,
-};
+use dsync_core::lock::{Command, LockView, Lookup, Outcome, RequestKey, SessionId, SessionView};
 use dsync_core::name::Name;
-use futures::future::try_join_all;
 
-use super::{Validate, refusal};
+use super::refusal;
 use crate::{Backend, Error, Result, Served};
 
 /// A backend, for the requests of [`oneshot_acquire`].
@@ -82,14 +77,4 @@ pub async fn session(backend: &dyn Backend, id: SessionId) -> Result<Option<Sess
     let read =
         |reply| if let LockReply::Sessions { items, .. } = reply { Some(items) } else { None };
     Ok(query(backend, request, read).await?.into_iter().find(|view| view.session == id))
-}
-
-/// Time until the first of these grants ends; `None`: one has ended.
-pub async fn time_left(backend: &dyn Backend, grants: &[Grant]) -> Result<Option<Duration>> {
-    let check = |grant: &Grant| Validate { name: grant.lock.clone(), token: grant.token };
-    let checks: Vec<_> = grants.iter().map(check).collect();
-    let asked: Vec<_> = checks.iter().map(|check| check.holder(backend)).collect();
-    let holders = try_join_all(asked).await?;
-    let left = holders.iter().map(|holder| holder.as_ref().map(|holder| holder.expires_in_ms));
-    Ok(left.min().flatten().map(Duration::from_millis))
 }

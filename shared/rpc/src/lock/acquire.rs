@@ -65,10 +65,10 @@ impl Session {
         let (began, mut wait) = (Instant::now(), how.wait);
         loop {
             let command = self.command(wants.to_vec(), owner.clone(), how, (wait, is_short));
-            match decide(&self.inner, command, wait).await {
-                Ok(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => return Ok(grants),
+            match decide(&self.inner, command, wait, is_short.then_some(WAITING)).await {
+                Ok(Outcome::Granted(grants)) => return Ok(grants),
                 // This program was paused for longer than the short lease, and has lost its place.
-                Ok(Outcome::Cancelled) | Err(LockError::Cancelled) if is_short => {
+                Ok(Outcome::Cancelled) if is_short => {
                     wait = how.wait.min(Duration::from_millis(DAY_MS));
                     wait = wait.saturating_sub(began.elapsed());
                     if wait.is_zero() {

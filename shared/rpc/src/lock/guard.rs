@@ -8,10 +8,10 @@ use dsync_core::lock::{Command, Grant, GrantStatus, Mode, Outcome, Request, Toke
 use dsync_core::name::Name;
 
 use super::error::LockError;
-use super::inner::{CLOCK_CHECK_INTERVAL, Inner, ask};
+use super::inner::{Inner, ask};
 use super::pending::decide;
 use crate::dial::millis;
-use crate::lease::await_change;
+use crate::lease::{CLOCK_CHECK_INTERVAL, await_change};
 
 /// How a lock was lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -191,7 +191,7 @@ impl LockGuard {
         );
         let (lock, token) = (self.grant.lock.clone(), self.session.current(self.grant.token));
         let command = Command::Convert { lock, token, to, wait_ms: millis(wait) };
-        let outcome = decide(&self.session, command, wait).await?;
+        let outcome = decide(&self.session, command, wait, None).await?;
         if let Outcome::Converted(grant) = outcome {
             self.session.converted(token, &grant);
             self.grant = grant;

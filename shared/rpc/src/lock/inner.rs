@@ -17,11 +17,7 @@ use super::error::LockError;
 use super::seqs::Seqs;
 use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
-use crate::lease::unexpected;
-
-/// Maximum time between two checks of the clock: tokio's timers stop while the machine is
-/// suspended, but the lease does not.
-pub(super) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+use crate::lease::{CLOCK_CHECK_INTERVAL, unexpected};
 
 /// The state that a session's handles, guards and background tasks share.
 pub(super) struct Inner {

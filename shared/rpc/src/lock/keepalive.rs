@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dsync_core::lock::SessionId;
 
-use super::inner::{CLOCK_CHECK_INTERVAL, Inner};
-use crate::lease;
+use super::inner::Inner;
+use crate::lease::{self, CLOCK_CHECK_INTERVAL};
 
 /// Runs as long as the session has a handle and has not ended.
 pub(super) async fn keep_alive(session: Weak<Inner>) {

@@ -1,50 +1,43 @@
-//! Waits until a request is decided, also across lost connections and changes of leader.
+//! A request of a session that may have to wait.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::lock::{Command, DAY_MS, Lookup, Outcome, Request};
-use tokio::time::{Instant, sleep, sleep_until};
+use dsync_core::Fault;
+use dsync_core::lock::wait::{End, Limits, Wait};
+use dsync_core::lock::{Command, DAY_MS, Lease, Outcome, RequestKey, Token};
 
 use super::error::LockError;
-use super::inner::{Inner, ask};
-use super::waiting_lease;
+use super::inner::Inner;
 use crate::api::{LockReply, LockRequest};
 use crate::client::CallOptions;
-use crate::dial::millis;
-use crate::lease::unexpected;
+use crate::wait::{Waiter, drive};
 
-/// Maximum wait of one `Await`.
-const SLICE: Duration = Duration::from_secs(5);
-/// How much longer to wait for the `Timeout` of the cluster.
+/// How much longer than its wait an answer may take.
 const GRACE: Duration = Duration::from_secs(5);
-/// Pause before the next `Await` if one returned early.
-const PAUSE: Duration = Duration::from_millis(50);
 
-/// A request that is withdrawn in the background when this is dropped, unless it was decided.
+/// A request that is withdrawn in the background when this is dropped, unless its wait has left nothing.
 struct Pending<'a> {
     session: &'a Arc<Inner>,
-    request: Request,
-    decided: bool,
+    key: RequestKey,
+    /// The token of the grant that it converts.
+    converting: Option<Token>,
+    wait: Wait,
 }
 
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
-        if self.decided {
-            self.session.answered(self.request.key);
-            return;
-        }
-        let converting = if let Command::Convert { token, .. } = &self.request.command {
-            Some(*token)
+        if self.wait.withdrawal().is_some() {
+            // It stays outstanding until it is withdrawn.
+            self.session.withdraw(self.key, self.converting);
         } else {
-            None
-        };
-        // It stays outstanding until it is withdrawn.
-        self.session.withdraw(self.request.key, converting);
+            self.session.answered(self.key);
+        }
     }
 }
 
-/// Sends a command that may have to wait, and waits for its outcome.
+/// Sends a command that may have to wait, and waits for its outcome. `waiting`: the short lease that the
+/// command asks for. A grant that has ended before it was confirmed is `Cancelled`.
 ///
 /// # Errors
 /// `SessionLost`; `Timeout` if the cluster did not decide in time; `Fault`.
@@ -55,108 +48,108 @@ pub(super) async fn decide(
     session: &Arc<Inner>,
     command: Command,
     wait: Duration,
+    waiting: Option<Duration>,
 ) -> Result<Outcome, LockError> {
     if !session.is_valid() {
         return Err(LockError::SessionLost);
     }
     // The cluster refuses longer waits.
-    let longest = wait.min(Duration::from_millis(DAY_MS));
-    let end = Instant::now()
-        + longest
+    let time = wait.min(Duration::from_millis(DAY_MS))
         + if wait.is_zero() { session.client.call_timeout() } else { GRACE };
+    let until = session.now() + time;
     // An owner can wait for only one thing at a time, so earlier requests must be withdrawn first.
     tokio::select! {
         () = session.settled() => {}
         () = session.lost() => return Err(LockError::SessionLost),
-        () = sleep_until(end) => return Err(LockError::Timeout),
+        () = tokio::time::sleep(time) => return Err(LockError::Timeout),
     }
+    let converting = if let Command::Convert { token, .. } = command { Some(token) } else { None };
     let request = session.request(command);
-    let mut pending = Pending { session, request, decided: false };
-    let outcome = tokio::select! {
-        outcome = confirmed(session, &pending.request, end) => outcome?,
+    let lease = waiting.map(|ttl| Lease { confirmed: session.now(), ttl });
+    // The lease of the session ends a wait at a cluster that does not answer.
+    let limits = Limits { until, parks: false, deadline: until, patience: Duration::MAX };
+    let (key, wait) = (request.key, Wait::ask(request, session.id, lease, limits));
+    let mut pending = Pending { session, key, converting, wait };
+    let waiter = SessionWaiter { session, until };
+    let end = tokio::select! {
+        end = drive(&waiter, &mut pending.wait) => end,
         () = session.lost() => return Err(LockError::SessionLost),
     };
+    if let Ok(End::Decided(Outcome::SessionExpired)) = end {
+        session.end();
+    }
     // After the machine was suspended, the answer and the loss are there at the same time.
     if !session.is_valid() {
         return Err(LockError::SessionLost);
     }
-    pending.decided = true;
-    if outcome == Outcome::SessionExpired {
-        session.end();
-    }
-    Ok(outcome)
-}
-
-/// The outcome of a request. If it has a short lease, that is renewed meanwhile, and its grant is confirmed.
-async fn confirmed(
-    session: &Arc<Inner>,
-    request: &Request,
-    end: Instant,
-) -> Result<Outcome, LockError> {
-    if !matches!(&request.command, Command::Lock(ask) if ask.waiting_ttl_ms > 0) {
-        return settle(session, request, end).await;
-    }
-    let outcome = tokio::select! {
-        outcome = settle(session, request, end) => outcome?,
-        never = waiting_lease::keep(session) => match never {},
-    };
-    if let Outcome::Taken { grants, .. } = &outcome {
-        waiting_lease::confirm(session, grants, end.saturating_duration_since(Instant::now()))
-            .await?;
-    }
-    Ok(outcome)
-}
-
-async fn settle(
-    session: &Arc<Inner>,
-    request: &Request,
-    end: Instant,
-) -> Result<Outcome, LockError> {
-    loop {
-        let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(LockError::Timeout);
+    match end {
+        Ok(End::Decided(outcome)) => Ok(outcome),
+        Ok(End::Held { grants, .. }) => Ok(Outcome::Granted(grants)),
+        Ok(_) => Ok(Outcome::Cancelled),
+        Err(Failure(fault)) if fault.retryable && pending.wait.is_polling() => {
+            Err(LockError::Timeout)
         }
-        // It is sent again only if the cluster does not know it. The sequence number is the same,
-        // so it takes effect once.
-        let outcome = ask(&session.client, request.clone(), left).await?;
-        if !matches!(outcome, Outcome::Queued { .. }) {
-            return Ok(outcome);
-        }
-        if let Some(outcome) = await_decision(session, request, end).await? {
-            return Ok(outcome);
-        }
-        sleep(PAUSE).await;
+        Err(Failure(fault)) => Err(fault.into()),
     }
 }
 
-/// Waits with several polls; `None`: the node does not know the request.
-async fn await_decision(
-    session: &Arc<Inner>,
-    request: &Request,
-    end: Instant,
-) -> Result<Option<Outcome>, LockError> {
-    loop {
-        let began = Instant::now();
-        let slice = end.saturating_duration_since(began).min(SLICE);
-        if slice.is_zero() {
-            return Err(LockError::Timeout);
+struct SessionWaiter<'a> {
+    session: &'a Inner,
+    until: Duration,
+}
+
+struct Failure(Fault);
+
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Self {
+        Self(fault)
+    }
+}
+
+impl AsRef<Fault> for Failure {
+    fn as_ref(&self) -> &Fault {
+        &self.0
+    }
+}
+
+impl Waiter for SessionWaiter<'_> {
+    type Failure = Failure;
+
+    fn now(&self) -> Duration {
+        self.session.now()
+    }
+
+    async fn send(
+        &self,
+        request: LockRequest,
+        timeout: Option<Duration>,
+    ) -> Result<LockReply, Failure> {
+        let usual = if let LockRequest::Await { wait_ms, .. } = request {
+            Duration::from_millis(wait_ms) + GRACE
+        } else {
+            self.until.saturating_sub(self.now())
+        };
+        let options = CallOptions { timeout: timeout.unwrap_or(usual), ..CallOptions::default() };
+        Ok(self.session.client.lock(request, options).await?.result?)
+    }
+
+    /// Under a key of the session, whose answer the cluster need not remember for minutes.
+    async fn execute(&self, command: Command) -> Result<LockReply, Failure> {
+        let request = self.session.request(command);
+        let _answered = Answered(self.session, request.key);
+        let reply = self.send(LockRequest::Do(request), None).await?;
+        if reply == LockReply::Outcome(Outcome::SessionExpired) {
+            self.session.end();
         }
-        let wait = LockRequest::Await { key: request.key, wait_ms: millis(slice) };
-        let options = CallOptions { timeout: slice + GRACE, ..CallOptions::default() };
-        let answer = session.client.lock(wait, options).await;
-        match answer.and_then(|answer| answer.result) {
-            Ok(LockReply::Lookup(Lookup::Done(outcome)))
-                if !matches!(outcome, Outcome::Queued { .. }) =>
-            {
-                return Ok(Some(outcome));
-            }
-            Ok(LockReply::Lookup(Lookup::Unknown)) => return Ok(None),
-            Ok(LockReply::Lookup(Lookup::Pending { .. } | Lookup::Done(_))) => {}
-            Ok(other) => return Err(unexpected(&other).into()),
-            Err(fault) if fault.retryable => tracing::debug!(%fault, "waiting on"),
-            Err(fault) => return Err(fault.into()),
-        }
-        sleep(PAUSE.saturating_sub(began.elapsed())).await;
+        Ok(reply)
+    }
+}
+
+/// Lets the cluster forget an answer, also if nobody has waited for it.
+struct Answered<'a>(&'a Inner, RequestKey);
+
+impl Drop for Answered<'_> {
+    fn drop(&mut self) {
+        self.0.answered(self.1);
     }
 }

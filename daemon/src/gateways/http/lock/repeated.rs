@@ -1,10 +1,9 @@
-//! Checks that what the cluster remembers under a request id is true for this request, and still true.
+//! Checks that what the cluster remembers under a request id is true for this request.
 
 use std::collections::BTreeSet;
 
 use dsync::oneshot_acquire::{AcquireRequest, PendingAcquire};
-use dsync_core::lock::Grant;
-use dsync_ops::lock::service::{decided, find, time_left};
+use dsync_ops::lock::service::{decided, find};
 use dsync_ops::{Backend, Result};
 
 use super::refusal;
@@ -30,16 +29,4 @@ pub(super) async fn check_place(
     }
     // If it was decided meanwhile, its grants tell.
     decided(backend, pending.key).await?.map(drop).ok_or_else(reused)
-}
-
-/// Fails if one of several grants has ended. Their session outlasts all but the last.
-pub(super) async fn check_grants(
-    backend: &dyn Backend,
-    grants: &[Grant],
-    what: &str,
-) -> Result<()> {
-    if grants.len() > 1 && time_left(backend, grants).await?.is_none() {
-        return Err(refusal::partly_lost(what));
-    }
-    Ok(())
 }

@@ -1,15 +1,16 @@
 //! Goes on waiting with a ticket, or cancels it.
 
-use dsync::oneshot_acquire::{close, only_request, renew_grants};
+use dsync::oneshot_acquire::{close, only_request};
+use dsync::wait::{Waiter as _, drive};
+use dsync_core::lock::wait::{Status, Take, Wait};
 use dsync_core::lock::{Outcome, SessionId, SessionView};
 use dsync_ops::lock::service::{Locks, decided, session};
 use dsync_ops::lock::{Cancel, LockCancellation, LockGrant, LockGrantList, Ticket};
 use dsync_ops::{Either, Error, Long, Result, Route};
-use tokio::time::Instant;
 
-use super::acquire::{Session, held, responses, ticket};
-use super::waiting::{Lease, Wait, wait};
-use super::{caller, refusal, repeated};
+use super::acquire::{Session, reply, responses};
+use super::waiting::{NodeWaiter, lease_of};
+use super::{caller, refusal};
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::{Context, WAIT_MAX};
 use crate::gateways::http::reply::Reply;
@@ -48,29 +49,20 @@ async fn wait_on(mut context: Context) -> Result<Reply> {
     let Ticket { session: id, wait: time, confirm } = context.parameters()?;
     let time = time.min(WAIT_MAX);
     let _permit = context.wait(time)?;
-    let (backend, what, asked) = (&context.backend, format!("ticket {}", id.0), Instant::now());
+    let (backend, what) = (&context.backend, format!("ticket {}", id.0));
+    let waiter = NodeWaiter::new(backend);
+    let asked = waiter.now();
     let Some(view) = own(backend, id, &what).await? else {
         return Err(end_of(backend, id, &what).await?);
     };
-    let lease = Lease::of(&view, asked);
-    let mut session = Session { id, owner: view.owner, lease, single: true };
-    // No renewal may race a grant that is there: it would begin the whole lease.
-    let outcome = if view.tickets == 0 { decided(backend, only_request(id)).await? } else { None };
-    let waited = match outcome {
-        Some(outcome) => Wait::Decided(outcome),
-        None => wait(backend, only_request(id), &mut session, 0, asked + time).await?,
-    };
-    let grants = match waited {
-        Wait::Decided(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => grants,
-        Wait::Decided(outcome) => return Err(refusal::of(&outcome, &what)),
-        Wait::Pending(position) => return Ok(ticket(&context, &session, position)),
-    };
-    repeated::check_grants(backend, &grants, &what).await?;
+    let (key, lease) = (only_request(id), lease_of(&view, asked));
+    let status = if view.tickets == 0 { Status::Decided } else { Status::Queued };
     // The short lease is begun too: requests by token pass over a level whose caller knows of no grant.
-    let (confirmed, short) = (Instant::now(), confirm.then_some(lease.ttl));
-    let ttl = renew_grants(&Locks(backend), id, &grants, short).await?;
-    session.lease = Lease { confirmed, ttl: ttl.ok_or_else(|| refusal::expired(&what))? };
-    Ok(held(&context, &session, &grants))
+    let ttl = confirm.then_some(lease.ttl);
+    let mut wait = Wait::new(key, waiter.until_parked(time));
+    wait.resume(Take { key, session: id, lease, wants: Vec::new(), ttl, status }, waiter.now());
+    let end = drive(&waiter, &mut wait).await?;
+    reply(&context, &waiter, &Session { id, owner: view.owner, single: true }, end, &what)
 }
 
 impl OwnEndpoint for Cancel {

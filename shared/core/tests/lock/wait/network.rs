@@ -1,0 +1,194 @@
+//! Random waits against the lock machine, over a network that loses, delays and repeats messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dsync_core::format::Format;
+use dsync_core::lock::wait::{Call, Reply};
+use dsync_core::lock::{
+    Applied, Batch, Command, LockMachine, LogPosition, Lookup, Outcome, Request, RequestKey, Token,
+};
+use dsync_core::{Code, Fault};
+
+use super::client::Client;
+use super::{ms, name};
+
+pub(super) const LOCKS: [&str; 2] = ["a", "b"];
+const TICK_MS: u64 = 50;
+
+/// The cluster, and the messages on their way.
+pub(super) struct World {
+    pub(super) machine: LockMachine,
+    pub(super) now: u64,
+    /// Whether anything goes wrong.
+    pub(super) is_rough: bool,
+    /// When grants were taken away by force.
+    pub(super) forced: BTreeMap<Token, u64>,
+    random: u64,
+    last_id: u64,
+    /// Time of arrival, id of the message, and its content.
+    calls: Vec<(u64, u64, Call)>,
+    replies: Vec<(u64, u64, Result<Reply, Fault>)>,
+}
+
+impl World {
+    fn new(seed: u64, is_rough: bool) -> Self {
+        let mut machine = LockMachine::new();
+        machine.set_format(if seed.is_multiple_of(4) { Format(2) } else { Format::LATEST });
+        let (forced, calls, replies) = Default::default();
+        Self { machine, now: 0, is_rough, forced, random: seed, last_id: 0, calls, replies }
+    }
+
+    pub(super) fn below(&mut self, limit: u64) -> u64 {
+        self.random += 1 << 32;
+        xxhash_rust::xxh3::xxh3_64(&self.random.to_le_bytes()) % limit
+    }
+
+    /// Whether something goes wrong that does so once in `times`.
+    pub(super) fn mishap(&mut self, times: u64) -> bool {
+        self.is_rough && self.below(times) == 0
+    }
+
+    pub(super) fn new_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    pub(super) fn request(&mut self, command: Command) -> Request {
+        Request { key: RequestKey::Detached(self.new_id().into()), first_outstanding: 0, command }
+    }
+
+    fn apply(&mut self, batch: &Batch) -> Applied {
+        let at = LogPosition { index: self.machine.index() + 1, term: 1, t_ms: self.now };
+        self.machine.apply(at, batch)
+    }
+
+    /// Executes a request at once, and without faults.
+    pub(super) fn execute(&mut self, request: Request) -> Outcome {
+        self.apply(&Batch { requests: vec![request], ..Batch::default() }).outcomes.remove(0)
+    }
+
+    pub(super) fn run(&mut self, command: Command) -> Outcome {
+        let request = self.request(command);
+        self.execute(request)
+    }
+
+    fn arrival(&mut self) -> u64 {
+        self.now + if self.mishap(6) { self.below(8_000) } else { self.below(100) }
+    }
+
+    /// Returns the id of the reply.
+    pub(super) fn send(&mut self, call: &Call) -> u64 {
+        let id = self.new_id();
+        let copies = if self.mishap(10) { 0 } else { 1 + u64::from(self.mishap(4)) };
+        for _ in 0..copies {
+            let at = self.arrival();
+            self.calls.push((at, id, call.clone()));
+        }
+        id
+    }
+
+    pub(super) fn reply(&mut self, id: u64, reply: Result<Reply, Fault>) {
+        if !self.mishap(10) {
+            let at = self.arrival();
+            self.replies.push((at, id, reply));
+        }
+    }
+
+    pub(super) fn receive(&mut self, id: u64) -> Option<Result<Reply, Fault>> {
+        let found = self.replies.iter().position(|(at, of, _)| *of == id && *at <= self.now)?;
+        Some(self.replies.swap_remove(found).2)
+    }
+
+    fn tick(&mut self) {
+        self.now += TICK_MS;
+        if self.machine.next_deadline().is_some_and(|at| at <= self.now) {
+            self.apply(&Batch::default());
+        }
+        for (at, id, call) in std::mem::take(&mut self.calls) {
+            let is_held_back = matches!(&call, Call::Poll { key, wait }
+                if ms(self.now) < ms(at) + *wait
+                    && matches!(self.machine.lookup(key), Lookup::Pending { .. }));
+            if at > self.now || is_held_back {
+                self.calls.push((at, id, call));
+            } else {
+                let reply = self.serve(call);
+                self.reply(id, reply);
+            }
+        }
+        if self.mishap(200) {
+            self.force_release();
+        }
+    }
+
+    fn serve(&mut self, call: Call) -> Result<Reply, Fault> {
+        Ok(match call {
+            Call::Ask(request) => Reply::Outcome(self.execute(request)),
+            Call::Confirm(command) if command.spec().since > self.machine.format() => {
+                return Err(Fault::new(Code::Incompatible, "too new"));
+            }
+            Call::Confirm(command) => Reply::Outcome(self.run(command)),
+            Call::Poll { key, .. } => Reply::Lookup(self.machine.lookup(&key)),
+            Call::Validate(grants) => Reply::Valid(
+                grants
+                    .iter()
+                    .all(|one| self.machine.validate(one.lock.as_str(), one.token).is_some()),
+            ),
+            Call::KeepAlive(session) => {
+                let batch = Batch { keep_alives: vec![session], ..Batch::default() };
+                Reply::KeptAlive(self.apply(&batch).keep_alives[0].map(ms))
+            }
+        })
+    }
+
+    fn force_release(&mut self) {
+        let lock = LOCKS[usize::from(self.below(2) == 0)];
+        let holder = self.machine.get(lock).and_then(|view| view.holders.into_iter().next());
+        let Some(token) = holder.map(|holder| holder.token) else { return };
+        self.forced.insert(token, self.now);
+        let (lock, actor, reason) = (name(lock), name("root"), "test".to_owned());
+        self.run(Command::ForceRelease { lock, token, actor, reason });
+    }
+}
+
+/// How the waits of all these seeds have ended. Each client checks its invariants at every tick.
+fn endings(seeds: std::ops::Range<u64>, is_rough: bool) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    for seed in seeds {
+        let mut world = World::new(seed, is_rough);
+        let mut clients = Vec::new();
+        while clients.len() < 5 || !clients.iter().all(Client::is_gone) || !world.calls.is_empty() {
+            assert!(world.now < 600_000, "seed {seed}: a wait does not end");
+            world.tick();
+            if clients.len() < 5 && world.below(30) == 0 {
+                clients.push(Client::start(&mut world, &format!("seed-{seed}/{}", clients.len())));
+            }
+            clients.iter_mut().for_each(|client| client.tick(&mut world));
+        }
+        seen.extend(clients.into_iter().map(|client| client.ending));
+    }
+    seen.into_iter().collect()
+}
+
+#[test]
+fn no_grant_is_left_behind_and_none_is_reported_that_is_not_held() {
+    // All of these must occur, or the faults are too mild to prove anything.
+    let expected = [
+        "Cancelled",
+        "Dropped",
+        "Failed",
+        "Forgotten",
+        "Granted",
+        "Held",
+        "Lapsed",
+        "PartlyLost",
+        "SessionExpired",
+        "Timeout",
+    ];
+    assert_eq!(endings(0..1_000, true), expected);
+}
+
+/// Waits last several times as long as their short lease.
+#[test]
+fn without_faults_no_waiter_loses_its_place() {
+    assert_eq!(endings(0..100, false), ["Granted", "Held", "Timeout"]);
+}
