@@ -69,7 +69,7 @@ impl Forwarder {
 
     /// Wraps a result of this node as an answer.
     pub fn answer<T>(&self, result: Result<T, Fault>) -> NodeAnswer<T> {
-        NodeAnswer { served_by: self.node.clone(), address: self.address.clone(), result }
+        NodeAnswer::new(self.node.clone(), self.address.clone(), result)
     }
 
     /// The current address of a member.

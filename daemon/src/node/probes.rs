@@ -87,9 +87,9 @@ impl Probe<'_> {
     /// Sends a read to the nodes of another role. Whatever they answer, they were reached: their own probes tell more.
     async fn forward(&self, role: Role) -> Result<(), Fault> {
         fn reached<T>(answer: NodeAnswer<T>, me: &Name) -> NodeAnswer<()> {
-            let NodeAnswer { served_by, address, result } = answer;
+            let NodeAnswer { served_by, address, result, .. } = answer;
             let result = if served_by == me.as_str() { result.map(drop) } else { Ok(()) };
-            NodeAnswer { served_by, address, result }
+            NodeAnswer::new(served_by, address, result)
         }
         let (node, me, until) = (self.node, &self.node.parts().me.name, self.until);
         let send = |head| async move {

@@ -105,11 +105,7 @@ impl Scope {
     }
 
     fn refuse<T>(&self, fault: Fault) -> NodeAnswer<T> {
-        NodeAnswer {
-            served_by: self.identity.node.clone(),
-            address: self.identity.address.clone(),
-            result: Err(fault),
-        }
+        NodeAnswer::new(self.identity.node.clone(), self.identity.address.clone(), Err(fault))
     }
 }
 

@@ -22,7 +22,7 @@ mod queue;
 mod request;
 mod request_rules;
 
-pub use answer::{Answer, NodeAnswer};
+pub use answer::{Answer, NodeAnswer, ReplyFields};
 pub use cache::{
     CacheReply, CacheRequest, CacheStats, Changed, GetResult, INVALIDATION_KNOWN, Inspected,
     KEYS_MAX, KeyRequest, LineView, LoadTurn, LostKey, Source, ViewMember, ViewReport,

@@ -1,7 +1,7 @@
 //! Encoding of messages. A frame is the length of its body (four bytes, big-endian), the CRC-32C of
 //! its body (four bytes), and the body in postcard format.
 //!
-//! From format 4 on, a record may follow a reply in its frame, with the cause of its error. A peer
+//! From format 4 on, [`ReplyFields`] may follow a reply in its frame, with the cause of its error. A peer
 //! that announces an earlier format gets none, and the causes of its errors are read from their texts.
 //!
 //! Both directions have a limit:
@@ -38,7 +38,7 @@ use tokio_util::codec::{Decoder, Encoder};
 mod reply;
 
 pub use self::reply::Reply;
-use self::reply::Trailer;
+use crate::api::ReplyFields;
 
 /// Maximum frame size from and to clients.
 pub const FRAME_MAX_CLIENT: usize = 1024 * 1024;
@@ -122,10 +122,12 @@ impl<Req, Resp: DeserializeOwned + Reply> Decoder for ClientCodec<Req, Resp> {
 impl<Req, Resp: Reply> Encoder<Response<Resp>> for ServerCodec<Req, Resp> {
     type Error = io::Error;
     fn encode(&mut self, mut item: Response<Resp>, to: &mut BytesMut) -> io::Result<()> {
-        let cause = fault_in(&mut item).and_then(|fault| fault.cause.take());
-        let written = match cause.filter(|_| self.peer_format >= WITH_CAUSES) {
-            Some(cause) => put(&(&item, Trailer { cause: Some(cause) }), self.frame_max, to),
-            None => put(&item, self.frame_max, to),
+        let mut fields = fields_in(&mut item).map(std::mem::take).unwrap_or_default();
+        fields.cause = fault_in(&mut item).and_then(|fault| fault.cause.take());
+        let written = if fields == ReplyFields::default() || self.peer_format < WITH_CAUSES {
+            put(&item, self.frame_max, to)
+        } else {
+            put(&(&item, fields), self.frame_max, to)
         };
         let fault = match written {
             Ok(()) => return Ok(()),
@@ -228,22 +230,29 @@ fn undecodable(error: &postcard::Error) -> io::Error {
     bad(format!("a frame cannot be decoded: {error}"))
 }
 
-/// Decodes a reply, and gives its error its cause.
+/// Decodes a reply with its optional fields, and gives its error its cause.
 fn response<Resp: DeserializeOwned + Reply>(
     bytes: &[u8],
     peer_format: Format,
 ) -> io::Result<Response<Resp>> {
     let (mut response, rest) =
         postcard::take_from_bytes(bytes).map_err(|error| undecodable(&error))?;
-    let trailer: Trailer = if rest.is_empty() { Trailer::default() } else { whole(rest)? };
+    let mut fields = if rest.is_empty() { ReplyFields::default() } else { whole(rest)? };
     if let Some(fault) = fault_in(&mut response) {
         fault.cause = if peer_format < WITH_CAUSES {
             released_texts::cause_of(&fault.clone().into()).map(Box::new)
         } else {
-            trailer.cause
+            fields.cause.take()
         };
     }
+    if let Some(place) = fields_in(&mut response) {
+        *place = fields;
+    }
     Ok(response)
+}
+
+fn fields_in<Resp: Reply>(response: &mut Response<Resp>) -> Option<&mut ReplyFields> {
+    response.message.as_mut().ok()?.fields_mut()
 }
 
 fn fault_in<Resp: Reply>(response: &mut Response<Resp>) -> Option<&mut Fault> {

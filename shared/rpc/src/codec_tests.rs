@@ -116,11 +116,11 @@ fn an_altered_frame_is_never_decoded() {
     };
     let request = request_bytes(5, 0, &ping());
     let mut reply = BytesMut::new();
-    let answer = NodeAnswer {
-        served_by: "n1".into(),
-        address: "a:1".into(),
-        result: Ok(LockReply::Events { items: Vec::new(), next_index: 1, gap: false }),
-    };
+    let answer = NodeAnswer::new(
+        "n1".into(),
+        "a:1".into(),
+        Ok(LockReply::Events { items: Vec::new(), next_index: 1, gap: false }),
+    );
     let response = Response { request_id: 3, message: Ok(NodeResponse::Lock(answer)) };
     Server::new(1_000, Format::LATEST).encode(response, &mut reply).unwrap();
     for bit in LENGTH * 8..request.len() * 8 {
@@ -176,7 +176,7 @@ fn frames_have_a_limit_at_its_border() {
 
 /// The frame of an error, for a peer of that format.
 fn error_frame(fault: Fault, peer_format: Format) -> BytesMut {
-    let answer = NodeAnswer { served_by: "n1".into(), address: "a:1".into(), result: Err(fault) };
+    let answer = NodeAnswer::new("n1".into(), "a:1".into(), Err(fault));
     let response = Response { request_id: 3, message: Ok(NodeResponse::Lock(answer)) };
     let mut bytes = BytesMut::new();
     Server::new(1_000, peer_format).encode(response, &mut bytes).unwrap();
@@ -228,11 +228,11 @@ fn a_cause_of_a_later_version_is_skipped() {
 #[test]
 fn a_reply_that_is_too_large_becomes_a_fault() {
     let answer = |items| {
-        NodeResponse::Lock(NodeAnswer {
-            served_by: "n1".into(),
-            address: "a:1".into(),
-            result: Ok(LockReply::Events { items, next_index: 1, gap: false }),
-        })
+        NodeResponse::Lock(NodeAnswer::new(
+            "n1".into(),
+            "a:1".into(),
+            Ok(LockReply::Events { items, next_index: 1, gap: false }),
+        ))
     };
     let event = dsync_core::lock::Event {
         index: 1,

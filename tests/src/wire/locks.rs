@@ -355,21 +355,21 @@ impl NodeHandler for Locks {
                 Err(Fault::new(Code::InvalidArgument, "not in this test"))
             }
         };
-        NodeAnswer { served_by: "node-1".into(), address: String::new(), result }
+        NodeAnswer::new("node-1".into(), String::new(), result)
     }
 
     async fn admin(&self, _: Call, _: RequestHeader, _: AdminRequest) -> NodeAnswer<AdminReply> {
         let result = Ok(AdminReply::Pong);
-        NodeAnswer { served_by: "node-1".into(), address: String::new(), result }
+        NodeAnswer::new("node-1".into(), String::new(), result)
     }
 
     async fn queue(&self, _: Call, _: RequestHeader, _: QueueRequest) -> NodeAnswer<QueueReply> {
         let result = Err(Fault::new(Code::InvalidArgument, "not in this test"));
-        NodeAnswer { served_by: "node-1".into(), address: String::new(), result }
+        NodeAnswer::new("node-1".into(), String::new(), result)
     }
 
     async fn cache(&self, _: Call, _: RequestHeader, _: CacheRequest) -> NodeAnswer<CacheReply> {
         let result = Err(Fault::new(Code::InvalidArgument, "not in this test"));
-        NodeAnswer { served_by: "node-1".into(), address: String::new(), result }
+        NodeAnswer::new("node-1".into(), String::new(), result)
     }
 }

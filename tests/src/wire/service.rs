@@ -95,7 +95,7 @@ impl Service {
 
     fn answer<T>(&self, result: Result<T, Fault>) -> NodeAnswer<T> {
         let (served_by, address) = self.who.lock().clone();
-        NodeAnswer { served_by, address, result }
+        NodeAnswer::new(served_by, address, result)
     }
 
     async fn decide(&self, request: LockRequest) -> Result<LockReply, Fault> {

@@ -1,20 +1,10 @@
-//! What the codec knows of a reply: its error.
+//! What the codec knows of a reply: its error, and its optional fields.
 
-use dsync_core::error::{Cause, Fault};
-use dsync_core::record::Record;
+use dsync_core::error::Fault;
 use serde::Serialize;
 
-use crate::api::{NodeAnswer, NodeResponse};
+use crate::api::{NodeAnswer, NodeResponse, ReplyFields};
 use crate::peer::PeerResponse;
-
-/// Follows a reply in its frame, unless it is empty.
-#[derive(Debug, Default, Record)]
-#[record(reply)]
-pub(super) struct Trailer {
-    /// The cause of the reply's error.
-    #[record(tag = 1, since = 4)]
-    pub(super) cause: Option<Box<Cause>>,
-}
 
 /// A reply of any service.
 pub trait Reply: Serialize {
@@ -24,14 +14,15 @@ pub trait Reply: Serialize {
 
     /// Its error, if it is one.
     fn fault_mut(&mut self) -> Option<&mut Fault>;
+
+    /// Its optional fields, if its service has any.
+    fn fields_mut(&mut self) -> Option<&mut ReplyFields> {
+        None
+    }
 }
 
 fn faulty<T>(answer: &NodeAnswer<T>, fault: Fault) -> NodeAnswer<T> {
-    NodeAnswer {
-        served_by: answer.served_by.clone(),
-        address: answer.address.clone(),
-        result: Err(fault),
-    }
+    NodeAnswer::new(answer.served_by.clone(), answer.address.clone(), Err(fault))
 }
 
 impl Reply for NodeResponse {
@@ -52,6 +43,15 @@ impl Reply for NodeResponse {
             Self::Cache(answer) => answer.result.as_mut().err(),
         }
     }
+
+    fn fields_mut(&mut self) -> Option<&mut ReplyFields> {
+        Some(match self {
+            Self::Lock(answer) => &mut answer.fields,
+            Self::Admin(answer) => &mut answer.fields,
+            Self::Queue(answer) => &mut answer.fields,
+            Self::Cache(answer) => &mut answer.fields,
+        })
+    }
 }
 
 impl<R: Reply> Reply for Box<R> {
@@ -61,6 +61,10 @@ impl<R: Reply> Reply for Box<R> {
 
     fn fault_mut(&mut self) -> Option<&mut Fault> {
         R::fault_mut(self)
+    }
+
+    fn fields_mut(&mut self) -> Option<&mut ReplyFields> {
+        R::fields_mut(self)
     }
 }
 
