@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use dsync_core::format::Format;
 use dsync_core::lock::wait::{Call, Reply};
 use dsync_core::lock::{
-    Applied, Batch, Command, LockMachine, LogPosition, Lookup, Outcome, Request, RequestKey, Token,
+    Applied, Batch, Command, LockMachine, Lookup, Outcome, Request, RequestKey, Token,
 };
+use dsync_core::raft::LogPosition;
 use dsync_core::{Code, Fault};
 
 use super::client::Client;
