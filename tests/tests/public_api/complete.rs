@@ -170,7 +170,7 @@ fn body(code: &str) -> &str {
 fn parts(body: &str, is_enum: bool, is_trait: bool) -> Vec<&str> {
     let lines = || body.lines().map(str::trim);
     let shown =
-        lines().zip(lines().skip(1)).filter(|(before, _)| !is_trait || *before != "#[doc(hidden)]");
+        lines().zip(lines().skip(1)).filter(|(before, _)| *before != "#[doc(hidden)]");
     let lines = shown.map(|(_, line)| line).filter(|line| !line.starts_with('#'));
     lines
         .filter_map(|line| match line.strip_prefix("pub ") {

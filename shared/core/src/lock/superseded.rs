@@ -25,8 +25,8 @@ macro_rules! superseded_lock_command {
 impl Command {
     /// The same command in today's form.
     #[must_use]
-    #[doc(hidden)]
     #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is in today's form")]
+    #[doc(hidden)]
     pub fn into_current(self) -> Self {
         let is_kept = matches!(self, Self::TakeAndKeep { .. });
         Self::from(match self {
@@ -93,8 +93,8 @@ impl Command {
     /// The same command in the form that a node or a log of this format has. The caller has checked that
     /// the format has one: `spec().since`.
     #[must_use]
-    #[doc(hidden)]
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have only one form")]
+    #[doc(hidden)]
     pub fn encoded_for(self, format: Format) -> Self {
         match self {
             Self::Lock(request)

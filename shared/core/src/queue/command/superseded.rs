@@ -24,8 +24,8 @@ macro_rules! superseded_queue_command {
 impl Command {
     /// The same command in today's form.
     #[must_use]
-    #[doc(hidden)]
     #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is in today's form")]
+    #[doc(hidden)]
     pub fn into_current(self) -> Self {
         match self {
             Self::Push { jobs } => Self::basic_push(jobs),
@@ -65,8 +65,8 @@ impl Command {
     /// The same command in the form that a node or a log of this format has. The caller has checked that
     /// the format has one: `spec().since`.
     #[must_use]
-    #[doc(hidden)]
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have only one form")]
+    #[doc(hidden)]
     pub fn encoded_for(self, format: Format) -> Self {
         match self {
             current if format >= WITH_RECORDS => current,
