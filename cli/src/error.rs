@@ -26,8 +26,8 @@ pub(crate) struct Failure {
     /// The request id. If the outcome is unknown, it is set only if the request can be repeated
     /// safely.
     pub(crate) request_id: Option<NonZero<u128>>,
-    /// For a push of many jobs: how many were pushed before the failure.
-    pub(crate) pushed: Option<u64>,
+    /// For a push of many jobs: how many were pushed before the failure. Boxed, to keep results small.
+    pub(crate) pushed: Option<Box<u64>>,
     /// For several keys: some were changed.
     pub(crate) part: bool,
     /// Others had the lock for as long as the request could wait.
@@ -160,7 +160,7 @@ impl Failure {
     #[must_use]
     pub(crate) fn after_pushing(mut self, jobs: u64, request_id: u128) -> Self {
         self.request_id = NonZero::new(request_id);
-        self.pushed = Some(jobs);
+        self.pushed = Some(Box::new(jobs));
         if jobs == 0 {
             return self;
         }
@@ -200,7 +200,9 @@ impl Failure {
             "outcome": outcome_name(self.fault.effect),
             "request_id": self.request_id.map(|id| hex_id(id.get())),
         });
-        if let (Some(pushed), Some(fields)) = (self.pushed, error.as_object_mut()) {
+        if let (Some(pushed), Some(fields)) =
+            (self.pushed.as_deref().copied(), error.as_object_mut())
+        {
             fields.insert("pushed".to_owned(), pushed.into());
         }
         json!({ "error": error })

@@ -124,7 +124,7 @@ fn of_problems(problems: &mut Vec<String>) {
 /// Redacts an error. That of an outage may have the address of Redis, and quote what that said, even
 /// if Redis is not its cause. So only the text of a harmless cause is left.
 pub(in crate::gateways) fn of_fault(fault: Fault) -> Fault {
-    if !matches!(fault.code, Code::Unavailable | Code::Internal) {
+    if fault.redis().is_none() && !matches!(fault.code, Code::Unavailable | Code::Internal) {
         return fault;
     }
     let what = match fault.cause() {
@@ -153,7 +153,7 @@ mod tests {
     fn an_outage_loses_the_address_of_redis_whatever_its_words_and_its_cause() {
         let plain = Fault::unavailable("r:1 is silent").hint("redis-cli -h r");
         let of_redis = plain.clone().because(KnownError::Silent.at("r:1"));
-        for fault in [plain.clone(), of_redis] {
+        for fault in [plain.clone(), of_redis.clone(), Fault { code: Code::Timeout, ..of_redis }] {
             let redacted = of_fault(fault);
             assert!(redacted.message.ends_with(ASK_WITHOUT_PREFIX), "{redacted}");
             assert!(!redacted.message.contains("r:1"), "{redacted}");
