@@ -25,7 +25,8 @@ fn case(check: &Check) -> String {
     let node = check.node.as_deref().unwrap_or("cluster");
     let head = format!("  <testcase classname=\"{}\" name=\"{}\"", xml(check.id), xml(node));
     let summary = xml(&check.summary);
-    let body = check.evidence.iter().chain(&check.fix).map(String::as_str).collect::<Vec<_>>();
+    let fix = check.fix.as_ref().map(ToString::to_string);
+    let body = check.evidence.iter().chain(&fix).map(String::as_str).collect::<Vec<_>>();
     let body = xml(&body.join("\n"));
     match check.status {
         Status::Pass => format!("{head}/>"),

@@ -7,7 +7,7 @@ use dsync::api::{
     AdminReply, AdminRequest, NodeEnvironment, NodeInfo, QueueReply, QueueRequest, RaftStatus,
 };
 use dsync::{CallOptions, Client};
-use dsync_core::doctor::{Dial, SelfReport};
+use dsync_core::doctor::Dial;
 use dsync_core::node::DirectoryEntry;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
@@ -75,11 +75,9 @@ impl Route {
         }
     }
 
-    pub(super) async fn report(&self, ctx: &Ctx) -> Option<SelfReport> {
-        match self.ask(ctx, AdminRequest::SelfReport, FROM_INSIDE).await {
-            Ok(AdminReply::SelfReport(report)) => Some(report),
-            _ => None,
-        }
+    /// Its report, in the form of its version; `None` before format 3.
+    pub(super) async fn report(&self, ctx: &Ctx) -> Option<AdminReply> {
+        self.ask(ctx, AdminRequest::Report, FROM_INSIDE).await.ok()
     }
 
     /// Every node that it knows.

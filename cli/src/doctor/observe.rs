@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use dsync::api::NodeInfo;
+use dsync::api::{AdminReply, NodeInfo};
 use dsync::preamble::{ClientHello, Plane};
 use dsync_core::doctor::{
-    self, About, AddressSource, Departure, Dial, DialClass, DialResult, NodeObservation,
-    Observations, Scope, SelfReport, Unanswered,
+    self, About, AddressSource, Dial, DialClass, DialResult, ExitReport, NodeObservation,
+    Observations, Scope, Unanswered,
 };
 use dsync_core::node::Role;
 use dsync_ops::doctor::{notes, observations as seen};
@@ -55,12 +55,9 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let probes = (writes_redis || plan.writes && covers(Scope::Write))
         && reports.iter().all(Option::is_some);
     let infos: Vec<&NodeInfo> = met.iter().map(|one| &one.info).collect();
-    let mut departures: Vec<Departure> = reach.iter().filter_map(left_here).collect();
+    let mut exits: Vec<ExitReport> = reach.iter().filter_map(left_here).collect();
     for ((node, info), report) in nodes.iter_mut().zip(&infos).zip(reports) {
-        seen::greetings(node, info, &infos);
-        let report = report.unwrap_or_else(|| seen::report_of(info));
-        node.problems = report.problems;
-        departures.extend(report.departures);
+        exits.extend(seen::add_report(node, report, info, &infos));
     }
     let lacks_redis =
         |node: &NodeObservation| node.problems.iter().any(|it| it.about == About::Store);
@@ -93,7 +90,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
         containers,
         of_containers,
         probes,
-        departures,
+        exits,
     }
 }
 
@@ -103,12 +100,12 @@ async fn when<T: Default>(is_wanted: bool, work: impl Future<Output = T>) -> T {
 }
 
 /// The last words that a node has left on this machine, if nothing listens at its address.
-fn left_here(dialed: &DialResult) -> Option<Departure> {
+fn left_here(dialed: &DialResult) -> Option<ExitReport> {
     let (host, port) = dialed.address.rsplit_once(':')?;
     let words =
         notes::read(port.parse().ok()?).filter(|_| dialed.dial.class == DialClass::Refused)?;
     let is_its = matches!(host, "127.0.0.1" | "localhost") || words.address == dialed.address;
-    is_its.then(|| Departure { address: dialed.address.clone(), ..words })
+    is_its.then(|| ExitReport { address: dialed.address.clone(), ..words })
 }
 
 pub(super) fn hail() -> ClientHello {
@@ -305,7 +302,7 @@ async fn ask_told(ctx: &Ctx, discovered: DiscoveredNode) -> (DialResult, Option<
 }
 
 /// The whole view of one node, and its report if it can make one.
-async fn view(ctx: &Ctx, one: &ReachedNode, writes: bool) -> (NodeObservation, Option<SelfReport>) {
+async fn view(ctx: &Ctx, one: &ReachedNode, writes: bool) -> (NodeObservation, Option<AdminReply>) {
     let mut node = seen::node(&one.reached, &one.info);
     let addresses: Vec<String> = one.info.peers.iter().map(|peer| peer.address.clone()).collect();
     let dials = addresses.iter().map(|address| one.route.dial(ctx, address));

@@ -6,9 +6,10 @@ use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest, CacheReply, CacheRequest};
 use dsync::cache::Usage;
 use dsync_core::doctor::{
-    ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, WriteObservation,
+    ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, ProbeRequest, WriteObservation,
 };
 use dsync_core::node::Role;
+use dsync_core::released_texts::doctor as released;
 use dsync_core::{Code, Fault};
 use futures::future::join_all;
 use tokio::time::Instant;
@@ -38,10 +39,12 @@ pub(super) async fn probe(ctx: &Ctx, met: &[ReachedNode], until: Instant) -> Vec
     let roles = [Role::Lock, Role::Queue, Role::Cache].into_iter().filter(runs);
     let all = roles.flat_map(|role| met.iter().map(move |one| (one, role)));
     let probes = all.map(async |(one, role)| {
-        let request = AdminRequest::ClientProbe { role, within_ms: human::millis(within) };
-        let Ok(AdminReply::Probed(fault)) = one.route.ask(ctx, request, within + WAY_BACK).await
-        else {
-            return None;
+        let request =
+            AdminRequest::RoleProbe(ProbeRequest { role, within_ms: human::millis(within) });
+        let fault = match one.route.ask(ctx, request, within + WAY_BACK).await {
+            Ok(AdminReply::RoleProbe(report)) => report.into_fault(),
+            Ok(AdminReply::Probed(fault)) => fault.map(released::probe_fault),
+            _ => return None,
         };
         Some(ClientProbe { by: one.info.node.clone(), role, fault, is_hurried: within < PROBE })
     });

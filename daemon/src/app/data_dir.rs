@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use dsync_core::config::{NodeConfig, Store};
-use dsync_core::doctor::cause_and_advice;
+use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_ops::doctor::notes;
 
 use crate::app::last_words;
@@ -28,37 +28,37 @@ pub(super) fn remember(config: &NodeConfig) {
 
 /// A warning if the node begins without data, although what it had at its last start is still there. A whole cluster
 /// that is started in another working directory is healthy, and empty.
-pub(super) fn left_behind(config: &NodeConfig) -> Option<String> {
+pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
     let (before, now) = (fs::read_to_string(note(config)?).ok()?, &config.data_dir);
     let cluster = Owner::of(&RealFs, Path::new(&before)).ok()?.cluster?;
     (!Path::new(now).join("identity").exists()).then(|| {
-        format!(
-            "it began with an empty DATA_DIR {now}, but its data of cluster {cluster} is in {before}: \
-             stop all nodes that say so, then start this one with DATA_DIR={before} (a restart as \
+        Explanation::new(format!(
+            "it began with an empty DATA_DIR {now}, but its data of cluster {cluster} is in {before}"
+        ))
+        .of(Condition::DataLeftBehind { cluster })
+        .advise(format!(
+            "stop all nodes that say so, then start this one with DATA_DIR={before} (a restart as \
              it is goes on without)"
-        )
+        ))
     })
 }
 
 /// Adds the key and the owner of the folder to an error of the system, which has neither.
-pub(super) fn with_advice(config: &NodeConfig, why: String) -> String {
-    let dir = Path::new(&config.data_dir);
-    if !why.contains(&config.data_dir) || !why.contains("(os error") {
-        return why;
-    }
-    let me = rustix::process::geteuid().as_raw();
+pub(super) fn with_advice(config: &NodeConfig, why: Explanation) -> Explanation {
+    let Condition::FileError { is_denied } = why.condition else { return why };
+    let (dir, me) = (Path::new(&config.data_dir), rustix::process::geteuid().as_raw());
     let there = dir.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?.uid())));
-    let owner = there.filter(|(_, owner)| *owner != me && why.contains("ermission denied"));
-    match (owner, cause_and_advice(&why)) {
-        (Some((path, owner)), (cause, _)) => format!(
-            "{cause}: {} belongs to user {owner}; give user {me}, which runs dsd, write access \
-             (chown -R {me} {}), or set another DATA_DIR",
-            path.display(),
-            dir.display()
-        ),
-        (None, (_, None)) => {
-            format!("{why}; check that path and its disk, or set another DATA_DIR")
+    match there.filter(|(_, owner)| *owner != me && is_denied) {
+        Some((path, owner)) => {
+            Explanation::new(format!("{}: {} belongs to user {owner}", why.summary, path.display()))
+                .of(why.condition)
+                .advise(Fix::start(format!(
+                    "give user {me}, which runs dsd, write access (chown -R {me} {}), or set \
+                     another DATA_DIR",
+                    dir.display()
+                )))
         }
-        (None, (_, Some(_))) => why,
+        None if why.fix.is_some() => why,
+        None => why.advise(Fix::start("check that path and its disk, or set another DATA_DIR")),
     }
 }

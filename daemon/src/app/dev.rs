@@ -270,7 +270,7 @@ fn named_twice(ports: &Ports) -> Option<u16> {
 fn cannot_start(error: &CannotStart) -> ExitCode {
     if error.exit == exit::UNAVAILABLE {
         // The fix is different here than for a single configured node.
-        let what = error.what.split("; ").next().unwrap_or_default();
+        let what = &error.what.summary;
         report::failure(format_args!(
             "{what}; perhaps another dsync is running: stop it, or choose free ports with `dsd \
              dev --ports PORT,PORT,PORT --queue-ports PORT,PORT,PORT --cache-ports PORT,PORT,PORT`"

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dsync::net::{Net, TcpNetwork};
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
-use dsync_core::doctor::{Departure, DialClass};
+use dsync_core::doctor::{Condition, DialClass, ExitReport, Explanation, UNNAMED};
 use dsync_core::logs::MASKED;
 use dsync_ops::doctor::notes;
 
@@ -22,15 +22,15 @@ use crate::security::Security;
 const LOOK: Duration = Duration::from_millis(200);
 
 /// Leaves the reason. Whatever fails here is ignored: the reason is in the log already.
-pub(super) fn leave(mut config: NodeConfig, why: &str) {
-    let why = without_missing_files(&config, why);
+pub(super) fn leave(mut config: NodeConfig, why: Explanation) {
+    let why = why.map_texts(|text| without_missing_files(&config, text));
     if config.node_id.is_empty() {
-        Departure::UNNAMED.clone_into(&mut config.node_id);
+        UNNAMED.clone_into(&mut config.node_id);
     }
     // The list of tokens may be what is wrong, and a connection to a node does not need it.
     config.security.tokens_file = None;
     // The node whose port it has taken is no peer any more, because the address seemed to be its own.
-    if why.contains("ddress already in use") && why.starts_with("cannot listen on") {
+    if why.condition == (Condition::CannotListen { is_in_use: true }) {
         config.peers.push(config.dial_self());
     }
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
@@ -61,15 +61,15 @@ fn without_missing_files(config: &NodeConfig, why: &str) -> String {
     missing.fold(why.to_owned(), |why, file| why.replace(file, MASKED))
 }
 
-async fn tell(config: &NodeConfig, why: &str) -> Option<()> {
+async fn tell(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let net: Net = Arc::new(TcpNetwork);
     let secured = Security::open(config).ok()?.map(|security| security.dialing(Arc::clone(&net)));
     let net = dsync::dial::with_absolute_names(secured.unwrap_or(net), &config.absolute_names);
-    ShutdownNotice::of(config, &net)?.tell(why).await;
+    ShutdownNotice::of(config, &net)?.tell(why.clone()).await;
     Some(())
 }
 
-async fn note(config: &NodeConfig, why: &str) -> Option<()> {
+async fn note(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let NodeConfig { node_id, role, advertise, port, .. } = config;
     let (net, hail): (Net, _) =
         (Arc::new(TcpNetwork), OwnGreeting::new(node_id).hail(Plane::Client));
@@ -77,7 +77,7 @@ async fn note(config: &NodeConfig, why: &str) -> Option<()> {
     let there = dsync::dial::check(&net, &format!("127.0.0.1:{port}"), &hail, LOOK).await;
     (there.class == DialClass::Refused.as_str()).then_some(())?;
     make_folder();
-    let (node, address, why) = (node_id.clone(), advertise.clone(), why.to_owned());
-    let words = serde_json::to_vec(&Departure { node, role: *role, address, why, ms_ago: 0 });
-    fs::write(notes::file(*port)?, words.ok()?).ok()
+    let (node, address, reason) = (node_id.clone(), advertise.clone(), why.clone());
+    let exit = ExitReport { node, role: *role, address, ms_ago: 0, reason };
+    fs::write(notes::file(*port)?, notes::encode(exit)?).ok()
 }

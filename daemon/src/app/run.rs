@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dsync::net::TcpNetwork;
 use dsync_core::config::{Key, LimitsConfig};
+use dsync_core::doctor::{Explanation, Fix};
 use dsync_core::logs::NodeEvent;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -36,12 +37,12 @@ pub async fn run(loaded: Loaded, telemetry: Telemetry) -> Result<ExitCode, Canno
         None => None,
         Some(address) => {
             let server = HttpServer::start(address, telemetry.clone(), security.clone()).await;
-            Some(server.map_err(CannotStart::unavailable)?)
+            Some(server.map_err(|error| CannotStart::unavailable(error.explanation()))?)
         }
     };
-    let mut signals = outlive_hangups().and_then(|()| Signals::new()).map_err(|error| {
-        CannotStart::internal(format_args!("cannot listen for signals: {error}"))
-    })?;
+    let mut signals = outlive_hangups()
+        .and_then(|()| Signals::new())
+        .map_err(|error| CannotStart::internal(format!("cannot listen for signals: {error}")))?;
     let host = Host { security, ..real_host(1, &loaded.config.limits) };
     let config = loaded.config.clone();
     let node = RunningNode::start(loaded.config, loaded.settings, telemetry, host).await?;
@@ -101,7 +102,7 @@ enum StopReason {
     /// By this signal.
     Asked(&'static str),
     /// The node has failed.
-    Failed(String),
+    Failed(Explanation),
     /// It is no longer a member of its Raft group.
     Removed,
     /// The others use this address for the node, which differs from the advertised one.
@@ -129,7 +130,7 @@ async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitC
             Ok(stop(node, signals).await)
         }
         StopReason::Failed(why) => {
-            Err(CannotStart::internal(format_args!("this node has failed: {why}")))
+            Err(CannotStart::internal(why.leading_to("this node has failed")))
         }
         StopReason::Removed => {
             let dir = node.service().parts().me.config.data_dir.clone();
@@ -137,14 +138,11 @@ async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitC
             let members = members.map_or_else(|| "…".to_owned(), |all| all.join(","));
             tracing::info!(event = %NodeEvent::NodeStopping, "stopping: this node was removed");
             stop(node, signals).await;
-            Err(CannotStart {
-                exit: exit::REMOVED,
-                what: format!(
-                    "this node was removed from its cluster. To add it again, name current members in \
-                     PEER_ADDRESSES={members}, or it may found a second cluster. Then move DATA_DIR {dir} away, \
-                     start it, and run `dsctl cluster add`"
-                ),
-            })
+            let what = Explanation::new("this node was removed from its cluster").detail(&format!(
+                "To add it again, name current members in PEER_ADDRESSES={members}, or it may found a \
+                 second cluster. Then move DATA_DIR {dir} away, start it, and run `dsctl cluster add`"
+            ));
+            Err(CannotStart::new(exit::REMOVED, what))
         }
         StopReason::Called(address) => Err(again(node, signals, &address).await),
     }
@@ -163,7 +161,8 @@ async fn again(node: RunningNode, signals: &mut Signals, address: &str) -> Canno
     let mut command = Command::new("/proc/self/exe");
     command.arg0(name).args(arguments).env(Key::NodeAdvertise.name(), address);
     let error = command.exec();
-    CannotStart::unavailable(format_args!("cannot restart: {error}; set NODE_ADVERTISE={address}"))
+    let fix = Fix::start(format!("set NODE_ADVERTISE={address}"));
+    CannotStart::unavailable(Explanation::new(format!("cannot restart: {error}")).advise(fix))
 }
 
 async fn stop(node: RunningNode, signals: &mut Signals) -> ExitCode {

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::net::Net;
-use dsync::peer::{LEFT, ShutdownReason, WITH_LEFT};
+use dsync::peer::WITH_LEFT;
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
+use dsync_core::doctor::{Condition, ExitReport, Explanation};
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::node::{DirectoryEntry, Role};
+use dsync_core::released_texts::doctor::STOPPED;
 
 use crate::cluster::directory::OwnGreeting;
 use crate::task::join_few;
@@ -41,8 +43,8 @@ impl ShutdownNotice {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn tell(&self, why: &str) {
-        self.send(&self.to, why, Format::FIRST).await;
+    pub async fn tell(&self, reason: Explanation) {
+        self.send(&self.to, reason, Format::FIRST).await;
     }
 
     /// Notifies the `known` nodes of a clean shutdown, so that they remove this node from their
@@ -53,19 +55,19 @@ impl ShutdownNotice {
     pub async fn leave(&self, known: Vec<DirectoryEntry>) {
         let others = known.into_iter().filter(|entry| entry.node != self.node);
         let to: Vec<String> = others.map(|entry| entry.address).collect();
-        self.send(&to, LEFT, WITH_LEFT).await;
+        self.send(&to, Explanation::new(STOPPED).of(Condition::Stopped), WITH_LEFT).await;
     }
 
-    async fn send(&self, to: &[String], why: &str, since: Format) {
+    async fn send(&self, to: &[String], reason: Explanation, since: Format) {
         let hail = OwnGreeting::new(self.node.as_str()).hail(Plane::Peer);
-        let (node, address) = (self.node.clone(), self.address.clone());
-        let words = ShutdownReason { node, role: self.role, address, why: why.to_owned() };
+        let (node, address) = (self.node.to_string(), self.address.clone());
+        let exit = ExitReport { node, role: self.role, address, ms_ago: 0, reason };
         let telling = to.iter().map(|address| async {
             // Unreachable nodes are skipped.
             if let Ok(peer) = PeerConnection::open(&self.net, address, &hail, WITHIN).await
                 && peer.format() >= since
             {
-                drop(peer.ends(words.clone(), WITHIN).await);
+                drop(peer.ends(exit.clone(), WITHIN).await);
             }
         });
         drop(tokio::time::timeout(WITHIN, join_few(telling)).await);

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use dsync_core::config::{NodeConfig, Refused};
+use dsync_core::doctor::{Explanation, Fix};
 use dsync_core::node::Role;
+use dsync_core::released_texts::doctor::NO_ENV_FILE;
 use futures::FutureExt as _;
 
 use crate::app::args::{Args, BackupArgs, Command, NodeArgs};
@@ -20,9 +22,6 @@ use crate::roles::queue::QueueState;
 use crate::security::Security;
 use crate::telemetry::Recent;
 use crate::telemetry::{self, Metrics, Telemetry};
-
-const NO_FILE: &str = "no --env-file was given; `dsd --env-file envs/lock_node1.env --node-type \
-     lock` starts an example node, `dsd dev` a whole cluster";
 
 /// Maximum number of threads of a node, because most of its work is a single Raft log.
 const WORKERS_MAX: usize = 4;
@@ -44,7 +43,10 @@ fn node(args: &NodeArgs) -> ExitCode {
     let refuse = |refused: Refused| {
         report::failure(refused);
         if args.env_file.is_empty() {
-            report::failure(NO_FILE);
+            report::failure(format_args!(
+                "{NO_ENV_FILE} was given; `dsd --env-file envs/lock_node1.env --node-type lock` \
+                 starts an example node, `dsd dev` a whole cluster"
+            ));
         }
         exit::CONFIG.into()
     };
@@ -79,7 +81,7 @@ fn node(args: &NodeArgs) -> ExitCode {
             match run_node(loaded) {
                 Ok(code) => return code,
                 Err(CannotStart { what, exit }) => {
-                    let why = data_dir::with_advice(&config, what);
+                    let why = data_dir::with_advice(&config, *what);
                     // Nobody misses it.
                     if exit == exit::REMOVED {
                         return fail(exit, &why);
@@ -89,28 +91,30 @@ fn node(args: &NodeArgs) -> ExitCode {
             }
         }
     };
-    last_words::leave(config, &why);
+    last_words::leave(config, why);
     code
 }
 
 fn run_node(loaded: Loaded) -> Result<ExitCode, CannotStart> {
-    let recent = telemetry::init(&loaded.config).map_err(CannotStart::config)?;
+    let recent = telemetry::init(&loaded.config).map_err(CannotStart::invalid)?;
     for warning in &loaded.warnings {
         tracing::warn!(place = warning.place, "{}", warning.message);
         if warning.is_mistake {
-            recent.add_mistake(warning.to_string());
+            let fix = Fix::restart("correct that setting");
+            recent.add_mistake(Explanation::new(warning.to_string()).fix(fix));
         }
     }
     if let Some(why) = data_dir::left_behind(&loaded.config) {
         tracing::warn!("{why}");
         recent.add_mistake(why);
     }
-    let cannot = |error| CannotStart::internal(format_args!("cannot start the runtime: {error}"));
+    let cannot = |error| CannotStart::internal(format!("cannot start the runtime: {error}"));
     let runtime = runtime().enable_all().build().map_err(cannot)?;
     let work = AssertUnwindSafe(run::run(loaded, Telemetry::new(recent))).catch_unwind();
     let crashed = |_| {
         Err(CannotStart::internal(
-            "it has crashed; start it again, and report this bug with its log",
+            Explanation::new("it has crashed")
+                .advise("start it again, and report this bug with its log"),
         ))
     };
     let ended = runtime.block_on(work).unwrap_or_else(crashed);

@@ -1,8 +1,8 @@
 //! The last words of other nodes, until they are back.
 
-use dsync::peer::ShutdownReason;
-use dsync_core::doctor::Departure;
+use dsync_core::doctor::ExitReport;
 use dsync_core::node::Hello;
+use dsync_core::released_texts::doctor::ended;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -24,14 +24,14 @@ pub(super) enum Shared {
 #[derive(Debug)]
 struct Entry {
     at: Instant,
-    words: ShutdownReason,
+    exit: ExitReport,
     shared: Shared,
 }
 
 impl Entry {
     fn is_of(&self, node: &str, address: &str) -> bool {
-        self.shared != Shared::Name && self.words.node.as_str() == node
-            || self.shared != Shared::Address && self.words.address == address
+        self.shared != Shared::Name && self.exit.node == node
+            || self.shared != Shared::Address && self.exit.address == address
     }
 }
 
@@ -39,12 +39,12 @@ impl Entry {
 pub(super) struct Departures(Mutex<Vec<Entry>>);
 
 impl Departures {
-    pub(super) fn add(&self, words: &ShutdownReason, shared: Shared) {
+    pub(super) fn add(&self, exit: ExitReport, shared: Shared) {
         let short = |text: &str| text.chars().take(WORDS_MAX).collect();
-        let (address, why) = (short(&words.address), short(&words.why));
-        let words = ShutdownReason { address, why, ..words.clone() };
-        let (new, mut all) = (Entry { at: Instant::now(), words, shared }, self.0.lock());
-        all.retain(|old| !new.is_of(old.words.node.as_str(), &old.words.address));
+        let (address, reason) = (short(&exit.address), exit.reason.map_texts(short));
+        let exit = ExitReport { address, reason, ..exit };
+        let (new, mut all) = (Entry { at: Instant::now(), exit, shared }, self.0.lock());
+        all.retain(|old| !new.is_of(&old.exit.node, &old.exit.address));
         all.insert(0, new);
         all.truncate(KEPT);
     }
@@ -57,18 +57,15 @@ impl Departures {
     /// Why the node with that name or address has ended, for a message.
     pub(super) fn reason(&self, node: &str, address: &str) -> Option<String> {
         let all = self.0.lock();
-        let Entry { at, words, .. } = all.iter().find(|entry| entry.is_of(node, address))?;
-        Some(format!("{} {} s ago: {}", Departure::ENDED, at.elapsed().as_secs(), words.why))
+        let Entry { at, exit, .. } = all.iter().find(|entry| entry.is_of(node, address))?;
+        Some(ended(at.elapsed().as_secs(), &exit.reason.message))
     }
 
-    pub(super) fn list(&self) -> Vec<Departure> {
-        let departure = |Entry { at, words, .. }: &Entry| Departure {
-            node: words.node.to_string(),
-            role: words.role,
-            address: words.address.clone(),
-            why: words.why.clone(),
+    pub(super) fn list(&self) -> Vec<ExitReport> {
+        let aged = |Entry { at, exit, .. }: &Entry| ExitReport {
             ms_ago: u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX),
+            ..exit.clone()
         };
-        self.0.lock().iter().map(departure).collect()
+        self.0.lock().iter().map(aged).collect()
     }
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::api::PeerView;
+use dsync::connection::CallError;
 use dsync::net::Net;
-use dsync::peer::{LEFT, ShutdownReason};
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
-use dsync_core::doctor::Departure;
+use dsync_core::doctor::{Condition, DialClass, ExitReport};
 use dsync_core::format::{Format, Member};
 use dsync_core::node::{DirectoryEntry, Hello, Role};
 use dsync_core::raft::advertise::{is_itself, observed_address};
@@ -37,7 +37,15 @@ struct Slot {
     hello: Option<(Instant, Hello)>,
     /// The format announced in that answer.
     format: Option<Format>,
-    error: Option<String>,
+    error: Option<GreetingError>,
+}
+
+/// Why a greeting has failed.
+#[derive(Debug)]
+struct GreetingError {
+    /// `None`: not in the way that a connection fails.
+    class: Option<DialClass>,
+    detail: String,
 }
 
 /// The configured nodes with their last answers. Cheap to clone.
@@ -143,7 +151,8 @@ impl Greeter {
     pub async fn meet(&self, address: &str, me: &Hello) -> PeerAnswer {
         let answer = self.ask(address, None, me).await.inspect(|(_, hello)| self.heard(hello));
         let format = answer.as_ref().map_or(Format::FIRST, |(connection, _)| connection.format());
-        PeerAnswer { address: address.to_owned(), hello: answer.map(|(_, hello)| hello), format }
+        let hello = answer.map(|(_, hello)| hello).map_err(|error| error.detail);
+        PeerAnswer { address: address.to_owned(), hello, format }
     }
 
     /// Looks up members in the directory that do not answer at their configured address: they have
@@ -205,8 +214,9 @@ impl Greeter {
         address: &str,
         open: Option<PeerConnection>,
         me: &Hello,
-    ) -> Result<(PeerConnection, Hello), String> {
+    ) -> Result<(PeerConnection, Hello), GreetingError> {
         let inner = &self.inner;
+        let failed = |class, detail| GreetingError { class, detail };
         let asked = async {
             let client = if let Some(client) = open.filter(|open| !open.is_closed()) {
                 client
@@ -215,19 +225,23 @@ impl Greeter {
                 PeerConnection::open(&inner.net, address, &hail, HELLO_TIMEOUT)
                     .await
                     // Callers add the address to the message.
-                    .map_err(|error| error.detail)?
+                    .map_err(|error| failed(Some(error.class), error.detail))?
             };
             let hello = client
                 .hello(me.clone(), HELLO_TIMEOUT)
                 .await
-                .map_err(|error| error.to_string())?
-                .map_err(|fault| fault.message)?;
-            hello.check().map_err(|fault| fault.message)?;
+                .map_err(|error| {
+                    let is_silent = matches!(error, CallError::TimedOut(_));
+                    failed(is_silent.then_some(DialClass::Silent), error.to_string())
+                })?
+                .map_err(|fault| failed(None, fault.message))?;
+            hello.check().map_err(|fault| failed(None, fault.message))?;
             Ok((client, hello))
         };
-        tokio::time::timeout(HELLO_TIMEOUT, asked)
-            .await
-            .unwrap_or_else(|_| Err(format!("no answer within {} ms", HELLO_TIMEOUT.as_millis())))
+        tokio::time::timeout(HELLO_TIMEOUT, asked).await.unwrap_or_else(|_| {
+            let detail = format!("no answer within {} ms", HELLO_TIMEOUT.as_millis());
+            Err(failed(Some(DialClass::Timeout), detail))
+        })
     }
 
     /// Checks whether the others use another address for this node than the advertised one, and
@@ -272,14 +286,15 @@ impl Greeter {
     }
 
     /// Handles the notice of a node that it has stopped, with the reason.
-    pub fn ended(&self, words: &ShutdownReason) {
-        let (node, inner) = (words.node.as_str(), &self.inner);
-        if words.why == LEFT {
-            inner.nodes.leave(node, &words.address);
+    pub fn ended(&self, exit: ExitReport) {
+        let (node, inner) = (exit.node.as_str(), &self.inner);
+        if exit.reason.condition == Condition::Stopped {
+            inner.nodes.leave(node, &exit.address);
             return;
         }
-        let running = if Departure::is_displaced(&words.why) { self.running() } else { Vec::new() };
-        let shared = match running.iter().find(|(_, at)| *at == words.address) {
+        let running =
+            if exit.reason.condition.is_displaced() { self.running() } else { Vec::new() };
+        let shared = match running.iter().find(|(_, at)| *at == exit.address) {
             // The node was started twice by mistake: the first process keeps running.
             Some((name, _)) if name == node => return,
             Some(_) => Shared::Address,
@@ -289,12 +304,12 @@ impl Greeter {
         let peers = self.listed();
         let mut listed = peers.iter().chain(&inner.others);
         let is_known =
-            inner.nodes.address_of(node).is_some() || listed.any(|one| *one == words.address);
+            inner.nodes.address_of(node).is_some() || listed.any(|one| *one == exit.address);
         if is_known && shared != Shared::Name {
-            tracing::warn!(node, why = words.why, "a node has ended");
+            tracing::warn!(node, why = exit.reason.message, "a node has ended");
         }
         // Also of an unknown one: its name and its port may be the mistake.
-        inner.ended.add(words, shared);
+        inner.ended.add(exit, shared);
     }
 
     /// Names and addresses of this node, and of those that answered the last greeting.
@@ -315,8 +330,13 @@ impl Greeter {
         self.inner.ended.reason(met.as_ref().map_or("", |met| met.node.as_str()), address)
     }
 
-    /// The last words of all nodes that have not come back.
-    pub fn departures(&self) -> Vec<Departure> {
+    /// How the last greeting to that address has failed, if it has.
+    pub fn failure(&self, address: &str) -> Option<DialClass> {
+        self.inner.slots.lock().get(address)?.error.as_ref()?.class
+    }
+
+    /// The nodes that have said why they ended, and have not come back.
+    pub fn exits(&self) -> Vec<ExitReport> {
         self.inner.ended.list()
     }
 
@@ -326,7 +346,7 @@ impl Greeter {
         let slots = self.inner.slots.lock();
         let answer = |address: &String| {
             let slot = slots.get(address);
-            let error = slot.and_then(|s| s.error.clone());
+            let error = slot.and_then(|s| Some(s.error.as_ref()?.detail.clone()));
             let hello = match (error, slot.and_then(|s| s.hello.as_ref())) {
                 (Some(why), _) => Err(why),
                 (None, Some((_, hello))) => Ok(hello.clone()),
@@ -391,7 +411,7 @@ impl Greeter {
                 node: hello.map(|(_, h)| h.node.to_string()),
                 last_hello_ms_ago: hello
                     .map(|(at, _)| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
-                last_error: slot.and_then(|s| s.error.clone()).map(|why| {
+                last_error: slot.and_then(|s| Some(s.error.as_ref()?.detail.clone())).map(|why| {
                     self.shutdown_reason(address)
                         .map_or(why.clone(), |words| format!("{why}; {words}"))
                 }),

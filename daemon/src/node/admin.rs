@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, NodeAnswer, RequestHeader, ServiceRequest as _};
+use dsync_core::doctor::{NodeReport, ProbeReport, ProbeRequest};
 use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::node::same_node;
 use dsync_core::{Code, Effect};
+use futures::future::join;
 use tokio::time::Instant;
 
 use super::{NodeService, RunningRole, environment};
@@ -175,13 +177,22 @@ impl NodeService {
                 Ok(AdminReply::Logs(self.logs(filter, wait_ms, until).await))
             }
             AdminRequest::SelfReport => {
-                Ok(AdminReply::SelfReport(Box::pin(self.self_report()).await))
+                Ok(AdminReply::SelfReport(Box::pin(self.self_report()).await.into()))
             }
             AdminRequest::ClientProbe { role, within_ms } => {
                 let within = within.min(Duration::from_millis(within_ms));
                 Ok(AdminReply::Probed(
                     Box::pin(self.probe(role, within)).await.err().map(Into::into),
                 ))
+            }
+            AdminRequest::Report => {
+                let (report, peers) = Box::pin(join(self.self_report(), self.peer_reports())).await;
+                Ok(AdminReply::Report(Box::new(NodeReport { peers, ..report })))
+            }
+            AdminRequest::RoleProbe(ProbeRequest { role, within_ms }) => {
+                let within = within.min(Duration::from_millis(within_ms));
+                let fault = Box::pin(self.probe(role, within)).await.err();
+                Ok(AdminReply::RoleProbe(Box::new(ProbeReport::new(fault))))
             }
             AdminRequest::Members(request) => Box::pin(self.change_members(request)).await,
             AdminRequest::Formats => self.upgrade().await,

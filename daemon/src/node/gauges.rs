@@ -85,7 +85,7 @@ async fn refresh(service: &NodeService, now: &Leadership) {
     metrics.redis_takes_writes.set(u64::from(redis_up && takes_writes));
     let readiness = &parts.telemetry.readiness;
     let waiting = parts.storage.waiting_for();
-    if stopping(service) {
+    if readiness.is_stopping() {
         return;
     }
     match (&now.stopped, initialized, parts.storage.is_available()) {
@@ -108,10 +108,4 @@ async fn refresh(service: &NodeService, now: &Leadership) {
             None => readiness.set_ready(),
         },
     }
-}
-
-/// A stopping node has already reported that.
-fn stopping(service: &NodeService) -> bool {
-    let reason = service.parts().telemetry.readiness.reason();
-    reason.is_some_and(|why| why.contains("stopping"))
 }

@@ -4,9 +4,8 @@ use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
     NodeAnswer, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
-use dsync::peer::{
-    CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
-};
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
+use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
 use dsync_core::node::{Hello, Role};
 use dsync_core::spec::RequestKind;
@@ -195,9 +194,9 @@ impl PeerHandler for NodeService {
         Ok(me)
     }
 
-    async fn ends(&self, call: Call, words: ShutdownReason) -> Result<(), Fault> {
-        vouch(&call, words.node.as_str(), words.role)?;
-        self.parts.greeter.ended(&words);
+    async fn ends(&self, call: Call, exit: ExitReport) -> Result<(), Fault> {
+        vouch(&call, dsync_core::name::Name::parse("NODE_ID", &exit.node)?.as_str(), exit.role)?;
+        self.parts.greeter.ended(exit);
         Ok(())
     }
 

@@ -43,7 +43,7 @@ impl NodeService {
         let me = &parts.me;
         let hello = self.hello_of_mine().await;
         let mut problems: Vec<String> =
-            self.lasting_problems().into_iter().map(|one| one.cause).collect();
+            self.lasting_problems().into_iter().map(|one| one.what.message).collect();
         if let Some(raft) = parts.storage.raft() {
             problems.extend(raft.pending_format().await.map(format_pending));
         }

@@ -2,7 +2,7 @@
 
 use dsync::api::{AdminReply, Setting};
 use dsync_core::Code;
-use dsync_core::doctor::{NodeProblem, PEERS_IN_FORCE};
+use dsync_core::doctor::{Fix, PEERS_IN_FORCE, Problem};
 use dsync_core::error::Fault;
 use dsync_core::node::Hello;
 use dsync_core::raft::admission::{NAME_PEERS, NO_PEERS};
@@ -96,15 +96,15 @@ impl NodeService {
     }
 
     /// This node's file is from the time when it was alone.
-    pub(super) fn outdated_file(&self) -> Option<NodeProblem> {
+    pub(super) fn outdated_file(&self) -> Option<Problem> {
         let peers = self.peers_in_force().filter(|peers| !peers.is_empty())?;
-        let fix = format!("{NAME_PEERS} (PEER_ADDRESSES={}), and restart it", peers.join(","));
+        let fix = Fix::restart(format!("{NAME_PEERS} (PEER_ADDRESSES={})", peers.join(",")));
         self.parts
             .me
             .config
             .peers
             .is_empty()
-            .then(|| NodeProblem::warning("DS-RAFT-017", NO_PEERS, fix))
+            .then(|| Problem::warning("DS-RAFT-017", NO_PEERS).fix(fix))
     }
 
     /// Further answers for the decisions after a round of greetings.

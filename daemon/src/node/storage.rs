@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::doctor::NodeProblem;
+use dsync_core::doctor::Problem;
 use dsync_core::error::Fault;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId};
@@ -109,7 +109,7 @@ impl Storage {
     }
 
     /// Current problems.
-    pub fn problems(&self) -> Vec<NodeProblem> {
+    pub fn problems(&self) -> Vec<Problem> {
         match self {
             Self::Raft(group) => group.problems(),
             Self::Redis(store) => store.problems(),

@@ -194,20 +194,6 @@ pub(super) const REJOIN: &str = "If the other nodes have a leader (`dsctl raft l
      copies their data. If they have no leader, leave the directory in place: docs/operations.md, \
      \"Damaged disks\"";
 
-/// What to do about a system error.
-pub(super) fn advice(source: &io::Error) -> &'static str {
-    let kind = source.kind();
-    if matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
-        " (free space on that disk, then start the node again)"
-    } else if kind == io::ErrorKind::ReadOnlyFilesystem {
-        " (mount that disk writable, or set another DATA_DIR)"
-    } else if kind == io::ErrorKind::PermissionDenied {
-        " (give the user of this process write access, or set another DATA_DIR)"
-    } else {
-        ""
-    }
-}
-
 /// The operating system's files.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealFs;

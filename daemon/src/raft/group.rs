@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, Probe, RaftStatus};
 use dsync::peer::{Destination, RaftCall, RaftReply};
-use dsync_core::doctor::NodeProblem;
+use dsync_core::doctor::Problem;
 use dsync_core::error::Fault;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
@@ -137,7 +137,7 @@ impl RaftGroup {
     }
 
     /// Current problems.
-    pub fn problems(&self) -> Vec<NodeProblem> {
+    pub fn problems(&self) -> Vec<Problem> {
         let mut found = status::problems(&self.engine, &self.members.waiting_for());
         found.extend(self.members.problem());
         found

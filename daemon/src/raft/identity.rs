@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::stored::{Stored, decode, encode};
-use super::fs::{Fs, FsLock, REJOIN, advice, read_all, replace, sync_above};
+use super::fs::{Fs, FsLock, read_all, replace, sync_above};
 use super::log::{self, LogEnd, LogEndFile, holds_log};
 use super::snapshot;
 
@@ -34,9 +34,9 @@ const BEGIN: [&str; 3] = ["node_id", "cache-dirty", "store"];
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.explanation())]
 pub enum IdentityError {
     /// A system call failed.
-    #[error("cannot {doing} {}: {source}{}", path.display(), advice(source))]
     Io {
         /// The operation.
         doing: &'static str,
@@ -46,14 +46,8 @@ pub enum IdentityError {
         source: io::Error,
     },
     /// Another process uses it.
-    #[error("DATA_DIR {} is in use by another process: stop that one, or set another DATA_DIR", .0.display())]
     InUse(PathBuf),
     /// It contains files of other programs.
-    #[error(
-        "DATA_DIR {} is not a data directory of dsync, it contains {names}: set DATA_DIR to an \
-         empty or new directory",
-        path.display()
-    )]
     Foreign {
         /// The directory.
         path: PathBuf,
@@ -61,17 +55,8 @@ pub enum IdentityError {
         names: String,
     },
     /// It contains a log but no identity.
-    #[error(
-        "DATA_DIR {} contains a log but no file `identity`: restore it. {REJOIN}", .0.display()
-    )]
     Lost(PathBuf),
     /// It has an identity in a cluster but no log.
-    #[error(
-        "{} contains no log, but DATA_DIR {} belongs to a node of cluster {cluster}: this node \
-         has lost its votes and entries, and must not vote under its old raft id. Restore the \
-         files of the folder (is their disk mounted?). {REJOIN}",
-        dir.join("log").display(), dir.display()
-    )]
     LogLost {
         /// The data directory.
         dir: PathBuf,
@@ -79,11 +64,6 @@ pub enum IdentityError {
         cluster: ClusterId,
     },
     /// It belongs to another node.
-    #[error(
-        "DATA_DIR {} belongs to node {found:?}, this is node {wanted:?}: set DATA_DIR to this node's \
-         own directory, or NODE_ID to {found:?}",
-        path.display()
-    )]
     OtherNode {
         /// The directory.
         path: PathBuf,
@@ -93,11 +73,6 @@ pub enum IdentityError {
         wanted: String,
     },
     /// It belongs to a node of another role.
-    #[error(
-        "DATA_DIR {} belongs to a {found} node, this is a {wanted} node: set DATA_DIR to this \
-         node's own directory, or start it with --node-type {found}",
-        path.display()
-    )]
     OtherRole {
         /// The directory.
         path: PathBuf,
@@ -107,11 +82,6 @@ pub enum IdentityError {
         wanted: Role,
     },
     /// The node belongs to another cluster.
-    #[error(
-        "this node belongs to cluster {found}, not to {wanted}: to move it there, stop it, move {} \
-         away and start it again",
-        path.display()
-    )]
     OtherCluster {
         /// The directory.
         path: PathBuf,
@@ -121,10 +91,6 @@ pub enum IdentityError {
         wanted: ClusterId,
     },
     /// The identity file is not valid.
-    #[error(
-        "{} is damaged or was written by a later version ({why}): restore a good copy. {REJOIN}",
-        path.display()
-    )]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -152,7 +118,7 @@ impl IdentityError {
 
 impl From<IdentityError> for io::Error {
     fn from(error: IdentityError) -> Self {
-        Self::other(error)
+        Self::new(error.kind(), error)
     }
 }
 

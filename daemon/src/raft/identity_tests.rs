@@ -114,7 +114,7 @@ fn a_directory_of_someone_else_is_refused() {
     fs.put(Path::new("/data/dump.rdb"), b"x");
     fs.put(Path::new("/data/.keep"), b"x");
     let foreign = refusal(open(&fs, "a", Role::Lock));
-    assert!(foreign.contains("it contains dump.rdb: set DATA_DIR to an empty"), "{foreign}");
+    assert!(foreign.contains("it contains dump.rdb; fix: set DATA_DIR to an empty"), "{foreign}");
     let fs = SimFs::new();
     fs.put(Path::new("/data/node_id"), b"x");
     assert!(open(&fs, "a", Role::Lock).is_ok());

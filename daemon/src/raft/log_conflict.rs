@@ -6,8 +6,9 @@
 //! and apply the rest of the other log to it.
 
 use dsync::peer::RaftCall;
+use dsync_core::doctor::{Condition, Explanation};
 use dsync_core::node::RaftId;
-use dsync_core::raft::replicas::CONTRADICTED;
+use dsync_core::released_texts::doctor::CONTRADICTED;
 
 use super::engine::Core;
 use super::types::log_id_to_peer;
@@ -41,13 +42,15 @@ impl Core {
         if let Some(member) = member
             && !self.may_be_outdated(leader, &member).await
         {
-            self.end(format!(
-                "{why}. The others may have lost acknowledged writes, usually because one of them \
-                 was restored from a disk image. Save what this node has (`dsctl raft snapshot save \
-                 --from DATA_DIR FILE`). Then, if the other nodes have a leader, move this node's \
-                 data directory away and start the node again. If a majority has stopped like \
-                 this, stop that leader instead, and start them again with their data: \
-                 docs/operations.md, \"Replicas that differ\""
+            let what = Explanation::new(&why).of(Condition::LogContradicted).detail(
+                "The others may have lost acknowledged writes, usually because one of them was \
+                 restored from a disk image",
+            );
+            self.end(what.advise(
+                "Save what this node has (`dsctl raft snapshot save --from DATA_DIR FILE`). Then, if \
+                 the other nodes have a leader, move this node's data directory away and start the \
+                 node again. If a majority has stopped like this, stop that leader instead, and \
+                 start them again with their data: docs/operations.md, \"Replicas that differ\"",
             ));
         }
         Err(why)

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
+use dsync_core::doctor::Explanation;
 use dsync_core::format::Format;
 use dsync_core::node::ClusterId;
 use dsync_core::raft::LogPosition;
@@ -92,7 +93,7 @@ pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     pub(super) snapshots: SnapshotMaintenance,
     pub(super) hashes: Hashes,
     /// Why this machine has failed, as a message for operators.
-    pub(super) failed: OnceLock<String>,
+    pub(super) failed: OnceLock<Explanation>,
     /// Run blocking work in place, as needed by simulations.
     pub(super) in_place: bool,
     /// The machine is known to have its origin, so proposals need not lock it to find out.
@@ -268,8 +269,10 @@ impl Shared {
             Err(error) => error,
         };
         let active_problems = &self.snapshots.active_problems;
-        active_problems
-            .set(ProblemKind::Snapshot, format!("its disk returned corrupted data: {error}"));
+        active_problems.set(
+            ProblemKind::Snapshot,
+            error.explanation().leading_to("its disk returned corrupted data"),
+        );
         let snapshot = self.encode(|| {})?;
         self.snapshots.keep(&snapshot)?;
         Ok(Some(snapshot))
@@ -277,7 +280,7 @@ impl Shared {
 
     /// Records why the machine stops, because openraft only reports this in its own words.
     fn stops(&self, why: &io::Error) {
-        self.failed.get_or_init(|| why.to_string());
+        self.failed.get_or_init(|| super::explain(why));
     }
 }
 

@@ -181,7 +181,7 @@ async fn a_snapshot_without_room_is_put_off_and_told() {
     assert_eq!(none.meta, SnapshotMeta::default(), "openraft keeps the log");
     let active_problems = shared.snapshots.active_problems.list();
     assert!(
-        active_problems[0].cause.starts_with("its disk is nearly full: a snapshot"),
+        active_problems[0].what.message.starts_with("its disk is nearly full: a snapshot"),
         "{active_problems:?}"
     );
     assert!(machine.try_create_snapshot_builder(false).await.is_none());

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dsync_core::doctor::{Condition, Explanation};
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::RaftId;
 use dsync_core::vec_map::VecMap;
@@ -17,8 +18,6 @@ use crate::task::spawn;
 
 /// Maximum interval of the checks.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The reason of a requested stop.
-const ON_REQUEST: &str = "it was asked to stop";
 
 /// The current leadership, as known to this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +29,7 @@ pub struct Leadership {
     /// True if this node leads.
     pub mine: bool,
     /// Why the engine has stopped, if it has.
-    pub stopped: Option<String>,
+    pub stopped: Option<Explanation>,
 }
 
 /// Watches the engine until it stops.
@@ -97,14 +96,18 @@ fn observe(engine: &Core) -> Leadership {
         leader,
         stopped: metrics.running_state.err().map(|fatal| {
             let asked_for = fatal == Fatal::Stopped && engine.ended().is_none();
-            if asked_for { ON_REQUEST.to_owned() } else { engine.why(&fatal) }
+            if asked_for {
+                Explanation::new("it was asked to stop").of(Condition::Stopped)
+            } else {
+                engine.why(&fatal)
+            }
         }),
     }
 }
 
 fn report(engine: &Core, was: &Leadership, now: &Leadership) {
     if let Some(why) = &now.stopped {
-        if why == ON_REQUEST {
+        if why.condition == Condition::Stopped {
             return;
         }
         tracing::error!(event = %NodeEvent::RaftStopped, reason = %why, "raft has stopped");

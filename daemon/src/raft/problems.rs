@@ -1,6 +1,6 @@
 //! Problems with which a node keeps running: reported in its status, and so by the doctor.
 
-use dsync_core::doctor::NodeProblem;
+use dsync_core::doctor::{Explanation, Problem};
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 
@@ -25,39 +25,36 @@ pub(super) enum ProblemKind {
 
 /// One message per kind, until the problem is solved.
 #[derive(Debug, Default)]
-pub(super) struct Problems(Mutex<VecMap<ProblemKind, String>>);
+pub(super) struct Problems(Mutex<VecMap<ProblemKind, Explanation>>);
 
 impl Problems {
     /// Sets a problem; logs it once per kind.
-    pub(super) fn set(&self, about: ProblemKind, text: String) {
+    pub(super) fn set(&self, about: ProblemKind, what: Explanation) {
         let mut all = self.0.lock();
         if !all.contains_key(&about) {
-            tracing::warn!("{text}");
+            tracing::warn!("{what}");
         }
-        all.insert(about, text);
+        all.insert(about, what);
     }
 
     /// The problem is solved.
     pub(super) fn clear(&self, about: ProblemKind) {
-        if let Some(text) = self.0.lock().remove(&about) {
-            tracing::info!(was = text, "mended");
+        if let Some(what) = self.0.lock().remove(&about) {
+            tracing::info!(was = what.message, "mended");
         }
     }
 
     /// All current problems.
-    pub(super) fn list(&self) -> Vec<NodeProblem> {
-        let typed = |(kind, text): (&ProblemKind, &String)| match kind {
+    pub(super) fn list(&self) -> Vec<Problem> {
+        let typed = |(kind, what): (&ProblemKind, &Explanation)| match kind {
             ProblemKind::Room | ProblemKind::Received => {
-                NodeProblem::failure("DS-RAFT-009", text, FREE_SPACE)
+                Problem::failure("DS-RAFT-009", what.clone()).fix(FREE_SPACE)
             }
-            ProblemKind::Snapshot | ProblemKind::Log => NodeProblem::warning(
-                "DS-RAFT-012",
-                text,
-                "replace the disk of its DATA_DIR: docs/operations.md, \"Damaged disks\"",
-            ),
-            ProblemKind::Packets => NodeProblem::failure(
-                "DS-NET-009",
-                text,
+            ProblemKind::Snapshot | ProblemKind::Log => {
+                Problem::warning("DS-RAFT-012", what.clone())
+                    .fix("replace the disk of its DATA_DIR: docs/operations.md, \"Damaged disks\"")
+            }
+            ProblemKind::Packets => Problem::failure("DS-NET-009", what.clone()).fix(
                 "check the MTU of its machine and of its routes to the other nodes (ip link, \
                  tracepath), and that no firewall drops ICMP",
             ),

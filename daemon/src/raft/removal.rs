@@ -7,15 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::peer::{Acquaintance, RaftCall, RaftReply};
+use dsync_core::doctor::{Explanation, Fix};
 use dsync_core::node::RaftId;
 use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::raft::roster::{Intent, Roster, WITH_ROSTER};
 use tokio_util::sync::CancellationToken;
 
 use super::engine::{Core, ProposeError};
-use super::fs::REJOIN;
 use super::replica::{Kind, encode};
 use super::rollback_detection::is_behind;
+use super::storage_errors::older_copy;
 use super::types::{Membership, RaftNode};
 use crate::task::{join_few, spawn};
 
@@ -119,7 +120,7 @@ impl Core {
                     .await,
             );
         }
-        self.ended().map_or(Ok(()), |why| Err(why.clone()))
+        self.ended().map_or(Ok(()), |why| Err(why.message.clone()))
     }
 
     /// What this node knows of another one.
@@ -136,10 +137,7 @@ impl Core {
         // An old copy may not have that node in its log.
         let known = self.transport().namesake(by);
         let by = known.map_or_else(|| self.transport().name_of(by), |it| it.node);
-        let old = format!(
-            "the data of this node is an older copy: {by} knows later entries of its log. Never restore a single \
-             member from a disk image. {REJOIN}"
-        );
+        let old = older_copy(&format!("{by} knows later entries of its log"));
         if told.is_removed {
             self.removal().cancel();
         } else if is_behind(self.extents().0, told.kept) {
@@ -150,12 +148,15 @@ impl Core {
             spawn(async move {
                 if engine.catch_up(WITHIN).await.is_ok() && told.changes > engine.roster().changes()
                 {
-                    engine.end(format!(
+                    let what = Explanation::new(format!(
                         "{by} knows changes of members that this leader lacks, so one of the two was started from an \
-                         older copy of its data, most likely this node. Save the data of both (`dsctl raft snapshot save \
-                         --from DATA_DIR FILE`), and empty the DATA_DIR of the copy. If the copy has granted locks, run \
-                         `dsctl lock raise-token`, or their fencing tokens are issued again"
+                         older copy of its data, most likely this node"
                     ));
+                    engine.end(what.advise(Fix::start(
+                        "Save the data of both (`dsctl raft snapshot save --from DATA_DIR FILE`), and empty the \
+                         DATA_DIR of the copy. If the copy has granted locks, run `dsctl lock raise-token`, or \
+                         their fencing tokens are issued again",
+                    )));
                 }
             });
         }

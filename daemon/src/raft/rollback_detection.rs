@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::engine::Core;
-use super::fs::REJOIN;
+use super::storage_errors::older_copy;
 use super::types::{LogId, RaftNode};
 use crate::task::{join_few, spawn};
 
@@ -226,7 +226,7 @@ impl Core {
         });
         drop(tokio::time::timeout(ALL_WITHIN, join_few(asked)).await);
         if let Some(why) = self.ended() {
-            return Err(why.clone());
+            return Err(why.message.clone());
         }
         // If only one direction of the connection works, another member may confirm it; and after
         // some time, an election is more important.
@@ -251,7 +251,7 @@ impl Core {
         }
         let asked = self.is_position_confirmed(leader).await;
         if let Some(why) = self.ended() {
-            return Err(why.clone());
+            return Err(why.message.clone());
         }
         if asked.is_ok() {
             peer_reports.last.store(leader, Ordering::Relaxed);
@@ -300,12 +300,10 @@ impl Core {
             // Entries may have been added and acknowledged while the request was in flight.
             let (has, _) = self.extents();
             if is_behind(has, before) {
-                self.end(format!(
-                    "the data of this node is an older copy: it ends at entry {} in term {}, but \
-                     {} knows that it had entry {} in term {}. Never restore a single member from \
-                     a disk image. {REJOIN}",
+                self.end(older_copy(&format!(
+                    "it ends at entry {} in term {}, but {} knows that it had entry {} in term {}",
                     has.index, has.term, member.node, before.index, before.term
-                ));
+                )));
                 return Err("this node's data is an older copy".to_owned());
             }
         }

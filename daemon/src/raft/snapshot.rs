@@ -24,14 +24,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::fs::{Fs, FsFile, REJOIN, advice, read_all};
+use super::fs::{Fs, FsFile, read_all};
 use super::types::{
     LogId, SnapshotMeta, StoredMembership, Unusable, log_id_from_peer, log_id_to_peer,
     membership_from_peer, membership_to_peer,
 };
 
 const MAGIC: &[u8; 8] = b"DSYNCSNP";
-const FORMAT: u8 = 1;
+pub(super) const FORMAT: u8 = 1;
 /// Size of magic, format and header length.
 const FIXED: usize = 13;
 const CHECKSUM: usize = 8;
@@ -42,9 +42,9 @@ const SYNC_EVERY: u64 = 4 << 20;
 
 /// Why a snapshot cannot be read or written.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.explanation())]
 pub enum SnapshotError {
     /// A system call failed.
-    #[error("cannot {doing} {}: {source}{}", path.display(), advice(source))]
     Io {
         /// The operation.
         doing: &'static str,
@@ -54,11 +54,6 @@ pub enum SnapshotError {
         source: io::Error,
     },
     /// The latest snapshot is damaged.
-    #[error(
-        "snapshot {} is damaged: {why}. An older one cannot replace it, because the log starts \
-         after it. Check the disk. {REJOIN}",
-        path.display()
-    )]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -66,11 +61,6 @@ pub enum SnapshotError {
         why: String,
     },
     /// A later version wrote the file.
-    #[error(
-        "snapshot {} has format {format}, this version reads format {FORMAT}: start the newer \
-         version",
-        path.display()
-    )]
     Format {
         /// The file.
         path: PathBuf,
@@ -78,14 +68,6 @@ pub enum SnapshotError {
         format: u8,
     },
     /// The log starts after the end of the snapshots.
-    #[error(
-        "{} contains {}, but the log of this node starts after entry {purged}: a snapshot was \
-         removed. Restore it. {REJOIN}",
-        dir.display(), covered.map_or_else(
-            || "no snapshot".to_owned(),
-            |index| format!("only a snapshot of the entries up to {index}")
-        )
-    )]
     Missing {
         /// The folder.
         dir: PathBuf,
@@ -95,7 +77,6 @@ pub enum SnapshotError {
         purged: u64,
     },
     /// A piece does not follow the previous one.
-    #[error("received a piece of a snapshot at {offset}, expected it at {expected}")]
     OutOfOrder {
         /// Its position.
         offset: u64,

@@ -1,6 +1,7 @@
 //! Handles snapshots on small, full or damaged disks: a node runs without new snapshots as long as
 //! it can.
 
+use dsync_core::doctor::Explanation;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -70,12 +71,12 @@ impl SnapshotMaintenance {
             if about == ProblemKind::Received { "the leader's snapshot" } else { "a snapshot" };
         self.active_problems.set(
             about,
-            format!(
-                "its disk is nearly full: {whose} of {} MB does not fit, {} MB are free; free \
-                 some space",
+            Explanation::new(format!(
+                "its disk is nearly full: {whose} of {} MB does not fit, {} MB are free",
                 bytes >> 20,
                 free >> 20
-            ),
+            ))
+            .advise("free some space"),
         );
         Ok(None)
     }

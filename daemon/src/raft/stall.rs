@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use dsync_core::doctor::Explanation;
 use dsync_core::node::RaftId;
 use dsync_core::raft::stall::{LARGE_PACKETS_LOST, Stall};
 use openraft::Instant as _;
@@ -130,7 +131,7 @@ impl Core {
             return;
         }
         let names: Vec<&str> = lost.iter().map(|(_, member)| member.node.as_str()).collect();
-        let text = format!("{LARGE_PACKETS_LOST} {}: check the MTU", names.join(", "));
-        self.active_problems().set(ProblemKind::Packets, text);
+        let what = Explanation::new(format!("{LARGE_PACKETS_LOST} {}", names.join(", ")));
+        self.active_problems().set(ProblemKind::Packets, what.advise("check the MTU"));
     }
 }

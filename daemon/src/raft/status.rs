@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use dsync::api::{Probe, RaftStatus, Replication};
 use dsync_core::Code;
-use dsync_core::doctor::{About, NodeProblem};
+use dsync_core::doctor::{About, Explanation, Problem};
 use dsync_core::error::Fault;
 use dsync_core::node::{Hello, RaftId};
+use dsync_core::released_texts::doctor::{LEADER_SILENT, MAJORITY_SILENT, NO_LEADER};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
@@ -80,7 +81,7 @@ pub fn status(engine: &Core, me: &Hello, waiting_for: &str) -> RaftStatus {
         fingerprint: me.fingerprint,
         state_hash,
         election_timeout_ms: (engine.timers().election_min_ms, engine.timers().election_max_ms),
-        problems: problems(engine, waiting_for).into_iter().map(|one| one.cause).collect(),
+        problems: problems(engine, waiting_for).into_iter().map(|one| one.what.message).collect(),
     }
 }
 
@@ -119,49 +120,50 @@ fn replication(engine: &Core, m: &Metrics) -> Vec<Replication> {
 }
 
 /// Current problems.
-pub fn problems(engine: &Core, waiting_for: &str) -> Vec<NodeProblem> {
+pub fn problems(engine: &Core, waiting_for: &str) -> Vec<Problem> {
     let m = &engine.metrics();
     let mut found = Vec::new();
     if let Err(fatal) = &m.running_state {
-        let cause = format!("raft has stopped: {}", engine.why(fatal));
-        found.push(NodeProblem::failure("DS-NET-017", cause, ""));
+        found
+            .push(Problem::failure("DS-NET-017", engine.why(fatal).leading_to("raft has stopped")));
     }
     if !waiting_for.is_empty() {
-        found.push(NodeProblem::waiting(waiting_for));
+        found.push(Problem::waiting(waiting_for));
     }
     if let Some(since) = engine.log().status().syncing.filter(|since| *since > HANGS) {
         let cause = format!("its disk hangs: a write has not finished after {} ms", millis(since));
         let fix =
             "check the disk of its DATA_DIR (dmesg, its mount); if it does not recover, stop it";
-        found.push(NodeProblem::failure("DS-RAFT-011", cause, fix));
+        found.push(Problem::failure("DS-RAFT-011", cause).fix(fix));
     }
     if engine.is_short() {
-        let cause = "its disk is nearly full: free space on the disk of DATA_DIR";
-        found.push(NodeProblem::failure("DS-RAFT-009", cause, FREE_SPACE));
+        let cause = Explanation::new("its disk is nearly full")
+            .advise("free space on the disk of DATA_DIR");
+        found.push(Problem::failure("DS-RAFT-009", cause).fix(FREE_SPACE));
     }
     found.extend(engine.active_problems().list());
-    let differs = |cause| NodeProblem::failure("DS-RAFT-015", cause, "").about(About::Group);
+    let differs = |cause| Problem::failure("DS-RAFT-015", cause).about(About::Group);
     found.extend(engine.differences().into_iter().map(differs));
     let patience = Duration::from_millis(2 * engine.timers().election_max_ms);
     if m.state == ServerState::Leader {
         if let Some(age) = engine.quorum_ack_age()
             && age > patience
         {
-            found.push(NodeProblem::waiting(format!(
-                "leads, but its last quorum acknowledgement is {} ms old",
+            found.push(Problem::waiting(format!(
+                "{MAJORITY_SILENT} its last quorum acknowledgement is {} ms old",
                 millis(age)
             )));
         }
     } else if waiting_for.is_empty() && m.current_leader.is_none() {
-        found.push(NodeProblem::waiting("knows no leader"));
+        found.push(Problem::waiting(NO_LEADER));
     }
     let heard = engine.transport().leader_heard();
     if let (ServerState::Follower, Some((leader, at))) = (m.state, heard)
         && at.elapsed() > patience
     {
         let name = engine.transport().name_of(leader);
-        let cause = format!("heard nothing of {name} for {} ms", millis(at.elapsed()));
-        found.push(NodeProblem::waiting(cause));
+        let cause = format!("{LEADER_SILENT} of {name} for {} ms", millis(at.elapsed()));
+        found.push(Problem::waiting(cause));
     }
     found
 }

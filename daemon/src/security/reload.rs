@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::config::TlsFiles;
-use dsync_core::doctor::NodeProblem;
+use dsync_core::doctor::Problem;
 use parking_lot::Mutex;
 
 use super::{Security, read_files};
@@ -66,12 +66,11 @@ impl Security {
     }
 
     /// Changed files that cannot be used: the next start would fail.
-    pub fn problem(&self) -> Option<NodeProblem> {
+    pub fn problem(&self) -> Option<Problem> {
         let why = self.files.as_ref()?.refused.lock().clone()?;
-        Some(NodeProblem::warning(
-            "DS-CONF-002",
-            why,
-            "correct that file; the earlier certificates stay in use",
-        ))
+        Some(
+            Problem::warning("DS-CONF-002", why)
+                .fix("correct that file; the earlier certificates stay in use"),
+        )
     }
 }

@@ -13,9 +13,8 @@ use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
     QueueReply, QueueRequest, RequestHeader,
 };
-use dsync::peer::{
-    CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
-};
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
+use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
 use dsync_core::node::Hello;
 use tokio::time::Instant;
@@ -125,11 +124,7 @@ pub trait PeerHandler: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<CacheAnswer, Fault>> + Send;
 
     /// Another node stops, and reports why.
-    fn ends(
-        &self,
-        call: Call,
-        words: ShutdownReason,
-    ) -> impl Future<Output = Result<(), Fault>> + Send;
+    fn ends(&self, call: Call, exit: ExitReport) -> impl Future<Output = Result<(), Fault>> + Send;
 }
 
 /// The handlers for all kinds of connections.

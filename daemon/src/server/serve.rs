@@ -212,8 +212,12 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
                 let handled = pin!(handler.cache(call, from, request));
                 Box::new(PeerResponse::Cache(scope.guard("cache", None, handled, Err).await))
             }),
+            PeerRequest::Exits { exit } => Box::pin(async move {
+                let handled = pin!(handler.ends(call, exit));
+                Box::new(PeerResponse::Exits(scope.guard("ends", None, handled, Err).await))
+            }),
             PeerRequest::Ends { words } => Box::pin(async move {
-                let handled = pin!(handler.ends(call, words));
+                let handled = pin!(handler.ends(call, words.into()));
                 Box::new(PeerResponse::Ends(scope.guard("ends", None, handled, Err).await))
             }),
         }

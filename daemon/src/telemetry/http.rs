@@ -1,5 +1,6 @@
 //! `/metrics`, `/livez` and `/readyz` on `METRICS_ADDR`.
 
+use dsync_core::doctor::{Explanation, Fix};
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -51,7 +52,7 @@ const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
 /// Listening on `METRICS_ADDR` failed.
 #[derive(Debug, thiserror::Error)]
-#[error("METRICS_ADDR={address}: cannot listen: {error}; {fix}")]
+#[error("{}", self.explanation())]
 pub struct CannotListen {
     /// The configured address.
     pub address: String,
@@ -60,6 +61,15 @@ pub struct CannotListen {
     pub error: io::Error,
     /// How to fix it.
     pub fix: &'static str,
+}
+
+impl CannotListen {
+    /// Why the node ends.
+    pub fn explanation(&self) -> Explanation {
+        let Self { address, error, fix } = self;
+        Explanation::new(format!("METRICS_ADDR={address}: cannot listen: {error}"))
+            .advise(Fix::start(*fix))
+    }
 }
 
 /// The HTTP server for metrics and health checks.

@@ -1,6 +1,7 @@
 //! Whether the node serves requests, and why not.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -12,12 +13,17 @@ pub struct Readiness {
     reason: watch::Sender<Option<String>>,
     /// A restriction of a node that serves.
     but: Arc<Mutex<Option<&'static str>>>,
+    is_stopping: Arc<AtomicBool>,
 }
 
 impl Readiness {
     /// Not ready, for this reason.
     pub fn new(reason: impl Into<String>) -> Self {
-        Self { reason: watch::Sender::new(Some(reason.into())), but: Arc::default() }
+        Self {
+            reason: watch::Sender::new(Some(reason.into())),
+            but: Arc::default(),
+            is_stopping: Arc::default(),
+        }
     }
 
     /// The node serves.
@@ -40,6 +46,17 @@ impl Readiness {
     /// The node does not serve, for this reason.
     pub fn set_not_ready(&self, reason: impl Into<String>) {
         self.set(Some(reason.into()));
+    }
+
+    /// The node has begun to stop.
+    pub fn set_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+        self.set_not_ready("the node is stopping");
+    }
+
+    /// True once the node has begun to stop: it must not be reported as ready again.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
     }
 
     /// Why the node does not serve; `None` if it does.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::LogFormat;
+use dsync_core::doctor::Explanation;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{Event, Level, Subscriber};
@@ -44,7 +45,7 @@ struct Series {
 pub struct Recent {
     warnings: Arc<Mutex<VecDeque<String>>>,
     series: Arc<Mutex<Vec<Series>>>,
-    mistakes: Arc<Mutex<Vec<String>>>,
+    mistakes: Arc<Mutex<Vec<Explanation>>>,
     lines: Lines,
 }
 
@@ -60,12 +61,12 @@ impl Recent {
     }
 
     /// Keeps a warning about the settings, which holds for as long as the node runs.
-    pub fn add_mistake(&self, text: String) {
-        self.mistakes.lock().push(text);
+    pub fn add_mistake(&self, what: Explanation) {
+        self.mistakes.lock().push(what);
     }
 
     /// These warnings.
-    pub fn mistakes(&self) -> Vec<String> {
+    pub fn mistakes(&self) -> Vec<Explanation> {
         self.mistakes.lock().clone()
     }
 

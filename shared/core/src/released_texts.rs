@@ -4,6 +4,8 @@
 //! texts must stay word for word, and what such a node sends is given its cause here, as it arrives.
 //! All other messages may be reworded.
 
+pub mod doctor;
+
 use std::fmt;
 
 use crate::error::Cause;

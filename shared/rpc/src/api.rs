@@ -3,7 +3,7 @@
 //! Append only: the position of a method or variant is its number on the wire (golden-byte tests).
 
 use dsync_core::Fault;
-use dsync_core::doctor::SelfReport;
+use dsync_core::doctor::{self, SelfReport};
 use dsync_core::format::Upgrade;
 use dsync_core::lock::{
     CycleStep, Event, GrantStatus, Holder, HolderDetails, LockView, Lookup, Outcome, Request,
@@ -271,6 +271,12 @@ pub enum AdminRequest {
     },
     /// Shows or changes the members of the node's Raft group. Forwarded to the leader. Since format 3.
     Members(MemberRequest),
+    /// `SelfReport` as data. Since format 4.
+    #[doc(hidden)]
+    Report,
+    /// `ClientProbe`, whose error keeps its cause. Since format 4.
+    #[doc(hidden)]
+    RoleProbe(doctor::ProbeRequest),
 }
 
 /// Replies about nodes.
@@ -311,6 +317,12 @@ pub enum AdminReply {
     Probed(Option<Fault>),
     /// Reply to `Members`.
     Members(Box<MemberList>),
+    /// Reply to `Report`.
+    #[doc(hidden)]
+    Report(Box<doctor::NodeReport>),
+    /// Reply to `RoleProbe`.
+    #[doc(hidden)]
+    RoleProbe(Box<doctor::ProbeReport>),
 }
 
 /// A configuration value and its source.

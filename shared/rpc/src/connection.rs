@@ -7,9 +7,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::node::Hello;
+use dsync_core::record::WITH_RECORDS;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -214,7 +216,8 @@ impl NodeConnection {
         limit: Duration,
     ) -> Result<NodeAnswer<R::Reply>, CallError> {
         if request.spec().since > self.format() {
-            request = request.for_earlier_version().ok_or_else(|| {
+            let earlier = request.for_earlier_version();
+            request = earlier.filter(|it| it.spec().since <= self.format()).ok_or_else(|| {
                 CallError::Unreadable(format!(
                     "{} runs an earlier version of dsd, which does not know this request",
                     self.greeting().id
@@ -385,14 +388,23 @@ impl PeerConnection {
     #[doc(hidden)]
     pub async fn ends(
         &self,
-        words: ShutdownReason,
+        exit: ExitReport,
         limit: Duration,
     ) -> Result<Result<(), Fault>, CallError> {
         if self.format() < WITH_STANDING {
             return Err(CallError::Unreadable("it runs an earlier version".to_owned()));
         }
-        let response = self.ask(PeerRequest::Ends { words }, limit).await?;
-        if let PeerResponse::Ends(reply) = response { Ok(reply) } else { Err(mismatch()) }
+        let request = match ShutdownReason::try_from(&exit) {
+            Err(fault) => return Ok(Err(fault.into())),
+            Ok(words) if self.format() < WITH_RECORDS => PeerRequest::Ends { words },
+            Ok(_) => PeerRequest::Exits { exit },
+        };
+        let (PeerResponse::Ends(reply) | PeerResponse::Exits(reply)) =
+            self.ask(request, limit).await?
+        else {
+            return Err(mismatch());
+        };
+        Ok(reply)
     }
 }
 

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use dsync_core::doctor::LookUp;
 use dsync_core::format::Format;
 pub use dsync_core::public_api::Class;
+use dsync_core::released_texts::doctor as released;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 
@@ -78,7 +79,7 @@ pub async fn check(net: &Net, address: &str, hello: &ClientHello, limit: Duratio
     if report.class != Class::Dns.as_str()
         && let Some(look_up) = net.look_up(address, within).await
     {
-        report.detail = format!("{}; {look_up}", report.detail);
+        report.detail = format!("{}; {}", report.detail, released::look_up(&look_up));
     }
     report
 }
@@ -155,30 +156,6 @@ async fn try_dial(
 fn unresolved(address: &str, why: String) -> DialError {
     let host = split_address(address).map_or(address, |(host, _)| host).to_owned();
     (Class::Dns, NameError { host, why }.to_string(), None)
-}
-
-/// Words in the details of a failure, by which its class is found where only the text was kept.
-const WORDS: [(&str, Class); 15] = [
-    ("does not resolve", Class::Dns),
-    ("connection refused", Class::Refused),
-    ("a process listens there but", Class::Silent),
-    ("no reply within", Class::Silent),
-    ("no answer within", Class::Timeout),
-    ("closed without an answer", Class::Reset),
-    ("Redis answers at this address", Class::Redis),
-    ("HTTP server answers at this address", Class::Http),
-    ("TLS server answers at this address", Class::Tls),
-    ("answers at this address", Class::Foreign),
-    (TlsError::Plain.as_str(), Class::Plain),
-    (TlsError::Stranger.as_str(), Class::Secret),
-    (TlsError::Refused.as_str(), Class::Secret),
-    (TlsError::Clock.as_str(), Class::Clock),
-    ("(os error", Class::Unreachable),
-];
-
-/// The class of a failure with these details; `None`: they do not show it.
-pub fn class_of(detail: &str) -> Option<Class> {
-    WORDS.into_iter().find(|(words, _)| detail.contains(words)).map(|(_, class)| class)
 }
 
 /// Whether something answered at the address.
@@ -353,12 +330,17 @@ mod tests {
             let report = check(&net, &address, &hello, Duration::from_secs(1)).await;
             assert_eq!(report.class, Class::Silent.as_str(), "{}", report.detail);
             assert!(report.detail.ends_with("or it hangs"), "{}", report.detail);
-            assert_eq!(class_of(&report.detail), Some(Class::Silent), "{}", report.detail);
+            assert_eq!(
+                released::dial_class(&report.detail),
+                Some(Class::Silent),
+                "{}",
+                report.detail
+            );
         }
     }
 
     #[test]
-    fn the_details_of_a_failure_show_its_class() {
+    fn released_doctors_find_the_class_in_the_details() {
         let name = NameError { host: "box".to_owned(), why: "unknown".to_owned() };
         for (class, detail, _) in [
             dropped("end of stream"),
@@ -370,8 +352,11 @@ mod tests {
             dial_failure(&io::Error::other(name)),
             unresolved("box:1", "at its last known address: no answer within 1 ms".to_owned()),
         ] {
-            assert_eq!(class_of(&detail), Some(class), "{detail}");
+            assert_eq!(released::dial_class(&detail), Some(class), "{detail}");
         }
-        assert_eq!(class_of("two nodes are lock-2"), None);
+        for tls in [TlsError::Plain, TlsError::Stranger, TlsError::Refused, TlsError::Clock] {
+            assert!(released::dial_class(tls.as_str()).is_some_and(Class::is_shut), "{tls:?}");
+        }
+        assert_eq!(released::dial_class("two nodes are lock-2"), None);
     }
 }

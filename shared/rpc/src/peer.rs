@@ -5,11 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::replicas::StateHash;
+use dsync_core::released_texts::doctor::exit_reason;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tarpc::client::RpcError;
@@ -30,6 +32,8 @@ pub trait Peer {
     async fn cache(from: CacheSender, call: CacheCall) -> Result<CacheAnswer, Fault>;
     /// Reports why a node stops or cannot start. Since [`WITH_STANDING`].
     async fn ends(words: ShutdownReason) -> Result<(), Fault>;
+    /// The same as data. Since format 4.
+    async fn exits(exit: ExitReport) -> Result<(), Fault>;
 }
 
 impl PeerClient {
@@ -43,7 +47,7 @@ impl PeerClient {
     }
 }
 
-/// Why a node is down, as it reported itself.
+/// Why a node is down, as nodes of formats 2 and 3 report it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShutdownReason {
     /// NODE_ID.
@@ -56,9 +60,22 @@ pub struct ShutdownReason {
     pub why: String,
 }
 
-/// The reason of a node that has stopped in order, and is not to be waited for.
-pub const LEFT: &str = "it was stopped";
-/// Nodes of earlier formats would report [`LEFT`] as a failure.
+impl TryFrom<&ExitReport> for ShutdownReason {
+    type Error = dsync_core::Fault;
+
+    fn try_from(exit: &ExitReport) -> Result<Self, Self::Error> {
+        let (node, why) = (Name::parse("NODE_ID", &exit.node)?, exit.reason.message.clone());
+        Ok(Self { node, role: exit.role, address: exit.address.clone(), why })
+    }
+}
+
+impl From<ShutdownReason> for ExitReport {
+    fn from(ShutdownReason { node, role, address, why }: ShutdownReason) -> Self {
+        Self { node: node.to_string(), role, address, ms_ago: 0, reason: exit_reason(&why) }
+    }
+}
+
+/// Nodes of earlier formats would report a requested stop as a failure.
 pub const WITH_LEFT: Format = Format(3);
 
 /// The receiver of a call. Other nodes refuse it.

@@ -17,6 +17,7 @@ use dsync::net::{Net, TcpNetwork};
 use dsync::{CallOptions, Client};
 use dsync_core::config::LimitsConfig;
 use dsync_core::config::NodeConfig;
+use dsync_core::doctor::Explanation;
 use dsync_core::node::Role;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -89,9 +90,12 @@ impl Local {
     }
 
     /// Tells the others why a node has ended, as `dsd` does.
-    async fn tell(&self, at: usize, why: &str) {
+    async fn tell(&self, at: usize, why: &Explanation) {
         let net: Net = Arc::new(TcpNetwork);
-        ShutdownNotice::of(self.config(at), &net).expect("its name is valid").tell(why).await;
+        ShutdownNotice::of(self.config(at), &net)
+            .expect("its name is valid")
+            .tell(why.clone())
+            .await;
     }
 
     /// Waits until a node ends by itself; its last words.
@@ -102,7 +106,7 @@ impl Local {
         self.tell(at, &why).await;
         // As the end of its process does: nobody listens any more.
         node.stop().await;
-        why
+        why.message
     }
 
     /// Where a node keeps its data.

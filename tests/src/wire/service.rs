@@ -11,10 +11,9 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::net::{Listener, Net, Network, TcpNetwork};
-use dsync::peer::{
-    CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply, ShutdownReason,
-};
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync::preamble::{ClientHello, Plane};
+use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
 use dsync_core::lock::{LockView, Lookup, Outcome, Request, RequestKey, SessionId};
 use dsync_core::name::Name;
@@ -195,7 +194,7 @@ impl PeerHandler for Service {
         Ok(RaftReply::Appended)
     }
 
-    async fn ends(&self, _: Call, _: ShutdownReason) -> Result<(), Fault> {
+    async fn ends(&self, _: Call, _: ExitReport) -> Result<(), Fault> {
         Ok(())
     }
 

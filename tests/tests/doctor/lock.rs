@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::node::http_get;
 use dsync_tests::process::proxy::{Proxy, Rule};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
 use rustix::process::Signal;
@@ -102,6 +103,55 @@ async fn stopped_nodes_are_named() {
     };
     let (report, ()) = tokio::join!(wait, mend);
     report.expect_healthy();
+}
+
+/// Messages quote the names of nodes, which may be the words of any other message.
+#[tokio::test]
+async fn the_names_of_nodes_change_no_diagnosis() {
+    let mut cluster = Cluster::prepare(Plan::default());
+    for (node, number) in cluster.nodes.iter_mut().zip(1..) {
+        let name = format!("sentinel-{number}");
+        node.edit(&format!("NODE_ID={}", node.name), &format!("NODE_ID={name}"));
+        node.name = name;
+    }
+    cluster.spawn_all().await;
+    cluster.wait_for_convergence().await;
+    cluster.node(0).kill();
+    cluster.node(1).kill();
+    let probed = async || {
+        let report = Diagnosis::of(&cluster.endpoints()).await;
+        report.findings().iter().any(|(id, ..)| id == "DS-WRITE-007").then_some(report)
+    };
+    let report = cluster.wait_until("a probe to fail", probed).await;
+    report.expect("failed", "DS-NET-002", "sentinel-1");
+    let is_of_redis = |(id, ..): &(String, _, _)| id.starts_with("DS-REDIS");
+    assert!(!report.findings().iter().any(is_of_redis), "{}", report.run);
+}
+
+/// The node waits for a peer whose name is in the reason why it is not ready.
+#[tokio::test]
+async fn the_names_of_nodes_do_not_hold_back_readiness() {
+    let mut cluster = Cluster::prepare(Plan::default());
+    let first = cluster.node(0);
+    first.edit(&format!("NODE_ID={}", first.name), "NODE_ID=a-stopping");
+    "a-stopping".clone_into(&mut first.name);
+    // As a queue node, it keeps the cluster from forming.
+    first.role = Role::Queue;
+    first.environment.push(("STORE".to_owned(), "raft".to_owned()));
+    cluster.node(0).spawn();
+    cluster.node(1).spawn();
+    let (listen, metrics) = (cluster.nodes[1].listen.clone(), cluster.nodes[1].metrics.clone());
+    let answers =
+        async || (cluster.dsctl(&["node", "ping", &listen]).await.code == 0).then_some(());
+    cluster.wait_until("the second node to answer", answers).await;
+    let says = async |text| http_get(&metrics, "/readyz").await.contains(text).then_some(());
+    cluster.wait_until("the name in the reason", async || says("a-stopping").await).await;
+    let first = cluster.node(0);
+    first.kill();
+    first.wipe();
+    first.role = Role::Lock;
+    cluster.spawn_all().await;
+    cluster.wait_until("readiness", async || says(" 200 ").await).await;
 }
 
 #[tokio::test]

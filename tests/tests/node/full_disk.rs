@@ -32,7 +32,7 @@ async fn start(fs: &SimFs) -> Result<RunningNode, CannotStart> {
 }
 
 async fn shutdown_reason(node: &RunningNode) -> String {
-    tokio::time::timeout(Duration::from_secs(30), node.failed()).await.unwrap()
+    tokio::time::timeout(Duration::from_secs(30), node.failed()).await.unwrap().message
 }
 
 #[tokio::test]
@@ -43,14 +43,14 @@ async fn a_node_whose_disk_fills_up_ends_with_the_logs_own_words() {
     fs.full_after(Some(1_000));
     let why = shutdown_reason(&node).await;
     assert!(why.starts_with("the Raft log has stopped: cannot write /data/"), "{why}");
-    assert!(why.ends_with("(free space on that disk, then start the node again)"), "{why}");
+    assert!(why.ends_with("; fix: free space on that disk, then start the node again"), "{why}");
     drop(node);
 
     fs.crash(Crash::Process);
     fs.full_after(Some(0));
     let refused = start(&fs).await.unwrap_err();
     assert_eq!(refused.exit, dsd::app::exit::INTERNAL, "{refused}");
-    assert!(refused.what.contains("free space on that disk"), "{refused}");
+    assert!(refused.what.message.contains("free space on that disk"), "{refused}");
 
     fs.full_after(None);
     start(&fs).await.unwrap().stop().await;
@@ -103,8 +103,11 @@ async fn a_member_without_its_log_does_not_start_and_takes_its_place_again_as_a_
     for _ in 0..2 {
         let refused = start(&fs).await.unwrap_err();
         assert_eq!(refused.exit, dsd::app::exit::INTERNAL, "{refused}");
-        assert!(refused.what.starts_with("/data/node-lock-1/log contains no log"), "{refused}");
-        assert!(refused.what.contains("move this node's data directory away"), "{refused}");
+        assert!(
+            refused.what.message.starts_with("/data/node-lock-1/log contains no log"),
+            "{refused}"
+        );
+        assert!(refused.what.message.contains("move this node's data directory away"), "{refused}");
         fs.crash(Crash::Process);
     }
     fs.remove(&dir.join("identity")).unwrap();
@@ -126,6 +129,6 @@ async fn a_member_without_the_snapshot_before_its_log_does_not_start() {
     let refused = start(&fs).await.unwrap_err();
     assert_eq!(refused.exit, dsd::app::exit::INTERNAL, "{refused}");
     let says = "/data/node-lock-1/snapshots contains no snapshot";
-    assert!(refused.what.starts_with(says), "{refused}");
-    assert!(refused.what.contains("move this node's data directory away"), "{refused}");
+    assert!(refused.what.message.starts_with(says), "{refused}");
+    assert!(refused.what.message.contains("move this node's data directory away"), "{refused}");
 }

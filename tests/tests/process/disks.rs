@@ -10,7 +10,7 @@ use dsd::raft::EngineOptions;
 use dsd::raft::fs::{Crash, Fs, SimFs, read_all};
 use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest};
-use dsync_core::doctor::Departure;
+
 use dsync_core::node::Role;
 use dsync_core::queue::{Command, Settled};
 use dsync_core::{Code, Fault};
@@ -253,7 +253,7 @@ async fn the_others_know_why_a_node_ended() {
     assert!(why.contains("free space on that disk"), "{why}");
     wait_until("it to be known", async || {
         let told = told_by(&local, leader, &address).await?;
-        (told.contains(Departure::ENDED) && told.contains("free space")).then_some(())
+        (told.contains("it ended") && told.contains("free space")).then_some(())
     })
     .await;
 }

@@ -5,6 +5,7 @@
 
 use dsync::api::*;
 use dsync::peer::*;
+use dsync_core::doctor::{ProbeReport, ProbeRequest};
 use dsync_core::lock::*;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DirectoryEntry, Hello, Role};
@@ -325,6 +326,8 @@ pub(super) fn admin_requests_all() -> Vec<AdminRequest> {
         AdminRequest::Members(MemberRequest::Show),
         AdminRequest::Members(MemberRequest::Add(vec!["a".into()])),
         AdminRequest::Members(MemberRequest::Remove(vec!["r".into()])),
+        AdminRequest::Report,
+        AdminRequest::RoleProbe(ProbeRequest { role: Role::Queue, within_ms: 1 }),
     ]
 }
 
@@ -335,7 +338,7 @@ fn admin_requests() {
         &samples,
         variants!(AdminRequest: Ping NodeInfo Directory RaftStatus RaftProbe RaftTransfer RaftReplace
             SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade SelfReport
-            ClientProbe Members)
+            ClientProbe Members Report RoleProbe)
     ));
 }
 
@@ -421,11 +424,15 @@ fn admin_replies() {
         AdminReply::SelfReport(golden_logs::self_report()),
         AdminReply::Probed(None),
         AdminReply::Members(Box::new(golden_logs::members())),
+        AdminReply::Report(Box::new(golden_logs::node_report())),
+        AdminReply::RoleProbe(Box::new(ProbeReport::new(Some(
+            dsync_core::error::Fault::unavailable("m").because(dsync_core::error::Cause::Stopping),
+        )))),
     ];
     insta::assert_snapshot!(golden(
         &samples,
         variants!(AdminReply: Pong Node Directory Raft Probe Done Snapshot Dial Surroundings Logs
-            Formats SelfReport Probed Members)
+            Formats SelfReport Probed Members Report RoleProbe)
     ));
 }
 
@@ -478,6 +485,8 @@ fn services() {
         encoded(&PeerResponse::Raft(Ok(RaftReply::Conflict))),
         encoded(&PeerRequest::Ends { words }),
         encoded(&PeerResponse::Ends(Ok(()))),
+        encoded(&PeerRequest::Exits { exit: golden_logs::exit() }),
+        encoded(&PeerResponse::Exits(Ok(()))),
     ];
     insta::assert_snapshot!(lines.join("\n"));
 }

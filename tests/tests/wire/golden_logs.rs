@@ -2,6 +2,9 @@
 
 use dsync::api::*;
 use dsync_core::doctor::{About, Departure, NodeProblem, RedisClass, RedisObservation, SelfReport};
+use dsync_core::doctor::{
+    Condition, ExitReport, Explanation, Fix, FixKind, LookUp, NodeReport, PeerReport, Problem,
+};
 use dsync_core::format::{Format, Member, Upgrade};
 use dsync_core::node::{ClusterId, Role};
 use dsync_core::raft::change::{MemberList, MemberState, MemberView};
@@ -75,9 +78,52 @@ fn log_levels() {
     insta::assert_snapshot!(golden(&samples, variants!(LogLevel: Error Warn Info Debug Trace)));
 }
 
+pub(super) fn exit() -> ExitReport {
+    let reason = Explanation::new("w")
+        .of(Condition::Stopped)
+        .advise(Fix { caveat: "c".into(), ..Fix::start("f") });
+    ExitReport { node: "n".into(), role: Role::Cache, address: "a".into(), ms_ago: 2, reason }
+}
+
+/// With every condition, kind of fix and result of a lookup.
+pub(super) fn node_report() -> NodeReport {
+    let conditions = [
+        Condition::Other,
+        Condition::CannotListen { is_in_use: true },
+        Condition::DataDirInUse,
+        Condition::DataDirOfNode { node: "n".into() },
+        Condition::FileError { is_denied: true },
+        Condition::DataLeftBehind { cluster: ClusterId(1) },
+        Condition::LogContradicted,
+        Condition::StateDiffers { member: "m".into() },
+        Condition::StoreSilent,
+        Condition::Hidden,
+    ];
+    let setting = FixKind::RedisSetting { name: "n".into(), value: "v".into() };
+    let kinds = [FixKind::Complete, FixKind::Restart, FixKind::InRedis, setting];
+    let look_ups = [LookUp::Took(1), LookUp::Running(2), LookUp::Failed(3, "w".into())];
+    let peer = |look_up| PeerReport {
+        address: "a".into(),
+        failure: Some("dns".into()),
+        look_up: Some(look_up),
+    };
+    NodeReport {
+        problems: conditions.map(|it| Problem::failure("c", Explanation::new("w").of(it))).into(),
+        local_problems: kinds.map(|it| Problem::warning("c", "w").fix(Fix::new(it, "f"))).into(),
+        exits: vec![exit()],
+        peers: look_ups.map(peer).into(),
+    }
+}
+
 pub(super) fn self_report() -> SelfReport {
-    let problem =
-        |about| NodeProblem { since_ms: 1, ..NodeProblem::failure("c", "w", "f").about(about) };
+    let problem = |about| NodeProblem {
+        check: "c".into(),
+        about,
+        is_failure: true,
+        cause: "w".into(),
+        fix: "f".into(),
+        since_ms: 1,
+    };
     let (node, address, why) = ("n".into(), "a:1".into(), "w".into());
     SelfReport {
         problems: [About::Node, About::Store, About::Group].map(problem).into(),

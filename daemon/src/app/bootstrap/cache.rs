@@ -8,13 +8,17 @@ use std::sync::atomic::AtomicBool;
 use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::view::Member;
 use dsync_core::config::NodeConfig;
+use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::released_texts::doctor::IN_USE;
 use tokio_util::sync::CancellationToken;
 
 use super::{CannotStart, Common, Host, RaftBase, Replicated, Started, on_redis};
+use crate::app::exit;
 use crate::cluster::directory::OwnGreeting;
 use crate::node::RunningRole;
+use crate::raft::explain_file_error;
 use crate::raft::fs::FsLock;
 use crate::roles::cache::{
     BackingState, BackingStore, CacheRole, Parts, Peers, RaftBacking, RedisBacking, noop,
@@ -27,7 +31,7 @@ use crate::telemetry::Telemetry;
 /// The identity of this run of a cache node.
 fn member(config: &NodeConfig, incarnation: u64) -> Result<Member, CannotStart> {
     Ok(Member {
-        node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::config)?,
+        node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid)?,
         incarnation,
         address: config.advertise.clone(),
         lease_ms: config.cache.lease_ms,
@@ -49,14 +53,13 @@ fn locked(config: &NodeConfig, host: &Host) -> Result<Option<Box<dyn FsLock>>, C
     let lock = host.fs.create_dir_all(dir).and_then(|()| host.fs.lock(&dir.join("lock")));
     lock.map(Some).map_err(|error| {
         let what = if error.kind() == io::ErrorKind::WouldBlock {
-            format!(
-                "{} is in use by another process: give each node its own DATA_DIR",
-                dir.display()
-            )
+            Explanation::new(format!("{} {IN_USE}", dir.display()))
+                .of(Condition::DataDirInUse)
+                .advise(Fix::start("give each node its own DATA_DIR"))
         } else {
-            format!("{} cannot be used: {error}", dir.display())
+            explain_file_error("use", dir, &error)
         };
-        CannotStart::data(what, error.kind())
+        CannotStart::new(exit::of_data(error.kind()), what)
     })
 }
 
@@ -105,7 +108,7 @@ pub(super) async fn on_redis(
     let me = member(config, host.seed | 1)?;
     let cluster = link.cluster();
     on_redis::introduce(&link, config, me.incarnation).await;
-    let backing = RedisBacking::new(link.clone()).map_err(CannotStart::config)?;
+    let backing = RedisBacking::new(link.clone()).map_err(CannotStart::invalid)?;
     let backing = backing.counting_from(config.count_from).limited_to(config.cache.memory_bytes);
     let backing = BackingStore::Redis(backing);
     let run = (me.node.clone(), me.incarnation);

@@ -9,9 +9,11 @@ use std::time::Duration;
 use dsync::api::Setting;
 use dsync::net::Net;
 use dsync_core::config::{NodeConfig, Store};
+use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::released_texts::doctor::CANNOT_LISTEN;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -83,27 +85,37 @@ pub struct Host {
 #[error("{what}")]
 pub struct CannotStart {
     /// The problem and how to fix it.
-    pub what: String,
+    pub what: Box<Explanation>,
     /// The process's exit code.
     pub exit: Exit,
 }
 
 impl CannotStart {
-    pub(super) fn unavailable(what: impl fmt::Display) -> Self {
-        Self { what: what.to_string(), exit: exit::UNAVAILABLE }
+    pub(super) fn new(exit: Exit, what: impl Into<Explanation>) -> Self {
+        Self { what: Box::new(what.into()), exit }
     }
 
-    pub(super) fn internal(what: impl fmt::Display) -> Self {
-        Self { what: what.to_string(), exit: exit::INTERNAL }
+    pub(super) fn unavailable(what: Explanation) -> Self {
+        Self::new(exit::UNAVAILABLE, what)
     }
 
-    pub(super) fn config(what: impl fmt::Display) -> Self {
-        Self { what: what.to_string(), exit: exit::CONFIG }
+    pub(super) fn internal(what: impl Into<Explanation>) -> Self {
+        Self::new(exit::INTERNAL, what)
     }
 
-    /// The data directory cannot be used because of this kind of error.
-    fn data(what: impl fmt::Display, kind: io::ErrorKind) -> Self {
-        Self { what: what.to_string(), exit: exit::of_data(kind) }
+    pub(super) fn config(what: impl Into<Explanation>) -> Self {
+        Self::new(exit::CONFIG, what)
+    }
+
+    /// An error of the configuration that has no fix of its own.
+    pub(super) fn invalid(error: impl fmt::Display) -> Self {
+        Self::config(error.to_string())
+    }
+
+    /// The data directory cannot be used.
+    fn data(error: impl Into<io::Error>) -> Self {
+        let error = error.into();
+        Self::new(exit::of_data(error.kind()), crate::raft::explain(&error))
     }
 }
 
@@ -150,10 +162,12 @@ impl RunningNode {
         let listen = config.listen();
         let notice = ShutdownNotice::of(&config, &host.net);
         let listener = host.net.listen(&listen).await.map_err(|error| {
-            CannotStart::unavailable(format!(
-                "cannot listen on {listen}: {error}; set NODE_HOST and NODE_PORT to a free \
-                 address of this host, or stop the program that listens there (ss -ltnp)"
-            ))
+            let is_in_use = error.kind() == io::ErrorKind::AddrInUse;
+            let what = Explanation::new(format!("{CANNOT_LISTEN} {listen}: {error}"));
+            CannotStart::unavailable(what.of(Condition::CannotListen { is_in_use }).advise(Fix::start(
+                "set NODE_HOST and NODE_PORT to a free address of this host, or stop the program \
+                 that listens there (ss -ltnp)",
+            )))
         })?;
         let stop = CancellationToken::new();
         let (service, leadership) = build(config, settings, &telemetry, &host, &stop).await?;
@@ -194,13 +208,13 @@ impl RunningNode {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn failed(&self) -> String {
+    pub async fn failed(&self) -> Explanation {
         if self.service.parts().storage.raft().is_none() {
             return std::future::pending().await;
         }
         let mut leadership = self.leadership.clone();
         let stopped = leadership.wait_for(|now| now.stopped.is_some()).await;
-        stopped.ok().and_then(|now| now.stopped.clone()).unwrap_or_else(|| "raft ended".to_owned())
+        stopped.ok().and_then(|now| now.stopped.clone()).unwrap_or_else(|| "raft ended".into())
     }
 
     /// Returns when the node learns that it was removed from its Raft group. It should then be stopped.
@@ -221,7 +235,7 @@ impl RunningNode {
     }
 
     async fn stop_here(self) {
-        self.telemetry.readiness.set_not_ready("the node is stopping");
+        self.telemetry.readiness.set_stopping();
         // First, because the other nodes may be stopping too.
         self.service.note_time().await;
         // If there is not enough time, the other nodes find out by themselves.
@@ -271,11 +285,11 @@ impl RaftBase {
     fn open(config: NodeConfig, telemetry: &Telemetry, host: &Host) -> Result<Self, CannotStart> {
         let dir = Path::new(&config.data_dir);
         let (fs, node) = (Arc::clone(&host.fs), &config.node_id);
-        let data = |error: &dyn fmt::Display, kind| CannotStart::data(error, kind);
+
         let identity = Identity::open(fs, dir, node, config.role, host.seed, host.started_ms)
-            .map_err(|error| data(&error, error.kind()))?;
+            .map_err(CannotStart::data)?;
         // This must happen before the log is opened, because that would create a new one.
-        identity.check_log().map_err(|error| data(&error, error.kind()))?;
+        identity.check_log().map_err(CannotStart::data)?;
         let raft_id = identity.raft_id();
         let cluster = identity.cluster();
         if cluster.is_none() {
@@ -288,12 +302,12 @@ impl RaftBase {
         let identity = Arc::new(Mutex::new(identity));
         let keeper: Arc<dyn LogEndFile> = Arc::<Mutex<Identity>>::clone(&identity);
         let (fs, folder) = (Arc::clone(&host.fs), dir.join("log"));
-        let log = LogStore::open_kept(fs, &folder, host.log, Some(keeper))
-            .map_err(|error| data(&error, error.kind()))?;
+        let log =
+            LogStore::open_kept(fs, &folder, host.log, Some(keeper)).map_err(CannotStart::data)?;
         let metrics = Arc::clone(&telemetry.metrics);
         log.watch().observe(move |took| metrics.fsync(took));
         let snapshots = SnapshotStore::open(Arc::clone(&host.fs), &dir.join("snapshots"))
-            .map_err(|error| data(&error, error.kind()))?;
+            .map_err(CannotStart::data)?;
         let nodes = Nodes::new();
         let own_greeting = OwnGreeting::new(&config.node_id);
         let transport = Transport::new(
@@ -353,7 +367,7 @@ impl RaftBase {
         let raft_id = transport.raft_id();
         let engine = Engine::open(machine, log, snapshots, transport, (config.timers, options))
             .await
-            .map_err(|error| CannotStart::data(&error, error.kind()))?;
+            .map_err(CannotStart::data)?;
         let leadership = look_after(&engine, &config, host, stop);
         let group = (leadership.clone(), config.role);
         let raft = RaftGroup::new(&engine, &identity, group, host.seed, &noop);
@@ -404,7 +418,7 @@ async fn build(
     host: &Host,
     stop: &CancellationToken,
 ) -> Result<(NodeService, watch::Receiver<Leadership>), CannotStart> {
-    let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::config)?;
+    let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid)?;
     other_store::warn(&config, &*host.fs, &telemetry.recent);
     let (common, started) = start_role(config, telemetry, host, stop).await?;
     let Common { config, nodes, own_greeting, forwarder, incarnation, raft_id } = common;

@@ -41,7 +41,7 @@ pub(super) async fn open(
     let forwarder = Arc::new(Forwarder::new(net, own_greeting.clone(), &config, known));
     let last_used = LastUsed::new(Arc::clone(&host.fs), &config.data_dir);
     let link = RedisLink::open(redis, host.seed, Some(last_used), stop.child_token()).await;
-    let link = link.map_err(CannotStart::config)?;
+    let link = link.map_err(|error| CannotStart::config(error.explanation()))?;
     let incarnation = host.started_ms;
     let common = Common { config, nodes, own_greeting, forwarder, incarnation, raft_id: 0 };
     Ok(Opened { common, link, store })
@@ -72,7 +72,7 @@ pub(super) async fn queues(
     let Opened { common, link, store } = open(config, host, stop).await?;
     let config = &common.config;
     let me = queue::NodeIdentity {
-        node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::config)?,
+        node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid)?,
         incarnation: host.started_ms,
         address: config.advertise.clone(),
     };

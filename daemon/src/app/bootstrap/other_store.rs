@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use dsync_core::config::{NodeConfig, Store};
+use dsync_core::doctor::{Explanation, Fix};
 use dsync_core::node::Role;
 
 use crate::raft::fs::Fs;
@@ -19,7 +20,7 @@ pub(super) fn warn(config: &NodeConfig, fs: &dyn Fs, recent: &Recent) {
     }
 }
 
-fn left_behind(config: &NodeConfig, fs: &dyn Fs) -> Option<String> {
+fn left_behind(config: &NodeConfig, fs: &dyn Fs) -> Option<Explanation> {
     let what = match config.role {
         Role::Lock => return None,
         Role::Queue => "jobs",
@@ -30,16 +31,13 @@ fn left_behind(config: &NodeConfig, fs: &dyn Fs) -> Option<String> {
     let has_log = holds_log(fs, &dir.join("log")).unwrap_or_default();
     let dir = dir.display();
     match config.store {
-        Store::Redis if has_log => Some(format!(
+        Store::Redis if has_log => Some(Explanation::new(format!(
             "this node keeps its {what} in Redis, but DATA_DIR {dir} has those of a time with \
-             STORE=raft: set STORE=raft to use them, or remove `identity`, `log` and `snapshots` \
-             there"
-        )),
+             STORE=raft")).advise(Fix::restart("set STORE=raft to use them, or remove `identity`, `log` and `snapshots` there"))),
         // Only at the first start, which creates the log.
-        Store::Raft if !has_log && used_redis(config, fs) => Some(format!(
+        Store::Raft if !has_log && used_redis(config, fs) => Some(Explanation::new(format!(
             "this node keeps its {what} in Raft from now on, but it has used Redis before (DATA_DIR \
-             {dir}): the {what} there are not copied; set STORE=redis to use them"
-        )),
+             {dir}): the {what} there are not copied")).advise(Fix::restart("set STORE=redis to use them"))),
         Store::Redis | Store::Raft => None,
     }
 }
@@ -64,7 +62,7 @@ mod tests {
                 replace(&fs, Path::new(dir), name, b"x").unwrap();
             }
             let config = NodeConfig { role, store, ..lock_node(0, &[1], Path::new("/data")) };
-            left_behind(&config, &fs).unwrap_or_default()
+            left_behind(&config, &fs).unwrap_or_default().message
         };
         let node = "/data/node-lock-1";
         let log = ("/data/node-lock-1/log", "log-0000000000000001.seg");

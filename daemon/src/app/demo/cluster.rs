@@ -55,9 +55,9 @@ pub(super) async fn start(data: &Path, recent: &Recent) -> Result<[Cluster; 3], 
         match started.await {
             Ok(()) => return Ok(all),
             Err(error @ CannotStart { .. }) if error.exit == exit::UNAVAILABLE => {
-                last = StepError::new(error.what);
+                last = StepError::new(error.what.message);
             }
-            Err(error) => return Err(StepError::new(error.what)),
+            Err(error) => return Err(StepError::new(error.what.message)),
         }
     }
     Err(last)
@@ -183,9 +183,8 @@ impl LiveNode {
     ) -> Result<Self, CannotStart> {
         let (up, is_up) = oneshot::channel();
         let (end, ended) = oneshot::channel();
-        let failed = |why: &dyn std::fmt::Display| CannotStart {
-            what: format!("cannot start the node's thread: {why}"),
-            exit: exit::INTERNAL,
+        let failed = |why: &dyn std::fmt::Display| {
+            CannotStart::internal(format!("cannot start the node's thread: {why}"))
         };
         let thread = std::thread::Builder::new()
             .name(config.node_id.clone())
@@ -234,7 +233,7 @@ fn live(
         Ok(runtime) => runtime,
         Err(error) => {
             let what = format!("cannot start the runtime: {error}");
-            drop(up.send(Err(CannotStart { what, exit: exit::INTERNAL })));
+            drop(up.send(Err(CannotStart::internal(what))));
             return;
         }
     };

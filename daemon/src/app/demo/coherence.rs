@@ -92,7 +92,7 @@ pub(super) async fn lose_home(stage: &mut Stage, narrator: &mut Narrator) -> Res
     if text(&read) != "red" {
         return Err(StepError::new(format!("a stale value: {read:?}")));
     }
-    stage.caches.start_node(number).await.map_err(|error| StepError::new(error.what))?;
+    stage.caches.start_node(number).await.map_err(|error| StepError::new(error.what.message))?;
     all_serve(&nodes).await?;
     let back = nodes.get(number).ok_or_else(|| StepError::new("the node is not back"))?;
     let read = back.get(KEY).await?;

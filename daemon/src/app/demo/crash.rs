@@ -78,7 +78,7 @@ pub(super) async fn restart(
     let begun = Instant::now();
     let Killed { number, name, holder, held } = killed;
     let start = stage.cluster.start_node(number).await;
-    start.map_err(|error| StepError::new(error.what))?;
+    start.map_err(|error| StepError::new(error.what.message))?;
     narrator.fact(format_args!("{name} starts again on its old files"), since(begun));
     let leader = stage.cluster.leader().await?;
     let back = caught_up(stage, number, leader.committed).await?;

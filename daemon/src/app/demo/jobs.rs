@@ -71,7 +71,7 @@ pub(super) async fn show(stage: &mut Stage, narrator: &mut Narrator) -> Result<(
         return Err(StepError::new("the queue is not empty"));
     }
     let number = stage.queues.number(&leader.node)?;
-    stage.queues.start_node(number).await.map_err(|error| StepError::new(error.what))
+    stage.queues.start_node(number).await.map_err(|error| StepError::new(error.what.message))
 }
 
 pub(super) fn consumer(

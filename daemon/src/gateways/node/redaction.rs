@@ -6,7 +6,7 @@
 use dsync::api::{AdminReply, LockReply};
 use dsync_core::Code;
 use dsync_core::config::Key;
-use dsync_core::doctor::PEERS_IN_FORCE;
+use dsync_core::doctor::{Condition, Explanation, NodeReport, PEERS_IN_FORCE, Problem};
 use dsync_core::error::{Cause, Fault};
 use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
 
@@ -99,6 +99,7 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
             of_problems(&mut info.problems);
         }
         AdminReply::Raft(status) => of_problems(&mut status.problems),
+        AdminReply::Report(report) => of_report(report),
         AdminReply::Pong
         | AdminReply::Directory(_)
         | AdminReply::Formats(_)
@@ -111,13 +112,31 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
         | AdminReply::Surroundings(_)
         | AdminReply::SelfReport(_)
         | AdminReply::Probed(_)
+        | AdminReply::RoleProbe(_)
         | AdminReply::Logs(_) => *reply = AdminReply::Pong,
     }
 }
 
+/// Leaves what the information about the node shows too.
+fn of_report(report: &mut NodeReport) {
+    let NodeReport { problems, local_problems, exits, peers } = report;
+    if !problems.is_empty() {
+        *problems = vec![Problem::waiting(hidden())];
+    }
+    local_problems.clear();
+    exits.retain(|exit| peers.iter().any(|peer| peer.address == exit.address));
+    for peer in peers {
+        peer.look_up = None;
+    }
+}
+
+fn hidden() -> Explanation {
+    Explanation::new("it has problems").of(Condition::Hidden).advise(ASK_WITHOUT_PREFIX)
+}
+
 fn of_problems(problems: &mut Vec<String>) {
     if !problems.is_empty() {
-        *problems = vec![format!("it has problems; {ASK_WITHOUT_PREFIX}")];
+        *problems = vec![hidden().message];
     }
 }
 

@@ -128,6 +128,7 @@ pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
         | AdminRequest::NodeInfo
         | AdminRequest::Directory
         | AdminRequest::RaftStatus
+        | AdminRequest::Report
         | AdminRequest::Members(MemberRequest::Show)
         | AdminRequest::Formats => NameScope::Nothing,
         AdminRequest::Logs { .. }
@@ -135,6 +136,7 @@ pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
         | AdminRequest::Surroundings { .. }
         | AdminRequest::SelfReport
         | AdminRequest::ClientProbe { .. }
+        | AdminRequest::RoleProbe(_)
         | AdminRequest::SnapshotRead { .. }
         | AdminRequest::SnapshotWrite { .. }
         | AdminRequest::RaftProbe

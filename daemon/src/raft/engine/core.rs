@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync_core::config::Timers;
+use dsync_core::doctor::Explanation;
 use dsync_core::node::RaftId;
 use dsync_core::raft::LeaderClock;
 use dsync_core::unique_numbers::CountFrom;
@@ -257,7 +258,7 @@ impl Core {
             .with_leader(leader)
             .responder(responder)
             .await
-            .map_err(|fatal| ProposeError::Stopped(self.why(&fatal)))?;
+            .map_err(|fatal| ProposeError::Stopped(self.why(&fatal).message))?;
         let result = first_of(applied, written).await;
         drop(forget);
         result
@@ -283,10 +284,10 @@ impl Core {
                     RaftError::APIError(E::QuorumNotEnough(e)) => {
                         ProposeError::NoQuorum(e.to_string())
                     }
-                    RaftError::Fatal(fatal) => ProposeError::Stopped(self.why(&fatal)),
+                    RaftError::Fatal(fatal) => ProposeError::Stopped(self.why(&fatal).message),
                 },
             )?;
-            reading.await_ready(raft).await.map_err(|e| ProposeError::Stopped(self.why(&e)))
+            reading.await_ready(raft).await.map_err(|e| ProposeError::Stopped(self.why(&e).message))
         });
         // Boxed, so that this large future does not enlarge that of every request; few are reads.
         ready.boxed().await.map_or_else(
@@ -325,10 +326,10 @@ impl Core {
     }
 
     /// Why the engine has stopped, preferably from the failed log or machine.
-    pub(in crate::raft) fn why(&self, fatal: &impl ToString) -> String {
-        let log = self.inner.log.failure().map(|failure| failure.to_string());
+    pub(in crate::raft) fn why(&self, fatal: &impl ToString) -> Explanation {
+        let log = self.inner.log.failure().map(|failure| failure.explanation());
         let failed = log.or_else(|| self.inner.shared.failed.get().cloned());
-        failed.unwrap_or_else(|| fatal.to_string())
+        failed.unwrap_or_else(|| fatal.to_string().into())
     }
 
     /// Stops the engine; all answered commands are already on disk.

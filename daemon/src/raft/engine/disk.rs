@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Code;
+use dsync_core::doctor::Explanation;
 use dsync_core::error::Fault;
 use dsync_core::raft::disk_space::VoterDiskSpace;
 use tokio::time::Instant;
@@ -162,14 +163,14 @@ impl Core {
     }
 
     /// Stops this node, with the reason.
-    pub(in crate::raft) fn end(&self, why: String) {
+    pub(in crate::raft) fn end(&self, why: Explanation) {
         self.inner.shared.failed.get_or_init(|| why);
         let raft = self.inner.raft.clone();
         tokio::spawn(async move { raft.shutdown().await });
     }
 
     /// The reason, if the node stopped by itself.
-    pub(in crate::raft) fn ended(&self) -> Option<&String> {
+    pub(in crate::raft) fn ended(&self) -> Option<&Explanation> {
         self.inner.shared.failed.get()
     }
 }

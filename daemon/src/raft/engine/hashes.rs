@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::peer::{RaftCall, RaftReply, WITH_HASHES};
+use dsync_core::doctor::{Condition, Explanation};
 use dsync_core::node::RaftId;
-use dsync_core::raft::replicas::{StateHash, difference};
+use dsync_core::raft::replicas::StateHash;
+use dsync_core::released_texts::doctor::state_differs;
 
 use super::Core;
 
@@ -47,17 +49,24 @@ impl Core {
         let RaftReply::Hashes(theirs) = told else { return Err("another answer".to_owned()) };
         let news = self.inner.shared.hashes.compared.lock().compare(id, &theirs);
         if let Some(index) = news {
-            let problem = difference(&self.transport().name_of(id), index);
+            let problem = state_differs(&self.transport().name_of(id), index);
             tracing::error!("{problem}: `dsctl doctor cluster raft` names the node to mend");
         }
         Ok(())
     }
 
     /// A problem for each member that had another state when it was last compared.
-    pub(in crate::raft) fn differences(&self) -> Vec<String> {
+    pub(in crate::raft) fn differences(&self) -> Vec<Explanation> {
         let compared = self.inner.shared.hashes.compared.lock();
         let name = |id| self.transport().name_of(id);
-        compared.differing().map(|(id, index)| difference(&name(id), index)).collect()
+        compared
+            .differing()
+            .map(|(id, index)| {
+                let member = name(id);
+                Explanation::new(state_differs(&member, index))
+                    .of(Condition::StateDiffers { member })
+            })
+            .collect()
     }
 
     /// The last index at which a member was compared; 0 if there is none.

@@ -4,13 +4,13 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::raft::fs::{REJOIN, advice};
+use dsync_core::doctor::Explanation;
 
 /// Why the log cannot be opened or written.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.explanation())]
 pub enum LogError {
     /// A system call failed.
-    #[error("cannot {doing} {}: {source}{}", path.display(), advice(source))]
     Io {
         /// The operation.
         doing: &'static str,
@@ -20,11 +20,6 @@ pub enum LogError {
         source: io::Error,
     },
     /// The content of a file is not what was written.
-    #[error(
-        "{} is damaged at byte {offset}: {detail}. This was not caused by an interrupted write: \
-         the data had been synced to disk. Nothing was changed. Check the disk. {REJOIN}",
-        path.display()
-    )]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -34,11 +29,6 @@ pub enum LogError {
         detail: String,
     },
     /// The log is shorter than before, or has different content.
-    #[error(
-        "{} {what}: {wanted} bytes of it were on disk when this node stopped. Nothing was \
-         changed. Restore the file if there is a copy. {REJOIN}",
-        path.display()
-    )]
     Shorter {
         /// The file.
         path: PathBuf,
@@ -48,11 +38,6 @@ pub enum LogError {
         wanted: usize,
     },
     /// Written entries are missing.
-    #[error(
-        "entries {first} to {last} are missing: no file before {} contains them. Restore the \
-         removed files. {REJOIN}",
-        path.display()
-    )]
     Missing {
         /// The oldest existing file.
         path: PathBuf,
@@ -62,11 +47,6 @@ pub enum LogError {
         last: u64,
     },
     /// A later version wrote the file.
-    #[error(
-        "{} has format {format} at byte {offset}, this version reads format {known}: start the \
-         newer version",
-        path.display()
-    )]
     Format {
         /// The file.
         path: PathBuf,
@@ -78,13 +58,11 @@ pub enum LogError {
         known: u8,
     },
     /// Another process uses it.
-    #[error("{} is in use by another process: stop that one, or set another DATA_DIR", path.display())]
     InUse {
         /// The lock file.
         path: PathBuf,
     },
     /// An entry is too large.
-    #[error("entry {index} has {size} bytes, the limit of the log is {max}: send smaller commands")]
     TooLarge {
         /// Its index.
         index: u64,
@@ -94,7 +72,6 @@ pub enum LogError {
         max: usize,
     },
     /// The entry does not follow the last one.
-    #[error("entry {index} does not follow the last entry {last}")]
     Hole {
         /// Its index.
         index: u64,
@@ -102,7 +79,6 @@ pub enum LogError {
         last: u64,
     },
     /// A record cannot be encoded.
-    #[error("cannot encode a record: {0}")]
     Encode(postcard::Error),
 }
 
@@ -143,19 +119,25 @@ impl From<LogError> for io::Error {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogFailure {
     kind: io::ErrorKind,
-    message: String,
+    what: Box<Explanation>,
 }
 
 impl LogFailure {
     pub(super) fn new(error: &LogError) -> Self {
-        Self { kind: error.kind(), message: error.to_string() }
+        Self::of(error.kind(), error.explanation())
     }
 
     pub(super) fn writer_gone() -> Self {
-        Self {
-            kind: io::ErrorKind::BrokenPipe,
-            message: "the writer of the Raft log has stopped".to_owned(),
-        }
+        Self::of(io::ErrorKind::BrokenPipe, "the writer of the Raft log has stopped".into())
+    }
+
+    fn of(kind: io::ErrorKind, what: Explanation) -> Self {
+        Self { kind, what: Box::new(what.leading_to("the Raft log has stopped")) }
+    }
+
+    /// Why the node ends.
+    pub fn explanation(&self) -> Explanation {
+        (*self.what).clone()
     }
 
     /// Converts it to an I/O error.
@@ -166,7 +148,7 @@ impl LogFailure {
 
 impl fmt::Display for LogFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the Raft log has stopped: {}", self.message)
+        self.what.fmt(f)
     }
 }
 

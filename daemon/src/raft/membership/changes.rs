@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::doctor::{NodeProblem, is_loopback};
+use dsync_core::doctor::{Problem, is_loopback};
 use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId};
@@ -149,21 +149,19 @@ impl Members {
     }
 
     /// A change that is under way, stuck, or half done without a leader.
-    pub fn problem(&self) -> Option<NodeProblem> {
+    pub fn problem(&self) -> Option<Problem> {
         if let Some(Pending { what, step }) = self.pending() {
             if let Step::Stuck(fix) = step {
-                return Some(NodeProblem::failure(
-                    CHECK,
-                    format!("a change of members is stuck: {what}"),
-                    fix,
-                ));
+                return Some(
+                    Problem::failure(CHECK, format!("a change of members is stuck: {what}"))
+                        .fix(fix),
+                );
             }
             let fix = "wait: `dsctl cluster members` shows its progress";
-            return Some(NodeProblem::warning(
-                CHECK,
-                format!("a change of members is under way: {what}"),
-                fix,
-            ));
+            return Some(
+                Problem::warning(CHECK, format!("a change of members is under way: {what}"))
+                    .fix(fix),
+            );
         }
         let membership = self.engine.metrics().membership_config;
         let [old, new] = membership.membership().get_joint_config().as_slice() else { return None };
@@ -178,7 +176,7 @@ impl Members {
         );
         let has_leader = self.engine.hears_leader() || self.engine.leader_time().is_some();
         (!has_leader).then(|| {
-            NodeProblem::failure(CHECK, cause, "start those nodes; the change then ends by itself")
+            Problem::failure(CHECK, cause).fix("start those nodes; the change then ends by itself")
         })
     }
 

@@ -350,7 +350,7 @@ impl Cache {
         let text = if self.now() < self.shared.active.read().until {
             why.to_owned()
         } else {
-            let problem = self.shared.problem.lock().clone();
+            let problem = self.shared.problem.lock().clone().map(|problem| problem.what.message);
             let name = self.shared.backing.name();
             let problem = problem.unwrap_or_else(|| format!("{name} does not answer this node"));
             format!("{why}; this node has no lease: {problem}")

@@ -12,8 +12,10 @@ use dsync_core::cache::command::{
 use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::membership::{Membership, MembershipAction};
 use dsync_core::cache::view::{Member, View, partition_of};
+use dsync_core::doctor::{Explanation, Fix, Problem};
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
+use dsync_core::released_texts::doctor::OTHER_STORE;
 use dsync_core::tunable_limit::TunableLimit;
 use dsync_core::unique_numbers::WITH_ORIGIN;
 use parking_lot::Mutex;
@@ -173,10 +175,11 @@ impl Members {
         }
         if shared.store_mismatch.load(Ordering::Relaxed) {
             let store = shared.backing.name();
-            self.note(Some(format!(
-                "most other cache nodes use another store than {store}: this node serves no \
-                 keys; set the same REDIS_HOST and REDIS_PORT on all of them"
-            )));
+            let what = Explanation::new(format!(
+                "most other cache nodes use {OTHER_STORE} than {store}: this node serves no keys"
+            ));
+            let fix = Fix::restart("set the same REDIS_HOST and REDIS_PORT on all of them");
+            self.note(Some(Problem::other_store(what.advise(fix))));
             return Vec::new();
         }
         let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: false };
@@ -190,28 +193,26 @@ impl Members {
                 let now = self.cache.now();
                 let mut standing = self.standing.lock();
                 let actions = standing.on_store_read(sent, now, &seen);
-                let other = standing.duplicate_node(now).map(|address| {
-                    format!(
-                        "NODE_ID {} is in use by a running node at {address}: give each node a \
-                         unique NODE_ID",
-                        shared.me.node
-                    )
-                });
+                let other = standing
+                    .duplicate_node(now)
+                    .map(|address| Problem::name_taken(shared.me.node.as_str(), &address));
                 self.note(other);
                 actions
             }
             Ok(_) => Vec::new(),
             Err(fault) => {
-                self.note(Some(format!("cannot write a heartbeat: {fault}")));
+                let mut problem = Problem::of_fault(&fault);
+                problem.what.message = format!("cannot write a heartbeat: {fault}");
+                self.note(Some(problem));
                 Vec::new()
             }
         }
     }
 
-    fn note(&self, problem: Option<String>) {
+    fn note(&self, problem: Option<Problem>) {
         let before = std::mem::replace(&mut *self.cache.shared.problem.lock(), problem.clone());
         match problem {
-            Some(why) if before.as_ref() != Some(&why) => tracing::warn!("{why}"),
+            Some(why) if before.as_ref() != Some(&why) => tracing::warn!("{}", why.what),
             None if before.is_some() => tracing::info!("can write heartbeats again"),
             Some(_) | None => {}
         }

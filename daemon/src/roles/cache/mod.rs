@@ -52,6 +52,7 @@ use dsync_core::cache::membership::Membership;
 use dsync_core::cache::op::Bytes;
 use dsync_core::cache::view::Member;
 use dsync_core::config::CacheConfig;
+use dsync_core::doctor::Problem;
 use dsync_core::error::{Cause, Fault};
 use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
@@ -162,8 +163,8 @@ impl CacheRole {
         Self { cache, members, forwarder }
     }
 
-    /// Current problems, as text.
-    pub fn problems(&self) -> Vec<String> {
+    /// Current problems.
+    pub fn problems(&self) -> Vec<Problem> {
         let own = self.cache.shared.problem.lock().clone();
         self.cache.shared.backing.problems().into_iter().chain(own).collect()
     }

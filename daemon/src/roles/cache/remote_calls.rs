@@ -17,6 +17,7 @@ use dsync_core::cache::op::{Key, Op, Outcome, Value};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{Member, partition_of};
 use dsync_core::config::CacheConfig;
+use dsync_core::doctor::Problem;
 use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use futures::future::BoxFuture;
@@ -73,8 +74,8 @@ pub(super) struct Shared {
     pub(super) is_store_silent: AtomicBool,
     /// Dirty keys whose write was repeated, and is about to end its session.
     pub(super) ending: AtomicUsize,
-    /// Why the node has no lease, as text.
-    pub(super) problem: Mutex<Option<String>>,
+    /// Why the node has no lease.
+    pub(super) problem: Mutex<Option<Problem>>,
     /// The epoch that the node uses.
     pub(super) adopted: watch::Sender<u64>,
     /// Locks, so that only one session is opened at a time with each home node.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
+use dsync_core::doctor::{Explanation, Fix};
 use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::redis::errors::{KnownError, RedisFailure};
@@ -41,6 +42,15 @@ pub enum CannotConnect {
     NotNow(Fault),
     /// The server may lose data, or contains data of another program.
     Refused(Fault),
+}
+
+impl CannotConnect {
+    /// Why a node does not start with this Redis.
+    pub fn explanation(&self) -> Explanation {
+        let (Self::NotNow(fault) | Self::Refused(fault)) = self;
+        let fix = fault.redis().map(|failure| Fix::start(failure.kind.fix(&failure.server)));
+        Explanation { fix, ..Explanation::new(&fault.message) }
+    }
 }
 
 impl fmt::Display for CannotConnect {

@@ -4,7 +4,8 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
-use dsync_core::doctor::{RedisClass, RedisObservation, UNSYNCED};
+use dsync_core::doctor::{RedisClass, RedisObservation};
+use dsync_core::released_texts::doctor::UNSYNCED;
 use dsync_core::released_texts::is_refusal_by_node;
 use dsync_core::vec_map::VecMap;
 use futures::future::select_ok;

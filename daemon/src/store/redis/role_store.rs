@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::doctor::NodeProblem;
+use dsync_core::doctor::{Explanation, Problem};
 use dsync_core::error::Fault;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, Role};
@@ -23,7 +23,7 @@ use crate::cluster::greeting::Greeter;
 const SETTLE: Duration = Duration::from_millis(1_500);
 
 /// Returns the reasons why a node does not serve; empty if it does.
-pub type Problems = Box<dyn Fn() -> Vec<String> + Send + Sync>;
+pub type Problems = Box<dyn Fn() -> Vec<Problem> + Send + Sync>;
 
 /// The store of a node with `STORE=redis`.
 pub struct RedisStore {
@@ -34,7 +34,7 @@ pub struct RedisStore {
     link: RedisLink,
     role: Role,
     /// Peers with different stores; they do not prevent this node from serving.
-    others: Mutex<Vec<String>>,
+    others: Mutex<Vec<Explanation>>,
     /// Since when there are such peers.
     differs_since: Mutex<Option<Instant>>,
     /// Set while more peers have a different store than the same one.
@@ -80,7 +80,9 @@ impl RedisStore {
 
     /// Why the role does not serve; empty if it does.
     pub fn waiting_for(&self) -> String {
-        (self.problems)().join("; ")
+        let messages: Vec<String> =
+            (self.problems)().into_iter().map(|one| one.what.message).collect();
+        messages.join("; ")
     }
 
     /// Compares the stores of the peers with this one, after a round of greetings.
@@ -97,7 +99,7 @@ impl RedisStore {
         };
         let peers = answers.iter().filter(counts).filter_map(|answer| answer.hello.as_ref().ok());
         let all = peers.clone().filter(|peer| peer.role == me.role && peer.node != me.node).count();
-        let found: Vec<String> =
+        let found: Vec<Explanation> =
             peers.filter_map(|peer| me.other_store(peer, &self.store)).collect();
         let is_apart = found.len() > all.saturating_sub(found.len());
         self.store_mismatch.store(is_apart, Ordering::Relaxed);
@@ -117,12 +119,12 @@ impl RedisStore {
     }
 
     /// Current problems.
-    pub fn problems(&self) -> Vec<NodeProblem> {
+    pub fn problems(&self) -> Vec<Problem> {
         let mut all = (self.problems)();
-        all.extend(self.others.lock().iter().cloned());
+        all.extend(self.others.lock().iter().cloned().map(Problem::other_store));
         let of_redis = self.link.emptied().into_iter().chain(self.link.outages());
-        all.extend(of_redis.map(|fault| fault.message));
-        all.iter().map(|message| NodeProblem::of_message(message)).collect()
+        all.extend(of_redis.map(|fault| Problem::of_fault(&fault)));
+        all
     }
 
     /// Passes the formats of other nodes to the store, after a round of greetings.

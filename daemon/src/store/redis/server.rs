@@ -1,7 +1,7 @@
 //! Information about a Redis server, and whether it is safe for data.
 
-use dsync_core::doctor::VALKEY;
 use dsync_core::redis::errors::KnownError;
+use dsync_core::released_texts::doctor::VALKEY;
 use dsync_core::released_texts::{NOT_REDIS, REDIS_EVICTS, REDIS_TOO_OLD};
 use dsync_core::vec_map::VecMap;
 use std::collections::BTreeMap;

@@ -103,7 +103,7 @@ pub(super) fn advertise(
                 "NODE_ADVERTISE={text} is read as an IPv6 address without a port: write {meant} if \
                  it ends with the port, otherwise [{text}]:{port}"
             );
-            values.warn(&given.place, message);
+            values.warn_of(Key::NodeAdvertise, &given.place, message);
         }
         values.read(Key::NodeAdvertise, None, FIX, |text| {
             let parsed = match parse_host(text) {
@@ -119,7 +119,8 @@ pub(super) fn advertise(
         let place = values.place(Key::NodeHost);
         if let Ok(name) = parse_host(host_name) {
             let address = Address { host: name, port };
-            values.warn(
+            values.warn_of(
+                Key::NodeAdvertise,
                 &place,
                 format!(
                     "others cannot connect to NODE_HOST={host}, so the node advertises this \

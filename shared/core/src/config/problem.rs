@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use super::Key;
+use crate::doctor::{Explanation, Fix};
+use crate::released_texts::doctor::FIX_IN_LIST;
 use crate::text::is_deceptive;
 
 /// A reason to refuse a configuration.
@@ -13,6 +16,8 @@ pub struct Problem {
     pub message: String,
     /// A correct value.
     pub fix: String,
+    /// The key, if the problem is that it is not set.
+    pub missing: Option<Key>,
 }
 
 impl Problem {
@@ -22,7 +27,7 @@ impl Problem {
         message: impl Into<String>,
         fix: impl Into<String>,
     ) -> Self {
-        Self { place: place.into(), message: message.into(), fix: fix.into() }
+        Self { place: place.into(), message: message.into(), fix: fix.into(), missing: None }
     }
 }
 
@@ -41,12 +46,14 @@ pub struct Warning {
     pub message: String,
     /// It is very likely a mistake, so that the doctor reports it for as long as the node runs.
     pub is_mistake: bool,
+    /// The key to look at, for readers that have their own check of it.
+    pub key: Option<Key>,
 }
 
 impl Warning {
     /// Creates a warning.
     pub fn new(place: impl Into<String>, message: impl Into<String>) -> Self {
-        Self { place: place.into(), message: message.into(), is_mistake: false }
+        Self { place: place.into(), message: message.into(), is_mistake: false, key: None }
     }
 }
 
@@ -68,9 +75,9 @@ pub struct Refused {
 impl Refused {
     /// The first problem with its fix in one line, for other nodes and their readers. It has no refused value,
     /// which may be a secret in the wrong line.
-    pub fn without_values(&self) -> String {
-        let Some(Problem { place, message, fix }) = self.problems.first() else {
-            return String::new();
+    pub fn without_values(&self) -> Explanation {
+        let Some(Problem { place, message, fix, .. }) = self.problems.first() else {
+            return Explanation::default();
         };
         let message = match message.split_once('"').zip(message.rsplit_once('"')) {
             Some(((before, _), (_, after))) => format!("{before}\"…\"{after}"),
@@ -82,7 +89,8 @@ impl Refused {
             0 => String::new(),
             more => format!(", and correct the {more} more that `dsd --check-config` lists"),
         };
-        format!("its configuration is not valid: {place}: {message}{typo}; fix: {fix}{more}")
+        Explanation::new(format!("its configuration is not valid: {place}: {message}{typo}"))
+            .advise(Fix::start(format!("{fix}{more}")))
     }
 }
 
@@ -93,7 +101,7 @@ impl fmt::Display for Refused {
         write!(f, "{count} {problems} in the configuration; nothing was started")?;
         for (index, problem) in self.problems.iter().enumerate() {
             let number = index + 1;
-            write!(f, "\n{number:>3}. {problem}\n     fix: {}", problem.fix)?;
+            write!(f, "\n{number:>3}. {problem}\n     {FIX_IN_LIST}{}", problem.fix)?;
         }
         for warning in &self.warnings {
             write!(f, "\nwarning: {warning}")?;

@@ -273,7 +273,8 @@ impl Values {
         let given = self.get(key);
         if given.is_none() && !self.refused.contains(&key) {
             let message = format!("{} {purpose} and has no default", key.name());
-            self.problem(&self.place(key), message, fix);
+            let problem = Problem::new(self.place(key), message, fix);
+            self.problems.push(Problem { missing: Some(key), ..problem });
         }
         given
     }
@@ -301,17 +302,24 @@ impl Values {
         self.problems.push(Problem::new(place, message, fix));
     }
 
-    /// Adds a warning, up to a limit.
+    /// Adds a warning.
     pub(super) fn warn(&mut self, place: &str, message: impl Into<String>) {
-        if self.warnings.len() < WARNINGS_MAX {
-            self.warnings.push(Warning::new(place, message));
-        }
+        self.add_warning(Warning::new(place, message));
+    }
+
+    /// Adds a warning that a key should be set, or set otherwise.
+    pub(super) fn warn_of(&mut self, key: Key, place: &str, message: String) {
+        self.add_warning(Warning { key: Some(key), ..Warning::new(place, message) });
     }
 
     /// Adds a warning about what is very likely a mistake.
     pub(super) fn mistake(&mut self, place: &str, message: String) {
+        self.add_warning(Warning { is_mistake: true, ..Warning::new(place, message) });
+    }
+
+    fn add_warning(&mut self, warning: Warning) {
         if self.warnings.len() < WARNINGS_MAX {
-            self.warnings.push(Warning { is_mistake: true, ..Warning::new(place, message) });
+            self.warnings.push(warning);
         }
     }
 

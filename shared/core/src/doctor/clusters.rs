@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use super::Fix;
 use super::observations::{NodeObservation, Observations, RaftObservation};
 use super::{Check, list};
 use crate::node::{ClusterId, Role};
@@ -61,12 +62,11 @@ fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
         let addresses: Vec<String> = first.iter().map(|(node, _)| node.address.clone()).collect();
         (
             format!("{} has no PEER_ADDRESSES, and has formed a cluster of its own", node.node),
-            format!(
-                "set PEER_ADDRESSES={} for {}, move its DATA_DIR away (in a container: its volume), \
-                 and restart it",
+            Fix::restart(format!(
+                "set PEER_ADDRESSES={} for {}, and move its DATA_DIR away (in a container: its volume)",
                 addresses.join(","),
                 node.node
-            ),
+            )),
         )
     } else if strayed {
         let (verb, them) =
@@ -75,9 +75,7 @@ fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
             format!("{strangers} {verb} to another cluster than {}", names(first)),
             format!(
                 "start {strangers} with the right DATA_DIR; if it is lost, move the present one away \
-                 and start {them} without: the data is then copied from {}",
-                names(first)
-            ),
+                 and start {them} without: the data is then copied from {}", names(first)).into(),
         )
     } else {
         let all: Vec<String> = clusters.iter().map(|members| names(members)).collect();
@@ -85,8 +83,7 @@ fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
             format!("the {role} nodes form {} separate clusters: {}", all.len(), all.join("; ")),
             "if they should be one: name the other nodes in PEER_ADDRESSES of each, save the data \
              that you need (dsctl raft snapshot save FILE), stop the nodes, move their DATA_DIR away \
-             and start them again; if not, give dsctl the endpoints of one cluster only"
-                .to_owned(),
+             and start them again; if not, give dsctl the endpoints of one cluster only".into(),
         )
     };
     let lists = clusters.iter().flatten().map(|(node, _)| {

@@ -153,8 +153,8 @@ fn valid(one: NodeFile, role: Role, host_name: &str, checks: &mut Vec<Check>) ->
         }
     };
     // Other checks report single-node clusters and advertised names.
-    let odd = warnings.iter().map(config::Warning::to_string);
-    let odd: Vec<String> = odd.filter(|text| !text.contains("NODE_ADVERTISE")).collect();
+    let odd = warnings.iter().filter(|warning| warning.key != Some(Key::NodeAdvertise));
+    let odd: Vec<String> = odd.map(config::Warning::to_string).collect();
     if !odd.is_empty() {
         checks.push(
             Check::warn("DS-CONF-002", format!("{name} has suspicious settings"))

@@ -1,5 +1,6 @@
 //! Disks that are slow or full, and nodes that lost their data. Nodes report other problems of their disks themselves.
 
+use super::Fix;
 use super::observations::{NodeObservation, RaftObservation};
 use super::raft::{Group, ms};
 use super::{Check, list};
@@ -55,7 +56,10 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
                         "p99 of the flushes in the last 10 minutes; the others: {}",
                         others(group, node)
                     ))
-                    .fix(format!("move the DATA_DIR of {} to its own disk", node.node)),
+                    .fix(Fix::restart(format!(
+                        "move the DATA_DIR of {} to its own disk",
+                        node.node
+                    ))),
             );
         }
         if let Some(free) = node.disk_free.filter(|free| *free < LEAST_DISK) {

@@ -1,6 +1,7 @@
 //! Nodes that are not in the cluster of their peers: left out when it formed, renamed, or with a
 //! different advertised address.
 
+use super::Fix;
 use super::dial::DialClass;
 use super::observations::{NodeObservation, Observations};
 use super::raft::Group;
@@ -77,9 +78,11 @@ fn stranger(group: &Group<'_>, node: &NodeObservation) -> Check {
     let missing = group.missing();
     let text = format!("{name} is not a member of the cluster of {}", list(&voters));
     let fix = match missing.as_slice() {
-        [former] => format!("NODE_ID={former} for {name}: the cluster knows it by that name"),
-        [] => format!("dsctl cluster add {}; or stop {name}", node.address),
-        several => format!("give {name} its old NODE_ID, one of {}", several.join(", ")),
+        [former] => {
+            Fix::restart(format!("NODE_ID={former} for {name}: the cluster knows it by that name"))
+        }
+        [] => format!("dsctl cluster add {}; or stop {name}", node.address).into(),
+        several => format!("give {name} its old NODE_ID, one of {}", several.join(", ")).into(),
     };
     let mut check = Check::fail("DS-RAFT-014", text).at(name).fix(fix);
     if !missing.is_empty() {
@@ -114,7 +117,7 @@ fn misnamed(group: &Group<'_>) -> Vec<Check> {
                     "PEER_ADDRESSES of {} has {name}, which leads to {}",
                     by.node, node.node
                 ))
-                .fix(format!("NODE_ADVERTISE={name} for {}", node.node)),
+                .fix(Fix::restart(format!("NODE_ADVERTISE={name} for {}", node.node))),
         );
     }
     found

@@ -7,7 +7,7 @@
 //! resolve on the host. A successful connection proves nothing, because the proxy of Docker accepts
 //! any; only the greeting does.
 //!
-//! Four mechanisms find what no rule knows: nodes report their problems and why they end (`problem`), probes do
+//! Four mechanisms find what no rule knows: nodes report their problems and why they end (`node_report`), probes do
 //! what clients do (`reported`), one comparison finds the odd one out (`settings`), and the root cause is the subject
 //! that explains most (`root`). The other files are rules that add to these.
 //!
@@ -22,11 +22,13 @@ mod diagnosis;
 mod dial;
 mod disks;
 mod docker;
+mod explanation;
 mod fixes;
 mod host;
 mod members;
 #[expect(clippy::wildcard_enum_match_arm, reason = "most ways to fail are told alike")]
 mod network;
+mod node_report;
 mod observations;
 mod problem;
 mod queues;
@@ -54,15 +56,18 @@ pub use docker::{
     Build, Compose, ContainerObservation, Copy, DockerObservation, DockerfileObservation, Port,
     Service, Tool, check_containers, check_docker, copies, expanded, is_ignored, locked,
 };
+pub use explanation::{Condition, Explanation, Fix, FixKind};
 pub use host::{HostObservation, Occupied, check_host};
 pub use network::LookUp;
 pub use network::is_loopback;
+pub use node_report::{
+    ExitReport, NOT_SERVING, NodeReport, PeerReport, ProbeReport, ProbeRequest, Problem, UNNAMED,
+};
 pub use observations::{
     ClientProbe, ForwardedWrite, NodeObservation, Observations, PEERS_IN_FORCE, ProbeObservation,
     QueuesObservation, RaftObservation, RedisClass, RedisObservation, WriteObservation, is_missed,
 };
-pub use problem::{About, Departure, NOT_SERVING, NodeProblem, SelfReport, cause_and_advice};
-pub use redis::{UNSYNCED, VALKEY};
+pub use problem::{About, Departure, NodeProblem, SelfReport};
 pub use root::Subject;
 
 /// The name of the lock, its owner and the queue that probes use. Their keys add `/NODE_ID`.
@@ -116,13 +121,19 @@ pub struct Check {
     /// The evidence.
     pub evidence: Vec<String>,
     /// How to fix it.
-    pub fix: Option<String>,
+    #[serde(serialize_with = "as_text")]
+    pub fix: Option<Fix>,
     /// What it is about.
     #[serde(skip)]
     pub subject: Subject,
     /// It has seen only a consequence, although its check usually finds a cause.
     #[serde(skip)]
     pub is_vague: bool,
+}
+
+#[expect(clippy::ref_option, reason = "serde passes the field by reference")]
+fn as_text<S: serde::Serializer>(fix: &Option<Fix>, to: S) -> Result<S::Ok, S::Error> {
+    fix.as_ref().map(Fix::to_string).serialize(to)
 }
 
 impl Check {
@@ -178,7 +189,7 @@ impl Check {
 
     /// Sets the fix.
     #[must_use]
-    pub fn fix(mut self, fix: impl Into<String>) -> Self {
+    pub fn fix(mut self, fix: impl Into<Fix>) -> Self {
         self.fix = Some(fix.into());
         self
     }

@@ -11,6 +11,7 @@ mod twins;
 mod unanswered;
 
 use self::absence::{absent, anybody, is_any_mute};
+use super::Fix;
 use super::dial::{AddressSource, Dial, DialClass, DialResult};
 use super::observations::{NodeObservation, Observations};
 use super::{Check, PEERS_IN_FORCE, clusters, list, merge, security};
@@ -91,7 +92,9 @@ fn in_a_container(node: &NodeObservation) -> Vec<Check> {
             Check::fail("DS-NET-010", text)
                 .at(&node.node)
                 .because(format!("PEER_ADDRESSES of {} has {}", node.node, list(&inward)))
-                .fix("use service names in PEER_ADDRESSES: node_lock_2:8002,node_lock_3:8003"),
+                .fix(Fix::restart(
+                    "use service names in PEER_ADDRESSES: node_lock_2:8002,node_lock_3:8003",
+                )),
         );
     }
     let bound = node.settings.get("NODE_HOST").map_or("", String::as_str);
@@ -101,7 +104,7 @@ fn in_a_container(node: &NodeObservation) -> Vec<Check> {
             Check::fail("DS-NET-010", text)
                 .at(&node.node)
                 .because(format!("NODE_HOST of {} is {bound}", node.node))
-                .fix("NODE_HOST=0.0.0.0"),
+                .fix(Fix::restart("NODE_HOST=0.0.0.0")),
         );
     }
     found
@@ -124,7 +127,10 @@ fn of_its_peers(observed: &Observations, node: &NodeObservation) -> Vec<Check> {
                     Check::warn("DS-NET-007", text)
                         .at(&node.node)
                         .because(format!("{other} and {peer} both lead to {name}"))
-                        .fix(format!("keep only one of them in PEER_ADDRESSES of {}", node.node)),
+                        .fix(Fix::restart(format!(
+                            "keep only one of them in PEER_ADDRESSES of {}",
+                            node.node
+                        ))),
                 );
             }
         } else {
@@ -151,7 +157,7 @@ fn of_a_peer_that_answers(
             Check::fail("DS-NET-005", format!("{name} has itself in PEER_ADDRESSES"))
                 .at(name)
                 .because(format!("{peer} in PEER_ADDRESSES of {name} leads back to {name}"))
-                .fix(format!("remove {peer} from PEER_ADDRESSES of {name}"))
+                .fix(Fix::restart(format!("remove {peer} from PEER_ADDRESSES of {name}")))
         });
     }
     // The peer may share its name with a node of another type.
@@ -166,10 +172,10 @@ fn of_a_peer_that_answers(
             .at(&node.node)
             .because(format!("{peer}: {}", dial.detail))
             .because(format!("{} is a {} node", node.node, node.role))
-            .fix(format!(
+            .fix(Fix::restart(format!(
                 "PEER_ADDRESSES of {} must list only {} nodes: move {peer} to CLUSTER_ADDRESSES",
                 node.node, node.role
-            )))
+            ))))
     })
 }
 
@@ -279,7 +285,7 @@ fn from_here(observed: &Observations) -> Vec<Check> {
         let mut check = absent(observed, &name, address, dial).because(said);
         if check.id == "DS-NET-002" && may_have_left(observed, address) {
             check.fix = check.fix.map(|fix| {
-                format!("if its node was removed or has moved, take {address} out of the endpoints and the node files; otherwise {fix}")
+                format!("if its node was removed or has moved, take {address} out of the endpoints and the node files; otherwise {fix}").into()
             });
         }
         // If other nodes answer, and none of them knows a node there, there is probably none.

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::docker::ContainerObservation;
-use super::{Check, Departure, Dial, DialClass, DialResult, NodeProblem};
+use super::{Check, Dial, DialClass, DialResult, ExitReport, LookUp, Problem};
+use crate::Code;
 use crate::cache::eviction::Usage;
+use crate::error::Fault;
 use crate::format::Upgrade;
 use crate::name::Name;
 use crate::node::{ClusterId, Role};
-use crate::{Code, Fault};
 
 /// Among the settings of a node: the other members of its Raft group, once one was added or removed.
 pub const PEERS_IN_FORCE: &str = "PEER_ADDRESSES in force";
@@ -181,7 +182,7 @@ pub struct NodeObservation {
     /// `forming`, `serving`, `no-leader`, `stopping`.
     pub state: String,
     /// Problems that it reports.
-    pub problems: Vec<NodeProblem>,
+    pub problems: Vec<Problem>,
     /// Time since its process started.
     pub uptime_ms: u64,
     /// It runs in a container; `None`: unknown.
@@ -192,6 +193,8 @@ pub struct NodeObservation {
     pub sources: BTreeMap<String, String>,
     /// Its connection attempts to all configured addresses.
     pub dials: BTreeMap<String, Dial>,
+    /// Its lookups of the host names in these addresses.
+    pub look_ups: BTreeMap<String, LookUp>,
     /// For how long these addresses have not answered its greetings.
     pub heard_ms_ago: BTreeMap<String, u64>,
     /// The state of Raft, observed once or twice, in order.
@@ -354,6 +357,6 @@ pub struct Observations {
     pub of_containers: Vec<Check>,
     /// The probes through each node.
     pub probes: Vec<ClientProbe>,
-    /// The last words of nodes, as other nodes have heard them, or as they were left on this machine.
-    pub departures: Vec<Departure>,
+    /// Why nodes have ended, as they told other nodes, or noted on this machine.
+    pub exits: Vec<ExitReport>,
 }

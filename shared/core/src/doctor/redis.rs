@@ -5,8 +5,9 @@ use super::observations::{NodeObservation, Observations, RedisClass, RedisObserv
 use super::problem::About;
 use super::settings::Settings;
 use super::{Check, Status, Subject, list, merge, off, reported};
-use crate::redis::errors::{KnownError, PERSIST, redis_cli};
-use crate::released_texts::redis_failure;
+use super::{Fix, FixKind};
+use crate::redis::errors::{KnownError, redis_cli};
+use crate::released_texts::doctor::{examination_error, is_unsynced, valkey_version};
 
 /// Clock differences above this are reported.
 const SKEW_MS: u64 = 1_000;
@@ -14,11 +15,6 @@ const SKEW_MS: u64 = 1_000;
 const FULL_PERCENT: u128 = 90;
 /// Minimum version.
 const OLDEST: (u32, u32) = (6, 2);
-
-/// Ends the detail of an examination if Redis does not sync its file: released clients look for it there.
-pub const UNSYNCED: &str = "; appendfsync no";
-/// Follows the version of a server that is a Valkey.
-pub const VALKEY: &str = " (Valkey)";
 
 /// All checks of Redis.
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
@@ -31,10 +27,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let mut found: Vec<Check> = Vec::new();
     for (node, store) in &users {
         for check in of_node(node) {
-            // Any other finding about that server says more than that it does not answer.
-            let is_vague = check.fix.as_deref().is_some_and(KnownError::is_general);
-            let check =
-                Check { is_vague, ..check }.at(&node.node).about(Subject::Store(store.clone()));
+            let check = check.at(&node.node).about(Subject::Store(store.clone()));
             merge(&mut found, blamed(observed, node, check));
         }
     }
@@ -66,7 +59,7 @@ fn passed(users: &[&NodeObservation]) -> Option<Check> {
         return Some(Check::unknown("DS-REDIS-001", text));
     }
     let all = users.iter().filter_map(|node| examined(node));
-    let valkey = all.clone().find_map(|redis| redis.version.as_deref()?.strip_suffix(VALKEY));
+    let valkey = all.clone().find_map(valkey_version);
     let valkey = valkey.map_or(String::new(), |version| format!(" (Valkey {version})"));
     let ping = all.clone().filter_map(|redis| redis.ping_us).max();
     let ping = ping.map_or(String::new(), |us| format!("; a PING takes {us} µs at most"));
@@ -111,13 +104,15 @@ fn blamed(observed: &Observations, node: &NodeObservation, check: Check) -> Chec
         "DS-REDIS-003" if !file.is_empty() && node.uptime_ms < other.uptime_ms => format!(
             "if the password in {file} was changed, restart Redis, so that it loads its users \
              again; if not, copy that file from {usual} to {name}, and start it anew"
-        ),
+        )
+        .into(),
         // Most nodes have it, so the others will soon.
         _ if 2 * siblings.clone().filter(works).count() < siblings.count() => return check,
         // Secrets are not sent, so they cannot be compared.
-        "DS-REDIS-003" => format!("set REDIS_PASSWORD of {name} as on {usual}; then restart it"),
+        "DS-REDIS-003" => Fix::restart(format!("set REDIS_PASSWORD of {name} as on {usual}")),
         "DS-REDIS-001" if !has_access(node) => {
             format!("let {name} reach Redis like {usual}: check its firewall, routes and DNS")
+                .into()
         }
         _ => return check,
     };
@@ -132,7 +127,7 @@ fn unreached(node: &NodeObservation, redis: &RedisObservation) -> Check {
     if is_contained(node) && is_loopback(at) {
         let text = format!("{} looks for Redis inside its own container", node.node);
         let check = Check::fail("DS-REDIS-002", text).because(said);
-        return check.fix("REDIS_HOST=redis, the name of the service");
+        return check.fix(Fix::restart("REDIS_HOST=redis, the name of the service"));
     }
     let known = match redis.class {
         RedisClass::Dns | RedisClass::Refused => KnownError::Unreachable,
@@ -141,15 +136,37 @@ fn unreached(node: &NodeObservation, redis: &RedisObservation) -> Check {
         RedisClass::Protected => KnownError::ProtectedMode,
         RedisClass::Denied => KnownError::Forbidden,
         RedisClass::Loading => KnownError::Loading,
-        RedisClass::Timeout | RedisClass::Other | RedisClass::Ok => {
-            redis_failure(detail).map_or_else(|| KnownError::of(detail), |failure| failure.kind)
-        }
+        RedisClass::Timeout | RedisClass::Other | RedisClass::Ok => examination_error(redis),
     };
     refused(at, known, detail).because(said)
 }
 
 fn refused(at: &str, known: KnownError, said: &str) -> Check {
-    Check::fail(known.check(), format!("Redis at {at} {}: {said}", known.what())).fix(known.fix(at))
+    let check = Check::fail(known.check(), format!("Redis at {at} {}: {said}", known.what()));
+    // Any other finding about that server says more than that it does not answer.
+    Check { is_vague: known == KnownError::Silent, ..check }.fix(fix(known, at))
+}
+
+/// The fix for an error of that server.
+pub(super) fn fix(known: KnownError, server: &str) -> Fix {
+    if known == KnownError::Evicts {
+        return setting(server, "maxmemory-policy", "noeviction");
+    }
+    let is_in_redis = matches!(
+        known,
+        KnownError::DataLost
+            | KnownError::Replica
+            | KnownError::CannotServe
+            | KnownError::Busy
+            | KnownError::DiskFull
+            | KnownError::OutOfMemory
+            | KnownError::TooFewReplicas
+            | KnownError::Forbidden
+            | KnownError::ProtectedMode
+            | KnownError::TooManyClients
+            | KnownError::Silent
+    );
+    Fix::new(if is_in_redis { FixKind::InRedis } else { FixKind::Complete }, known.fix(server))
 }
 
 fn of_server(node: &NodeObservation, redis: &RedisObservation) -> Vec<Check> {
@@ -200,7 +217,7 @@ fn memory(redis: &RedisObservation) -> RedisFinding {
         "DS-REDIS-008",
         format!("the Redis at {} is almost out of memory", redis.address),
     )
-    .fix("raise maxmemory, or delete unneeded data");
+    .fix(Fix::new(FixKind::InRedis, "raise maxmemory, or delete unneeded data"));
     Some((check, format!("used_memory {used} of maxmemory {limit}: {percent} %")))
 }
 
@@ -210,12 +227,13 @@ fn disk(redis: &RedisObservation) -> RedisFinding {
         "DS-REDIS-009",
         format!("the Redis at {} cannot write to its disk", redis.address),
     )
-    .fix(KnownError::DiskFull.fix(&redis.address));
+    .fix(fix(KnownError::DiskFull, &redis.address));
     Some((check, why))
 }
 
-fn setting(at: &str, what: &str) -> String {
-    format!("{} CONFIG SET {what}{PERSIST}", redis_cli(at))
+fn setting(at: &str, name: &str, value: &str) -> Fix {
+    let action = format!("{} CONFIG SET {name} {value}", redis_cli(at));
+    Fix::new(FixKind::RedisSetting { name: name.to_owned(), value: value.to_owned() }, action)
 }
 
 fn keeping(redis: &RedisObservation) -> RedisFinding {
@@ -225,18 +243,18 @@ fn keeping(redis: &RedisObservation) -> RedisFinding {
             "DS-REDIS-011",
             format!("the Redis at {at} evicts data when its memory is full"),
         )
-        .fix(setting(at, "maxmemory-policy noeviction"));
+        .fix(fix(KnownError::Evicts, at));
         return Some((check, format!("maxmemory_policy:{policy}")));
     }
-    if redis.detail.ends_with(UNSYNCED) {
+    if is_unsynced(redis) {
         let text = format!("the Redis at {at} does not flush its append-only file");
-        let check = Check::warn("DS-REDIS-010", text).fix(setting(at, "appendfsync everysec"));
+        let check = Check::warn("DS-REDIS-010", text).fix(setting(at, "appendfsync", "everysec"));
         return Some((check, "appendfsync no".to_owned()));
     }
     (redis.aof == Some(false)).then(|| {
         let check =
             Check::warn("DS-REDIS-010", format!("the Redis at {at} keeps no append-only file"))
-                .fix(setting(at, "appendonly yes"));
+                .fix(setting(at, "appendonly", "yes"));
         (check, "aof_enabled:0".to_owned())
     })
 }

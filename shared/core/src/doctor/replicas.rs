@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::raft::Group;
-use super::{Check, list};
-use crate::raft::replicas::differs_from;
+use super::{Check, Condition, list};
 
 const MANUAL: &str = "docs/operations.md, \"Replicas that differ\"";
 
@@ -20,11 +19,12 @@ pub(super) fn renew(name: &str) -> String {
 pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
     // A single report covers both nodes, because the other one may be down.
     let (mut pairs, mut evidence) = (BTreeSet::new(), Vec::new());
-    for (node, raft) in &group.nodes {
-        for problem in &raft.problems {
-            let Some(other) = differs_from(problem) else { continue };
-            pairs.extend([(node.node.as_str(), other), (other, node.node.as_str())]);
-            evidence.push(format!("{}: {problem}", node.node));
+    for (node, _) in &group.nodes {
+        for problem in &node.problems {
+            let Condition::StateDiffers { member } = &problem.what.condition else { continue };
+            let (one, other) = (node.node.as_str(), member.as_str());
+            pairs.extend([(one, other), (other, one)]);
+            evidence.push(format!("{one}: {}", problem.what));
         }
     }
     if pairs.is_empty() {

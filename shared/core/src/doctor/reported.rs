@@ -1,41 +1,36 @@
 //! Findings from what nodes report and from the probes through them, in the words of the part that fails.
 
 use super::observations::{ClientProbe, NodeObservation, Observations};
-use super::problem::{About, NOT_SERVING, NodeProblem, cause_and_advice};
+use super::{About, Condition, Explanation, NOT_SERVING, Problem};
 use super::{Category, Check, Status, Subject, category, entry, list, merge};
+use crate::error::Fault;
 use crate::node::Role;
 use crate::{Code, Effect};
 
 /// The finding for a problem of a node.
-pub(super) fn finding(node: &NodeObservation, problem: &NodeProblem) -> Check {
+pub(super) fn finding(node: &NodeObservation, problem: &Problem) -> Check {
     let name = &node.node;
     // A later version may have more checks.
     let id = entry(&problem.check).map_or(NOT_SERVING, |entry| entry.id);
-    let (cause, advice) = cause_and_advice(&problem.cause);
-    let fix = Some(problem.fix.as_str()).filter(|fix| !fix.is_empty()).or(advice);
+    let Explanation { message, summary, condition, fix } = problem.what.clone();
     let (summary, fix, subject) = match (problem.about, node.store()) {
-        (About::Store, Some(store)) => {
-            // The layers above Redis only say that they depend on it.
-            let own = cause.find("Redis at ").and_then(|at| cause.get(at..)).unwrap_or(cause);
-            (own.to_owned(), fix.map(str::to_owned), Subject::Store(store))
+        (About::Store, Some(store)) => (summary, fix, Subject::Store(store)),
+        _ => {
+            (format!("{name}: {summary}"), fix.map(|fix| fix.at(name)), Subject::Node(name.clone()))
         }
-        _ => (
-            format!("{name}: {cause}"),
-            fix.map(|fix| format!("{name}: {fix}")),
-            Subject::Node(name.clone()),
-        ),
     };
     let since = match problem.since_ms / 1_000 {
         0 => String::new(),
         seconds => format!(" (for {seconds} s)"),
     };
     let status = if problem.is_failure { Status::Fail } else { Status::Warn };
-    Check::new(id, status, summary)
+    // Any other finding about that server says more than that it does not answer.
+    Check { is_vague: condition == Condition::StoreSilent, ..Check::new(id, status, summary) }
         .at(name)
         .about(subject)
-        .because(format!("{name}: {}{since}", problem.cause))
+        .because(format!("{name}: {message}{since}"))
         .fix(fix.unwrap_or_else(|| {
-            format!("wait a few seconds; if it lasts, restart {name}: nothing is lost")
+            format!("wait a few seconds; if it lasts, restart {name}: nothing is lost").into()
         }))
 }
 
@@ -93,15 +88,17 @@ pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
         // An error of Redis that only requests meet is a cause, unless the nodes know one already.
         let is_known =
             |check: &Check| category(check) == Category::Redis && check.status == Status::Fail;
-        let problem = NodeProblem::of_message(message(first));
-        if problem.about == About::Store && !found.iter().any(is_known) {
-            found.push(finding(node, &problem));
+        if let Some(failure) = first.fault.as_ref().and_then(Fault::redis)
+            && !found.iter().any(is_known)
+        {
+            found.push(finding(node, &Problem::of_redis(failure, message(first))));
         }
         let names = list(&at_own.iter().map(|(node, _)| node.node.clone()).collect::<Vec<_>>());
         let text = format!("clients cannot {} at {names}: {}", steps(role), message(first));
         let said = failed.iter().map(|one| format!("through {}: {}", one.by, message(one)));
+        let hint = first.fault.as_ref().and_then(|fault| fault.hint.clone());
         let check = Check::fail("DS-WRITE-007", text).at(&first.by).about(Subject::Group(role));
-        found.push(check.evidence(said).fix(advice(first).unwrap_or_else(|| {
+        found.push(check.evidence(said).fix(hint.unwrap_or_else(|| {
             format!("wait a few seconds; if it lasts, restart {names}: nothing is lost")
         })));
     }
@@ -109,11 +106,6 @@ pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
 
 fn message(probe: &ClientProbe) -> &str {
     probe.fault.as_ref().map_or("", |fault| &fault.message)
-}
-
-fn advice(probe: &ClientProbe) -> Option<String> {
-    let fault = probe.fault.as_ref()?;
-    fault.hint.clone().or_else(|| cause_and_advice(&fault.message).1.map(str::to_owned))
 }
 
 /// Clients that have such a node as their endpoint cannot use the role.

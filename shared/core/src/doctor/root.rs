@@ -155,11 +155,10 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
     } else {
         format!("{}; likewise {}", root.summary, too.join(", "))
     };
+    let text = |check: &Check| check.fix.as_ref().map(ToString::to_string);
     // Mending only one of them can do harm: nodes that lack their data alike would then disagree.
-    let mut fixes =
-        vec![root.fix.clone().unwrap_or_else(|| format!("dsctl doctor explain {}", root.id))];
-    for fix in checks.iter().filter(is_alike).filter_map(|check| check.fix.clone()).take(FIXES - 1)
-    {
+    let mut fixes = vec![text(root).unwrap_or_else(|| format!("dsctl doctor explain {}", root.id))];
+    for fix in checks.iter().filter(is_alike).filter_map(text).take(FIXES - 1) {
         if !fixes.contains(&fix) {
             fixes.push(fix);
         }

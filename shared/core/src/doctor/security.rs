@@ -1,6 +1,7 @@
 //! Access control: missing protection, and callers that are rejected by mistake.
 
 use super::Check;
+use super::Fix;
 use super::dial::{Dial, DialClass};
 use super::network::label;
 use super::observations::{NodeObservation, Observations};
@@ -18,8 +19,11 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 pub(super) fn shut(name: &str, dial: &Dial) -> Option<Check> {
     let check = match dial.class {
         DialClass::Secret => {
-            Check::fail("DS-SEC-001", format!("{name} has a different CLUSTER_SECRET"))
-                .fix(format!("set CLUSTER_SECRET_FILE of {name} to the secret of the other nodes"))
+            Check::fail("DS-SEC-001", format!("{name} has a different CLUSTER_SECRET")).fix(
+                Fix::restart(format!(
+                    "set CLUSTER_SECRET_FILE of {name} to the secret of the other nodes"
+                )),
+            )
         }
         DialClass::Denied => {
             Check::fail("DS-SEC-002", format!("{name} does not accept the token of dsctl"))
@@ -27,7 +31,9 @@ pub(super) fn shut(name: &str, dial: &Dial) -> Option<Check> {
         }
         DialClass::Plain => {
             Check::fail("DS-SEC-003", format!("{name} does not use TLS, but the other nodes do"))
-                .fix(format!("set CLUSTER_SECRET_FILE on {name}, as on the other nodes"))
+                .fix(Fix::restart(format!(
+                    "set CLUSTER_SECRET_FILE on {name}, as on the other nodes"
+                )))
         }
         DialClass::Clock => Check::fail(
             "DS-SEC-004",

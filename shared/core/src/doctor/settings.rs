@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::Fix;
 use super::observations::{NodeObservation, Observations};
 use super::{Check, Status, Subject, list};
 use crate::access::{TOKENS_FAILURE, TOKENS_LISTED};
@@ -74,7 +75,7 @@ impl<'a> Settings<'a> {
         }
         let fixes: Vec<String> = keys.iter().map(|key| self.fix(*key, works)).collect();
         let said = keys.iter().map(|key| format!("{}; {}", self.said(*key), works.said(*key)));
-        let mut check = check.fix(format!("{}; then restart it", fixes.join("; ")));
+        let mut check = check.fix(Fix::restart(fixes.join("; ")));
         check.evidence.splice(..0, said);
         check
     }
@@ -128,7 +129,7 @@ fn differs(key: Key, odd: &Settings<'_>, usual: &Settings<'_>) -> Check {
     let check = Check::new(id, status, text)
         .at(odd.node)
         .because(format!("{}; {}", odd.said(key), usual.said(key)))
-        .fix(format!("{}; then restart it", odd.fix(key, usual)));
+        .fix(Fix::restart(odd.fix(key, usual)));
     // STORE follows from REDIS_HOST unless it is set.
     let is_derived = key == Key::Store && odd.source(key).or_else(|| usual.source(key)).is_none();
     let check = if is_derived { odd.suspect(usual, &["REDIS_"], check) } else { check };
@@ -138,11 +139,9 @@ fn differs(key: Key, odd: &Settings<'_>, usual: &Settings<'_>) -> Check {
 /// The majority may be wrong, and then the fix would leave the data behind.
 fn unless_it_has_the_data(check: Check) -> Check {
     let node = check.node.as_deref().unwrap_or_default();
-    let fix = format!(
-        "{} (but if your data is in the store of {node}, change the others: nothing is copied)",
-        check.fix.as_deref().unwrap_or_default()
-    );
-    check.fix(fix)
+    let caveat =
+        format!("but if your data is in the store of {node}, change the others: nothing is copied");
+    Check { fix: check.fix.map(|fix| Fix { caveat, ..fix }), ..check }
 }
 
 /// Compares the running nodes.
@@ -180,7 +179,9 @@ fn servers(observed: &Observations, role: Role) -> Vec<Check> {
         let check = Check::fail("DS-REDIS-013", format!("{name} uses another Redis than {other}"))
             .at(name)
             .because(format!("{}; {}", said(node), said(usual)))
-            .fix(format!("REDIS_HOST of {name} must lead to the same server as that of {other}"));
+            .fix(Fix::restart(format!(
+                "REDIS_HOST of {name} must lead to the same server as that of {other}"
+            )));
         unless_it_has_the_data(Settings::of(node).suspect(&Settings::of(usual), &["REDIS_"], check))
     };
     odd.into_iter().map(finding).collect()

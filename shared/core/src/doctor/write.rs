@@ -1,6 +1,7 @@
 //! The performance of writes.
 
 use super::Check;
+use super::Fix;
 use super::observations::{
     ForwardedWrite, NodeObservation, Observations, ProbeObservation, RaftObservation,
     WriteObservation,
@@ -134,10 +135,10 @@ fn slow(probe: &ProbeObservation) -> Option<Check> {
     if probe.flushed_us >= half {
         let text = format!("the disk of {leader} is slow");
         return Some(Check::warn("DS-WRITE-002", text).at(leader).because(stages(probe)).fix(
-            format!(
+            Fix::restart(format!(
                 "move the DATA_DIR of {leader} to its own disk, or transfer leadership: dsctl \
                      raft transfer"
-            ),
+            )),
         ));
     }
     if probe.committed_us.saturating_sub(probe.flushed_us) >= half {

@@ -1,6 +1,8 @@
 //! Detects nodes of one service that use different stores. Pure.
 
 use super::Hello;
+use crate::doctor::{Explanation, Fix};
+use crate::released_texts::doctor::OTHER_STORE;
 
 /// Identifies a database in one run of a Redis server; never 0. The number of a store is not enough: a copy
 /// has the same, and so has an empty server that a node took for its own.
@@ -12,7 +14,7 @@ impl Hello {
     /// Describes the problem if this node and another one of its role store their state in
     /// different places, so that data written at one is missing at the other. `mine` describes this
     /// node's store. `None` if one of them has not reached its store.
-    pub fn other_store(&self, peer: &Self, mine: &str) -> Option<String> {
+    pub fn other_store(&self, peer: &Self, mine: &str) -> Option<Explanation> {
         let (ours, theirs) = (self.cluster?, peer.cluster?);
         if self.role != peer.role {
             return None;
@@ -20,20 +22,19 @@ impl Hello {
         if ours == theirs {
             let differs = self.raft_id != peer.raft_id && self.raft_id != 0 && peer.raft_id != 0;
             return differs.then(|| {
-                format!(
-                    "{} at {} uses another store: it is connected to another server or database \
-                     than this node ({mine}), and data written at one is missing at the other; \
-                     REDIS_HOST must lead all nodes to the same server, with the same REDIS_DB",
+                Explanation::new(format!(
+                    "{} at {} uses {OTHER_STORE}: it is connected to another server or database \
+                     than this node ({mine}), and data written at one is missing at the other",
                     peer.node, peer.address
-                )
+                ))
+                .advise(Fix::restart(
+                    "REDIS_HOST must lead all nodes to the same server, with the same REDIS_DB",
+                ))
             });
         }
-        Some(format!(
-            "{} at {} uses another store, {theirs}; this node's is {ours} ({mine}): data written \
-             at one is missing at the other; give both the same REDIS_HOST, REDIS_PORT, REDIS_DB \
-             and STORE",
-            peer.node, peer.address
-        ))
+        Some(Explanation::new(format!(
+            "{} at {} uses {OTHER_STORE}, {theirs}; this node's is {ours} ({mine}): data written \
+             at one is missing at the other", peer.node, peer.address)).advise("give both the same REDIS_HOST, REDIS_PORT, REDIS_DB and STORE"))
     }
 }
 
@@ -63,7 +64,8 @@ mod tests {
     #[test]
     fn two_stores_are_told_with_both_names() {
         let me = hello("a", Role::Queue, Some(0x11));
-        let said = me.other_store(&hello("b", Role::Queue, Some(0x22)), "Redis at r:1").unwrap();
+        let said =
+            me.other_store(&hello("b", Role::Queue, Some(0x22)), "Redis at r:1").unwrap().message;
         for part in ["b at b:9001", "0000000000000022", "0000000000000011 (Redis at r:1)"] {
             assert!(said.contains(part), "{part}: {said}");
         }

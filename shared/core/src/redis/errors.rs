@@ -7,9 +7,6 @@ use serde::{Deserialize, Serialize};
 use self::table::{Entry, KNOWN, SILENT};
 use crate::record::Record;
 
-/// Follows a `CONFIG SET`, which a restart of Redis undoes.
-pub const PERSIST: &str = ", and the same in redis.conf or on its command line";
-
 /// Why a node cannot use Redis. Append only: the variant's number is sent, and HTTP shows its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -129,11 +126,6 @@ impl KnownError {
     /// The same for a text that is known to report an error.
     pub fn of(said: &str) -> Self {
         Self::find(said).unwrap_or(Self::Silent)
-    }
-
-    /// True if that fix is of an error that is not in the table.
-    pub fn is_general(fix: &str) -> bool {
-        SILENT.fix.split('{').next().is_some_and(|start| fix.starts_with(start))
     }
 
     /// This error at that server.

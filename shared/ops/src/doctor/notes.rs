@@ -5,7 +5,19 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dsync_core::doctor::Departure;
+use dsync_core::doctor::{Departure, ExitReport, Explanation};
+use dsync_core::released_texts::doctor as released;
+use serde::{Deserialize, Serialize};
+
+/// The file of a node that has ended. Released programs write and read only its first part.
+#[derive(Serialize, Deserialize)]
+struct ExitNote {
+    #[serde(flatten)]
+    departure: Departure,
+    /// An encoded [`Explanation`].
+    #[serde(default)]
+    reason: Vec<u8>,
+}
 
 /// Older words are probably about another cluster.
 const KEPT: Duration = Duration::from_secs(3_600);
@@ -32,10 +44,45 @@ pub fn path(name: &str) -> Option<PathBuf> {
     is_own.then(|| folder.join(name))
 }
 
-/// The last words of the node that had this port, if they are recent.
-pub fn read(port: u16) -> Option<Departure> {
+/// The content of the [`file()`] of a node that ends.
+pub fn encode(exit: ExitReport) -> Option<Vec<u8>> {
+    serde_json::to_vec(&ExitNote { reason: exit.reason.encode(), departure: exit.into() }).ok()
+}
+
+fn decode(bytes: &[u8]) -> Option<ExitReport> {
+    let ExitNote { departure, reason } = serde_json::from_slice(bytes).ok()?;
+    let Some(reason) = Explanation::decode(&reason) else { return Some(released::exit(departure)) };
+    let Departure { node, role, address, ms_ago, .. } = departure;
+    Some(ExitReport { node, role, address, ms_ago, reason })
+}
+
+/// Why the node that had this port has ended, if that was recently.
+pub fn read(port: u16) -> Option<ExitReport> {
     let file = file(port)?;
     let age = fs::metadata(&file).ok()?.modified().ok()?.elapsed().unwrap_or_default();
-    let words: Departure = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
-    (age < KEPT).then(|| Departure { ms_ago: crate::human::millis(age), ..words })
+    let exit = decode(&fs::read(file).ok()?)?;
+    (age < KEPT).then(|| ExitReport { ms_ago: crate::human::millis(age), ..exit })
+}
+
+#[cfg(test)]
+mod tests {
+    use dsync_core::doctor::{Condition, Fix};
+    use dsync_core::node::Role;
+
+    use super::*;
+
+    #[test]
+    fn exit_notes_are_read_across_versions() {
+        let reason =
+            Explanation::new("taken").of(Condition::DataDirInUse).advise(Fix::start("wait"));
+        let (node, address) = ("a".to_owned(), "h:1".to_owned());
+        let exit = ExitReport { node, role: Role::Lock, address, ms_ago: 0, reason };
+        let note = encode(exit.clone()).unwrap();
+        assert_eq!(decode(&note), Some(exit));
+        let released: Departure = serde_json::from_slice(&note).unwrap();
+        assert_eq!(released.why, "taken; fix: wait");
+        let why = "DATA_DIR d is in use by another process".to_owned();
+        let note = serde_json::to_vec(&Departure { why, ..released }).unwrap();
+        assert_eq!(decode(&note).unwrap().reason.condition, Condition::DataDirInUse);
+    }
 }

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use dsync::api::{DialReport, NodeEnvironment, NodeInfo, PeerView, RaftStatus};
-use dsync::dial::class_of;
+use dsync::api::{AdminReply, DialReport, NodeEnvironment, NodeInfo, PeerView, RaftStatus};
 use dsync_core::doctor::{
-    About, Departure, Dial, DialClass, NOT_SERVING, NodeObservation, NodeProblem, RaftObservation,
-    SelfReport,
+    About, Condition, Dial, DialClass, ExitReport, NodeObservation, NodeReport, PeerReport,
+    Problem, RaftObservation, UNNAMED,
 };
-use dsync_core::released_texts::format_pending_in;
+use dsync_core::released_texts::{doctor as released, format_pending_in};
 
 /// A dial, if its class is one that is known.
 pub fn dial(report: DialReport) -> Option<Dial> {
@@ -40,10 +39,73 @@ pub fn raft(status: RaftStatus) -> RaftObservation {
 /// Time after its start in which a node may not have been greeted yet.
 const GREETED_MS: u64 = 5_000;
 
+/// Adds the report of a node, and returns the exits in it. Without a reply, the texts in its information
+/// stand in. `all` are the nodes that answered.
+pub fn add_report(
+    node: &mut NodeObservation,
+    reply: Option<AdminReply>,
+    info: &NodeInfo,
+    all: &[&NodeInfo],
+) -> Vec<ExitReport> {
+    let report = match reply {
+        Some(AdminReply::Report(report)) => *report,
+        earlier => released_report(earlier, info, node),
+    };
+    greetings(node, info, &report.peers, all);
+    let look_ups = report.peers.into_iter().filter_map(|peer| Some((peer.address, peer.look_up?)));
+    node.look_ups = look_ups.collect();
+    let weighed = |problem: Problem| {
+        // Nothing more is known of it than that the node serves all the same.
+        if problem.what.condition == Condition::Hidden && info.state == "serving" {
+            return Problem { is_failure: false, ..problem.about(About::Node) };
+        }
+        problem
+    };
+    node.problems = report.problems.into_iter().chain(report.local_problems).map(weighed).collect();
+    report.exits
+}
+
+/// What a node of format 3 or lower would report.
+fn released_report(
+    reply: Option<AdminReply>,
+    info: &NodeInfo,
+    node: &NodeObservation,
+) -> NodeReport {
+    let peer = |peer: &PeerView| {
+        let failure = peer.last_error.as_deref().and_then(released::dial_class);
+        PeerReport {
+            address: peer.address.clone(),
+            failure: failure.map(|class| class.as_str().to_owned()),
+            look_up: node
+                .dials
+                .get(&peer.address)
+                .and_then(|dial| released::look_up_in(&dial.detail)),
+        }
+    };
+    let peers = info.peers.iter().map(peer).collect();
+    if let Some(AdminReply::SelfReport(report)) = reply {
+        return NodeReport { peers, ..released::report(report) };
+    }
+    let exit = |peer: &PeerView| {
+        let (ms_ago, reason) = released::ended_in(peer.last_error.as_ref()?)?;
+        let node = peer.node.clone().unwrap_or_else(|| UNNAMED.to_owned());
+        Some(ExitReport { node, role: info.role, address: peer.address.clone(), ms_ago, reason })
+    };
+    let texts = info.problems.iter().filter(|text| format_pending_in(text).is_none());
+    NodeReport {
+        problems: texts.map(|text| released::problem(text, info.state == "serving")).collect(),
+        local_problems: Vec::new(),
+        exits: info.peers.iter().filter_map(exit).collect(),
+        peers,
+    }
+}
+
 /// Adds the last greetings of a node for addresses to which it did not connect again, because the
-/// caller may not ask for that, or there was no time. `all` are the nodes that answered.
-pub fn greetings(node: &mut NodeObservation, info: &NodeInfo, all: &[&NodeInfo]) {
+/// caller may not ask for that, or there was no time.
+fn greetings(node: &mut NodeObservation, info: &NodeInfo, peers: &[PeerReport], all: &[&NodeInfo]) {
     for peer in &info.peers {
+        let reported = peers.iter().find(|one| one.address == peer.address);
+        let class = reported.and_then(|one| DialClass::parse(one.failure.as_ref()?));
         let is_new = |one: &&NodeInfo| one.address == peer.address && one.uptime_ms < GREETED_MS;
         let dial = match &peer.last_error {
             None => peer.last_hello_ms_ago.map(|ms| Dial {
@@ -53,7 +115,7 @@ pub fn greetings(node: &mut NodeObservation, info: &NodeInfo, all: &[&NodeInfo])
             }),
             // The error is from before its start.
             Some(_) if all.iter().any(is_new) => None,
-            Some(why) => class_of(why).map(|class| Dial { class, detail: why.clone(), node: None }),
+            Some(why) => class.map(|class| Dial { class, detail: why.clone(), node: None }),
         };
         if let Some(dial) = dial {
             node.dials.entry(peer.address.clone()).or_insert(dial);
@@ -90,6 +152,7 @@ pub fn node(reached: &str, info: &NodeInfo) -> NodeObservation {
         container: None,
         settings: info.settings.iter().map(|one| (one.key.clone(), one.value.clone())).collect(),
         dials: BTreeMap::new(),
+        look_ups: BTreeMap::new(),
         heard_ms_ago: info
             .peers
             .iter()
@@ -100,34 +163,6 @@ pub fn node(reached: &str, info: &NodeInfo) -> NodeObservation {
         disk_free: None,
         clock_ahead_ms: None,
     }
-}
-
-/// What a node would report, from the texts in its information: for nodes of earlier versions, and for
-/// callers who may not ask.
-pub fn report_of(info: &NodeInfo) -> SelfReport {
-    let problem = |text: &String| {
-        let problem = NodeProblem::of_message(text);
-        let is_passing =
-            ["heard nothing", "leads, but", "knows no"].iter().any(|it| text.starts_with(it));
-        if problem.check == NOT_SERVING && info.state == "serving" && !is_passing {
-            return NodeProblem { is_failure: false, ..problem.about(About::Node) };
-        }
-        problem
-    };
-    let departure = |peer: &PeerView| {
-        let (ago, why) =
-            peer.last_error.as_ref()?.split_once(Departure::ENDED)?.1.split_once(" s ago: ")?;
-        Some(Departure {
-            node: peer.node.clone().unwrap_or_else(|| Departure::UNNAMED.to_owned()),
-            role: info.role,
-            address: peer.address.clone(),
-            why: why.to_owned(),
-            ms_ago: ago.trim().parse::<u64>().ok()?.saturating_mul(1_000),
-        })
-    };
-    let texts = info.problems.iter().filter(|text| format_pending_in(text).is_none());
-    let departures = info.peers.iter().filter_map(departure).collect();
-    SelfReport { problems: texts.map(problem).collect(), departures }
 }
 
 /// Adds what a node sees around itself; it was asked and has answered at these times of the clock here.
@@ -185,13 +220,31 @@ mod tests {
         let mut seen = node("h:1", &one);
         let checked = Dial { class: DialClass::Busy, detail: String::new(), node: None };
         seen.dials.insert("h:5".to_owned(), checked);
-        greetings(&mut seen, &one, &[&one, &new]);
+        add_report(&mut seen, None, &one, &[&one, &new]);
         let dials = seen.dials.iter();
         let classes: Vec<_> = dials.map(|(at, dial)| (at.as_str(), dial.class)).collect();
         // The fourth was started since it was greeted.
         let wanted =
             [("h:2", DialClass::Ok), ("h:3", DialClass::Refused), ("h:5", DialClass::Busy)];
         assert_eq!(classes, wanted);
+    }
+
+    #[test]
+    fn a_report_counts_by_its_data_whatever_the_texts_say() {
+        let address = "h:2".to_owned();
+        let last_error = Some("no answer within 1 ms; it ended 4 s ago: never".to_owned());
+        let peer =
+            PeerView { address: address.clone(), node: None, last_hello_ms_ago: None, last_error };
+        let one = NodeInfo {
+            problems: vec!["Redis at r:1 is gone".to_owned()],
+            ..info(1, 90_000, vec![peer])
+        };
+        let failure = Some(DialClass::Refused.as_str().to_owned());
+        let peers = vec![PeerReport { address, failure, look_up: None }];
+        let reply = AdminReply::Report(Box::new(NodeReport { peers, ..NodeReport::default() }));
+        let mut seen = node("h:1", &one);
+        assert_eq!(add_report(&mut seen, Some(reply), &one, &[&one]), []);
+        assert_eq!((seen.dials["h:2"].class, seen.problems), (DialClass::Refused, Vec::new()));
     }
 
     #[test]

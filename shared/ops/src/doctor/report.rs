@@ -68,6 +68,7 @@ impl DoctorReport {
         let result = |check: Check| {
             let is_finding = check.is_finding();
             let Check { id, status, node, summary, evidence, fix, .. } = check;
+            let fix = fix.map(|fix| fix.to_string());
             DoctorResult { id, status, node, summary, evidence, fix, is_finding }
         };
         let Report { verdict, root_cause, checks } = report.clone();

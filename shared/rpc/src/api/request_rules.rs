@@ -136,6 +136,8 @@ impl ServiceRequest for AdminRequest {
             }
             Self::SelfReport => read("node report", Kind::Admin, Format(3)),
             Self::ClientProbe { .. } => spec("client probe", Writer, ReadOnly, Format(3)).slow(),
+            Self::Report => read("node report", Kind::Admin, Format(4)),
+            Self::RoleProbe(_) => spec("client probe", Writer, ReadOnly, Format(4)).slow(),
             Self::RaftProbe => spec("raft probe", Writer, ReadOnly, FIRST).slow(),
             // It makes the node connect to any address that the caller names.
             Self::DialCheck { .. } => spec("dial check", Admin, ReadOnly, FIRST).slow().unaudited(),
@@ -180,6 +182,13 @@ impl ServiceRequest for AdminRequest {
 
     fn affinity(&self) -> Option<Affinity> {
         None
+    }
+
+    fn for_earlier_version(&self) -> Option<Self> {
+        if let Self::RoleProbe(probe) = self {
+            return Some(Self::ClientProbe { role: probe.role, within_ms: probe.within_ms });
+        }
+        (*self == Self::Report).then_some(Self::SelfReport)
     }
 
     fn into_message(self, head: RequestHeader) -> NodeRequest {

@@ -75,6 +75,7 @@ impl Reply for PeerResponse {
             Self::Raft(_) => Self::Raft(Err(fault)),
             Self::Cache(_) => Self::Cache(Err(fault)),
             Self::Ends(_) => Self::Ends(Err(fault)),
+            Self::Exits(_) => Self::Exits(Err(fault)),
         }
     }
 
@@ -83,7 +84,7 @@ impl Reply for PeerResponse {
             Self::Hello(result) => result.as_mut().err(),
             Self::Raft(result) => result.as_mut().err(),
             Self::Cache(result) => result.as_mut().err(),
-            Self::Ends(result) => result.as_mut().err(),
+            Self::Ends(result) | Self::Exits(result) => result.as_mut().err(),
         }
     }
 }

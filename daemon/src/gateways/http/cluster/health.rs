@@ -5,8 +5,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest};
 use dsync_core::doctor::{
-    AddressSource, Departure, Dial, DialClass, DialResult, NodeObservation, Observations,
-    QueuesObservation, Scope, Unanswered, diagnose,
+    AddressSource, Dial, DialClass, DialResult, NodeObservation, Observations, QueuesObservation,
+    Scope, Unanswered, diagnose,
 };
 use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
@@ -47,10 +47,11 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
         async { if quick { None } else { queues(backend).await } },
         upgrades(backend, &met),
     );
-    let (mut nodes, departures): (Vec<_>, Vec<_>) = views.into_iter().unzip();
+    let (mut nodes, reports): (Vec<_>, Vec<_>) = views.into_iter().unzip();
     let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
-    for (node, info) in nodes.iter_mut().zip(&infos) {
-        observations::greetings(node, info, &infos);
+    let mut exits = Vec::new();
+    for ((node, info), report) in nodes.iter_mut().zip(&infos).zip(reports) {
+        exits.extend(observations::add_report(node, report, info, &infos));
     }
     if nodes.iter().any(NodeObservation::needs_second_sample) {
         tokio::time::sleep_until(begun + BETWEEN).await;
@@ -59,9 +60,8 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
             node.raft.extend(status);
         }
     }
-    let departures = departures.concat();
-    let seen =
-        Observations { reach, nodes, queues, upgrades, departures, ..Observations::default() };
+
+    let seen = Observations { reach, nodes, queues, upgrades, exits, ..Observations::default() };
     Ok(Reply::of(DoctorReport::of(&diagnose(&seen, Scope::Cluster)).document(), by))
 }
 
@@ -151,12 +151,12 @@ async fn raft(
     if let AdminReply::Raft(status) = reply { Some(observations::raft(*status)) } else { None }
 }
 
-/// The observations of one node, and the last words that it has heard.
+/// The observations of one node, and its report.
 async fn view(
     backend: &NodeBackend,
     known: &NodeRef,
     info: &NodeInfo,
-) -> (NodeObservation, Vec<Departure>) {
+) -> (NodeObservation, Option<AdminReply>) {
     let mut node = observations::node(&known.address, info);
     let dial = |address: &String| {
         let address = address.clone();
@@ -177,19 +177,14 @@ async fn view(
         join_few(addresses.iter().map(dial)),
         raft(backend, known),
         around,
-        ask(backend, known, AdminRequest::SelfReport),
+        ask(backend, known, AdminRequest::Report),
     );
-    let report = match report {
-        Some(AdminReply::SelfReport(report)) => report,
-        _ => observations::report_of(info),
-    };
-    node.problems = report.problems;
     node.dials = dials.into_iter().flatten().collect();
     node.raft.extend(raft);
     if let Some(AdminReply::Surroundings(around)) = around {
         observations::around(&mut node, *around, (sent, answered));
     }
-    (node, report.departures)
+    (node, report)
 }
 
 fn wall_ms() -> u64 {

@@ -100,7 +100,7 @@ fn a_full_disk_is_named_with_the_fix() {
     rig.block_on(async {
         let error = store.save_vote(&Vote::new(2, 1)).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
-        assert!(error.to_string().contains("(free space on that disk"), "{error}");
+        assert!(error.to_string().contains("; fix: free space on that disk"), "{error}");
         refuses_everything(&mut store, "cannot write /data/log/log-").await;
     });
     rig.close(store);

@@ -14,6 +14,7 @@ mod state;
 
 use dsync_core::cache::command::{StoreReply, StoreRequest};
 use dsync_core::config::Store as StoreKind;
+use dsync_core::doctor::Problem;
 use dsync_core::error::{Cause, Fault};
 use dsync_core::format::Format;
 use tokio::time::Instant;
@@ -101,11 +102,11 @@ impl BackingStore {
         }
     }
 
-    /// Current problems, as text. Those of the nodes' own log are in its Raft status.
-    pub fn problems(&self) -> Vec<String> {
+    /// Current problems. Those of the nodes' own log are in its Raft status.
+    pub fn problems(&self) -> Vec<Problem> {
         match self {
             Self::Raft(_) => Vec::new(),
-            Self::Redis(backing) => backing.problems().into_iter().map(|it| it.message).collect(),
+            Self::Redis(backing) => backing.problems().iter().map(Problem::of_fault).collect(),
         }
     }
 

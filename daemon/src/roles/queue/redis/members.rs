@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use dsync_core::doctor::{Explanation, Problem};
 use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
@@ -49,7 +50,7 @@ pub(super) struct Members {
     link: RedisLink,
     script: Script,
     view: watch::Sender<View>,
-    name_conflict: Arc<Mutex<Option<String>>>,
+    name_conflict: Arc<Mutex<Option<Problem>>>,
     /// Why the last heartbeat could not be written although Redis is reachable.
     refused: Arc<Mutex<Option<Fault>>>,
     left: Arc<AtomicBool>,
@@ -60,7 +61,7 @@ impl Members {
     ///
     /// # Errors
     /// Another process uses this node's name.
-    pub(super) async fn join(link: RedisLink, me: LocalMember) -> Result<Self, String> {
+    pub(super) async fn join(link: RedisLink, me: LocalMember) -> Result<Self, Explanation> {
         let view = View {
             beats: Vec::new(),
             assignment: Arc::default(),
@@ -80,7 +81,7 @@ impl Members {
         while members.beat().await.is_ok() {
             let Some(other) = members.name_conflict.lock().clone() else { break };
             if Instant::now() >= until {
-                return Err(other);
+                return Err(other.what);
             }
             tokio::time::sleep(BEAT / 4).await;
         }
@@ -139,12 +140,8 @@ impl Members {
     fn hear(&self, beats: Vec<Heartbeat>) {
         let me = &*self.me;
         let other = beats.iter().find(|b| b.forbids(&me.node, me.incarnation, &me.address));
-        *self.name_conflict.lock() = other.map(|other| {
-            format!(
-                "NODE_ID {} is in use by a running node at {}: give each node a unique NODE_ID",
-                me.node, other.address
-            )
-        });
+        *self.name_conflict.lock() =
+            other.map(|other| Problem::name_taken(me.node.as_str(), &other.address));
         let live: BTreeSet<Name> =
             beats.iter().filter(|beat| beat.is_live()).map(|beat| beat.node.clone()).collect();
         let changed = self.view.borrow().live != live;
@@ -177,7 +174,7 @@ impl Members {
     }
 
     /// The text of the problem if another process uses this node's name.
-    pub(super) fn name_conflict(&self) -> Option<String> {
+    pub(super) fn name_conflict(&self) -> Option<Problem> {
         self.name_conflict.lock().clone()
     }
 

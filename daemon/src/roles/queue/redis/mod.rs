@@ -14,6 +14,7 @@ use std::time::Duration;
 use dsync::api::{NodeAnswer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember};
 use dsync_core::Code;
 use dsync_core::config::Store as StoreKind;
+use dsync_core::doctor::{Explanation, Problem};
 use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::name::Name;
@@ -96,7 +97,7 @@ impl RedisQueues {
         me: NodeIdentity,
         forwarder: Arc<Forwarder>,
         (stopping, metrics): (CancellationToken, Arc<Metrics>),
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Explanation> {
         let NodeIdentity { node, incarnation, address } = me;
         let members =
             Members::join(link.clone(), LocalMember { node, incarnation, address }).await?;
@@ -182,11 +183,12 @@ impl RedisQueues {
         self.service.waiting.count()
     }
 
-    /// Current problems, as text.
-    pub fn problems(&self) -> Vec<String> {
+    /// Current problems.
+    pub fn problems(&self) -> Vec<Problem> {
         self.link
             .problem()
-            .map(|fault| fault.message)
+            .as_ref()
+            .map(Problem::of_fault)
             .into_iter()
             .chain(self.members.name_conflict())
             .collect()

@@ -204,7 +204,7 @@ mod tests {
     fn findings(files: &[&str]) -> Vec<(String, String)> {
         let checks = check(files).checks.into_iter();
         let checks = checks.filter(|check| check.id == "DS-CONF-005" && check.is_finding());
-        checks.map(|check| (check.summary, check.fix.unwrap())).collect()
+        checks.map(|check| (check.summary, check.fix.unwrap().action)).collect()
     }
 
     fn status(report: &Report, id: &str) -> Status {

@@ -1,9 +1,10 @@
 //! The state of containers, and the container behind the address of a node.
 
+use crate::released_texts::doctor::exit_in_log;
 use std::collections::BTreeMap;
 
 use super::super::network::is_loopback;
-use super::super::{Check, cause_and_advice, list};
+use super::super::{Check, Explanation, list};
 use super::compose::{Compose, NETWORK};
 use super::oddities;
 
@@ -59,29 +60,11 @@ impl ContainerObservation {
             || is_loopback(address) && self.published.iter().any(|one| one == port)
     }
 
-    /// Why its node has ended, if that is the last thing in its log.
-    pub(in super::super) fn last_words(&self) -> Option<String> {
-        let is_part =
-            |line: &&str| ["dsd: ", " ", "warning: "].iter().any(|it| line.starts_with(it));
-        let lines = self.log.lines().rev().take_while(is_part);
-        let mut lines: Vec<&str> = lines.filter(|line| !line.contains("no --env-file")).collect();
-        // Earlier starts have left the same lines.
-        lines.truncate(lines.iter().position(|line| line.starts_with("dsd: "))? + 1);
-        let reason = lines.pop()?.strip_prefix("dsd: ")?;
-        let after = |mark: &str| lines.iter().rev().find_map(|line| line.trim().strip_prefix(mark));
-        Some(match after("1. ").zip(after("fix: ")) {
-            Some((problem, fix)) => {
-                format!("its configuration is not valid: {problem}; fix: {fix}")
-            }
-            None => reason.to_owned(),
-        })
-    }
-
-    /// The same for any program: its last line, if it has failed.
-    fn last_line(&self) -> Option<String> {
+    /// Why its node has ended; for any other program that has failed, its last line.
+    fn exit_reason(&self) -> Option<Explanation> {
         let has_failed = ![0, KILLED].contains(&self.exit_code);
         let last = self.log.lines().rfind(|line| has_failed && !line.trim().is_empty());
-        self.last_words().or_else(|| last.map(str::to_owned))
+        exit_in_log(&self.log).or_else(|| last.map(Explanation::new))
     }
 
     /// True if it is an `init` that has failed, so that Compose has not started the others.
@@ -113,11 +96,10 @@ impl ContainerObservation {
         }
         let Self { name, exit_code, restarts, .. } = self;
         let anew = format!("docker compose up -d {}", self.service);
-        let stopped = |what: String| match self.last_line() {
-            Some(line) => {
-                let (cause, advice) = cause_and_advice(&line);
-                let advice = advice.unwrap_or("correct what it says");
-                (format!("{what}: {cause}"), format!("{advice}; then {anew}"))
+        let stopped = |what: String| match self.exit_reason() {
+            Some(Explanation { summary, fix, .. }) => {
+                let advice = fix.as_ref().map_or("correct what it says", |fix| &fix.action);
+                (format!("{what}: {summary}"), format!("{advice}; then {anew}"))
             }
             None if self.state == "exited" || self.state == "created" => {
                 (what, format!("start the service {}: docker start {name}", self.service))

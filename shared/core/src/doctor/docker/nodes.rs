@@ -60,11 +60,11 @@ fn read(service: &Service) -> Result<Option<NodeConfig>, Box<Check>> {
         Err(refused) => refused,
     };
     // Another check reports replicas without NODE_ID.
-    let is_open = |text: &str| {
-        unknown.iter().any(|(key, _)| text.contains(key.as_str()))
-            || service.replicas > 1 && text.starts_with("NODE_ID names")
+    let is_open = |problem: &config::Problem| {
+        unknown.iter().any(|(key, _)| problem.message.contains(key.as_str()))
+            || service.replicas > 1 && problem.missing == Some(Key::NodeId)
     };
-    let mut problems = refused.problems.into_iter().filter(|problem| !is_open(&problem.message));
+    let mut problems = refused.problems.into_iter().filter(|problem| !is_open(problem));
     let Some(first) = problems.next() else { return Ok(None) };
     let name = &service.name;
     let text = format!("{name} would not start: {}", first.message);
@@ -223,7 +223,7 @@ mod tests {
         };
         let services = services.iter().map(service).collect();
         let found = checks(&Compose { services, ..Compose::default() }).into_iter();
-        found.map(|check| (check.summary, check.fix.unwrap())).collect()
+        found.map(|check| (check.summary, check.fix.unwrap().action)).collect()
     }
 
     fn lacks(one: &str, other: &str) -> (String, String) {

@@ -1,6 +1,6 @@
 //! How the container of a node differs from those of the other nodes, in what no node can see of itself.
 
-use super::super::{Check, cause_and_advice};
+use super::super::Check;
 use super::ContainerObservation;
 use crate::config::AUTO;
 
@@ -38,7 +38,8 @@ impl Oddity {
             Effect::Silence => ["DS-NET-002", "DS-NET-009", "DS-NET-012"].contains(&check.id),
             Effect::Files { at, is_shared } => {
                 let is_of_access = check.id.starts_with("DS-SEC") || check.id == "DS-REDIS-003";
-                let said = cause_and_advice(&check.summary).0;
+                // Paths and the names of keys, which no wording changes.
+                let said = &check.summary;
                 said.contains(at) || *is_shared && (is_of_access || said.contains("_FILE"))
             }
         }

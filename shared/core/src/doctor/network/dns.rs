@@ -1,22 +1,18 @@
 //! Lookups of host names: slow or failing name servers.
 
-use std::fmt;
+use crate::released_texts::doctor as released;
+use serde::{Deserialize, Serialize};
 
 use super::super::Check;
-use super::super::dial::{Dial, DialClass};
+use super::super::dial::DialClass;
 use super::super::observations::{NodeObservation, Observations};
 
 /// A lookup that takes this long is slow: a healthy name server needs a few milliseconds.
 const SLOW_MS: u64 = 300;
 
-const TOOK: &str = "the look-up of the name took ";
-const RUNNING: &str = "the look-up of the name has no answer after ";
-const FAILED: &str = "the look-up of the name failed after ";
-
 /// The result of a DNS lookup, with its duration in milliseconds.
-///
-/// It is encoded in the detail text of a dial report, whose wire format cannot get another field.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Append only: it is sent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LookUp {
     /// It has found addresses.
     Took(u64),
@@ -24,21 +20,6 @@ pub enum LookUp {
     Running(u64),
     /// It has failed, for this reason.
     Failed(u64, String),
-}
-
-impl fmt::Display for LookUp {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Took(ms) => write!(f, "{TOOK}{ms} ms"),
-            Self::Running(ms) => write!(f, "{RUNNING}{ms} ms"),
-            Self::Failed(ms, why) => write!(f, "{FAILED}{ms} ms ({why})"),
-        }
-    }
-}
-
-/// The milliseconds after these words in the details.
-fn ms_after(words: &str, dial: &Dial) -> Option<u64> {
-    dial.detail.split_once(words)?.1.split_once(" ms")?.0.parse().ok()
 }
 
 fn fix(node: &NodeObservation, address: &str) -> String {
@@ -61,18 +42,20 @@ pub(super) fn checks(observed: &Observations, found: &[Check]) -> Vec<Check> {
     let mut checks = Vec::new();
     let mut slowest = None;
     for node in &observed.nodes {
-        for (address, dial) in node.dials.iter().filter(|(_, dial)| dial.class == DialClass::Ok) {
-            let ms = ms_after(TOOK, dial).or_else(|| ms_after(RUNNING, dial));
-            slowest = slowest.max(ms);
-            let how = if ms_after(FAILED, dial).is_some() {
-                "fails"
-            } else if ms >= Some(SLOW_MS) {
-                "is slow"
-            } else {
-                continue;
+        let answers =
+            |address| node.dials.get(address).is_some_and(|dial| dial.class == DialClass::Ok);
+        for (address, look_up) in node.look_ups.iter().filter(|(address, _)| answers(*address)) {
+            let how = match look_up {
+                LookUp::Failed(..) => "fails",
+                LookUp::Took(ms) | LookUp::Running(ms) if *ms >= SLOW_MS => "is slow",
+                LookUp::Took(ms) | LookUp::Running(ms) => {
+                    slowest = slowest.max(Some(*ms));
+                    continue;
+                }
             };
             let text = format!("DNS {how} at {}, which uses the last known addresses", node.node);
-            let said = format!("{} connected to {address}: {}", node.node, dial.detail);
+            let said =
+                format!("{} connected to {address}: {}", node.node, released::look_up(look_up));
             let check = Check::warn("DS-NET-013", text).at(&node.node);
             checks.push(check.because(said).fix(fix(node, address)));
         }

@@ -1,6 +1,7 @@
 //! Broken connections between nodes: firewalls, routes, cables.
 
 use super::super::Check;
+use super::super::Fix;
 use super::super::dial::{Dial, DialClass};
 use super::super::observations::{NodeObservation, Observations};
 use super::is_loopback;
@@ -81,6 +82,6 @@ pub(super) fn misadvertised(observed: &Observations, node: &NodeObservation) -> 
         let text = format!("{name} advertises {told}, where the other nodes do not find it");
         let check = Check::fail("DS-NET-018", text).at(name);
         let check = check.because(format!("{} reaches it at {listed}", by.node));
-        check.fix(format!("NODE_ADVERTISE={listed} for {name}"))
+        check.fix(Fix::restart(format!("NODE_ADVERTISE={listed} for {name}")))
     })
 }

@@ -1,5 +1,6 @@
 //! Compares PEER_ADDRESSES with the running nodes.
 
+use super::super::Fix;
 use super::super::config::agreement::{Difference, Members, differences};
 use super::super::dial::{Dial, DialClass};
 use super::super::observations::{NodeObservation, Observations};
@@ -53,15 +54,15 @@ pub(super) fn elsewhere(
         if port(&moved.listen) == port(peer) {
             let text = format!("{} listens at {}, not at {peer}", moved.node, moved.listen);
             let fix = format!("set NODE_HOST of {} so that it listens at {peer}", moved.node);
-            return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(fix));
+            return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(Fix::restart(fix)));
         }
-        return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(fix));
+        return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(Fix::restart(fix)));
     }
     let (_, meant) = mistaken(observed, node).into_iter().find(|(address, _)| address == peer)?;
     let text =
         format!("{} looks for {} at {peer} instead of {}", node.node, meant.node, meant.address);
     let fix = replace(peer, &meant.address, &node.node);
-    Some(Check::fail("DS-NET-003", text).at(&node.node).fix(fix))
+    Some(Check::fail("DS-NET-003", text).at(&node.node).fix(Fix::restart(fix)))
 }
 
 /// The log has the new address of a node already, so the lists with the old one are what is outdated.
@@ -210,7 +211,7 @@ fn differs(
     Some(
         check
             .because(format!("PEER_ADDRESSES of {}: {}", node.node, list(&node.peers())))
-            .fix(difference.fix(&format!("of {}", node.node), address)),
+            .fix(Fix::restart(difference.fix(&format!("of {}", node.node), address))),
     )
 }
 
@@ -259,7 +260,7 @@ mod tests {
             node.raft.iter_mut().filter(|_| !led).for_each(|raft| raft.voters.clear());
         }
         let found = agreement(&observed).into_iter();
-        found.map(|check| (check.status, check.summary, check.fix.unwrap())).collect()
+        found.map(|check| (check.status, check.summary, check.fix.unwrap().action)).collect()
     }
 
     fn lacks(status: Status, one: u8, other: u8) -> (Status, String, String) {

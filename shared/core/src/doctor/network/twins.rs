@@ -1,6 +1,7 @@
 //! Names that two nodes use as their NODE_ID.
 
 use super::super::Check;
+use super::super::Fix;
 use super::super::dial::{AddressSource, DialResult};
 use super::super::observations::Observations;
 
@@ -35,7 +36,9 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 
 /// The node at that address has the name of another one.
 pub(super) fn finding(name: &str, address: &str) -> Check {
-    Check::fail("DS-NET-006", format!("two nodes have the NODE_ID {name}")).at(name).fix(format!(
-        "give the node at {address} its own NODE_ID, and its own DATA_DIR if that is set; then start it"
-    ))
+    Check::fail("DS-NET-006", format!("two nodes have the NODE_ID {name}")).at(name).fix(
+        Fix::start(format!(
+            "give the node at {address} its own NODE_ID, and its own DATA_DIR if that is set"
+        )),
+    )
 }

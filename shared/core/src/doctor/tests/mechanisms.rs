@@ -2,7 +2,8 @@
 
 use super::redis::with;
 use super::*;
-use crate::{Code, Fault};
+use crate::Code;
+use crate::error::Fault;
 
 #[track_caller]
 fn root(observed: &Observations, id: &str, node: &str) -> RootCause {
@@ -23,7 +24,7 @@ fn probes(role: Role, results: &[(&str, Option<&Fault>)]) -> Vec<ClientProbe> {
 fn a_problem_of_a_serving_node_is_a_finding_in_its_own_words() {
     let mut observed = healthy();
     observed.nodes[1].problems =
-        vec![NodeProblem::failure("DS-NEW-001", "a fan stands; check it", "")];
+        vec![Problem::failure("DS-NEW-001", Explanation::new("a fan stands").advise("check it"))];
     let root = root(&observed, NOT_SERVING, "lock-2");
     assert_eq!((&*root.summary, &*root.fix), ("lock-2: a fan stands", "lock-2: check it"));
 }
@@ -36,7 +37,8 @@ fn a_failed_probe_has_the_error_of_a_client() {
         probes(Role::Queue, &[("lock-1", Some(&unknown)), ("queue-2", Some(&unknown))]);
     let found = root(&observed, "DS-WRITE-007", "queue-2");
     assert!(found.summary.ends_with("at queue-2: out of luck") && found.fix == "toss again");
-    let redis = Fault::unavailable("Redis at redis:6379 denies this node access: NOPERM evalsha");
+    let redis = Fault::unavailable("Redis at redis:6379 denies this node access: NOPERM evalsha")
+        .because(KnownError::Forbidden.at("redis:6379"));
     observed.probes = probes(Role::Queue, &[("queue-1", Some(&redis))]);
     let found = root(&observed, "DS-REDIS-006", "queue-1");
     assert!(found.summary.ends_with("NOPERM evalsha") && found.effects.len() == 1, "{found:?}");
@@ -87,7 +89,9 @@ fn the_odd_setting_is_named_with_both_values_and_its_place() {
         observed.nodes.truncate(count);
         let found = settings::checks(&observed).remove(0);
         assert_eq!(found.summary, "lock-1 has LOCK_DELAY_MS=0, but lock-2 has 1000");
-        assert!(found.fix.unwrap().starts_with("remove LOCK_DELAY_MS of lock-1 (lock-1.env:7)"));
+        assert!(
+            found.fix.unwrap().action.starts_with("remove LOCK_DELAY_MS of lock-1 (lock-1.env:7)")
+        );
     }
 }
 
@@ -104,19 +108,21 @@ fn a_node_with_the_wrong_role_is_blamed_and_not_its_peers() {
 fn last_words_are_matched_also_with_a_wrong_name_or_port() {
     let mut observed = healthy();
     without(&mut observed, 3, DialClass::Refused);
-    let in_use = "DATA_DIR d is in use by another process: stop that one, or set another DATA_DIR";
-    observed.departures = vec![departure("lock-1", "h:8003", in_use)];
+    let in_use = Explanation::new("taken").of(Condition::DataDirInUse);
+    observed.exits = vec![exit("lock-1", "h:8003", in_use)];
     assert!(root(&observed, "DS-NET-006", "lock-1").fix.contains("node at h:8003 its own NODE_ID"));
-    observed.departures = vec![departure("lock-3", "h:8001", "cannot listen on h:8001: in use")];
+    observed.exits = vec![exit(
+        "lock-3",
+        "h:8001",
+        Explanation::new("taken").of(Condition::CannotListen { is_in_use: true }),
+    )];
     assert!(root(&observed, "DS-NET-017", "lock-3").fix.contains("NODE_PORT=8003"));
     // Whoever else has ended says nothing of this node.
-    let other = |address| Departure {
-        role: Role::Cache,
-        ..departure("other", address, "its disk is full")
-    };
-    observed.departures = vec![other("h:1"), other("h:8003")];
+    let other =
+        |address| ExitReport { role: Role::Cache, ..exit("other", address, "its disk is full") };
+    observed.exits = vec![other("h:1"), other("h:8003")];
     root(&observed, "DS-NET-002", "lock-3");
-    observed.departures = vec![departure(Departure::UNNAMED, "h:1", "NODE_ID is missing")];
+    observed.exits = vec![exit(UNNAMED, "h:1", "NODE_ID is missing")];
     root(&observed, "DS-NET-017", "lock-3");
     observed.nodes[0].heard_ms_ago.insert(address(3), 500);
     observed.nodes[1].heard_ms_ago.insert(address(3), 500);
@@ -233,8 +239,7 @@ fn how_its_container_differs_explains_a_node() {
         change(&mut observed.containers[2]);
         without(&mut observed, 3, class);
         if class == DialClass::Dns {
-            observed.departures =
-                vec![departure("lock-3", "h:8003", "DATA_DIR /data is not its own")];
+            observed.exits = vec![exit("lock-3", "h:8003", "DATA_DIR /data is not its own")];
         }
         let root = report(&observed).root_cause.unwrap();
         assert!(root.fix.starts_with(fix) && root.fix.ends_with("up -d node_3"), "{root:?}");
@@ -258,7 +263,7 @@ fn a_fix_says_how_a_changed_setting_takes_effect() {
 fn that_redis_does_not_answer_gives_way_to_its_reason() {
     let mut observed = with(|redis| redis.eviction = Some("allkeys-lru".to_owned()));
     observed.nodes[3].problems =
-        vec![NodeProblem::of_message("Redis at redis:6379 did not answer")];
+        vec![Problem::of_redis(&KnownError::Silent.at("redis:6379"), "silence")];
     observed.containers = vec![container("redis", "running")];
     let fix = root(&observed, "DS-REDIS-011", "queue-1").fix;
     assert!(fix.starts_with("set --maxmemory-policy noeviction in the command of redis"), "{fix}");
@@ -271,4 +276,45 @@ fn an_advertised_address_that_leads_nowhere() {
     assert!(report(&observed).is_healthy(), "on one machine, both names lead to it");
     observed.nodes[2].container = Some(true);
     assert!(root(&observed, "DS-NET-018", "lock-3").fix.starts_with("NODE_ADVERTISE=h:8003"));
+}
+
+#[test]
+fn a_probe_blames_redis_only_by_its_cause() {
+    let mut observed = healthy();
+    without(&mut observed, 2, DialClass::Refused);
+    without(&mut observed, 3, DialClass::Refused);
+    leaderless(&mut observed);
+    let fault = Fault::unavailable("sentinel-1 at Redis:1 has no leader: maxmemory-2 is down");
+    observed.probes = probes(Role::Lock, &[("lock-1", Some(&fault))]);
+    root(&observed, "DS-NET-002", "lock-2");
+}
+
+#[test]
+fn an_exit_gets_its_fix_by_its_condition_and_its_kind() {
+    let fix = |mut observed: Observations, reason: Explanation| {
+        without(&mut observed, 3, DialClass::Refused);
+        observed.exits = vec![exit("lock-3", "h:8003", reason)];
+        root(&observed, "DS-NET-017", "lock-3").fix
+    };
+    // These words meant something in the texts of released nodes.
+    let words = format!("{}; cannot listen on; belongs to node \"lock-1\"", released::CONTRADICTED);
+    let plain = Explanation::new(words).advise(Fix::start("start over"));
+    assert_eq!(fix(healthy(), plain.clone()), "lock-3: start over; then start it");
+    let anew = "in the compose file: lock-3: start over; then docker compose up -d node_3";
+    assert_eq!(fix(in_containers(), plain), anew);
+    let of = |condition| fix(healthy(), Explanation::new("?").of(condition));
+    assert!(of(Condition::LogContradicted).starts_with("save what lock-3 has"));
+    let owned_by = |node: &str| of(Condition::DataDirOfNode { node: node.to_owned() });
+    assert!(owned_by("lock-1").starts_with("give lock-3 a DATA_DIR of its own"));
+    assert_eq!(owned_by("gone"), "correct that, then start lock-3");
+}
+
+#[test]
+fn a_problem_keeps_its_finding_on_the_way_through_a_released_node() {
+    let silent = Problem::of_redis(&KnownError::Silent.at("r:1"), "Redis at r:1 did not answer");
+    let evicts = Problem::of_redis(&KnownError::Evicts.at("r:1"), "it evicts");
+    let near = Problem::warning("DS-NET-019", "it is full").fix(Fix::restart("raise MAX_CLIENTS"));
+    let problems = vec![silent, evicts, near, Problem::name_taken("a", "h:1")];
+    let report = NodeReport { problems, ..NodeReport::default() };
+    assert_eq!(released::report(report.clone().into()), report);
 }

@@ -3,6 +3,8 @@
 
 use super::*;
 use crate::node::{ClusterId, Role};
+use crate::redis::errors::KnownError;
+use crate::released_texts::doctor as released;
 
 mod cause;
 mod config;
@@ -72,6 +74,7 @@ fn node(number: usize) -> NodeObservation {
         uptime_ms: 60_000,
         heard_ms_ago: std::collections::BTreeMap::new(),
         sources: std::collections::BTreeMap::new(),
+        look_ups: std::collections::BTreeMap::new(),
         container: Some(false),
         settings: settings.map(|(key, value)| (key.to_owned(), value)).into(),
         dials: others.iter().map(|n| (address(*n), ok(&name(*n)))).collect(),
@@ -124,9 +127,9 @@ fn without(observed: &mut Observations, number: usize, class: DialClass) {
     }
 }
 
-fn departure(node: &str, address: &str, why: &str) -> Departure {
-    let (node, address, why) = (node.to_owned(), address.to_owned(), why.to_owned());
-    Departure { node, role: Role::Lock, address, why, ms_ago: 4_000 }
+fn exit(node: &str, address: &str, reason: impl Into<Explanation>) -> ExitReport {
+    let (node, address, reason) = (node.to_owned(), address.to_owned(), reason.into());
+    ExitReport { node, role: Role::Lock, address, ms_ago: 4_000, reason }
 }
 
 /// Sets a key of a node, as a line of its file does.
@@ -302,7 +305,7 @@ fn a_clock_that_is_off() {
 fn a_node_that_says_that_it_does_not_serve() {
     let mut observed = healthy();
     observed.nodes[1].state = "no-leader".to_owned();
-    observed.nodes[1].problems = vec![NodeProblem::waiting("something new")];
+    observed.nodes[1].problems = vec![Problem::waiting("something new")];
     root_is(&observed, Verdict::Failed, "DS-NET-014", Some("lock-2"));
     without(&mut observed, 3, DialClass::Refused);
     let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
@@ -313,5 +316,8 @@ fn a_node_that_says_that_it_does_not_serve() {
 #[track_caller]
 fn fix(report: &Report, id: &str) -> String {
     let found = report.checks.iter().find(|check| check.id == id && check.is_finding());
-    found.and_then(|check| check.fix.clone()).unwrap_or_else(|| panic!("{report:#?}"))
+    found
+        .and_then(|check| check.fix.as_ref())
+        .map(Fix::to_string)
+        .unwrap_or_else(|| panic!("{report:#?}"))
 }

@@ -326,7 +326,7 @@ fn lists_that_do_not_agree() {
 fn dns_is_blamed_only_for_the_names_of_running_nodes() {
     let with = |look_up: LookUp| {
         let mut observed = healthy();
-        observed.nodes[0].dials.get_mut("h:8002").unwrap().detail = format!("lock node; {look_up}");
+        observed.nodes[0].look_ups.insert("h:8002".to_owned(), look_up);
         observed
     };
     assert_eq!(findings(&report(&with(LookUp::Took(299)))), []);
@@ -458,11 +458,11 @@ fn containers_that_all_ended_explain_why_nobody_answers() {
     let report = root_is(&observed, Verdict::Failed, "DS-NET-001", None);
     let found = &report.checks[0];
     assert_eq!(found.evidence.last().unwrap(), "container at_8001 exited with code 0");
-    assert!(found.fix.as_ref().unwrap().ends_with("docker start at_8001"), "{found:?}");
+    assert!(found.fix.as_ref().unwrap().action.ends_with("docker start at_8001"), "{found:?}");
     observed
         .containers
         .push(ContainerObservation { name: "other".to_owned(), ..container("8001") });
     let report = root_is(&observed, Verdict::Failed, "DS-NET-001", None);
     let wanted = "docker start $(docker ps -aq --filter label=com.docker.compose.project=docker)";
-    assert_eq!(report.checks[0].fix.as_deref(), Some(wanted));
+    assert_eq!(report.checks[0].fix, Some(wanted.into()));
 }

@@ -41,7 +41,7 @@ fn two_nodes_of_one_name_form_no_cluster() {
     }
     let report = root_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
     let found = report.checks.iter().find(|check| check.id == "DS-RAFT-004").unwrap();
-    assert_eq!(found.fix, Some(fix(&report, "DS-NET-006")));
+    assert_eq!(found.fix.as_ref().map(Fix::to_string), Some(fix(&report, "DS-NET-006")));
 }
 
 #[test]
@@ -212,9 +212,9 @@ fn a_node_that_hands_writes_on_late_or_never() {
 #[test]
 fn a_disk_that_hangs_and_one_that_gives_back_other_bytes() {
     let mut observed = healthy();
-    observed.nodes[0].problems = vec![NodeProblem::warning("DS-RAFT-012", "corrupted", "replace")];
+    observed.nodes[0].problems = vec![Problem::warning("DS-RAFT-012", "corrupted").fix("replace")];
     root_is(&observed, Verdict::Degraded, "DS-RAFT-012", Some("lock-1"));
-    observed.nodes[0].problems = vec![NodeProblem::failure("DS-RAFT-011", "it hangs", "stop it")];
+    observed.nodes[0].problems = vec![Problem::failure("DS-RAFT-011", "it hangs").fix("stop it")];
     without(&mut observed, 2, DialClass::Refused);
     root_is(&observed, Verdict::Failed, "DS-RAFT-011", Some("lock-1"));
 }
@@ -254,7 +254,7 @@ fn the_last_words_of_a_node_are_told() {
     let words = "the Raft log has stopped: cannot write \
                  /data/log/log-1.seg: No space left on device (os error 28) (free space on that disk, then \
                  start the node again)";
-    observed.departures = vec![departure(&name(2), &address(2), words)];
+    observed.exits = vec![exit(&name(2), &address(2), released::exit_reason(words))];
     let report = root_is(&observed, Verdict::Failed, "DS-NET-017", Some("lock-2"));
     assert_eq!(fix(&report, "DS-RAFT-002"), fix(&report, "DS-NET-017"));
     let root = report.root_cause.unwrap();
@@ -266,9 +266,10 @@ fn the_last_words_of_a_node_are_told() {
 fn differing(pairs: &[(usize, usize)]) -> Observations {
     let mut observed = healthy();
     for (one, other) in pairs {
-        for raft in &mut observed.nodes[one - 1].raft {
-            raft.problems.push(crate::raft::replicas::difference(&name(*other), 90));
-        }
+        let what = Explanation::new("differs").of(Condition::StateDiffers { member: name(*other) });
+        observed.nodes[one - 1]
+            .problems
+            .push(Problem::failure("DS-RAFT-015", what).about(About::Group));
     }
     observed
 }

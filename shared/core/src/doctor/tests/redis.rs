@@ -137,7 +137,7 @@ fn two_clusters_on_one_redis() {
 
 #[test]
 fn a_redis_that_leaves_flushing_to_the_system() {
-    let observed = with(|redis| redis.detail.push_str(UNSYNCED));
+    let observed = with(|redis| redis.detail.push_str(released::UNSYNCED));
     let root =
         root_is(&observed, Verdict::Degraded, "DS-REDIS-010", Some("queue-1")).root_cause.unwrap();
     assert!(root.fix.contains("appendfsync everysec"), "{root:?}");
@@ -251,7 +251,7 @@ fn a_redis_that_does_not_tell() {
 fn what_nodes_report_of_their_sentinels() {
     let mut observed = with(|_| {});
     observed.nodes[4].problems =
-        vec![NodeProblem::of_message("cannot follow the Sentinel at s:26379: NOPERM")];
+        vec![released::problem("cannot follow the Sentinel at s:26379: NOPERM", true)];
     let root = root_is(&observed, Verdict::Degraded, "DS-REDIS-017", Some("queue-2")).root_cause;
     assert!(root.unwrap().summary.contains("Sentinel at s:26379"));
 
