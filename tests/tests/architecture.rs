@@ -13,6 +13,7 @@ use serde_json::Value;
 mod layers;
 mod pages;
 mod public_api;
+mod texts;
 
 /// Longest file, in lines.
 const FILE_LINES_MAX: usize = 500;
