@@ -74,7 +74,7 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
     from: SocketAddr,
     connection: u64,
 ) {
-    let RpcConnection { stream, hail, peer_format, admission, leftover, slot_permit } = welcome;
+    let RpcConnection { stream, hail, format, admission, leftover, slot_permit } = welcome;
     let ClientHello { plane, id, version, .. } = hail;
     let caller = Arc::new(Caller { id, version, plane, address: from, connection, admission });
     tracing::debug!(%from, id = %caller.id, %plane, connection, "connected");
@@ -90,7 +90,7 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
         Plane::Peer | Plane::Bulk => &shared.counters.peers,
     });
     let inbound_budget = (plane == Plane::Client).then(|| shared.intake.of(caller.admission.right));
-    let link = Link { stream, leftover, peer_format, stall_timeouts, inbound_budget };
+    let link = Link { stream, leftover, peer_format: format, stall_timeouts, inbound_budget };
     let ended = tokio::select! {
         ended = talk(shared, link, &caller) => ended,
         () = token_invalidated(shared, &caller) => Ok(()),
@@ -133,7 +133,8 @@ enum Accepted {
 struct RpcConnection {
     stream: Stream,
     hail: ClientHello,
-    peer_format: Format,
+    /// The format that the peer has announced.
+    format: Format,
     admission: Admission,
     leftover: BytesMut,
     slot_permit: OwnedSemaphorePermit,
@@ -148,21 +149,15 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         () = shared.stop.cancelled() => return None,
     };
     let refused = match handshake {
-        Ok((Some(mut stream), HandshakeResult::Hail(hail, peer_format, leftover))) => {
+        Ok((Some(mut stream), HandshakeResult::Hail(hail, format, leftover))) => {
             let admitted = admit(shared, &stream, &hail);
             let seated = admitted.and_then(|a| Ok((a, reserve_slot(shared, hail.plane)?)));
             match seated {
                 Ok((admission, slot_permit)) => {
                     greeting::welcome(&mut stream, &shared.identity).await.ok()?;
-                    let welcome = RpcConnection {
-                        stream,
-                        hail,
-                        peer_format,
-                        admission,
-                        leftover,
-                        slot_permit,
-                    };
-                    return Some(Accepted::Greeted(Box::new(welcome)));
+                    let rpc =
+                        RpcConnection { stream, hail, format, admission, leftover, slot_permit };
+                    return Some(Accepted::Greeted(Box::new(rpc)));
                 }
                 Err(refusal) => {
                     greeting::refuse_busy(&mut stream, refusal.encode().as_bytes()).await;

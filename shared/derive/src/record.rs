@@ -118,7 +118,9 @@ fn optional_fields(fields: &[Field<'_>], kind: Kind) -> TokenStream {
     quote! {
         #[inline]
         fn optional_fields(&self) -> ::dsync_core::record::Result<::dsync_core::record::TaggedFields> {
-            Ok(::dsync_core::record::TaggedFields::default() #(.with(#tags, &self.#names)?)*)
+            let tagged = ::dsync_core::record::TaggedFields::default();
+            #(let tagged = tagged.with(#tags, &self.#names)?;)*
+            Ok(tagged)
         }
 
         #[inline]

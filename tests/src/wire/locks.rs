@@ -90,6 +90,10 @@ impl State {
     }
 
     /// Decides a command if that is possible now.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "it has only the commands that its tests send"
+    )]
     fn decide(&mut self, key: RequestKey, command: &Command) -> Option<Outcome> {
         let session = session_of(key);
         Some(match command {
@@ -151,17 +155,7 @@ impl State {
                 Outcome::Cancelled
             }
             Command::Acknowledge { .. } => Outcome::Acknowledged,
-            Command::Renew { .. }
-            | Command::ForceRelease { .. }
-            | Command::RaiseToken { .. }
-            | Command::Take { .. }
-            | Command::TakeAndKeep { .. }
-            | Command::AcquireWith { .. }
-            | Command::TakeInSession { .. }
-            | Command::Lock(_)
-            | Command::ReleaseLevel { .. }
-            | Command::RenewLevel { .. }
-            | Command::CloseLater { .. } => Outcome::Invalid("not in this test".into()),
+            _ => Outcome::Invalid("not in this test".into()),
         })
     }
 

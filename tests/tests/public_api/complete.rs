@@ -169,8 +169,7 @@ fn body(code: &str) -> &str {
 /// Public fields, variants with their fields, functions of a trait.
 fn parts(body: &str, is_enum: bool, is_trait: bool) -> Vec<&str> {
     let lines = || body.lines().map(str::trim);
-    let shown =
-        lines().zip(lines().skip(1)).filter(|(before, _)| *before != "#[doc(hidden)]");
+    let shown = lines().zip(lines().skip(1)).filter(|(before, _)| *before != "#[doc(hidden)]");
     let lines = shown.map(|(_, line)| line).filter(|line| !line.starts_with('#'));
     lines
         .filter_map(|line| match line.strip_prefix("pub ") {

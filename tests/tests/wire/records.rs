@@ -1,5 +1,5 @@
 //! Commands that are records mean the same as those which they supersede, in both directions.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::format::Format;
 use dsync_core::lock::{self, Acquire, LockMachine, LockSpec, Mode, NewSession, Requester};

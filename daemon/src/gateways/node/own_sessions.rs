@@ -92,7 +92,11 @@ async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outc
         // These open a session, need the key of one, or change one lock alone.
         Command::OpenSession { .. }
         | Command::Lock(_)
-        | dsync_core::superseded_lock_command!()
+        | Command::Acquire { .. }
+        | Command::AcquireWith { .. }
+        | Command::Take { .. }
+        | Command::TakeAndKeep { .. }
+        | Command::TakeInSession { .. }
         | Command::CloseSession
         | Command::CloseLater { .. }
         | Command::Acknowledge { .. }

@@ -195,7 +195,7 @@ impl Members {
                 let actions = standing.on_store_read(sent, now, &seen);
                 let other = standing
                     .duplicate_node(now)
-                    .map(|address| Problem::name_taken(shared.me.node.as_str(), &address));
+                    .map(|address| Problem::name_taken(shared.me.node.as_str(), address));
                 self.note(other);
                 actions
             }

@@ -268,7 +268,7 @@ fn from_redis_on(mut what: Explanation) -> Explanation {
 pub fn probe_fault(fault: crate::Fault) -> Fault {
     let advice = || cause_and_advice(&fault.message).1.map(str::to_owned);
     let (cause, hint) = (super::cause_of(&fault).map(Box::new), fault.hint.clone().or_else(advice));
-    Fault { cause, hint, ..fault.into() }
+    Fault { hint, cause, ..fault.into() }
 }
 
 /// A problem as a node of format 3 reports it.

@@ -72,7 +72,7 @@ impl Operation for Invalidate {
                 Some(&Cause::PartlyInvalidated { deleted })
                     if deleted > before && !backend.is_paged() =>
                 {
-                    before = deleted
+                    before = deleted;
                 }
                 Some(_) | None => return Err(error),
             }

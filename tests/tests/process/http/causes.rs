@@ -1,4 +1,5 @@
 //! The `cause` of an error, from the node that has it to the caller.
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_core::node::Role;
 use dsync_tests::process::local::wait_until;

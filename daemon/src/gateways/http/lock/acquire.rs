@@ -115,17 +115,15 @@ async fn acquire(
             wait.keep(id, lease_of(&view, asked));
         }
     }
-    match drive(waiter, wait).await? {
-        End::Decided(outcome) => Err(locks.not_granted(&outcome, request).await),
-        End::Parked { .. } if pending.key != only_request(id) => Err(refusal::has_no_ticket(&what)),
-        end => reply(
-            context,
-            waiter,
-            &Session { id, owner: request.owner.clone(), single },
-            end,
-            &what,
-        ),
+    let end = drive(waiter, wait).await?;
+    if let End::Decided(outcome) = &end {
+        return Err(locks.not_granted(outcome, request).await);
     }
+    if matches!(end, End::Parked { .. }) && pending.key != only_request(id) {
+        return Err(refusal::has_no_ticket(&what));
+    }
+    let session = Session { id, owner: request.owner.clone(), single };
+    reply(context, waiter, &session, end, &what)
 }
 
 /// The reply at the end of a wait: what is held, a ticket, or an error.

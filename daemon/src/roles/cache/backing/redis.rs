@@ -320,7 +320,7 @@ impl RedisBacking {
             (_, Err(fault))
                 if fault.redis().is_some_and(|it| it.kind == KnownError::RolledBack) =>
             {
-                known.version = 0
+                known.version = 0;
             }
             (StoreRequest::Live(_), Err(fault)) => known.refused = Some(fault.clone()),
             // This node has activated the view itself.

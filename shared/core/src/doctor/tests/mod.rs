@@ -316,8 +316,6 @@ fn a_node_that_says_that_it_does_not_serve() {
 #[track_caller]
 fn fix(report: &Report, id: &str) -> String {
     let found = report.checks.iter().find(|check| check.id == id && check.is_finding());
-    found
-        .and_then(|check| check.fix.as_ref())
-        .map(Fix::to_string)
-        .unwrap_or_else(|| panic!("{report:#?}"))
+    let fix = found.and_then(|check| check.fix.as_ref());
+    fix.map_or_else(|| panic!("{report:#?}"), Fix::to_string)
 }

@@ -185,8 +185,8 @@ impl Wait {
         let Some(sent) = self.sent.take() else { return };
         self.failing_since = None;
         match (self.stage.clone(), reply) {
-            (Stage::Ask | Stage::AskAgain, Reply::Outcome(outcome)) => self.decided(outcome),
-            (Stage::Poll, Reply::Lookup(Lookup::Done(outcome))) => self.decided(outcome),
+            (Stage::Ask | Stage::AskAgain, Reply::Outcome(outcome))
+            | (Stage::Poll, Reply::Lookup(Lookup::Done(outcome))) => self.decided(outcome),
             (Stage::Poll, Reply::Lookup(Lookup::Pending { position })) => {
                 self.pending(position, sent, now);
             }

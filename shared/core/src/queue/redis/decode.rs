@@ -211,7 +211,10 @@ fn single(command: &Command, count: u64) -> Read<Outcome> {
         | Command::PurgeDead { .. }
         | Command::GiveBack { .. }
         | Command::ClearFence { .. } => Ok(Outcome::Moved(count)),
-        crate::superseded_queue_command!()
+        Command::Push { .. }
+        | Command::Submit { .. }
+        | Command::Ack { .. }
+        | Command::Complete { .. }
         | Command::Enqueue(_)
         | Command::Pop { .. }
         | Command::Nack { .. }

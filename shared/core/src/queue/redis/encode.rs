@@ -359,7 +359,10 @@ impl Command {
             Self::Extend { receipts, lease_ms } => {
                 Self::Extend { receipts: left(receipts)?, lease_ms: *lease_ms }
             }
-            superseded_queue_command!()
+            Self::Push { .. }
+            | Self::Submit { .. }
+            | Self::Ack { .. }
+            | Self::Complete { .. }
             | Self::Enqueue(_)
             | Self::Pop { .. }
             | Self::Finish(_)

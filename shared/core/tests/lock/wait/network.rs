@@ -163,7 +163,9 @@ fn endings(seeds: std::ops::Range<u64>, is_rough: bool) -> Vec<String> {
             if clients.len() < 5 && world.below(30) == 0 {
                 clients.push(Client::start(&mut world, &format!("seed-{seed}/{}", clients.len())));
             }
-            clients.iter_mut().for_each(|client| client.tick(&mut world));
+            for client in &mut clients {
+                client.tick(&mut world);
+            }
         }
         seen.extend(clients.into_iter().map(|client| client.ending));
     }
