@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync::wait::{Waiter as _, drive};
+use dsync_core::Effect;
 use dsync_core::lock::wait::{End, Wait};
 use dsync_core::lock::{Outcome, RequestKey};
 use dsync_ops::lock;
@@ -53,7 +54,7 @@ async fn wait(ctx: &Ctx, args: &lock::Convert, key: RequestKey) -> Result<Outcom
         &ctx.out,
         format!("waiting for the other holders to release {}", args.name),
     );
-    let end = tokio::select! {
+    let mut end = tokio::select! {
         end = drive(&waiter, &mut wait) => end,
         signal = signals.next_ending() => Err(interrupted(signal)),
     };
@@ -62,6 +63,10 @@ async fn wait(ctx: &Ctx, args: &lock::Convert, key: RequestKey) -> Result<Outcom
         && !withdraw(ctx, withdrawal, CLEANUP_TIMEOUT).await
     {
         ctx.out.note("the cancellation was not confirmed");
+        // The request may still wait, and convert the lock when the cluster is back.
+        if let Err(failure) = &mut end {
+            failure.fault.effect = Effect::Unknown;
+        }
     }
     Ok(if let End::Decided(outcome) = end? { outcome } else { Outcome::SessionExpired })
 }

@@ -16,7 +16,7 @@ use crate::error::{Failure, Result};
 use crate::lock::refusal;
 
 /// Minimum time without an answer after which a wait ends.
-const NO_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const NO_ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for the answer of the last poll.
 const LAST_ANSWER: Duration = Duration::from_millis(200);
 

@@ -3,6 +3,7 @@
 use dsync::wait::{Waiter as _, drive};
 use dsync_core::lock::wait::End;
 use dsync_core::lock::{Outcome, Token};
+use dsync_core::{Code, Effect};
 use dsync_ops::lock::service::execute;
 use dsync_ops::lock::{Convert, LockConversion, Validate};
 use dsync_ops::{Error, Result, Route};
@@ -34,8 +35,9 @@ async fn convert(mut context: Context) -> Result<Reply> {
     let mut outcome = execute(backend, verb.command()).await?;
     if let Outcome::Queued { .. } = outcome {
         let waited = wait_for(backend, &verb).await;
-        outcome =
-            waited.map_err(|why| if backend.has_key { refusal::still_queued(why) } else { why })?;
+        outcome = waited.map_err(|why| {
+            if backend.has_key { refusal::still_queued(why) } else { in_doubt(why) }
+        })?;
     }
     let answer = verb.answer(&outcome, backend.id)?;
     // An answer that is remembered says nothing about the grant.
@@ -44,6 +46,15 @@ async fn convert(mut context: Context) -> Result<Reply> {
         return Err(refusal::expired(validate.name.as_str()));
     }
     Ok(context.reply(&answer))
+}
+
+/// The outage that has ended a wait may stop its withdrawal too.
+fn in_doubt(mut error: Error) -> Error {
+    if error.fault.code != Code::Unavailable {
+        return error;
+    }
+    error.fault.effect = Effect::Unknown;
+    error.hint("the lock may still be converted, and get a new token: look at its holders")
 }
 
 /// Waits for the decision, and keeps the session of the grant alive.
