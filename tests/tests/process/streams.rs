@@ -22,6 +22,9 @@ async fn a_backup_on_stdout_replaces_nothing() {
     cluster.dsctl(&restore).await.expect(0);
     let refused = cluster.dsctl(&["raft", "snapshot", "save", "/dev/stderr"]).await;
     assert!(refused.expect(64).stderr.contains("a device or a stream"), "{refused}");
+    let in_memory = tempfile::TempDir::new_in("/dev/shm").unwrap();
+    let file = in_memory.path().join("locks.snap");
+    cluster.dsctl(&["raft", "snapshot", "save", file.to_str().unwrap()]).await.expect(0);
 }
 
 /// What nobody could read, nobody has.
