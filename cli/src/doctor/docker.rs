@@ -16,8 +16,6 @@ use crate::settings::{node_file, process_vars};
 
 use super::{compose, containers, host};
 
-/// Start of the message if a command does not end in time.
-const LATE: &str = "no answer within";
 /// Timeout of one command.
 const EACH: Duration = Duration::from_secs(3);
 
@@ -31,7 +29,7 @@ pub(super) async fn examine(file: &str) -> DockerObservation {
             Tool::There(text.trim_start_matches("Docker version ").to_owned())
         }
         DockerOutput::Missing => Tool::Missing,
-        DockerOutput::Badly(why) => Tool::Down(why),
+        DockerOutput::Badly(why) | DockerOutput::Late(why) => Tool::Down(why),
     };
     let mut observed = DockerObservation {
         client,
@@ -99,6 +97,8 @@ fn with_env_files(file: &str, mut compose: Compose) -> Compose {
 pub(super) enum DockerOutput {
     Well(String),
     Badly(String),
+    /// It did not end in time.
+    Late(String),
     Missing,
 }
 
@@ -122,7 +122,7 @@ async fn run(program: &str, arguments: &[&str]) -> DockerOutput {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
     match tokio::time::timeout(EACH, command.output()).await {
-        Err(_) => DockerOutput::Badly(format!("{LATE} {} s", EACH.as_secs())),
+        Err(_) => DockerOutput::Late(format!("no answer within {} s", EACH.as_secs())),
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::NotFound => DockerOutput::Missing,
         Ok(Err(error)) => DockerOutput::Badly(error.to_string()),
         Ok(Ok(output)) => {
@@ -174,7 +174,7 @@ async fn ask(observed: &mut DockerObservation, file: &str) {
         DockerOutput::Badly(why) if why.contains("permission denied") => {
             observed.engine = Tool::Denied(why);
         }
-        DockerOutput::Badly(why) => observed.engine = Tool::Down(why),
+        DockerOutput::Badly(why) | DockerOutput::Late(why) => observed.engine = Tool::Down(why),
         DockerOutput::Missing => return,
     }
     if matches!(observed.engine, Tool::There(_)) {
@@ -192,10 +192,8 @@ async fn refused(observed: &DockerObservation, file: &str) -> Option<String> {
         run_docker(&[&["compose"], &question[..]].concat()).await
     };
     match answer {
-        DockerOutput::Badly(why) if !why.starts_with(LATE) => {
-            Some(format!("{}: {why}", observed.compose_command))
-        }
-        DockerOutput::Well(_) | DockerOutput::Badly(_) | DockerOutput::Missing => None,
+        DockerOutput::Badly(why) => Some(format!("{}: {why}", observed.compose_command)),
+        DockerOutput::Well(_) | DockerOutput::Late(_) | DockerOutput::Missing => None,
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::access::{Member, Right};
+use dsync_core::released_texts::{derived_token, listed_token};
 
 use super::tokens::ValidToken;
 
@@ -33,6 +34,11 @@ impl Admission {
         token: None,
     };
 
+    /// The name of its token, if that is in the list.
+    pub fn token_name(&self) -> Option<&str> {
+        self.token.as_ref()?.name.as_deref()
+    }
+
     fn of_node(right: Right, member: Member) -> Self {
         let who = member.to_string().into();
         Self { right, who, member: Some(member), prefixes: None, token: None }
@@ -57,7 +63,11 @@ pub(super) fn of_client(token: PresentedToken) -> Result<Admission, Refusal> {
         PresentedToken::ValidToken(known) => Ok(Admission {
             right: known.right,
             member: None,
-            who: known.name.clone().into(),
+            who: known
+                .name
+                .as_ref()
+                .map_or_else(|| derived_token(known.right), listed_token)
+                .into(),
             prefixes: known.prefixes.clone(),
             token: Some(known),
         }),

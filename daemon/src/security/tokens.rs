@@ -34,8 +34,8 @@ pub(super) struct Tokens {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ValidToken {
     pub(super) right: Right,
-    /// Its name, for the log.
-    pub(super) name: String,
+    /// Its name; `None`: it is derived from a secret.
+    pub(super) name: Option<String>,
     /// Its hash, if it can be revoked.
     pub(super) listed: Option<[u8; 32]>,
     /// It is only for names that begin with one of these texts; `None`: for all.
@@ -75,12 +75,11 @@ impl Tokens {
         // Only hashes are compared, so the duration reveals nothing about a token.
         let derived = self.derived.iter().find(|(known, _)| *known == hash);
         if let Some((_, right)) = derived {
-            let name = format!("the cluster's {right} token");
-            return Some(ValidToken { right: *right, name, listed: None, prefixes: None });
+            return Some(ValidToken { right: *right, name: None, listed: None, prefixes: None });
         }
         let list = self.listed.borrow();
         let entry = list.find(&hash, now_s())?;
-        let name = format!("token {}", entry.name);
+        let name = Some(entry.name.clone());
         let prefixes = (!entry.prefixes.is_empty()).then(|| entry.prefixes.clone().into());
         Some(ValidToken { right: entry.right, name, listed: Some(hash), prefixes })
     }

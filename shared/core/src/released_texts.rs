@@ -8,6 +8,7 @@ pub mod doctor;
 
 use std::fmt;
 
+use crate::access::Right;
 use crate::error::Cause;
 use crate::fault::{Code, Fault};
 use crate::format::Format;
@@ -59,6 +60,8 @@ const REDIS_PHRASES: [(KnownError, &str, &str); 10] = [
 pub const REDIS_EVICTS: &str = "maxmemory-policy is";
 /// Follows a version of Redis that is too old.
 pub const REDIS_TOO_OLD: &str = "dsync needs 6.2";
+/// Precedes the latest format of a node that has met a later one.
+const LATER_FORMAT: &str = "supports formats up to";
 /// The other words by which an error of a released node is about Redis.
 const REDIS_OTHERS: [(KnownError, &str); 9] = [
     (KnownError::Evicts, REDIS_EVICTS),
@@ -102,6 +105,7 @@ pub fn cause_of(fault: &Fault) -> Option<Cause> {
 /// The error of Redis that a released node reports with this message, if it is one.
 pub fn redis_failure(message: &str) -> Option<RedisFailure> {
     let kind = redis_error_in_our_words(message)?;
+    let kind = if message.contains(LATER_FORMAT) { KnownError::LaterFormat } else { kind };
     let server = message.split_once(REDIS_AT).and_then(|(_, rest)| rest.split(' ').next());
     // The variants are in the order in which released programs look for them.
     let kind = KnownError::find(message).map_or(kind, |quoted| quoted.min(kind));
@@ -129,6 +133,17 @@ pub fn format_pending(format: Format) -> String {
 /// The format that a problem is about, if it is one of [`format_pending`].
 pub fn format_pending_in(problem: &str) -> Option<Format> {
     problem.strip_prefix("format ")?.strip_suffix(PENDING)?.parse().ok().map(Format)
+}
+
+/// The caller with a token of this name. Nodes of all versions derive request ids and the owners of
+/// sessions from it.
+pub fn listed_token(name: impl fmt::Display) -> String {
+    format!("token {name}")
+}
+
+/// The same for a token that is derived from the cluster's secret.
+pub fn derived_token(right: Right) -> String {
+    format!("the cluster's {right} token")
 }
 
 /// The error that is stored with a job whose time is up. The Django backend recognises it.
@@ -173,6 +188,10 @@ mod tests {
             ("Redis at r:1 did not answer: timed out", redis(KnownError::Silent)),
             ("Redis at r:1 cannot be reached: Connection refused", redis(KnownError::Unreachable)),
             ("Redis at r:1 denies this node access: NOPERM no", redis(KnownError::Forbidden)),
+            (
+                "Redis at r:1: the cluster uses format 4, but this version of dsd supports formats up to 3",
+                redis(KnownError::LaterFormat),
+            ),
             ("Redis at r:1 is full: OOM command not allowed", redis(KnownError::OutOfMemory)),
             ("Redis at r:1 may lose data: maxmemory-policy is lru", redis(KnownError::Evicts)),
             (

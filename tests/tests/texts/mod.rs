@@ -11,7 +11,7 @@ const READERS: [&str; 2] = ["shared/core/src/released_texts", "shared/core/src/r
 /// The exceptions: the number of such lines, and what they read.
 const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("cli/src/app.rs", 1, "errors of clap"),
-    ("cli/src/doctor/docker.rs", 3, "the output of docker"),
+    ("cli/src/doctor/docker.rs", 2, "the output of docker"),
     ("cli/src/doctor/host.rs", 1, "a file in /proc"),
     ("cli/src/output_snapshots.rs", 1, "it is a test"),
     ("cli/src/queue/import.rs", 1, "errors of serde_json"),
@@ -21,10 +21,11 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("daemon/src/raft/identity/stored.rs", 1, "the first line of a file"),
     ("daemon/src/telemetry/metrics.rs", 1, "the reason in an event, which the recorded logs fix"),
     ("shared/core/src/doctor/docker/nodes.rs", 1, "which key a refused setting names"),
+    ("shared/core/src/doctor/docker/oddities.rs", 1, "which path or key a finding names"),
     ("shared/core/src/queue/redis/decode.rs", 1, "an outcome that this file has just made"),
     ("shared/ops/src/cluster/formats.rs", 1, "whether a text would be shown twice"),
     ("shared/ops/src/doctor/report.rs", 1, "whether a text would be shown twice"),
-    ("shared/ops/src/node/reply.rs", 1, "what the system says, to shorten it for a table"),
+    ("shared/ops/src/node/reply.rs", 1, "a refused connection, to shorten it for a table"),
     ("shared/ops/src/queue/reader.rs", 1, "errors of serde_json"),
 ];
 
@@ -48,8 +49,20 @@ const SEARCHES: [&str; 15] = [
 ];
 
 /// What a message is called.
-const MESSAGES: [&str; 8] =
-    ["message", "hint", "detail", "why", "problem", "cause", "fix", "to_string()"];
+const MESSAGES: [&str; 12] = [
+    "summary",
+    "said",
+    "to_lowercase()",
+    "to_ascii_lowercase()",
+    "message",
+    "hint",
+    "detail",
+    "why",
+    "problem",
+    "cause",
+    "fix",
+    "to_string()",
+];
 
 fn is_of_name(letter: char) -> bool {
     letter.is_alphanumeric() || letter == '_'
@@ -152,6 +165,8 @@ fn the_test_of_texts_sees_each_way_to_read_one() {
         "line.contains(&format!(\"belongs to {node}\"))",
         "text.ends_with(texts::LEFT)",
         "if reason == GONE {}",
+        "check.summary.contains(\"sentinel\")",
+        "message.to_lowercase().contains(\"redis\")",
         "hint.as_deref() != Some(\"run it again\")",
     ] {
         assert_eq!(count(reading), 1, "{reading}");

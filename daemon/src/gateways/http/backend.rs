@@ -51,7 +51,7 @@ impl NodeBackend {
     /// The caller's name, for others to read: that of its token, and its address.
     pub(super) fn caller(&self) -> String {
         let caller = self.node.access.caller();
-        let token = caller.admission.who.strip_prefix("token ").unwrap_or(&caller.id);
+        let token = caller.admission.token_name().unwrap_or(&caller.id);
         format!("{token}@{}", caller.address.ip())
     }
 

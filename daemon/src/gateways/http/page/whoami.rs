@@ -42,7 +42,7 @@ pub(super) fn endpoint() -> Endpoint {
 fn caller(context: &Context) -> Caller {
     let node = &context.backend.node;
     let admission = &node.access.caller().admission;
-    let name = admission.who.strip_prefix("token ").unwrap_or(&admission.who);
+    let name = admission.token_name().unwrap_or(&admission.who);
     Caller {
         token: (!node.authenticator.is_open()).then(|| name.to_owned()),
         role: admission.right.as_str(),
