@@ -143,7 +143,9 @@ fn of_problems(problems: &mut Vec<String>) {
 /// Redacts an error. That of an outage may have the address of Redis, and quote what that said, even
 /// if Redis is not its cause. So only the text of a harmless cause is left.
 pub(in crate::gateways) fn of_fault(fault: Fault) -> Fault {
-    if fault.redis().is_none() && !matches!(fault.code, Code::Unavailable | Code::Internal) {
+    let may_name_redis =
+        matches!(fault.cause(), Some(Cause::Redis(_) | Cause::PartlyInvalidated { .. }));
+    if !may_name_redis && !matches!(fault.code, Code::Unavailable | Code::Internal) {
         return fault;
     }
     let what = match fault.cause() {
@@ -157,7 +159,12 @@ pub(in crate::gateways) fn of_fault(fault: Fault) -> Fault {
             | Cause::NoRoute { .. }),
         ) => return Fault { message: cause.to_string(), hint: None, ..fault },
         Some(Cause::Redis(_)) => "the store of this service has a problem",
-        Some(Cause::PartlyInvalidated { .. }) | None => "the request could not be served",
+        // The keys were the caller's own, but what has stopped it may be Redis.
+        Some(cause @ Cause::PartlyInvalidated { .. }) => {
+            let message = format!("{cause}: the rest could not be served; {ASK_WITHOUT_PREFIX}");
+            return Fault { message, hint: None, ..fault };
+        }
+        None => "the request could not be served",
     };
     Fault { message: format!("{what}; {ASK_WITHOUT_PREFIX}"), hint: None, cause: None, ..fault }
 }
@@ -179,6 +186,17 @@ mod tests {
             assert_eq!((redacted.hint, redacted.cause), (None, None));
         }
         assert_eq!(of_fault(plain.because(Cause::Stopping)), Fault::outage(Cause::Stopping));
+    }
+
+    #[test]
+    fn an_invalidation_keeps_its_count_and_loses_the_rest() {
+        let cause = Cause::PartlyInvalidated { deleted: 7 };
+        for code in [Code::Unavailable, Code::Timeout] {
+            let redacted = of_fault(Fault { code, ..Fault::outage(cause.clone()).detail("r:1") });
+            assert!(redacted.message.starts_with("7 keys were deleted, then: "), "{redacted}");
+            assert!(!redacted.message.contains("r:1"), "{redacted}");
+            assert_eq!(redacted.cause(), Some(&cause));
+        }
     }
 
     #[test]

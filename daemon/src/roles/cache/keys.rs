@@ -347,15 +347,17 @@ impl Cache {
 
     /// The error if there is no answer now.
     pub(super) fn unavailable(&self, why: &str) -> Fault {
+        let mut cause = self.shared.backing.failure();
         let text = if self.now() < self.shared.active.read().until {
             why.to_owned()
         } else {
+            cause = cause.or_else(|| self.shared.heartbeat_failure.lock().clone());
             let problem = self.shared.problem.lock().clone().map(|problem| problem.what.message);
             let name = self.shared.backing.name();
             let problem = problem.unwrap_or_else(|| format!("{name} does not answer this node"));
             format!("{why}; this node has no lease: {problem}")
         };
-        Fault { cause: self.shared.backing.failure(), ..Fault::unavailable(text) }.hint(
+        Fault { cause, ..Fault::unavailable(text) }.hint(
             "`dsctl cache view` shows the cache nodes; reads with --max-stale accept an \
                  older copy",
         )

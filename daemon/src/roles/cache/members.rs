@@ -188,6 +188,8 @@ impl Members {
         let request = StoreRequest::Live(heartbeat);
         let reply = self.cache.ask_memory(&request, Instant::now() + patience).await;
         shared.is_store_silent.store(reply.is_err(), Ordering::Relaxed);
+        *shared.heartbeat_failure.lock() =
+            reply.as_ref().err().and_then(|fault| fault.cause.clone());
         match reply {
             Ok(StoreReply::Seen(seen)) => {
                 let now = self.cache.now();

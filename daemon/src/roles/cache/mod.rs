@@ -143,6 +143,7 @@ impl CacheRole {
             is_store_silent: AtomicBool::new(false),
             ending: AtomicUsize::new(0),
             problem: Mutex::default(),
+            heartbeat_failure: Mutex::default(),
             adopted: watch::Sender::new(0),
             opening: Mutex::default(),
             fenced: fences::Fenced::default(),

@@ -76,6 +76,8 @@ pub(super) struct Shared {
     pub(super) ending: AtomicUsize,
     /// Why the node has no lease.
     pub(super) problem: Mutex<Option<Problem>>,
+    /// Why the last heartbeat has failed, if that is known.
+    pub(super) heartbeat_failure: Mutex<Option<Box<dsync_core::error::Cause>>>,
     /// The epoch that the node uses.
     pub(super) adopted: watch::Sender<u64>,
     /// Locks, so that only one session is opened at a time with each home node.

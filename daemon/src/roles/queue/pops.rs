@@ -22,8 +22,8 @@ pub(super) trait Store: Clone + Send + Sync + 'static {
         command: Command,
     ) -> impl Future<Output = Result<Outcome, Fault>> + Send;
 
-    /// Its name for error messages.
-    fn name(&self) -> String;
+    /// The error if it has not confirmed a command in time.
+    fn late(&self) -> Fault;
 }
 
 type PopResult = Result<Popped, Fault>;

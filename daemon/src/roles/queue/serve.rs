@@ -102,7 +102,7 @@ impl<S: Store> QueueService<S> {
 
     /// The fault if there was no answer in time.
     pub(super) fn late(&self) -> Fault {
-        Fault::unknown(format!("{} did not confirm the command in time", self.store.name()))
+        self.store.late()
     }
 }
 

@@ -48,8 +48,17 @@ impl CannotConnect {
     /// Why a node does not start with this Redis.
     pub fn explanation(&self) -> Explanation {
         let (Self::NotNow(fault) | Self::Refused(fault)) = self;
-        let fix = fault.redis().map(|failure| Fix::start(failure.kind.fix(&failure.server)));
+        let usual = || fault.redis().map(|failure| failure.kind.fix(&failure.server));
+        let fix = fault.hint.clone().or_else(usual).map(Fix::start);
         Explanation { fix, ..Explanation::new(&fault.message) }
+    }
+
+    /// The same with a better fix than the usual one of its kind.
+    fn with_fix(self, fix: &str) -> Self {
+        match self {
+            Self::NotNow(fault) => Self::NotNow(fault.hint(fix)),
+            Self::Refused(fault) => Self::Refused(fault.hint(fix)),
+        }
     }
 }
 
@@ -219,13 +228,9 @@ pub(super) fn options(redis: &Redis, connect: Duration, answer: Duration) -> Asy
 
 /// A node speaks the protocol of Redis, but runs none of the scripts.
 pub(super) fn own_node(address: &str, said: &str) -> CannotConnect {
-    refused(
-        KnownError::Foreign.at(address),
-        format!(
-            "{address} is the port of a dsync node ({said}): set REDIS_HOST and REDIS_PORT to those of a \
-         Redis server, or STORE=raft"
-        ),
-    )
+    let fix = "set REDIS_HOST and REDIS_PORT to those of a Redis server, or STORE=raft";
+    let message = format!("{address} is the port of a dsync node ({said}): {fix}");
+    refused(KnownError::Foreign.at(address), message).with_fix(fix)
 }
 
 /// An error before any request was sent, so it had no effect.
@@ -261,8 +266,10 @@ pub(super) async fn connect(
     learned: &[String],
 ) -> Result<CheckedConnection, CannotConnect> {
     if let Some(file) = &redis.tls_ca {
-        crate::security::certificates("REDIS_TLS_CA", file)
-            .map_err(|why| refused(KnownError::Certificate.at(inspect::name(redis)), why))?;
+        crate::security::certificates("REDIS_TLS_CA", file).map_err(|why| {
+            refused(KnownError::Certificate.at(inspect::name(redis)), why)
+                .with_fix("correct REDIS_TLS_CA")
+        })?;
     }
     let (mut wire, address) = if redis.cluster.is_empty() {
         let (connection, address) = one(redis, ANSWER).await?;

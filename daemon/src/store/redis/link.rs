@@ -193,6 +193,11 @@ impl RedisLink {
         fault.because(kind.at(address.unwrap_or_else(|_| inspect::name(self.redis()))))
     }
 
+    /// An error of that kind, which says `what` of this Redis and has it as its cause.
+    pub fn silent(&self, kind: fn(String) -> Fault, what: &str) -> Fault {
+        self.blame(KnownError::Silent, kind(format!("{} {what}", self.name())))
+    }
+
     /// Information about the server, while it is connected.
     pub fn server(&self) -> Option<Server> {
         self.up().ok().map(|up| up.server.lock().clone())

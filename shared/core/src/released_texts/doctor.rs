@@ -280,6 +280,11 @@ fn reported_problem(problem: NodeProblem) -> Problem {
     }
     if about == About::Store {
         what = from_redis_on(what);
+        // Such a node takes its Redis for silent.
+        let failure = super::redis_failure(&cause);
+        if let Some(later) = failure.filter(|it| it.kind == KnownError::LaterFormat) {
+            return Problem { since_ms, ..Problem::of_redis(&later, what) };
+        }
         if text.starts_with("start Redis, or resume it") {
             what.condition = Condition::StoreSilent;
         }

@@ -214,16 +214,14 @@ impl RedisBacking {
     fn wanted(&self, by_view: bool) -> Result<String, Fault> {
         let known = self.known.lock();
         if known.run.is_empty() {
-            return Err(Fault::unavailable(format!(
-                "this node has not connected to {} yet",
-                self.link.name()
-            )));
+            let text = format!("this node has not connected to {} yet", self.link.name());
+            return Err(self.link.blame(KnownError::Silent, Fault::unavailable(text)));
         }
         if by_view && known.view_of != known.run {
             let name = self.link.name();
             let text =
                 format!("the cache nodes have not formed a new view since {name} was restarted");
-            return Err(Fault::unavailable(text));
+            return Err(self.link.blame(KnownError::Silent, Fault::unavailable(text)));
         }
         Ok(known.run.clone())
     }
@@ -235,8 +233,8 @@ impl RedisBacking {
         until: Instant,
     ) -> Result<(StoreReply, String), Fault> {
         let late = || {
-            let text = format!("{} did not answer in time", self.link.name());
-            Fault { code: Code::Unavailable, ..Fault::unknown(text) }
+            let fault = self.link.silent(Fault::unknown, "did not answer in time");
+            Fault { code: Code::Unavailable, ..fault }
         };
         let asked = tokio::time::timeout_at(until, self.send(wanted, request));
         let (reply, run) = asked.await.map_err(|_| late())??;

@@ -252,7 +252,7 @@ impl Store for Proposer<QueueState> {
         Ok(Self::submit(self, Request { queue, command }).await?)
     }
 
-    fn name(&self) -> String {
-        "the quorum".to_owned()
+    fn late(&self) -> Fault {
+        Fault::unknown("the quorum did not confirm the command in time")
     }
 }

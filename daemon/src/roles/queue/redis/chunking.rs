@@ -21,8 +21,8 @@ impl Store for Dispatch {
         self.submit_durably(&queue, command, None).await.map(|(outcome, _)| outcome)
     }
 
-    fn name(&self) -> String {
-        Self::name(self)
+    fn late(&self) -> Fault {
+        self.link().silent(Fault::unknown, "did not confirm the command in time")
     }
 }
 

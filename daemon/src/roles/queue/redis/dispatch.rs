@@ -136,9 +136,8 @@ impl Dispatch {
         &self.inner.alarms
     }
 
-    /// The name of Redis for error messages.
-    pub(super) fn name(&self) -> String {
-        self.inner.link.name()
+    pub(super) fn link(&self) -> &RedisLink {
+        &self.inner.link
     }
 
     fn ask(&self, queue: &Name, request: DispatchRequest) -> Result<(), Fault> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::doctor::{Explanation, Problem};
+use dsync_core::doctor::{Explanation, Fix, Problem};
 use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
@@ -81,7 +81,8 @@ impl Members {
         while members.beat().await.is_ok() {
             let Some(other) = members.name_conflict.lock().clone() else { break };
             if Instant::now() >= until {
-                return Err(other.what);
+                let fix = other.what.fix.clone().map(|fix| Fix::start(fix.action));
+                return Err(Explanation { fix, ..other.what });
             }
             tokio::time::sleep(BEAT / 4).await;
         }

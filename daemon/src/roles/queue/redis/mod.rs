@@ -376,7 +376,7 @@ impl RedisQueues {
         }
         // A new store raises its format by itself, within moments.
         if self.link.auto_upgrades() || self.link.cluster().borrow().is_none() {
-            return Err(Fault::unavailable(format!("{} is not ready yet", self.link.name())));
+            return Err(self.link.silent(Fault::unavailable, "is not ready yet"));
         }
         Err(super::needs_upgrade(spec))
     }

@@ -94,7 +94,7 @@ impl ScheduleHost for RedisQueues {
 
     async fn query(&self, query: &Query, until: Instant) -> Result<QueryResult, Fault> {
         let seen = timeout_at(until, Box::pin(self.read(query))).await;
-        let late = || Fault::unavailable(format!("{} did not answer in time", self.link.name()));
+        let late = || self.link.silent(Fault::unavailable, "did not answer in time");
         seen.unwrap_or_else(|_| Err(late()))
     }
 
