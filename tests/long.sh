@@ -3,7 +3,7 @@
 # Before a release, every test has to pass at its first try.
 export NEXTEST_RETRIES=0
 
-parts=(api releases properties mutants redis7 valkey redis8 doors contract doctor losses containers sim1 sim2 sim3 sim4 soak)
+parts=(api releases properties seldom mutants redis7 valkey redis8 doors contract doctor losses containers sim1 sim2 sim3 sim4 soak)
 
 with_server() {
   local folder
@@ -64,6 +64,7 @@ soak() {
 part() {
   case $1 in
     api) tests/api; tests/installed --whole ;;
+    seldom) build_whole; run_whole -E "$seldom" ;;
     mutants) tests/mutants/run ;;
     redis7 | valkey | redis8) with_server "$1" ;;
     doors) tests/redis-suites; tests/sqs-suite; tests/frameworks ;;
