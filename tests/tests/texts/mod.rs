@@ -10,21 +10,24 @@ const READERS: [&str; 2] = ["shared/core/src/released_texts", "shared/core/src/r
 
 /// The exceptions: the number of such lines, and what they read.
 const OTHER_TEXTS: &[(&str, usize, &str)] = &[
+    ("cli/src/access/ca.rs", 2, "the head of an HTTP response"),
     ("cli/src/app.rs", 1, "errors of clap"),
     ("cli/src/doctor/docker.rs", 2, "the output of docker"),
     ("cli/src/doctor/host.rs", 1, "a file in /proc"),
     ("cli/src/output_snapshots.rs", 1, "it is a test"),
     ("cli/src/queue/import.rs", 1, "errors of serde_json"),
     ("daemon/src/app/demo/fencing.rs", 1, "a value in the cache"),
+    ("daemon/src/gateways/http/page/overview.rs", 1, "names of queues, for a search"),
     ("daemon/src/gateways/http/sqs/mod.rs", 1, "errors of serde_json"),
     ("daemon/src/gateways/node/redaction.rs", 1, "the key of a setting"),
     ("daemon/src/raft/identity/stored.rs", 1, "the first line of a file"),
+    ("daemon/src/store/redis/inspect.rs", 1, "the start of an error of the Redis protocol"),
     ("daemon/src/telemetry/metrics.rs", 1, "the reason in an event, which the recorded logs fix"),
     ("shared/core/src/doctor/docker/nodes.rs", 1, "which key a refused setting names"),
     ("shared/core/src/doctor/docker/oddities.rs", 1, "which path or key a finding names"),
     ("shared/core/src/queue/redis/decode.rs", 1, "an outcome that this file has just made"),
     ("shared/ops/src/cluster/formats.rs", 1, "whether a text would be shown twice"),
-    ("shared/ops/src/doctor/report.rs", 1, "whether a text would be shown twice"),
+    ("shared/ops/src/doctor/report.rs", 2, "whether a text would be shown twice"),
     ("shared/ops/src/node/reply.rs", 1, "a refused connection, to shorten it for a table"),
     ("shared/ops/src/queue/reader.rs", 1, "errors of serde_json"),
 ];
