@@ -308,8 +308,8 @@ pub(crate) fn replaceable(file: &Path) -> Result<PathBuf> {
         return Err(refused("is not a regular file: the summary goes to stdout"));
     }
     // A path to a stream of this process may lead to a file that others write to as well.
-    let is_device = file.starts_with("/dev") && !file.starts_with("/dev/shm");
-    if is_device || file.starts_with("/proc") {
+    let is_in_memory = file.starts_with("/dev/shm") && file.iter().all(|part| part != "..");
+    if file.starts_with("/dev") && !is_in_memory || file.starts_with("/proc") {
         return Err(refused("leads to a device or a stream"));
     }
     match fs::metadata(file) {

@@ -20,8 +20,10 @@ async fn a_backup_on_stdout_replaces_nothing() {
     fs::write(&back, whole.strip_prefix(b"before").unwrap()).unwrap();
     let restore = ["raft", "snapshot", "restore", back.to_str().unwrap(), "--yes"];
     cluster.dsctl(&restore).await.expect(0);
-    let refused = cluster.dsctl(&["raft", "snapshot", "save", "/dev/stderr"]).await;
-    assert!(refused.expect(64).stderr.contains("a device or a stream"), "{refused}");
+    for stream in ["/dev/stderr", "/dev/shm/../fd/1"] {
+        let refused = cluster.dsctl(&["raft", "snapshot", "save", stream]).await;
+        assert!(refused.expect(64).stderr.contains("a device or a stream"), "{refused}");
+    }
     let in_memory = tempfile::TempDir::new_in("/dev/shm").unwrap();
     let file = in_memory.path().join("locks.snap");
     cluster.dsctl(&["raft", "snapshot", "save", file.to_str().unwrap()]).await.expect(0);
