@@ -340,7 +340,7 @@ mod tests {
                 [members, peers].map(|of| of.iter().map(member).collect::<Vec<_>>());
             first_format(&members, &peers).map(|format| format.0)
         };
-        assert_eq!(first(&[Some(3), Some(300)], &[None]), Some(Format::LATEST.0));
+        assert_eq!(first(&[Some(300), Some(301)], &[None]), Some(Format::LATEST.0));
         assert_eq!(first(&[Some(3), Some(2)], &[]), Some(2));
         assert_eq!(first(&[Some(3), Some(3)], &[Some(2)]), Some(2));
         assert_eq!(first(&[Some(3), Some(2), None], &[]), None);
