@@ -139,7 +139,8 @@ async fn started() -> Side {
 
 #[tokio::test]
 async fn every_verb_answers_the_same_through_dsctl_and_http() {
-    let (mut by_dsctl, mut by_http) = tokio::join!(started(), started());
+    // One after the other: a start blocks the thread, and a connection that is silent meanwhile is closed.
+    let (mut by_dsctl, mut by_http) = (started().await, started().await);
     let contract = ask(&by_http.dev.lock, "GET /v1/openapi.json", b"").await.expect(200);
     let (mut responses, mut differences) = (Vec::new(), Vec::new());
     for step in steps() {
