@@ -427,7 +427,7 @@ pub(super) fn members_of(engine: &Core) -> formation::Members {
     let name = |id: RaftId| Some((id, membership.get_node(&id)?.node.clone()));
     formation::Members {
         voters: membership.voter_ids().filter_map(name).collect(),
-        learners: membership.learner_ids().filter_map(name).collect(),
+        learners: membership.non_write_voter_ids().filter_map(name).collect(),
     }
 }
 

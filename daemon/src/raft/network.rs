@@ -18,11 +18,11 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::alias::{LogIdOf, SnapshotOf, VoteOf};
-use openraft::error::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep};
@@ -55,7 +55,7 @@ const BORROWED_FOR: Duration = Duration::from_secs(5);
 const PIPELINE: usize = 4;
 
 /// Replies to appends, in order.
-type Appends<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type Appends<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// The class of a connection, so that a snapshot never delays a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -177,7 +177,7 @@ impl PeerNetwork {
             vote: vote_to_peer(&rpc.vote),
             last: rpc.last_log_id.as_ref().map(log_id_to_peer),
             pre,
-            transfer: rpc.leadership_transfer,
+            transfer: rpc.leadership_transfer_from.is_some(),
         };
         let term = rpc.vote.leader_id().term;
         let within = Duration::from_millis(self.transport.timers().election_min_ms);
@@ -285,19 +285,24 @@ fn answered(vote: &peer::Vote, own: u64) -> Result<Vote, Unreachable<TypeConfig>
     vote_from_peer(vote).map_err(|error| unreachable(error.to_string()))
 }
 
-/// The answer to an append of the leader of term `own`.
+/// The result of an append, by its reply.
 fn appended(
+    rpc: &AppendEntriesRequest<TypeConfig>,
     reply: &RaftReply,
-    own: u64,
-) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    let prev = rpc.prev_log_id;
     match reply {
-        RaftReply::Appended => Ok(AppendEntriesResponse::Success),
-        RaftReply::AppendedUpTo(id) => {
-            Ok(AppendEntriesResponse::PartialSuccess(id.map(log_id_from_peer)))
+        RaftReply::Appended => Ok(Ok(rpc.entries.last().map(|entry| entry.log_id).or(prev))),
+        RaftReply::Conflict => {
+            // A conflict is about the previous entry; without one there is nothing to conflict with.
+            let log_id = prev.ok_or_else(|| unexpected(reply))?;
+            Ok(Err(AppendError::Conflict { log_id, hint: None }))
         }
-        RaftReply::Conflict => Ok(AppendEntriesResponse::Conflict),
-        RaftReply::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(answered(vote, own)?)),
-        RaftReply::Voted { .. }
+        RaftReply::HigherVote(vote) => {
+            Ok(Err(AppendError::HigherVote(answered(vote, rpc.vote.leader_id().term)?)))
+        }
+        RaftReply::AppendedUpTo(_)
+        | RaftReply::Voted { .. }
         | RaftReply::Received(_)
         | RaftReply::Transferring
         | RaftReply::Known(_)
@@ -311,11 +316,11 @@ fn appended(
 /// leader.
 fn in_order(
     acked: &mut Option<LogIdOf<TypeConfig>>,
-    reply: Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>,
-) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    reply: Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>,
+) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
     match &reply {
         Ok(Ok(matching)) => *acked = (*acked).max(*matching),
-        Ok(Err(StreamAppendError::Conflict(at))) if *acked >= Some(*at) => {
+        Ok(Err(AppendError::Conflict { log_id, .. })) if *acked >= Some(*log_id) => {
             return Err(unreachable("an append overtook the previous one".to_owned()).into());
         }
         _ => {}
@@ -359,17 +364,14 @@ impl Line {
     async fn append(
         self,
         rpc: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let prev = rpc.prev_log_id;
-        let last = rpc.entries.last().map(|entry| entry.log_id).or(prev);
-        let term = rpc.vote.leader_id().term;
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let call = append_call(&rpc, &self.transport)?;
         let bytes = bytes_of(&call);
         let within = time_to_append(self.under_way.fetch_add(bytes, Ordering::Relaxed) + bytes);
         let sent = self.connection.raft(self.to, call, within).await;
         self.under_way.fetch_sub(bytes, Ordering::Relaxed);
         let answer = match sent {
-            Ok(Ok(reply)) => appended(&reply, term),
+            Ok(Ok(reply)) => appended(&rpc, &reply),
             Ok(Err(fault)) => {
                 let address = self.connection.address();
                 Err(unreachable(self.transport.refused(self.to.to, address, &fault)).into())
@@ -383,12 +385,7 @@ impl Line {
                 self.transport.note_failure(self.to.to, &self.node, &error.to_string());
             }
         }
-        match (answer?, prev) {
-            // A conflict is about the previous entry; without one there is nothing to conflict
-            // with.
-            (AppendEntriesResponse::Conflict, None) => Err(unexpected(&RaftReply::Conflict)),
-            (answer, prev) => Ok(answer.into_stream_result(prev, last)),
-        }
+        answer
     }
 }
 
@@ -398,14 +395,15 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        _option: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let call = append_call(&rpc, &self.transport)?;
         let within = match self.class {
-            Class::Heartbeat => option.soft_ttl(),
+            // Its answer waits for the follower's sync, which may take longer than the interval of heartbeats.
+            Class::Heartbeat => Duration::from_millis(self.transport.timers().election_min_ms),
             Class::Append | Class::Snapshot => time_to_append(bytes_of(&call)),
         };
-        appended(&self.call(call, within).await?, rpc.vote.leader_id().term)
+        appended(&rpc, &self.call(call, within).await?)
     }
 
     /// Keeps several appends in flight: the next entry does not wait for the answer to the previous

@@ -91,7 +91,7 @@ pub(super) fn raft_config(timers: &Timers, options: EngineOptions) -> io::Result
         enable_leader_restore: Some(false),
         allow_log_reversion: None,
         quorum_loss_probe_interval: Some(2 * timers.election_max_ms),
-        backoff: "50ms 100ms 200ms ..500ms".to_owned(),
+        backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),
         install_snapshot_timeout: 30_000,
         max_payload_entries: options.entries_per_append(),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),

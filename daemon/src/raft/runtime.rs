@@ -6,9 +6,8 @@ use std::io;
 use std::time::Duration;
 
 use futures::FutureExt;
-use openraft::async_runtime::{Select2, Select3, Select4};
-use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
+use openraft_rt_tokio::TokioRuntime;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -70,45 +69,6 @@ impl AsyncRuntime for Runtime {
         F: Future<Output = R> + OptionalSend,
     {
         Inner::timeout_at(deadline, future)
-    }
-
-    fn select2<A, B>(
-        a: A,
-        b: B,
-    ) -> impl Future<Output = Select2<A::Output, B::Output>> + OptionalSend
-    where
-        A: Future + OptionalSend,
-        B: Future + OptionalSend,
-    {
-        Inner::select2(a, b)
-    }
-
-    fn select3<A, B, C>(
-        a: A,
-        b: B,
-        c: C,
-    ) -> impl Future<Output = Select3<A::Output, B::Output, C::Output>> + OptionalSend
-    where
-        A: Future + OptionalSend,
-        B: Future + OptionalSend,
-        C: Future + OptionalSend,
-    {
-        Inner::select3(a, b, c)
-    }
-
-    fn select4<A, B, C, D>(
-        a: A,
-        b: B,
-        c: C,
-        d: D,
-    ) -> impl Future<Output = Select4<A::Output, B::Output, C::Output, D::Output>> + OptionalSend
-    where
-        A: Future + OptionalSend,
-        B: Future + OptionalSend,
-        C: Future + OptionalSend,
-        D: Future + OptionalSend,
-    {
-        Inner::select4(a, b, c, d)
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {

@@ -9,8 +9,7 @@ use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
 use openraft::alias::SnapshotOf;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    VoteRequest,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest, VoteRequest,
 };
 use parking_lot::Mutex;
 use tokio::task::unconstrained;
@@ -118,7 +117,10 @@ impl RaftService {
                     vote_from_peer(&vote).map_err(unusable)?,
                     last.map(log_id_from_peer),
                 );
-                request.leadership_transfer = transfer;
+                // The wire does not name the leader that hands over: it is that of the term before.
+                let followed = transfer.then(|| self.engine.metrics().vote);
+                request.leadership_transfer_from =
+                    followed.filter(|own| own.leader_id().term + 1 == vote.term);
                 self.vote(request, pre).await
             }
             RaftCall::Snapshot {
@@ -263,16 +265,13 @@ impl RaftService {
         // Appends of one connection are answered in one task, so that none overtakes another.
         let appending = unconstrained(self.engine.raft().append_entries(request));
         let reply = appending.await.map_err(internal)?;
-        if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(reply, Err(AppendError::HigherVote(_))) {
             self.engine.transport().heard_leader(from, time, committed);
         }
         Ok(match reply {
-            AppendEntriesResponse::Success => RaftReply::Appended,
-            AppendEntriesResponse::PartialSuccess(id) => {
-                RaftReply::AppendedUpTo(id.as_ref().map(log_id_to_peer))
-            }
-            AppendEntriesResponse::Conflict => RaftReply::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => RaftReply::HigherVote(vote_to_peer(&vote)),
+            Ok(_) => RaftReply::Appended,
+            Err(AppendError::Conflict { .. }) => RaftReply::Conflict,
+            Err(AppendError::HigherVote(vote)) => RaftReply::HigherVote(vote_to_peer(&vote)),
         })
     }
 

@@ -67,7 +67,7 @@ pub fn status(engine: &Core, me: &Hello, waiting_for: &str) -> RaftStatus {
         snapshot: index(m.snapshot.as_ref()),
         purged: index(m.purged.as_ref()),
         voters: membership.voter_ids().map(member).collect(),
-        learners: membership.learner_ids().map(member).collect(),
+        learners: membership.non_write_voter_ids().map(member).collect(),
         joint: membership.get_joint_config().len() > 1,
         quorum_ack_age_ms: engine.quorum_ack_age().map(millis),
         leader_contact_age_ms: (m.state != ServerState::Leader)
