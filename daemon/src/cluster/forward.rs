@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync::api::{AdminRequest, HOPS_MAX, NodeAnswer, NodeClient, RequestHeader, ServiceRequest};
+use dsync::connection::IN_FLIGHT_PEER;
 use dsync::net::Net;
 use dsync::preamble::Plane;
 use dsync::{CallError, NodeConnection};
 use dsync_core::Code;
 use dsync_core::config::NodeConfig;
 use dsync_core::error::Fault;
+use dsync_core::lanes::Priority;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -25,6 +27,16 @@ const DIAL: Duration = Duration::from_secs(1);
 /// If a node had less time than this to answer, a missing answer says nothing about the connection.
 const SILENCE: Duration = Duration::from_secs(1);
 
+/// The kinds of requests that have connections of their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Calls,
+    /// They wait for an event.
+    Waits,
+    /// Renewals and releases, while so many calls are in flight that they might have to wait for room.
+    Urgent,
+}
+
 /// The connection to one address, for one kind of requests.
 #[derive(Debug, Default)]
 struct Route {
@@ -33,8 +45,7 @@ struct Route {
     answered: AtomicBool,
 }
 
-/// Connections to other nodes, which all forwarded requests share: two for each node, one for
-/// requests that wait for an event, and one for the others.
+/// Connections to other nodes, which all forwarded requests share.
 #[derive(Debug)]
 pub struct Forwarder {
     net: Net,
@@ -42,7 +53,7 @@ pub struct Forwarder {
     node: String,
     address: String,
     nodes: Arc<Nodes>,
-    routes: Mutex<VecMap<(String, bool), Arc<Route>>>,
+    routes: Mutex<VecMap<(String, Kind), Arc<Route>>>,
 }
 
 impl Forwarder {
@@ -88,7 +99,7 @@ impl Forwarder {
         request: R,
         until: Instant,
     ) -> Result<NodeAnswer<R::Reply>, Fault> {
-        let way = self.way(address, request.rules().is_wait());
+        let way = self.way_of(address, &request);
         let (client, head, left) = self.prepare(address, &way, head, until).await?;
         let sent = client.send(head, request, left).await;
         if sent.is_ok() {
@@ -116,8 +127,8 @@ impl Forwarder {
         let until = Instant::now() + within;
         let (calls, waits) = tokio::join!(
             biased;
-            self.answers(address, node, false, until),
-            self.answers(address, node, true, until),
+            self.answers(address, node, Kind::Calls, until),
+            self.answers(address, node, Kind::Waits, until),
         );
         if !(calls && waits) {
             self.reconnect(address);
@@ -130,14 +141,14 @@ impl Forwarder {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn is_up(&self, address: &str, node: &str, within: Duration) -> bool {
-        for waits in [false, true] {
-            self.way(address, waits).answered.store(false, Ordering::Relaxed);
+        for kind in [Kind::Calls, Kind::Waits] {
+            self.way(address, kind).answered.store(false, Ordering::Relaxed);
         }
         self.keep_open(address, node, within).await
     }
 
-    async fn answers(&self, address: &str, node: &str, waits: bool, until: Instant) -> bool {
-        let way = self.way(address, waits);
+    async fn answers(&self, address: &str, node: &str, kind: Kind, until: Instant) -> bool {
+        let way = self.way(address, kind);
         let was_used =
             way.answered.swap(false, Ordering::Relaxed) && way.connection.usable().is_some();
         let ready = self.prepare(address, &way, &RequestHeader::default(), until).await;
@@ -157,14 +168,25 @@ impl Forwarder {
 
     /// Makes the next requests to this address open new connections. Running ones go on.
     pub fn reconnect(&self, address: &str) {
-        for waits in [false, true] {
-            self.way(address, waits).connection.renew();
+        for kind in [Kind::Calls, Kind::Waits, Kind::Urgent] {
+            self.way(address, kind).connection.renew();
         }
     }
 
-    fn way(&self, address: &str, waits: bool) -> Arc<Route> {
+    fn way_of(&self, address: &str, request: &impl ServiceRequest) -> Arc<Route> {
+        let kind = if request.wait().is_zero() { Kind::Calls } else { Kind::Waits };
+        let usual = self.way(address, kind);
+        // Each request in flight has a reference.
+        let is_crowded = Arc::strong_count(&usual) > IN_FLIGHT_PEER / 2;
+        if is_crowded && request.spec().priority < Priority::Work {
+            return self.way(address, Kind::Urgent);
+        }
+        usual
+    }
+
+    fn way(&self, address: &str, kind: Kind) -> Arc<Route> {
         let mut routes = self.routes.lock();
-        Arc::clone(routes.get_or_default((address.to_owned(), waits)))
+        Arc::clone(routes.get_or_default((address.to_owned(), kind)))
     }
 
     /// Sends no more requests on the connections to this address, because the node may never answer

@@ -4,20 +4,23 @@
 //! An entry costs one sync on the disks of a majority, whatever it holds, so all who wait share that
 //! cost. No timer collects requests: while the disk is idle, one leaves at once, alone. Only what
 //! [lingers](Batched::lingers), as keep-alives do, waits a moment for company. The log cannot refuse a
-//! single request of an entry: each is checked before it is put in.
+//! single request of an entry: each is checked before it is put in. If more wait than an entry takes, [`Lanes`]
+//! decides which go first.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::error::Fault;
 use dsync_core::format::Format;
+use dsync_core::lanes::{Lanes, OrderKey, Priority};
 use dsync_core::raft::{Backlog, Pipeline, Ticks, pause_ms};
 use dsync_core::tunable_limit::TunableLimit;
 use dsync_ops::human::millis;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::leader::fault_of;
@@ -34,10 +37,10 @@ pub const COMMAND_MAX: usize = 3 * 512 * 1024;
 const LINGER: Duration = Duration::from_millis(50);
 /// Pause before the first entry of a term is proposed again after it was refused.
 const OPEN_AGAIN: Duration = Duration::from_millis(25);
-/// Maximum number of requests that wait for an entry.
-const QUEUE: usize = 16_384;
-/// Their maximum size.
+/// Maximum size of the waiting requests of one priority: new work takes no room from the others.
 const QUEUE_BYTES: usize = 64 * 1024 * 1024;
+/// The least size that a request counts for there, which limits their number to 16 384.
+const COUNTED_MIN: usize = 4 * 1024;
 
 /// A machine whose log entries are batches of requests. An empty batch is a tick: it advances time,
 /// and expires what is due.
@@ -62,8 +65,9 @@ pub trait Batched: Machine {
     fn lingers(_item: &Self::Item) -> bool {
         false
     }
-    /// True if the request brings new work, and may be dropped from a [`Backlog`]. False if it keeps or
-    /// frees something: without it a lease may end, or last too long.
+    /// Its place among the requests that wait.
+    fn place(item: &Self::Item) -> (Priority, OrderKey);
+    /// True if the request adds data, and may be dropped from a [`Backlog`].
     fn is_new_work(item: &Self::Item) -> bool;
     /// The entry of those requests, in a form that all nodes of the active format can read.
     fn entry(items: Vec<Self::Item>, settings: &Self::Settings, format: Format) -> Self::Command;
@@ -78,10 +82,11 @@ type Reply<M> = oneshot::Sender<Result<<M as Batched>::Outcome, NotProposed>>;
 struct Job<M: Batched> {
     item: M::Item,
     size: usize,
+    place: (Priority, OrderKey),
     reply: Reply<M>,
     submitted: Instant,
     /// Its share of the memory limit, until its entry was answered.
-    memory: tokio::sync::OwnedSemaphorePermit,
+    memory: OwnedSemaphorePermit,
 }
 
 /// Why a request was not carried out.
@@ -109,12 +114,12 @@ impl From<NotProposed> for Fault {
 /// A handle for the proposer. Cheap to clone.
 pub struct Proposer<M: Batched> {
     jobs: mpsc::Sender<Job<M>>,
-    memory: Arc<tokio::sync::Semaphore>,
+    memory: [Arc<Semaphore>; 3],
 }
 
 impl<M: Batched> Clone for Proposer<M> {
     fn clone(&self) -> Self {
-        Self { jobs: self.jobs.clone(), memory: Arc::clone(&self.memory) }
+        Self { jobs: self.jobs.clone(), memory: self.memory.clone() }
     }
 }
 
@@ -132,7 +137,7 @@ impl<M: Batched> Proposer<M> {
         settings: M::Settings,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let (jobs, receiver) = mpsc::channel(QUEUE);
+        let (jobs, receiver) = mpsc::channel(3 * QUEUE_BYTES / COUNTED_MIN);
         let deadlines = engine.peek(|state| state.deadlines());
         let task = Task {
             engine,
@@ -140,9 +145,9 @@ impl<M: Batched> Proposer<M> {
             leadership,
             deadlines,
             settings,
-            lingering: Vec::new(),
+            lingering: VecDeque::new(),
             lingering_until: None,
-            waiting: Vec::new(),
+            waiting: Lanes::default(),
             bytes: 0,
             last_requests: 0,
             opened_term: None,
@@ -153,7 +158,7 @@ impl<M: Batched> Proposer<M> {
             metrics,
         };
         spawn(task.run());
-        Self { jobs, memory: Arc::new(tokio::sync::Semaphore::new(QUEUE_BYTES)) }
+        Self { jobs, memory: std::array::from_fn(|_| Arc::new(Semaphore::new(QUEUE_BYTES))) }
     }
 
     /// Submits a request, and waits for its outcome.
@@ -166,11 +171,11 @@ impl<M: Batched> Proposer<M> {
     /// Dropping the future leaves open whether the request is carried out.
     pub async fn submit(&self, item: M::Item) -> Result<M::Outcome, NotProposed> {
         let (reply, answer) = oneshot::channel();
-        let size = M::size(&item);
-        let permits = u32::try_from(size).unwrap_or(u32::MAX);
-        let memory = Arc::clone(&self.memory);
+        let (size, place) = (M::size(&item), M::place(&item));
+        let permits = u32::try_from(size.max(COUNTED_MIN)).unwrap_or(u32::MAX);
+        let memory = Arc::clone(place.0.of(&self.memory));
         let memory = memory.try_acquire_many_owned(permits).map_err(|_| NotProposed::QueueFull)?;
-        let job = Job { item, size, reply, submitted: Instant::now(), memory };
+        let job = Job { item, size, place, reply, submitted: Instant::now(), memory };
         self.jobs.try_send(job).map_err(|_| NotProposed::QueueFull)?;
         answer.await.map_err(|_| ProposeError::NotLeader(None))?
     }
@@ -183,9 +188,9 @@ struct Task<M: Batched> {
     deadlines: watch::Receiver<Option<u64>>,
     settings: M::Settings,
     /// What may wait a moment, and until when.
-    lingering: Vec<Job<M>>,
+    lingering: VecDeque<Job<M>>,
     lingering_until: Option<Instant>,
-    waiting: Vec<Job<M>>,
+    waiting: Lanes<Job<M>>,
     /// Bytes of both.
     bytes: usize,
     /// Requests in the last entry, without those that lingered.
@@ -214,7 +219,6 @@ impl<M: Batched> Task<M> {
                 continue;
             }
             let wake = may_send.then(|| self.wake_at()).flatten();
-            let open = self.is_open();
             tokio::select! {
                 biased;
                 Some((done, deadline)) = in_flight.next(), if !in_flight.is_empty() => if let Some(done) = done {
@@ -227,7 +231,7 @@ impl<M: Batched> Task<M> {
                     self.opened_term = None;
                     self.open_again = Instant::now() + OPEN_AGAIN;
                 },
-                job = self.jobs.recv(), if open => match job {
+                job = self.jobs.recv() => match job {
                     Some(job) => {
                         self.take(job);
                         // Other connections may have requests that are not read yet.
@@ -245,11 +249,13 @@ impl<M: Batched> Task<M> {
 
     fn may_send(&self, in_flight: usize) -> bool {
         let (last, waiting) = (self.last_requests, self.waiting.len());
-        Pipeline { in_flight, last, waiting, is_full: !self.is_open() }.has_room()
+        Pipeline { in_flight, last, waiting, is_full: Self::is_full(waiting, self.bytes) }
+            .has_room()
     }
 
-    fn is_open(&self) -> bool {
-        self.waiting.len() < BATCH_REQUESTS.get() && self.bytes < M::ENTRY_BYTES
+    /// Whether an entry with so many requests and bytes takes no more.
+    fn is_full(requests: usize, bytes: usize) -> bool {
+        requests >= BATCH_REQUESTS.get() || bytes >= M::ENTRY_BYTES
     }
 
     /// Milliseconds from the start of this task.
@@ -258,32 +264,46 @@ impl<M: Batched> Task<M> {
     }
 
     fn take(&mut self, job: Job<M>) {
-        let (since, now) = (self.ms(job.submitted), self.ms(Instant::now()));
-        if M::is_new_work(&job.item) && !self.backlog.admits(since, job.reply.is_closed(), now) {
-            drop(job.reply.send(Err(NotProposed::QueueFull)));
-            return;
-        }
         self.bytes += job.size;
         if M::lingers(&job.item) {
-            self.lingering.push(job);
+            self.lingering.push_back(job);
             self.lingering_until.get_or_insert_with(|| Instant::now() + LINGER);
         } else {
-            self.waiting.push(job);
+            self.waiting.push(job.place.0, job.place.1, job);
         }
     }
 
     fn take_what_is_there(&mut self) {
-        while self.is_open() {
-            match self.jobs.try_recv() {
-                Ok(job) => self.take(job),
-                Err(_) => return,
-            }
+        while let Ok(job) = self.jobs.try_recv() {
+            self.take(job);
         }
+    }
+
+    /// Takes the requests of one entry, beginning with those that linger; and counts the others.
+    fn fill(&mut self, now_ms: u64) -> (Vec<Job<M>>, usize) {
+        let (mut jobs, mut requests, mut bytes) = (Vec::new(), 0, 0);
+        while !Self::is_full(requests, bytes)
+            && let Some(job) = self.lingering.pop_front().or_else(|| self.waiting.pop())
+        {
+            self.bytes -= job.size;
+            let since_ms = self.ms(job.submitted);
+            if M::is_new_work(&job.item)
+                && !self.backlog.admits(since_ms, job.reply.is_closed(), now_ms)
+            {
+                drop(job.reply.send(Err(NotProposed::QueueFull)));
+                continue;
+            }
+            requests += usize::from(!M::lingers(&job.item));
+            bytes += job.size;
+            jobs.push(job);
+        }
+        self.lingering_until.take_if(|_| self.lingering.is_empty());
+        (jobs, requests)
     }
 
     /// What the next entry has, if one is due: requests, those that have lingered for long enough, the
     /// opening of a term, a deadline that has passed, or time that the log does not know of.
-    fn next_entry(&mut self) -> Option<impl Iterator<Item = Job<M>> + use<M>> {
+    fn next_entry(&mut self) -> Option<Vec<Job<M>>> {
         let (term, t) = self.engine.leader_time().unzip();
         let now_ms = self.ms(Instant::now());
         let deadline = *self.deadlines.borrow();
@@ -295,14 +315,16 @@ impl<M: Batched> Task<M> {
         if self.waiting.is_empty() && !is_due && !tick {
             return None;
         }
+        let (jobs, requests) = self.fill(now_ms);
+        if jobs.is_empty() && !is_due && !tick {
+            return None;
+        }
         if let Some(t) = t {
             self.ticks.note(t);
         }
         self.opened_term = term.or(self.opened_term);
-        (self.bytes, self.last_requests) = (0, self.waiting.len());
-        self.lingering_until = None;
-        let lingering = std::mem::take(&mut self.lingering);
-        Some(lingering.into_iter().chain(std::mem::take(&mut self.waiting)))
+        self.last_requests = requests;
+        Some(jobs)
     }
 
     /// When the term in which this node leads is to be opened, if that is left to do.
@@ -330,12 +352,14 @@ struct Answers {
 /// Proposes an entry and answers its requests; `None` if that failed.
 async fn propose<M: Batched>(
     engine: Engine<M>,
-    jobs: impl Iterator<Item = Job<M>>,
+    jobs: Vec<Job<M>>,
     settings: M::Settings,
     metrics: Arc<Metrics>,
 ) -> Option<Answers> {
-    let (waiting, items): (Vec<_>, Vec<_>) =
-        jobs.map(|job| ((job.reply, M::is_new_work(&job.item), job.memory), job.item)).unzip();
+    let (waiting, items): (Vec<_>, Vec<_>) = jobs
+        .into_iter()
+        .map(|job| ((job.reply, M::is_new_work(&job.item), job.memory), job.item))
+        .unzip();
     // If the caller is gone, it repeats the command or its lease ends, so nothing is lost.
     match engine.propose(&M::entry(items, &settings, engine.format())).await {
         Ok(response) => {

@@ -23,6 +23,8 @@ pub mod fault;
 #[cfg_attr(promised, doc(hidden))]
 pub mod format;
 #[cfg_attr(promised, doc(hidden))]
+pub mod lanes;
+#[cfg_attr(promised, doc(hidden))]
 pub mod lock;
 #[cfg_attr(promised, doc(hidden))]
 pub mod logs;

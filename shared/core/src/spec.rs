@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::access::Right;
 use crate::format::Format;
+use crate::lanes::Priority;
 
 /// The description of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub struct Spec {
     pub is_slow: bool,
     /// It is refused while the disks of the cluster are nearly full.
     pub needs_disk_space: bool,
+    /// Its place among requests that wait.
+    pub priority: Priority,
 }
 
 impl Spec {
@@ -45,7 +48,18 @@ impl Spec {
     ) -> Self {
         let is_audited = matches!(right, Right::Admin);
         let is_slow = matches!(idempotency, Idempotency::NotIdempotent);
-        Self { name, right, kind, idempotency, since, is_audited, is_slow, needs_disk_space: false }
+        let (needs_disk_space, priority) = (false, Priority::Work);
+        Self {
+            name,
+            right,
+            kind,
+            idempotency,
+            since,
+            is_audited,
+            is_slow,
+            needs_disk_space,
+            priority,
+        }
     }
 
     /// Sets [`is_slow`](Self::is_slow).
@@ -67,6 +81,20 @@ impl Spec {
     #[must_use]
     pub const fn adds_data(self) -> Self {
         Self { needs_disk_space: true, ..self }
+    }
+
+    /// Gives it the priority of a request that extends a lease.
+    #[inline]
+    #[must_use]
+    pub const fn renews(self) -> Self {
+        Self { priority: Priority::Renewal, ..self }
+    }
+
+    /// Gives it the priority of a request that ends a lease.
+    #[inline]
+    #[must_use]
+    pub const fn releases(self) -> Self {
+        Self { priority: Priority::Release, ..self }
     }
 }
 

@@ -3,7 +3,10 @@
 
 use dsync::api::LockReply;
 use dsync_core::format::Format;
-use dsync_core::lock::{Applied, Batch, Command, Outcome, Request, SessionId, Settings};
+use dsync_core::lanes::{OrderKey, Priority};
+use dsync_core::lock::{
+    Applied, Batch, Command, Outcome, Request, RequestKey, SessionId, Settings,
+};
 use tokio::sync::watch;
 
 use super::state::LockState;
@@ -39,6 +42,18 @@ impl Batched for LockState {
 
     fn lingers(change: &Change) -> bool {
         matches!(change, Change::KeepAlive(_))
+    }
+
+    fn place(change: &Change) -> (Priority, OrderKey) {
+        let Change::Do(request) = change else { return (Priority::Renewal, OrderKey::NONE) };
+        // A withdrawal must find its request.
+        let key =
+            if let Command::Cancel { target } = request.command { target } else { request.key };
+        let key = match key {
+            RequestKey::Session { session, .. } => OrderKey::of(session.0.to_le_bytes()),
+            RequestKey::Detached(id) => OrderKey::of(id.to_le_bytes()),
+        };
+        (request.command.spec().priority, key)
     }
 
     fn is_new_work(change: &Change) -> bool {

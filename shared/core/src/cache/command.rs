@@ -8,6 +8,7 @@ use super::eviction::{Candidate, Policy, Run, Usage};
 use super::item::{Item, Session};
 use super::op::{Key, Op, Outcome, Tag, Value};
 use super::view::{HeartbeatReply, Member, View};
+use crate::lanes::{OrderKey, Priority};
 use crate::name::Name;
 
 /// Identifies a write, unique among all writes.
@@ -112,6 +113,26 @@ pub enum Command {
     Invalidating(Selector),
     /// Removes the fence of a key.
     ClearFence(Key),
+}
+
+impl Command {
+    /// Its place among commands that wait.
+    pub fn place(&self) -> (Priority, OrderKey) {
+        let (priority, key) = match self {
+            Self::Write { key, write: WritePayload::Apply(op), .. } => (op.action.priority(), key),
+            Self::RenewLoad { key, .. } => (Priority::Renewal, key),
+            Self::Write { key, .. } | Self::Claim { key, .. } | Self::ClearFence(key) => {
+                (Priority::Work, key)
+            }
+            Self::Fence { .. }
+            | Self::Replace { .. }
+            | Self::TakeOver { .. }
+            | Self::Evict { .. }
+            | Self::SetPolicy { .. }
+            | Self::Invalidating(_) => return (Priority::Work, OrderKey::NONE),
+        };
+        (priority, OrderKey::of(key.as_str()))
+    }
 }
 
 /// The partition whose fences also hold for evictions, so that one fence stops a late copy of the command.

@@ -9,6 +9,7 @@ use super::op::{
     Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_MAX_MS, TTL_STORED_MAX_MS, VALUE_MAX, Value,
 };
 use crate::format::Format;
+use crate::lanes::Priority;
 use crate::{Code, Fault};
 
 /// Since this format the cache has [`Edit`]s, long keys, loads, fences and eviction.
@@ -92,6 +93,16 @@ impl Action {
             }
             Self::Increment { by } => Edit::new(EditKind::Increment(*by)),
             Self::Edit(edit) => Edit::clone(edit),
+        }
+    }
+
+    /// Clients of Redis renew a lock by a new time to live, and release it by a delete.
+    pub(super) fn priority(&self) -> Priority {
+        match self {
+            Self::Edit(edit) if edit.kind == EditKind::Touch => Priority::Renewal,
+            Self::Edit(edit) if edit.kind == EditKind::Delete => Priority::Release,
+            Self::Delete { .. } => Priority::Release,
+            Self::Set { .. } | Self::Increment { .. } | Self::Edit(_) => Priority::Work,
         }
     }
 

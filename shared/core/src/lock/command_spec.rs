@@ -35,9 +35,11 @@ impl Command {
             Self::OpenSession { .. } => {
                 spec("lock open-session", Writer, Kind::OpenSession, FIRST).adds_data()
             }
-            Self::CloseSession => spec("lock close-session", Writer, Kind::CloseSession, FIRST),
+            Self::CloseSession => {
+                spec("lock close-session", Writer, Kind::CloseSession, FIRST).releases()
+            }
             Self::CloseLater { .. } => {
-                spec("lock close-session", Writer, Kind::CloseSession, WITH_LEVELS)
+                spec("lock close-session", Writer, Kind::CloseSession, WITH_LEVELS).releases()
             }
             Self::Lock(request) => acquire(request.first_format()),
             Self::Acquire { .. } => acquire(FIRST),
@@ -45,11 +47,15 @@ impl Command {
             Self::TakeAndKeep { .. } | Self::AcquireWith { .. } | Self::TakeInSession { .. } => {
                 acquire(WITH_NOTES)
             }
-            Self::Cancel { .. } => spec("lock cancel", Writer, Kind::Cancel, FIRST),
-            Self::Release { .. } => spec("lock release", Writer, Kind::Release, FIRST),
-            Self::ReleaseLevel { .. } => spec("lock release", Writer, Kind::Release, WITH_LEVELS),
-            Self::Renew { .. } => spec("lock renew", Writer, Kind::Renew, FIRST),
-            Self::RenewLevel { .. } => spec("lock renew", Writer, Kind::Renew, WITH_LEVELS),
+            Self::Cancel { .. } => spec("lock cancel", Writer, Kind::Cancel, FIRST).releases(),
+            Self::Release { .. } => spec("lock release", Writer, Kind::Release, FIRST).releases(),
+            Self::ReleaseLevel { .. } => {
+                spec("lock release", Writer, Kind::Release, WITH_LEVELS).releases()
+            }
+            Self::Renew { .. } => spec("lock renew", Writer, Kind::Renew, FIRST).renews(),
+            Self::RenewLevel { .. } => {
+                spec("lock renew", Writer, Kind::Renew, WITH_LEVELS).renews()
+            }
             Self::Convert { .. } => spec("lock convert", Writer, Kind::Convert, FIRST),
             Self::Acknowledge { .. } => {
                 spec("lock acknowledge", Writer, Kind::Acknowledge, WITH_ACKNOWLEDGE)

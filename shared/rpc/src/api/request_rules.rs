@@ -48,7 +48,7 @@ impl ServiceRequest for LockRequest {
                 lock::RequestKey::Detached(_) => request.command.spec(),
             },
             Self::KeepAlive { .. } => {
-                Spec::new("lock keep-alive", Writer, Kind::KeepAlive, Idempotent, FIRST)
+                Spec::new("lock keep-alive", Writer, Kind::KeepAlive, Idempotent, FIRST).renews()
             }
             Self::Await { .. } => Spec::new("lock await", Writer, Kind::Await, ReadOnly, FIRST),
             Self::Events { .. } => read("lock events", Kind::Events, FIRST),
@@ -303,7 +303,7 @@ const fn of_keys(request: &KeyRequest) -> Spec {
         // A claim that nobody knows of only delays the next one.
         KeyRequest::Load { .. } => Spec::new("cache load", Writer, Kind::Load, Idempotent, FIRST),
         KeyRequest::RenewLoad { .. } => {
-            Spec::new("cache renew-load", Writer, Kind::Load, Idempotent, FIRST)
+            Spec::new("cache renew-load", Writer, Kind::Load, Idempotent, FIRST).renews()
         }
         // A retry could remove the fence of a later write.
         KeyRequest::ClearFence { .. } => {

@@ -3,13 +3,13 @@
 //! A call costs Redis more than a write does. No write waits for others to come: those that arrive while a call is under
 //! way form the next one.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dsync_core::Effect;
 use dsync_core::cache::pacing::CallWindow;
 use dsync_core::cache::redis::{Gathered, gathered_replies};
 use dsync_core::error::Fault;
+use dsync_core::lanes::{Lanes, OrderKey, Priority};
 use dsync_core::redis::{Call, Reply};
 use dsync_ops::human::millis;
 use parking_lot::Mutex;
@@ -35,10 +35,20 @@ struct Write {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    writes: VecDeque<Write>,
+    writes: Lanes<Write>,
     /// Number of tasks that send them.
     senders: usize,
     window: CallWindow,
+}
+
+impl Waiting {
+    /// The next write whose caller still waits.
+    fn next(&mut self) -> Option<&Write> {
+        while self.writes.front().is_some_and(|(_, write)| write.told.is_closed()) {
+            self.writes.pop();
+        }
+        self.writes.front().map(|(_, write)| write)
+    }
 }
 
 /// The writes that wait. Cheap to clone.
@@ -50,11 +60,17 @@ impl Writes {
     ///
     /// # Cancel safety
     /// A write that has not been sent yet never is.
-    pub(super) async fn send(&self, backing: &RedisBacking, run: &str, call: Call) -> Told {
+    pub(super) async fn send(
+        &self,
+        backing: &RedisBacking,
+        run: &str,
+        (priority, key): (Priority, OrderKey),
+        call: Call,
+    ) -> Told {
         let (told, answer) = oneshot::channel();
         {
             let mut waiting = self.0.lock();
-            waiting.writes.push_back(Write { run: run.to_owned(), call, told });
+            waiting.writes.push(priority, key, Write { run: run.to_owned(), call, told });
             if waiting.senders < waiting.window.size()
                 && waiting.writes.len() > waiting.senders * WORTH_A_CALL
             {
@@ -89,9 +105,9 @@ impl Writes {
     /// The next call; `None`: no write waits, or too many calls are under way, and this sender ends.
     fn take(&self) -> Option<(String, Gathered, Vec<oneshot::Sender<Told>>)> {
         let mut waiting = self.0.lock();
-        waiting.writes.retain(|write| !write.told.is_closed());
-        let first = waiting.writes.front().filter(|_| waiting.senders <= waiting.window.size());
-        let Some(run) = first.map(|first| first.run.clone()) else {
+        let first = waiting.next().map(|first| first.run.clone());
+        let first = first.filter(|_| waiting.senders <= waiting.window.size());
+        let Some(run) = first else {
             waiting.senders -= 1;
             if waiting.senders == 0 {
                 // The next writes may go to another server, at another distance.
@@ -100,8 +116,8 @@ impl Writes {
             return None;
         };
         let (mut gathered, mut waiters) = (Gathered::default(), Vec::new());
-        while gathered.has_room() && waiting.writes.front().is_some_and(|next| next.run == run) {
-            let Some(Write { call, told, .. }) = waiting.writes.pop_front() else { break };
+        while gathered.has_room() && waiting.next().is_some_and(|next| next.run == run) {
+            let Some(Write { call, told, .. }) = waiting.writes.pop() else { break };
             gathered.push(call);
             waiters.push(told);
         }

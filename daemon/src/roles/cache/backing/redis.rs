@@ -252,8 +252,8 @@ impl RedisBacking {
         request: &StoreRequest,
     ) -> Result<(Reply, String), Fault> {
         let mut call = encode(request, self.limit);
-        if let (Some(run), StoreRequest::Do(Command::Write { .. })) = (wanted, request) {
-            match self.writes.send(self, run, call).await {
+        if let (Some(run), StoreRequest::Do(write @ Command::Write { .. })) = (wanted, request) {
+            match self.writes.send(self, run, write.place(), call).await {
                 Some(told) => return told,
                 None => call = encode(request, self.limit),
             }

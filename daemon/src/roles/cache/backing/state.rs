@@ -6,6 +6,7 @@ use dsync_core::cache::command::{Command, CommandResult, WritePayload};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::snapshot::Snapshot;
 use dsync_core::format::Format;
+use dsync_core::lanes::{OrderKey, Priority};
 use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
@@ -124,6 +125,10 @@ impl Batched for BackingState {
 
     fn size(command: &Command) -> usize {
         command.size()
+    }
+
+    fn place(command: &Command) -> (Priority, OrderKey) {
+        command.place()
     }
 
     fn is_new_work(command: &Command) -> bool {

@@ -3,6 +3,7 @@
 use std::io;
 
 use dsync_core::format::Format;
+use dsync_core::lanes::{OrderKey, Priority};
 use dsync_core::queue::{
     Applied, Batch, Command, Dropped, Outcome, QueueMachine, Request, Snapshot, WITH_ONCE,
 };
@@ -144,6 +145,10 @@ impl Batched for QueueState {
         let command = &request.command;
         let moved = command.touches().saturating_sub(command.items());
         command.size() + request.queue.as_str().len() + moved * MOVED
+    }
+
+    fn place(request: &Request) -> (Priority, OrderKey) {
+        (request.command.spec().priority, request.command.order_key())
     }
 
     fn is_new_work(request: &Request) -> bool {

@@ -7,16 +7,19 @@ use std::time::Duration;
 
 use dsync::api::Durability;
 use dsync_core::error::Fault;
+use dsync_core::lanes::Priority;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{COMMANDS, Kind, ScriptResult, StoredAnswers};
-use dsync_core::queue::{BATCH_MAX, Command, Outcome};
-use futures::StreamExt;
+use dsync_core::queue::{Command, Outcome};
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::alarms::Alarms;
+use super::backlog::{BACKLOG, Backlog, CommandResult, Job, Window, too_many};
 use super::calls::{Confirmation, average, execute_command, stores_large_replies};
 use crate::roles::queue::waiting::Waiting;
 use crate::store::redis::{RedisLink, Script};
@@ -25,13 +28,6 @@ use crate::telemetry::Metrics;
 
 /// Maximum number of calls in progress for one queue.
 const IN_FLIGHT: usize = 2;
-/// Maximum number of commands in one call. Larger batches are not faster, and delay other clients
-/// of that Redis.
-const CALL_COMMANDS: usize = 200;
-/// Size after which no further command is added to a call.
-const CALL_BYTES: usize = 512 * 1024;
-/// Maximum number of commands that wait for a call of one queue.
-const BACKLOG: usize = 4_096;
 /// Waiting consumers check again after this time, even without a notification.
 const SAFETY: Duration = Duration::from_secs(1);
 /// A dispatcher ends after this time without use.
@@ -42,21 +38,8 @@ const AGAIN: Duration = Duration::from_millis(200);
 /// down.
 const AGAIN_MAX: Duration = Duration::from_secs(5);
 
-type CommandResult = Result<(Outcome, Durability), Fault>;
-
-struct Job {
-    command: Command,
-    size: usize,
-    durability: Option<Durability>,
-    reply: oneshot::Sender<CommandResult>,
-}
-
-impl Job {
-    /// Whether it may take hundreds of calls, which other commands shall not wait for.
-    fn is_long(&self) -> bool {
-        dsync_core::queue::redis::is_long(&self.command)
-    }
-}
+/// Commands that may be sent, with their part of the [`Window`].
+type Admitted = (Vec<Job>, Option<OwnedSemaphorePermit>);
 
 /// Requests to a dispatcher.
 enum DispatchRequest {
@@ -78,6 +61,7 @@ pub(super) struct Inner {
     pub(super) script: Script,
     queues: Mutex<HashMap<Name, mpsc::Sender<DispatchRequest>>>,
     alarms: Mutex<Alarms>,
+    window: Window,
     /// Whether consumers may wait for a queue at another node.
     shared: Box<dyn Fn(&Name) -> bool + Send + Sync>,
 }
@@ -96,7 +80,8 @@ impl Dispatch {
     ) -> Self {
         let script = Script::new(COMMANDS);
         let (queues, alarms) = (Mutex::default(), Mutex::default());
-        let inner = Inner { link, metrics, waiting, script, queues, alarms, shared };
+        let window = Window::new(link.is_cluster());
+        let inner = Inner { link, metrics, waiting, script, queues, alarms, window, shared };
         Self { inner: Arc::new(inner) }
     }
 
@@ -184,9 +169,10 @@ struct Task {
     asks: mpsc::Receiver<DispatchRequest>,
     /// No more requests can arrive.
     closed: bool,
+    plain: Backlog,
     /// Commands that wait for a durability. Only one call at a time has such commands, and the
     /// other commands do not wait for it.
-    safe: Vec<Job>,
+    safe: Backlog,
     /// When a lease, delay or lifetime ends next, according to the last call.
     due: Option<Instant>,
     looked: Instant,
@@ -207,7 +193,8 @@ impl Task {
             queue,
             asks,
             closed: false,
-            safe: Vec::new(),
+            plain: Backlog::default(),
+            safe: Backlog::default(),
             due: None,
             looked: now,
             used: now,
@@ -221,19 +208,28 @@ impl Task {
     async fn run(mut self) {
         let mut in_flight = FuturesUnordered::new();
         let (mut writing, mut confirming) = (FuturesUnordered::new(), FuturesUnordered::new());
+        // New work that waits for the window: one call at most, and more urgent commands pass it.
+        let mut held = FuturesUnordered::new();
         loop {
             if in_flight.len() < IN_FLIGHT && !self.closed && self.look_is_due() {
                 self.look = false;
                 self.due = None;
                 self.looked = Instant::now();
-                in_flight.push(call(Arc::clone(&self.inner), self.queue.clone(), Vec::new()));
+                in_flight.push(self.call((Vec::new(), None)));
                 continue;
             }
-            if writing.is_empty() && confirming.is_empty() && !self.safe.is_empty() {
-                let (jobs, wanted) = self.next_safe();
-                writing.push(write(Arc::clone(&self.inner), self.queue.clone(), jobs, wanted));
+            let least = if held.is_empty() { Priority::Work } else { Priority::Release };
+            if in_flight.len() < IN_FLIGHT && self.plain.next().is_some_and(|next| next <= least) {
+                let (ready, waits) = self.next_calls(least);
+                in_flight.extend(ready.into_iter().map(|admitted| self.call(admitted)));
+                held.extend(waits);
+                continue;
             }
-            let quiet = in_flight.is_empty() && writing.is_empty() && confirming.is_empty();
+            if writing.is_empty() && confirming.is_empty() && self.safe.next().is_some() {
+                let jobs = self.safe.take_call(Priority::Work, 0);
+                writing.push(write(Arc::clone(&self.inner), self.queue.clone(), jobs));
+            }
+            let quiet = in_flight.len() + held.len() + writing.len() + confirming.len() == 0;
             if self.closed && quiet {
                 return;
             }
@@ -241,22 +237,18 @@ impl Task {
             tokio::select! {
                 biased;
                 Some(result) = in_flight.next(), if !in_flight.is_empty() => self.hear(result),
+                Some(admitted) = held.next(), if !held.is_empty() => in_flight.push(self.call(admitted)),
                 Some((result, unconfirmed)) = writing.next(), if !writing.is_empty() => {
                     self.hear(result);
                     confirming.extend(unconfirmed.map(Unconfirmed::confirm));
                 }
                 Some(()) = confirming.next(), if !confirming.is_empty() => {}
-                request = self.asks.recv(), if in_flight.len() < IN_FLIGHT && !self.closed => match request {
+                request = self.asks.recv(), if !self.closed => match request {
                     Some(request) => {
+                        self.take(request);
                         // A pop that came with an ack has a task of its own, and is a step behind.
                         tokio::task::yield_now().await;
-                        let (long, short): (Vec<Job>, Vec<Job>) =
-                            self.collect(request).into_iter().partition(Job::is_long);
-                        for jobs in [short, long].into_iter().filter(|jobs| !jobs.is_empty()) {
-                            self.used = Instant::now();
-                            let inner = Arc::clone(&self.inner);
-                            in_flight.push(call(inner, self.queue.clone(), jobs));
-                        }
+                        self.take_what_is_there();
                     }
                     None => self.closed = true,
                 },
@@ -267,6 +259,30 @@ impl Task {
                 }
             }
         }
+    }
+
+    fn call(&self, (jobs, permit): Admitted) -> impl Future<Output = CallResult> + use<> {
+        call(Arc::clone(&self.inner), self.queue.clone(), jobs).inspect(|_| drop(permit))
+    }
+
+    /// The calls that can be made now, and new work that must wait for the window.
+    fn next_calls(
+        &mut self,
+        least: Priority,
+    ) -> (Vec<Admitted>, Option<BoxFuture<'static, Admitted>>) {
+        let jobs = self.plain.take_call(least, self.each);
+        let (long, short): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(Job::is_long);
+        let (mut ready, mut waits) = (Vec::new(), None);
+        if let Some(permit) = self.inner.window.try_admit(&short) {
+            ready.push((short, Some(permit)));
+        } else {
+            let (work, urgent): (Vec<Job>, Vec<Job>) = short.into_iter().partition(Job::is_work);
+            ready.push((urgent, None));
+            waits = Some(self.inner.window.admit(&work).map(|permit| (work, permit)).boxed());
+        }
+        ready.push((long, None));
+        ready.retain(|(jobs, _)| !jobs.is_empty());
+        (ready, waits)
     }
 
     /// Accepts no more requests. Later ones start a new dispatcher.
@@ -298,57 +314,20 @@ impl Task {
         self.used.elapsed() >= IDLE && self.due.is_none() && !self.look && !self.is_awaited()
     }
 
-    /// The waiting commands, as many as fit into one call: pushes before pops. Those with a
-    /// durability go to [`Self::safe`].
-    fn collect(&mut self, first: DispatchRequest) -> Vec<Job> {
-        let mut jobs = Vec::new();
-        let (mut bytes, mut items) = (0, 0);
-        let mut next = Some(first);
-        while let Some(request) = next.take() {
-            match request {
-                DispatchRequest::Look => self.look = true,
-                DispatchRequest::Do(job) if job.durability.is_some() => self.keep_safe(job),
-                DispatchRequest::Do(job) => {
-                    let touches = job.command.touches();
-                    let gives = Kind::of(&job.command) == Kind::Pop;
-                    bytes += job.size + if gives { touches.saturating_mul(self.each) } else { 0 };
-                    items = touches.saturating_add(items);
-                    jobs.push(job);
-                }
-            }
-            if jobs.len() < CALL_COMMANDS && bytes < CALL_BYTES && items < BATCH_MAX {
-                next = self.asks.try_recv().ok();
-            }
-        }
-        jobs.sort_by_key(|job| Kind::of(&job.command));
-        jobs
-    }
-
-    fn keep_safe(&mut self, job: Job) {
-        self.used = Instant::now();
-        if self.safe.len() < BACKLOG {
-            self.safe.push(job);
-        } else {
-            drop(job.reply.send(Err(too_many(&self.queue))));
-        }
-    }
-
-    /// The commands that wait for the same durability as the first one, as many as fit into one
-    /// call.
-    fn next_safe(&mut self) -> (Vec<Job>, Durability) {
-        let first = self.safe.first().and_then(|job| job.durability);
-        let (mut count, mut items, mut bytes) = (0, 0, 0);
-        let fits = |job: &mut Job| {
-            let room = count < CALL_COMMANDS && items < BATCH_MAX && bytes < CALL_BYTES;
-            let fits = room && job.durability == first;
-            if fits {
-                count += 1;
-                items = job.command.touches().saturating_add(items);
-                bytes += job.size;
-            }
-            fits
+    fn take(&mut self, request: DispatchRequest) {
+        let DispatchRequest::Do(job) = request else {
+            self.look = true;
+            return;
         };
-        (self.safe.extract_if(.., fits).collect(), first.unwrap_or(Durability::Memory))
+        self.used = Instant::now();
+        let backlog = if job.durability.is_some() { &mut self.safe } else { &mut self.plain };
+        backlog.add(&self.queue, job);
+    }
+
+    fn take_what_is_there(&mut self) {
+        while let Ok(request) = self.asks.try_recv() {
+            self.take(request);
+        }
     }
 
     fn hear(&mut self, result: CallResult) {
@@ -412,16 +391,16 @@ impl Unconfirmed {
     }
 }
 
-/// Calls the script with commands that must reach this durability. Its information about the queue
+/// Calls the script with commands that must reach one durability. Its information about the queue
 /// is used immediately.
 async fn write(
     inner: Arc<Inner>,
     queue: Name,
     jobs: Vec<Job>,
-    wanted: Durability,
 ) -> (CallResult, Option<Unconfirmed>) {
+    let wanted = jobs.first().and_then(|job| job.durability);
     let (commands, replies) = split(jobs);
-    match execute_command(&inner, &queue, &commands, Some(wanted)).await {
+    match execute_command(&inner, &queue, &commands, wanted).await {
         Ok((mut done, written)) => {
             let outcomes = std::mem::take(&mut done.outcomes);
             let outcomes = answers(&inner, &commands, outcomes, done.full);
@@ -476,11 +455,4 @@ fn refuse(replies: Replies, fault: &Fault) -> CallResult {
         drop(reply.send(Err(fault.clone())));
     }
     CallResult::Failed
-}
-
-fn too_many(queue: &Name) -> Fault {
-    let text = format!(
-        "{BACKLOG} commands for queue {queue} are already waiting for Redis; this one was refused"
-    );
-    Fault::unavailable(text)
 }

@@ -1,6 +1,7 @@
 //! Queues in Redis: any node can serve any queue; the ring determines where consumers wait.
 
 mod alarms;
+mod backlog;
 mod calls;
 mod chunking;
 mod dispatch;

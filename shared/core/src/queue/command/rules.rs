@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{Command, IfExists, JobChange, Submission, WITH_ONCE, WITH_OPTIONS};
 use crate::access::Right;
 use crate::format::Format;
+use crate::lanes::OrderKey;
 use crate::name::Name;
 use crate::queue::reply_cache::SLICE_MS;
 use crate::queue::{DEDUP_MS, DEFAULT_LEASE_MS, JobId, POP_MEMORY_MS, Receipt};
@@ -63,6 +64,7 @@ impl Command {
         use RequestKind::{Manage, Pop, Settle};
         use Right::{Admin, Writer};
         const FIRST: Format = Format::FIRST;
+        let settle = |name, since| Spec::new(name, Writer, Settle, Idempotent, since);
         match self {
             Self::Enqueue(all) => push(all.submissions(), all.first_format()),
             Self::Push { .. } => push([], FIRST),
@@ -74,15 +76,14 @@ impl Command {
                 Spec::new("queue pop", Writer, Pop, known, since)
             }
             // These refer to one delivery, and receipts are never reused.
-            Self::Finish(ack) => Spec::new("queue ack", Writer, Settle, Idempotent, ack.since()),
-            Self::Ack { .. } => Spec::new("queue ack", Writer, Settle, Idempotent, FIRST),
-            Self::Nack { .. } => Spec::new("queue nack", Writer, Settle, Idempotent, FIRST),
-            Self::Reject { .. } => Spec::new("queue reject", Writer, Settle, Idempotent, FIRST),
-            Self::Release { .. } => Spec::new("queue release", Writer, Settle, Idempotent, FIRST),
-            Self::Extend { .. } => Spec::new("queue extend", Writer, Settle, Idempotent, FIRST),
-            Self::GiveBack { .. } => {
-                Spec::new("queue give-back", Writer, Settle, Idempotent, FIRST)
-            }
+            Self::Finish(ack) => settle("queue ack", ack.since()).releases(),
+            Self::Ack { .. } => settle("queue ack", FIRST).releases(),
+            Self::Nack { .. } => settle("queue nack", FIRST).releases(),
+            Self::Reject { .. } => settle("queue reject", FIRST).releases(),
+            Self::Release { .. } => settle("queue release", FIRST).releases(),
+            Self::Extend { .. } => settle("queue extend", FIRST).renews(),
+            // It stays behind its pop.
+            Self::GiveBack { .. } => settle("queue give-back", FIRST),
             Self::Pause { .. } => Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, FIRST),
             Self::Resume => Spec::new("queue resume", Admin, Manage, WITHIN_ONCE, FIRST),
             Self::Limit { .. } => Spec::new("queue limit", Admin, Manage, WITHIN_ONCE, FIRST),
@@ -99,8 +100,8 @@ impl Command {
             Self::Once { .. } => {
                 Spec::new("queue once", Admin, Manage, WITHIN_ONCE, WITH_ONCE).unaudited()
             }
-            Self::Complete { .. } => latest("queue ack", Writer, Settle, Idempotent),
-            Self::Progress { .. } => latest("queue progress", Writer, Settle, Idempotent),
+            Self::Complete { .. } => settle("queue ack", WITH_OPTIONS).releases(),
+            Self::Progress { .. } => settle("queue progress", WITH_OPTIONS).releases(),
             Self::ChangeJob { change, .. } => change.spec(),
             Self::Configure { .. } => latest("queue configure", Admin, Manage, WITHIN_ONCE),
             Self::ClearFence { .. } => latest("queue clear-fence", Admin, Manage, WITHIN_ONCE),
@@ -108,6 +109,16 @@ impl Command {
             Self::SwapSchedule(_) => latest("queue swap", Admin, Manage, Idempotent).unaudited(),
             Self::SetClock { .. } => latest("queue clock", Admin, Manage, Idempotent).unaudited(),
         }
+    }
+
+    /// The commands about one delivery keep their order. Of several deliveries, the first one counts.
+    #[doc(hidden)]
+    pub fn order_key(&self) -> OrderKey {
+        let (Items::Receipts([first, ..]) | Items::Returned([first, ..]), _) = self.contents()
+        else {
+            return OrderKey::NONE;
+        };
+        OrderKey::of(first.id.as_str())
     }
 
     /// Whether only nodes may send it.

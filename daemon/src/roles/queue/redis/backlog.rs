@@ -1,0 +1,129 @@
+//! The commands that wait for Redis, and how they become calls of the script.
+
+use std::sync::Arc;
+
+use dsync::api::Durability;
+use dsync_core::error::Fault;
+use dsync_core::lanes::{Lanes, Priority};
+use dsync_core::name::Name;
+use dsync_core::queue::redis::Kind;
+use dsync_core::queue::{BATCH_MAX, Command, Outcome};
+use futures::FutureExt as _;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+/// Maximum number of commands in one call. Larger batches are not faster, and delay other clients
+/// of that Redis.
+const CALL_COMMANDS: usize = 200;
+/// Size after which no further command is added to a call.
+const CALL_BYTES: usize = 512 * 1024;
+/// Maximum number of commands of one priority that wait for a call of one queue.
+pub(super) const BACKLOG: usize = 4_096;
+/// The least size that a call counts for in the [`Window`]: Redis may sync its disk for each.
+const COUNTED_MIN: usize = 8 * 1024;
+
+pub(super) type CommandResult = Result<(Outcome, Durability), Fault>;
+
+pub(super) struct Job {
+    pub(super) command: Command,
+    pub(super) size: usize,
+    pub(super) durability: Option<Durability>,
+    pub(super) reply: oneshot::Sender<CommandResult>,
+}
+
+/// The commands of one queue that wait.
+#[derive(Default)]
+pub(super) struct Backlog(Lanes<Job>);
+
+impl Backlog {
+    /// Adds a command, or refuses it if too many wait.
+    pub(super) fn add(&mut self, queue: &Name, job: Job) {
+        let priority = job.command.spec().priority;
+        if self.0.len_of(priority) < BACKLOG {
+            self.0.push(priority, job.command.order_key(), job);
+        } else {
+            drop(job.reply.send(Err(too_many(queue))));
+        }
+    }
+
+    /// The priority of the command whose turn it is.
+    pub(super) fn next(&self) -> Option<Priority> {
+        self.0.front().map(|(priority, _)| priority)
+    }
+
+    /// As many commands as fit into one call, none less urgent than `least`, and all with one durability: pushes
+    /// before pops. `each`: the size of a delivered job.
+    pub(super) fn take_call(&mut self, least: Priority, each: usize) -> Vec<Job> {
+        let durability = self.0.front().and_then(|(_, job)| job.durability);
+        let fits =
+            |(priority, job): (Priority, &Job)| priority <= least && job.durability == durability;
+        let (mut jobs, mut bytes, mut items) = (Vec::new(), 0, 0);
+        while jobs.len() < CALL_COMMANDS
+            && bytes < CALL_BYTES
+            && items < BATCH_MAX
+            && self.0.front().is_some_and(fits)
+            && let Some(job) = self.0.pop()
+        {
+            let touches = job.command.touches();
+            let gives = Kind::of(&job.command) == Kind::Pop;
+            bytes += job.size + if gives { touches.saturating_mul(each) } else { 0 };
+            items = touches.saturating_add(items);
+            jobs.push(job);
+        }
+        jobs.sort_by_key(|job| Kind::of(&job.command));
+        jobs
+    }
+}
+
+/// Limits the new work that all queues of a node have under way. They share a connection, on which a renewal
+/// can overtake nothing.
+pub(super) struct Window {
+    bytes: Arc<Semaphore>,
+    /// In a Redis Cluster, calls to a master that hangs would hold up the queues of the others.
+    is_unlimited: bool,
+}
+
+impl Window {
+    /// Two full calls, which one busy queue has.
+    const BYTES: usize = 2 * CALL_BYTES;
+
+    pub(super) fn new(is_unlimited: bool) -> Self {
+        Self { bytes: Arc::new(Semaphore::new(Self::BYTES)), is_unlimited }
+    }
+
+    fn share_of(&self, jobs: &[Job]) -> u32 {
+        let work = jobs.iter().filter(|job| job.is_work()).map(|job| job.size);
+        let bytes = work.reduce(usize::saturating_add).filter(|_| !self.is_unlimited);
+        u32::try_from(bytes.map_or(0, |bytes| bytes.clamp(COUNTED_MIN, CALL_BYTES))).unwrap_or(0)
+    }
+
+    /// The permit to send these commands now, which must be kept until they are answered.
+    pub(super) fn try_admit(&self, jobs: &[Job]) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.bytes).try_acquire_many_owned(self.share_of(jobs)).ok()
+    }
+
+    /// Waits for that permit.
+    pub(super) fn admit(
+        &self,
+        jobs: &[Job],
+    ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
+        Arc::clone(&self.bytes).acquire_many_owned(self.share_of(jobs)).map(Result::ok)
+    }
+}
+
+impl Job {
+    /// Whether it may take hundreds of calls, which other commands shall not wait for.
+    pub(super) fn is_long(&self) -> bool {
+        dsync_core::queue::redis::is_long(&self.command)
+    }
+
+    pub(super) fn is_work(&self) -> bool {
+        self.command.spec().priority == Priority::Work
+    }
+}
+
+pub(super) fn too_many(queue: &Name) -> Fault {
+    let text = format!(
+        "{BACKLOG} commands for queue {queue} are already waiting for Redis; this one was refused"
+    );
+    Fault::unavailable(text)
+}
