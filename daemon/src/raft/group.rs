@@ -37,7 +37,6 @@ const CLOSED_WITHIN: Duration = Duration::from_secs(3);
 /// The group that replicates a machine.
 pub struct RaftGroup {
     engine: Core,
-    identity: Arc<Mutex<Identity>>,
     members: Arc<Members>,
     service: RaftService,
     backups: Transfers,
@@ -58,9 +57,8 @@ impl RaftGroup {
         noop: &M::Command,
     ) -> Self {
         let (engine, noop) = (Core::clone(engine), encode(Kind::Command, noop));
-        engine.peer_reports().begin(identity.lock().seen());
+        engine.peer_reports().keep_in(identity);
         Self {
-            identity: Arc::clone(identity),
             members: Arc::new(Members::new(engine.clone(), Arc::clone(identity), seed)),
             service: RaftService::new(engine.clone(), Arc::clone(identity)),
             engine,
@@ -285,15 +283,12 @@ impl RaftGroup {
     /// Returns when the log is closed: its last record shows the next start that it is complete.
     pub async fn shutdown(&self) {
         self.engine.learn();
-        let seen = self.engine.peer_reports().of(&self.members.voters());
         self.engine.shutdown().await;
         if tokio::time::timeout(CLOSED_WITHIN, self.engine.log().closed()).await.is_err() {
             tracing::warn!("the log was not closed in time");
         }
         self.engine.report_final_position().await;
-        if let Err(error) = self.identity.lock().remember(seen) {
-            tracing::warn!(%error, "cannot save the log positions of the other nodes");
-        }
+        self.engine.store_positions().await;
     }
 }
 

@@ -20,6 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::stored::{Stored, decode, encode};
 use super::fs::{Fs, FsLock, read_all, replace, sync_above};
+use super::halt::Halt;
 use super::log::{self, LogEnd, LogEndFile, holds_log};
 use super::snapshot;
 
@@ -90,6 +91,8 @@ pub enum IdentityError {
         /// The other cluster.
         wanted: ClusterId,
     },
+    /// An earlier run has found that its data must not be used.
+    Halted(Halt),
     /// The identity file is not valid.
     Damaged {
         /// The file.
@@ -109,7 +112,7 @@ impl IdentityError {
             | Self::OtherNode { .. }
             | Self::OtherRole { .. }
             | Self::OtherCluster { .. } => io::ErrorKind::InvalidInput,
-            Self::Lost(_) | Self::LogLost { .. } | Self::Damaged { .. } => {
+            Self::Lost(_) | Self::LogLost { .. } | Self::Halted(_) | Self::Damaged { .. } => {
                 io::ErrorKind::InvalidData
             }
         }
@@ -195,6 +198,7 @@ impl Identity {
                 incarnation: 0,
                 log: None,
                 seen: VecMap::new(),
+                halted: None,
             }
         };
         let mut identity = Self { fs, dir: dir.to_path_buf(), stored, lock };
@@ -238,7 +242,7 @@ impl Identity {
         self.stored.incarnation
     }
 
-    /// The log positions of other nodes when this one stopped, by raft id.
+    /// The log positions of other nodes that this one has stored, by raft id.
     pub fn seen(&self) -> &VecMap<RaftId, LogRange> {
         &self.stored.seen
     }
@@ -252,6 +256,11 @@ impl Identity {
             return Ok(());
         }
         self.save(Stored { seen, ..self.stored.clone() })
+    }
+
+    /// Makes all later starts fail. Blocks.
+    pub(super) fn halt(&mut self, why: Halt) -> Result<(), IdentityError> {
+        self.save(Stored { halted: Some(why), ..self.stored.clone() })
     }
 
     /// Checks that the log exists if the node has joined a cluster: the log is always created
@@ -360,7 +369,7 @@ fn check(dir: &Path, stored: &Stored, node: &str, role: Role) -> Result<(), Iden
     if stored.role != role {
         return Err(IdentityError::OtherRole { path, found: stored.role, wanted: role });
     }
-    Ok(())
+    stored.halted.clone().map_or(Ok(()), |why| Err(IdentityError::Halted(why)))
 }
 
 /// Checks that a directory without an identity is empty, except for the remains of an interrupted

@@ -10,8 +10,7 @@
 //! - A node stops if its disk fails; it never repeats a failed sync.
 //! - A node that lost its data gets a new raft id, so it never votes twice in a term.
 //! - A node that was removed stops once it reaches a member, and so does an old copy of a member.
-//! - A node stops if its leader contradicts what it has committed, and reports members whose state
-//!   differs from its own.
+//! - A node whose log or state differs from that of a majority stops for good; the majority never does.
 
 mod appends;
 pub mod backup;
@@ -21,6 +20,7 @@ mod election;
 mod engine;
 pub mod fs;
 mod group;
+mod halt;
 mod hashes;
 pub mod identity;
 mod links;

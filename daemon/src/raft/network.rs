@@ -200,6 +200,10 @@ impl PeerNetwork {
         let RaftReply::Voted { vote, granted, last } = answer else {
             return Err(unexpected(&answer));
         };
+        if granted {
+            // It votes by itself if it cannot ask anybody for its position.
+            self.transport.peer_reports().check_log_of(self.target, last).map_err(unreachable)?;
+        }
         let vote = answered(&vote, term)?;
         Ok(VoteResponse::new(vote, last.map(log_id_from_peer), granted))
     }

@@ -14,9 +14,9 @@ use dsync_core::raft::roster::{Intent, Roster, WITH_ROSTER};
 use tokio_util::sync::CancellationToken;
 
 use super::engine::{Core, ProposeError};
+use super::halt::Halt;
 use super::replica::{Kind, encode};
 use super::rollback_detection::is_behind;
-use super::storage_errors::older_copy;
 use super::types::{Membership, RaftNode};
 use crate::task::{join_few, spawn};
 
@@ -137,12 +137,13 @@ impl Core {
         // An old copy may not have that node in its log.
         let known = self.transport().namesake(by);
         let by = known.map_or_else(|| self.transport().name_of(by), |it| it.node);
-        let old = older_copy(&format!("{by} knows later entries of its log"));
+        let lacks_changes = told.changes > self.roster().changes();
         if told.is_removed {
             self.removal().cancel();
-        } else if is_behind(self.extents().0, told.kept) {
-            self.end(old);
-        } else if told.changes > self.roster().changes() && self.leader_time().is_some() {
+        } else if is_behind(self.extents().0, told.kept) && (lacks_changes || !self.has_served_on())
+        {
+            self.halt(Halt::OlderCopy(format!("{by} knows later entries of its log")));
+        } else if lacks_changes && self.leader_time().is_some() {
             let engine = self.clone();
             // Unless it was deposed, a leader has all that was committed. So its majority is that of an earlier time.
             spawn(async move {

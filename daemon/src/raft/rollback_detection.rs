@@ -8,10 +8,11 @@
 //! votes.
 //!
 //! After a start, a node gives its vote only to candidates that have confirmed its position. Nodes
-//! store the positions of the others when they stop.
+//! store the positions of the others as they learn them, because images are restored after crashes.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use dsync::peer::{LogRange, RaftCall, RaftReply, WITH_STANDING};
@@ -19,13 +20,15 @@ use dsync::{PeerConnection, peer};
 use dsync_core::format::Format;
 use dsync_core::node::RaftId;
 use dsync_core::raft::disk_space::VoterDiskSpace;
+use dsync_core::raft::replicas::Contradictions;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::engine::Core;
-use super::storage_errors::older_copy;
+use super::halt::Halt;
+use super::identity::Identity;
 use super::types::{LogId, RaftNode};
 use crate::task::{join_few, spawn};
 
@@ -63,6 +66,14 @@ pub(super) struct PeerReports {
     pub(super) disk_space: Mutex<Option<(Instant, VoterDiskSpace)>>,
     /// Cancelled when another node reports that this one was removed.
     pub(super) removal: CancellationToken,
+    /// Leaders whose logs conflict with this one.
+    pub(super) contradictions: Mutex<Contradictions>,
+    /// Where the positions are stored. It holds the lock of DATA_DIR, which must end with the node.
+    identity: OnceLock<Weak<Mutex<Identity>>>,
+    /// Locked while they are stored.
+    storing: tokio::sync::Mutex<()>,
+    /// A task waits for that lock.
+    is_queued: AtomicBool,
 }
 
 /// True if entries are missing.
@@ -75,17 +86,41 @@ fn most(one: LogRange, other: LogRange) -> LogRange {
 }
 
 impl PeerReports {
-    /// Restores the positions stored when this node stopped.
-    pub(super) fn begin(&self, seen: &VecMap<RaftId, LogRange>) {
+    /// Reads the stored positions, and stores later ones there.
+    pub(super) fn keep_in(&self, identity: &Arc<Mutex<Identity>>) {
+        self.identity.get_or_init(|| Arc::downgrade(identity));
+        self.begin(identity.lock().seen());
+    }
+
+    fn begin(&self, seen: &VecMap<RaftId, LogRange>) {
         let reports = seen.iter().map(|(id, kept)| (*id, PeerReport { kept: *kept, short: None }));
         self.reports.lock().extend(reports);
     }
 
+    pub(super) fn identity(&self) -> Option<Arc<Mutex<Identity>>> {
+        self.identity.get()?.upgrade()
+    }
+
     /// The positions of these members to store.
-    pub(super) fn of(&self, members: &VecMap<RaftId, RaftNode>) -> VecMap<RaftId, LogRange> {
+    fn of(&self, is_member: impl Fn(&RaftId) -> bool) -> VecMap<RaftId, LogRange> {
         let reports = self.reports.lock();
-        let of_member = reports.iter().filter(|(id, _)| members.contains_key(id));
+        let of_member = reports.iter().filter(|(id, _)| is_member(id));
         of_member.map(|(id, reports)| (*id, reports.kept)).collect()
+    }
+
+    /// Refuses a candidate or a voter whose log ends before a position that it has reported.
+    ///
+    /// # Errors
+    /// The reason.
+    pub(super) fn check_log_of(&self, id: RaftId, last: Option<peer::LogId>) -> Result<(), String> {
+        let known = self.reports.lock().get(&id).map_or(0, |one| one.kept.index);
+        let has = last.map_or(0, |last| last.index);
+        if has >= known {
+            return Ok(());
+        }
+        Err(format!(
+            "its log ends at entry {has}, but it once had entry {known}: its data is an older copy"
+        ))
     }
 
     /// True if this node's disk is nearly full.
@@ -161,6 +196,29 @@ impl Core {
         }
     }
 
+    /// Stores the positions of the members, if they have changed.
+    pub(super) async fn store_positions(&self) {
+        let peer_reports = self.peer_reports();
+        let _turn = peer_reports.storing.lock().await;
+        peer_reports.is_queued.store(false, Ordering::Relaxed);
+        let membership = self.metrics().membership_config;
+        // Right after a start, openraft has published no members yet.
+        let is_known = membership.log_id().is_some();
+        let Some(identity) = peer_reports.identity().filter(|_| is_known) else { return };
+        let seen = peer_reports.of(|id| membership.get_node(id).is_some());
+        if let Ok(Err(error)) = self.run_blocking(move || identity.lock().remember(seen)).await {
+            tracing::debug!(%error, "cannot save the log positions of the other nodes");
+        }
+    }
+
+    /// The same without waiting: a slow disk must not delay an election.
+    fn store_positions_soon(&self) {
+        if !self.peer_reports().is_queued.swap(true, Ordering::Relaxed) {
+            let engine = self.clone();
+            spawn(async move { engine.store_positions().await });
+        }
+    }
+
     /// Reports this node's final position when it stops.
     pub(super) async fn report_final_position(&self) {
         let metrics = self.metrics();
@@ -179,26 +237,9 @@ impl Core {
             let reports =
                 PeerReport { kept: most(kept, known), short: Some((short, Instant::now())) };
             self.peer_reports().reports.lock().insert(id, reports);
+            self.store_positions_soon();
         }
         known
-    }
-
-    /// Refuses a candidate with fewer entries than before.
-    ///
-    /// # Errors
-    /// The reason.
-    pub(super) fn check_candidate(
-        &self,
-        id: RaftId,
-        last: Option<peer::LogId>,
-    ) -> Result<(), String> {
-        let (known, has) = (self.known_of(id).index, last.map_or(0, |last| last.index));
-        if has >= known {
-            return Ok(());
-        }
-        Err(format!(
-            "its log ends at entry {has}, but it once had entry {known}: its data is an older copy"
-        ))
     }
 
     /// Before a restarted node gives its vote, the candidate must confirm the node's position.
@@ -265,6 +306,7 @@ impl Core {
     /// `formats`: their announced formats.
     pub(super) async fn stand_before_all(&self, formats: &VecMap<String, Format>) {
         self.learn();
+        self.store_positions_soon();
         self.hash_state();
         let metrics = self.metrics();
         let me = self.transport().raft_id();
@@ -283,6 +325,12 @@ impl Core {
         join_few(all).await;
     }
 
+    /// Whether a majority has gone on with this node, although it may be an older copy. Then it is too late to stop
+    /// it: that would take their majority, and the node that knows better is the one that differs.
+    pub(super) fn has_served_on(&self) -> bool {
+        self.is_with_majority() && !self.is_alone()
+    }
+
     /// Reports to one member; returns the connection to it.
     async fn stand_before(&self, id: RaftId, member: &RaftNode) -> Result<PeerConnection, String> {
         let link = match self.transport().links().get(id) {
@@ -299,8 +347,8 @@ impl Core {
             let RaftReply::Known(before) = reports else { return Err("another answer".to_owned()) };
             // Entries may have been added and acknowledged while the request was in flight.
             let (has, _) = self.extents();
-            if is_behind(has, before) {
-                self.end(older_copy(&format!(
+            if is_behind(has, before) && !self.has_served_on() {
+                self.halt(Halt::OlderCopy(format!(
                     "it ends at entry {} in term {}, but {} knows that it had entry {} in term {}",
                     has.index, has.term, member.node, before.index, before.term
                 )));
@@ -332,7 +380,12 @@ mod tests {
         peer_reports.begin(&VecMap::from_iter([(1, kept), (2, kept), (9, kept)]));
         let member = |node: &str| RaftNode { node: node.to_owned(), address: String::new() };
         let voters = VecMap::from_iter([(1, member("a")), (2, member("b")), (3, member("c"))]);
-        assert_eq!(peer_reports.of(&voters), VecMap::from_iter([(1, kept), (2, kept)]));
+        assert_eq!(
+            peer_reports.of(|id| voters.contains_key(id)),
+            VecMap::from_iter([(1, kept), (2, kept)])
+        );
+        let ends_at = |index| peer_reports.check_log_of(1, Some(peer::LogId { term: 1, index }));
+        assert!(ends_at(4).is_err() && ends_at(5).is_ok());
         assert_eq!(
             peer_reports.disk_space(3, &voters),
             VoterDiskSpace { voters: 3, short: 0, unsure: 0 }

@@ -111,7 +111,8 @@ impl RaftService {
                 self.append(to.from, (vote.term, t_ms), request).await
             }
             RaftCall::Vote { vote, last, pre, transfer } => {
-                self.engine.check_candidate(to.from, last).map_err(unusable)?;
+                self.engine.learn();
+                self.engine.peer_reports().check_log_of(to.from, last).map_err(unusable)?;
                 self.engine.is_position_confirmed(to.from).await.map_err(internal)?;
                 let mut request = VoteRequest::<TypeConfig>::new(
                     vote_from_peer(&vote).map_err(unusable)?,
@@ -175,9 +176,8 @@ impl RaftService {
         }
         if leads {
             self.engine.may_follow(from).await.map_err(internal)?;
-            self.engine.check_leader(from, call).await.map_err(unusable)?;
         }
-        Ok(())
+        self.engine.check_history(from, call).await.map_err(unusable)
     }
 
     /// Refuses calls for another destination; on first contact, adopts the id of the cluster.

@@ -43,13 +43,6 @@ pub fn explain_file_error(doing: &str, path: &Path, error: &io::Error) -> Explan
     }
 }
 
-/// The node has less than it once had, as this shows.
-pub(super) fn older_copy(evidence: &str) -> Explanation {
-    Explanation::new(format!("the data of this node is an older copy: {evidence}"))
-        .detail("Never restore a single member from a disk image")
-        .advise(REJOIN)
-}
-
 fn in_use(what: &str) -> Explanation {
     Explanation::new(format!("{what} {IN_USE}"))
         .of(Condition::DataDirInUse)
@@ -104,6 +97,7 @@ impl IdentityError {
                         path.display()
                     ))
             }
+            Self::Halted(why) => why.explanation(),
             Self::Damaged { path, why } => Explanation::new(format!(
                 "{} is damaged or was written by a later version ({why})",
                 path.display()

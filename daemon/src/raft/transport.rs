@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use super::election::Elections;
 use super::identity::{self, is_same_name};
 use super::links::Links;
+use super::rollback_detection::PeerReports;
 use super::types::RaftNode;
 use crate::cluster::directory::{Nodes, OwnGreeting};
 use crate::telemetry::{ElectionReason, Metrics};
@@ -74,6 +75,7 @@ pub struct Transport {
     /// The term in which this node has resigned as the leader, and until when.
     resigned: Mutex<Option<(u64, Instant)>>,
     links: Links,
+    peer_reports: PeerReports,
     /// A leader that no node can connect to, and until when it is not followed.
     unfollowed: Mutex<Option<(RaftId, Instant)>>,
     /// When a cluster last called a member of this node's name that had other data.
@@ -119,6 +121,7 @@ impl Transport {
             missed: Mutex::default(),
             resigned: Mutex::default(),
             links: Links::default(),
+            peer_reports: PeerReports::default(),
         })
     }
 
@@ -290,6 +293,11 @@ impl Transport {
     /// The connections that are kept to the other members.
     pub(super) fn links(&self) -> &Links {
         &self.links
+    }
+
+    /// What this node knows of the logs and disks of the others.
+    pub(super) fn peer_reports(&self) -> &PeerReports {
+        &self.peer_reports
     }
 
     /// Records that this node leads now.

@@ -94,7 +94,7 @@ pub(super) fn node_report() -> NodeReport {
         Condition::DataDirOfNode { node: "n".into() },
         Condition::FileError { is_denied: true },
         Condition::DataLeftBehind { cluster: ClusterId(1) },
-        Condition::LogContradicted,
+        Condition::Diverged,
         Condition::StateDiffers { member: "m".into() },
         Condition::StoreSilent,
         Condition::Hidden,

@@ -27,7 +27,6 @@ use crate::raft::machine::{AppliedState, Encode, Shared, StateMachine};
 use crate::raft::network::PeerNetworkFactory;
 use crate::raft::options::{EngineOptions, raft_config};
 use crate::raft::replica::{Kind, Piece, Response, encode};
-use crate::raft::rollback_detection::PeerReports;
 use crate::raft::transport::Transport;
 use crate::raft::types::{LogId, Proposal, RaftNode, TypeConfig};
 use crate::raft::validate::OwnNumbers;
@@ -81,7 +80,6 @@ pub(super) struct Inner {
     command_max: usize,
     count_from: CountFrom,
     state_hash: Mutex<Hashed>,
-    pub(super) peer_reports: PeerReports,
 }
 
 impl Core {
@@ -123,7 +121,6 @@ impl Core {
             command_max: options.command_max,
             count_from: options.count_from,
             state_hash: Mutex::default(),
-            peer_reports: PeerReports::default(),
         };
         let core = Self { inner: Arc::new(inner) };
         let clock = Arc::downgrade(&core.inner);
@@ -201,6 +198,11 @@ impl Core {
         let patience = Duration::from_millis(2 * self.inner.timers.election_max_ms);
         let heard = self.inner.transport.leader_heard();
         heard.is_some_and(|(_, at)| at.elapsed() < patience)
+    }
+
+    /// True if this node hears a leader, or leads with a quorum.
+    pub(in crate::raft) fn is_with_majority(&self) -> bool {
+        self.hears_leader() || self.quorum_ack_age().is_some() && self.quorum_lost_for().is_none()
     }
 
     /// Term and cluster time, if this node leads.

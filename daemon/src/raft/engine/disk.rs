@@ -21,7 +21,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Core {
     pub(in crate::raft) fn peer_reports(&self) -> &PeerReports {
-        &self.inner.peer_reports
+        self.transport().peer_reports()
     }
 
     /// Problems with which the node keeps running.
@@ -46,7 +46,7 @@ impl Core {
     /// # Errors
     /// `LimitReached`; nothing was done.
     pub fn check_room(&self) -> Result<(), Fault> {
-        let last = *self.inner.peer_reports.disk_space.lock();
+        let last = *self.peer_reports().disk_space.lock();
         let disk_space = match last {
             Some((at, disk_space)) if at.elapsed() < RECHECK_INTERVAL => disk_space,
             // A fast disk can fill up between two periodic checks.
@@ -96,7 +96,7 @@ impl Core {
     /// Checks whether this disk has space for the next snapshot, and whether those of a majority
     /// have.
     pub(in crate::raft) fn look_for_room(&self) -> VoterDiskSpace {
-        let (kept, peer_reports) = (&self.inner.shared.snapshots, &self.inner.peer_reports);
+        let (kept, peer_reports) = (&self.inner.shared.snapshots, self.peer_reports());
         if !kept.is_backing_off() {
             // It arrived in another way, or will be sent again.
             kept.active_problems.clear(ProblemKind::Received);
@@ -117,7 +117,7 @@ impl Core {
 
     /// True if this node's disk is nearly full.
     pub(in crate::raft) fn is_short(&self) -> bool {
-        self.inner.peer_reports.is_short()
+        self.peer_reports().is_short()
     }
 
     /// True if there was recently no space for a snapshot.

@@ -5,14 +5,19 @@ use std::time::Duration;
 use dsync::PeerConnection;
 use dsync::peer::{RaftCall, RaftReply, WITH_HASHES};
 use dsync_core::doctor::{Condition, Explanation};
+use dsync_core::format::Format;
 use dsync_core::node::RaftId;
 use dsync_core::raft::replicas::StateHash;
 use dsync_core::released_texts::doctor::state_differs;
 
 use super::Core;
+use crate::raft::halt::Halt;
 
 /// Timeout of a request for hashes.
 const WITHIN: Duration = Duration::from_secs(1);
+/// The format from which a node stops if a majority has another state. While nodes are upgraded to it, such a
+/// difference is only reported.
+const WITH_HALT: Format = Format(4);
 
 impl Core {
     /// Hashes the state if that is due, without waiting for it. Called every few seconds.
@@ -52,21 +57,30 @@ impl Core {
             let problem = state_differs(&self.transport().name_of(id), index);
             tracing::error!("{problem}: `dsctl doctor cluster raft` names the node to mend");
         }
+        let voters: Vec<RaftId> = self.metrics().membership_config.voter_ids().collect();
+        let outvoted = self.inner.shared.hashes.compared.lock().outvoted_at(&voters);
+        if let Some(index) = outvoted.filter(|_| self.format() >= WITH_HALT) {
+            self.halt(Halt::Outvoted(format!("their hashes agree at log index {index}")));
+        }
         Ok(())
     }
 
-    /// A problem for each member that had another state when it was last compared.
+    /// A problem for each member that had another state when it was last compared, or has another log.
     pub(in crate::raft) fn differences(&self) -> Vec<Explanation> {
+        let (membership, transport) = (self.metrics().membership_config, self.transport());
         let compared = self.inner.shared.hashes.compared.lock();
-        let name = |id| self.transport().name_of(id);
-        compared
-            .differing()
-            .map(|(id, index)| {
-                let member = name(id);
-                Explanation::new(state_differs(&member, index))
-                    .of(Condition::StateDiffers { member })
-            })
-            .collect()
+        let contradictions = self.peer_reports().contradictions.lock();
+        let difference = |id: RaftId| {
+            let index = compared.differing().find(|(other, _)| *other == id).map(|(_, at)| at);
+            let by_hash = index.map(|index| state_differs(&transport.name_of(id), index));
+            let by_log = || {
+                let how = contradictions.evidence_of(id)?;
+                Some(format!("it does not follow {}, which {how}", transport.name_of(id)))
+            };
+            let what = Explanation::new(by_hash.or_else(by_log)?);
+            Some(what.of(Condition::StateDiffers { member: transport.name_of(id) }))
+        };
+        membership.nodes().filter_map(|(id, _)| difference(*id)).collect()
     }
 
     /// The last index at which a member was compared; 0 if there is none.

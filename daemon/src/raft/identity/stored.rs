@@ -8,6 +8,7 @@ use dsync_core::node::{ClusterId, RaftId, Role};
 use dsync_core::vec_map::VecMap;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::raft::halt::Halt;
 use crate::raft::log::LogEnd;
 
 const FORMAT: &str = "dsync identity 1";
@@ -30,11 +31,13 @@ pub(super) struct Stored {
     pub(super) log: Option<LogEnd>,
     /// The log positions of other nodes, by raft id.
     pub(super) seen: VecMap<RaftId, LogRange>,
+    /// Why this data must not be used. Programs before format 4 drop this line.
+    pub(super) halted: Option<Halt>,
 }
 
 /// Formats the whole file.
 pub(super) fn encode(stored: &Stored) -> String {
-    let Stored { node, role, raft_id, cluster, starts, incarnation, log, seen } = stored;
+    let Stored { node, role, raft_id, cluster, starts, incarnation, log, seen, halted } = stored;
     let later = cluster.is_some_and(|cluster| cluster.format() > Format::FIRST);
     let head = if later { LATER } else { FORMAT };
     let cluster = cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string());
@@ -42,9 +45,10 @@ pub(super) fn encode(stored: &Stored) -> String {
     let seen = seen.iter().map(|(id, at)| format!("{id:x}:{:x}:{:x}", at.term, at.index));
     let seen = seen.collect::<Vec<_>>().join(",");
     let seen = if seen.is_empty() { seen } else { format!("seen={seen}\n") };
+    let halted = halted.as_ref().map_or_else(String::new, |why| format!("halted={why}\n"));
     let text = format!(
         "{head}\nnode={node}\nrole={role}\nraft_id={raft_id:016x}\ncluster={cluster}\n\
-         starts={starts}\nincarnation={incarnation}\n{log}{seen}"
+         starts={starts}\nincarnation={incarnation}\n{log}{seen}{halted}"
     );
     let checksum = xxh3_64(text.as_bytes());
     format!("{text}checksum={checksum:016x}\n")
@@ -86,6 +90,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Stored, String> {
         incarnation: if value("incarnation").is_ok() { number("incarnation")? } else { 0 },
         log: value("log").ok().map(str::parse).transpose()?,
         seen: value("seen").map_or_else(|_| Ok(VecMap::new()), seen)?,
+        halted: value("halted").ok().map(Halt::parse),
     })
 }
 
@@ -117,9 +122,10 @@ mod tests {
                 (u64::MAX, LogRange { term: 1, index: 200 }),
                 (5, LogRange { term: 0, index: 0 }),
             ]),
+            halted: Some(Halt::OlderCopy("b knows entry 9".to_owned())),
         };
         assert_eq!(decode(encode(&stored).as_bytes()), Ok(stored.clone()));
-        let bare = Stored { log: None, seen: VecMap::new(), ..stored };
+        let bare = Stored { log: None, seen: VecMap::new(), halted: None, ..stored };
         let text = encode(&bare);
         assert_eq!(text.lines().count(), 8, "as the first version writes it: {text}");
         assert_eq!(decode(text.as_bytes()), Ok(bare));

@@ -8,13 +8,13 @@ use super::watch::LogWatch;
 use crate::raft::types::{entry_to_peer, log_id_to_peer, vote_to_peer};
 
 impl LogWatch {
-    /// What the leader with that vote has that cannot be, if its log has these positions and entries.
-    /// `applied` is one more committed position.
+    /// What the leader with that vote has that cannot be. `ids`: a position that it has committed, and another one
+    /// of its log. `applied` is one more position that is committed here.
     pub(in crate::raft) fn contradiction(
         &self,
         applied: Option<LogId>,
         leader: &Vote,
-        ids: &[Option<LogId>],
+        ids: (Option<LogId>, Option<LogId>),
         entries: &[Entry],
     ) -> Option<String> {
         self.0.memory.read().contradiction(applied, leader, ids, entries)
@@ -26,16 +26,19 @@ impl Memory {
         &self,
         applied: Option<LogId>,
         leader: &Vote,
-        ids: &[Option<LogId>],
+        (committed, other): (Option<LogId>, Option<LogId>),
         entries: &[Entry],
     ) -> Option<String> {
         // A vote is saved before anything that its leader commits. So a leader of that term or a later
-        // one has all that is committed here; an earlier one need not, and openraft refuses it.
-        let own = self.vote.as_ref().map(vote_to_peer).filter(|own| own.term <= leader.term)?;
+        // one has all that is committed here. Of an earlier one, only what it has committed must fit.
+        let own = self.vote.as_ref().map(vote_to_peer)?;
+        let (other, entries) =
+            if own.term <= leader.term { (other, entries) } else { (None, &[][..]) };
         if own.term == leader.term && own.committed && leader.committed && own.node != leader.node {
             return Some(format!("leads in term {}, in which another node has led", own.term));
         }
-        let mut ids = ids.iter().flatten().chain(entries.iter().map(|entry| &entry.id));
+        let mut ids =
+            committed.into_iter().chain(other).chain(entries.iter().map(|entry| entry.id));
         let by_id = ids.find_map(|theirs| {
             let mut known = self.committed_near(theirs.index).into_iter().chain(applied);
             let own = known
@@ -97,11 +100,10 @@ mod tests {
     }
 
     fn contradicts(memory: &Memory, term: u64, index: u64) -> bool {
-        let found = |ids: &[_], entries: &[_]| {
-            memory.contradiction(None, &leader(6, 2), ids, entries).is_some()
-        };
-        let named = found(&[None, Some(id(term, index))], &[]);
-        assert_eq!(named, found(&[], &[blank(id(term, index))]));
+        let found =
+            |ids, entries: &[_]| memory.contradiction(None, &leader(6, 2), ids, entries).is_some();
+        let named = found((None, Some(id(term, index))), &[]);
+        assert_eq!(named, found((None, None), &[blank(id(term, index))]));
         named
     }
 
@@ -132,15 +134,18 @@ mod tests {
     fn a_log_that_lost_its_committed_position_goes_by_the_state() {
         let mut memory = log();
         memory.committed = None;
-        let found = |applied| memory.contradiction(applied, &leader(6, 2), &[Some(id(6, 6))], &[]);
+        let found =
+            |applied| memory.contradiction(applied, &leader(6, 2), (None, Some(id(6, 6))), &[]);
         assert!(found(None).is_none() && found(Some(id(3, 5))).is_none());
         assert!(found(Some(id(3, 6))).is_some());
     }
 
     #[test]
-    fn a_former_leader_may_have_other_entries() {
-        let found = |vote| log().contradiction(None, &vote, &[Some(id(2, 6))], &[]);
-        assert!(found(leader(4, 2)).is_none() && found(leader(5, 1)).is_some());
+    fn a_leader_of_an_earlier_term_may_have_other_entries_but_not_commit_them() {
+        let found = |vote, ids| log().contradiction(None, &vote, ids, &[]).is_some();
+        let other = Some(id(2, 6));
+        assert!(!found(leader(4, 2), (None, other)) && found(leader(5, 1), (None, other)));
+        assert!(found(leader(4, 2), (other, None)) && !found(leader(4, 2), (Some(id(3, 6)), None)));
     }
 
     #[test]
@@ -149,11 +154,14 @@ mod tests {
         let other = |index| {
             let payload = Payload::Normal { t_ms: 1, nonce: 1, data: "x".into() };
             let entries = [Entry { id: id(3, index), payload }];
-            memory.contradiction(None, &leader(5, 1), &[], &entries)
+            memory.contradiction(None, &leader(5, 1), (None, None), &entries)
         };
         assert!(other(7).is_some() && other(8).is_none());
-        assert!(memory.contradiction(None, &leader(5, 2), &[], &[]).is_some());
+        assert!(memory.contradiction(None, &leader(5, 2), (None, None), &[]).is_some());
         memory.vote = vote_from_peer(&Vote { committed: false, ..leader(5, 1) }).ok();
-        assert!(memory.contradiction(None, &leader(5, 2), &[], &[]).is_none(), "it only voted");
+        assert!(
+            memory.contradiction(None, &leader(5, 2), (None, None), &[]).is_none(),
+            "it only voted"
+        );
     }
 }

@@ -38,8 +38,8 @@ pub enum Condition {
         /// The cluster of that data.
         cluster: ClusterId,
     },
-    /// Its leader contradicts entries that it has committed.
-    LogContradicted,
+    /// Its log or its state is not that of the majority.
+    Diverged,
     /// Its state differs from that of another member.
     StateDiffers {
         /// The NODE_ID of that member.

@@ -55,8 +55,8 @@ pub struct StateHash {
 #[derive(Debug, Default)]
 pub struct Comparisons {
     own: VecDeque<StateHash>,
-    /// The last compared index of each member, and whether the states were equal there.
-    members: VecMap<RaftId, (u64, bool)>,
+    /// The last compared hash of each member, and whether this node had the same.
+    members: VecMap<RaftId, (StateHash, bool)>,
 }
 
 impl Comparisons {
@@ -76,12 +76,12 @@ impl Comparisons {
     /// Compares at the last index that both have hashed; without one, the last result stands. Returns
     /// the index if that member differs now, and did not before.
     pub fn compare(&mut self, member: RaftId, theirs: &[StateHash]) -> Option<u64> {
-        let (index, equal) = self.own().rev().find_map(|own| {
+        let (other, equal) = self.own().rev().find_map(|own| {
             let other = theirs.iter().find(|other| other.index == own.index)?;
-            Some((own.index, own.hash == other.hash))
+            Some((*other, own.hash == other.hash))
         })?;
-        let before = self.members.insert(member, (index, equal));
-        (!equal && before.is_none_or(|(_, was_equal)| was_equal)).then_some(index)
+        let before = self.members.insert(member, (other, equal));
+        (!equal && before.is_none_or(|(_, was_equal)| was_equal)).then_some(other.index)
     }
 
     /// Forgets nodes that are not members any more.
@@ -92,18 +92,88 @@ impl Comparisons {
     /// The members that had another state when they were last compared, and at which index.
     pub fn differing(&self) -> impl Iterator<Item = (RaftId, u64)> {
         let other = self.members.iter().filter(|(_, (_, equal))| !equal);
-        other.map(|(id, (index, _))| (*id, *index))
+        other.map(|(id, (theirs, _))| (*id, theirs.index))
+    }
+
+    /// The index at which a majority of these voters has one state, and this node another. No majority can
+    /// find that of itself.
+    pub fn outvoted_at(&self, voters: &[RaftId]) -> Option<u64> {
+        let differing =
+            self.members.iter().filter(|(id, (_, equal))| !equal && voters.contains(id));
+        let hashes = differing.map(|(_, (theirs, _))| *theirs).collect::<Vec<_>>();
+        let agreeing = |one: &StateHash| hashes.iter().filter(|other| *other == one).count();
+        hashes.iter().find(|one| 2 * agreeing(one) > voters.len()).map(|one| one.index)
     }
 
     /// The last index at which any member was compared; 0 if there is none.
     pub fn compared(&self) -> u64 {
-        self.members.values().map(|(index, _)| *index).max().unwrap_or(0)
+        self.members.values().map(|(theirs, _)| theirs.index).max().unwrap_or(0)
+    }
+}
+
+/// The members whose logs conflict with this node's committed entries. It follows none of them and votes for none.
+///
+/// Both sides of such a conflict may have had a majority once, so no log says who must give way. But cluster time
+/// stands still without a quorum: a leader whose clock runs on while it is refused has a majority without this node.
+#[derive(Debug, Default)]
+pub struct Contradictions(VecMap<RaftId, Contradiction>);
+
+#[derive(Debug)]
+struct Contradiction {
+    evidence: String,
+    /// The term and the cluster time of the first refused call of its latest term.
+    since: Option<(u64, u64)>,
+}
+
+impl Contradictions {
+    /// Notes a refused call with its term, and its cluster time if it has one. Returns for how long its sender has
+    /// led without this node.
+    pub fn refuse(&mut self, from: RaftId, evidence: String, term: u64, t_ms: Option<u64>) -> u64 {
+        let known = self.0.get_or_insert_with(from, || Contradiction { evidence, since: None });
+        let Some(t_ms) = t_ms else { return 0 };
+        known.since.take_if(|(of, _)| *of != term);
+        t_ms.saturating_sub(known.since.get_or_insert((term, t_ms)).1)
+    }
+
+    /// What that node has that cannot be, if anything.
+    pub fn evidence_of(&self, id: RaftId) -> Option<String> {
+        self.0.get(&id).map(|known| known.evidence.clone())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refused_leader_shows_its_majority_by_its_clock_within_one_term() {
+        let mut refused = Contradictions::default();
+        let mut call = |term, t_ms| refused.refuse(7, format!("in term {term}"), term, t_ms);
+        assert_eq!([call(2, Some(900)), call(2, None), call(2, Some(2_400))], [0, 0, 1_500]);
+        assert_eq!([call(3, Some(9_000)), call(3, Some(9_100))], [0, 100]);
+        assert_eq!([7, 8].map(|id| refused.evidence_of(id)), [Some("in term 2".to_owned()), None]);
+    }
+
+    #[test]
+    fn only_a_majority_that_agrees_outvotes_a_node() {
+        let outvoted = |theirs: &[u64], voters: &[RaftId]| {
+            let mut compared = Comparisons::default();
+            compared.add(at(5, 1));
+            for (id, hash) in (2..).zip(theirs) {
+                compared.compare(id, &[at(5, *hash)]);
+            }
+            compared.outvoted_at(voters)
+        };
+        assert_eq!(outvoted(&[9, 9], &[1, 2, 3]), Some(5));
+        for (theirs, voters) in [
+            (&[9, 8][..], &[1, 2, 3][..]),
+            (&[9, 1], &[1, 2, 3]),
+            (&[9], &[1, 2]),
+            (&[9, 9], &[1, 2, 4]),
+        ] {
+            assert_eq!(outvoted(theirs, voters), None, "{theirs:?} {voters:?}");
+        }
+    }
 
     fn at(index: u64, hash: u64) -> StateHash {
         StateHash { index, hash }

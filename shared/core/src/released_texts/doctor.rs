@@ -23,7 +23,7 @@ pub const CANNOT_LISTEN: &str = "cannot listen on";
 pub const IN_USE: &str = "is in use by another process";
 /// Precedes the quoted name in the reason of [`Condition::DataDirOfNode`].
 pub const BELONGS_TO: &str = "belongs to node ";
-/// Begins the reason of [`Condition::LogContradicted`].
+/// Begins the reason of [`Condition::Diverged`].
 pub const CONTRADICTED: &str = "the leader contradicts entries that this node has committed";
 /// Ends the detail of an examination of Redis if it does not sync its file.
 pub const UNSYNCED: &str = "; appendfsync no";
@@ -199,7 +199,7 @@ fn condition(message: &str) -> Condition {
     if message == STOPPED {
         Condition::Stopped
     } else if message.contains(CONTRADICTED) {
-        Condition::LogContradicted
+        Condition::Diverged
     } else if message.contains(CANNOT_LISTEN) {
         Condition::CannotListen { is_in_use: message.contains("ddress already in use") }
     } else if message.contains(IN_USE) {
@@ -364,7 +364,7 @@ mod tests {
             ),
             (
                 "this node has failed: the leader contradicts entries that this node has committed: a",
-                Condition::LogContradicted,
+                Condition::Diverged,
             ),
             ("DATA_DIR d belongs to a lock node, this is a cache node", Condition::Other),
         ] {

@@ -78,7 +78,7 @@ pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Opt
 
     let at = |words: &ExitReport| observed.nodes.iter().find(|node| node.address == words.address);
     let fix = match (&reason.condition, words.and_then(at), reason.fix.clone()) {
-        (Condition::LogContradicted, ..) => replicas::renew(name).into(),
+        (Condition::Diverged, ..) => replicas::renew(name).into(),
         // Its own advice is to take the name in the folder, which is taken.
         (Condition::DataDirOfNode { node }, ..) if is_twin(&node.as_str()) => Fix::from(format!(
             "give {name} a DATA_DIR of its own; if this one is a copy of the other node's, move it \

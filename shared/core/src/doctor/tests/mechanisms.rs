@@ -303,7 +303,7 @@ fn an_exit_gets_its_fix_by_its_condition_and_its_kind() {
     let anew = "in the compose file: lock-3: start over; then docker compose up -d node_3";
     assert_eq!(fix(in_containers(), plain), anew);
     let of = |condition| fix(healthy(), Explanation::new("?").of(condition));
-    assert!(of(Condition::LogContradicted).starts_with("save what lock-3 has"));
+    assert!(of(Condition::Diverged).starts_with("save what lock-3 has"));
     let owned_by = |node: &str| of(Condition::DataDirOfNode { node: node.to_owned() });
     assert!(owned_by("lock-1").starts_with("give lock-3 a DATA_DIR of its own"));
     assert_eq!(owned_by("gone"), "correct that, then start lock-3");
