@@ -24,9 +24,9 @@ const GOES_ON: &str =
 
 /// Add nodes to a Raft group, and wait until they vote
 ///
-/// Start each with an empty DATA_DIR and a member in PEER_ADDRESSES. They get the data first,
-/// and then become voters together. The change goes on if this command is interrupted; the exit
-/// code is 75 if it is stuck for longer than --timeout.
+/// Start each with an empty DATA_DIR, and JOIN or a member in PEER_ADDRESSES. They get the data
+/// first, and then become voters together. The change goes on if this command is interrupted; the exit
+/// code is 75 if it makes no progress for --timeout.
 #[derive(Debug, Args)]
 #[command(before_help = "Example:\n  dsctl cluster add 10.0.0.2:8001 10.0.0.3:8001")]
 #[group(skip)]
@@ -44,8 +44,8 @@ impl Execute for Add {
 /// Remove members from a Raft group, and wait until they no longer vote
 ///
 /// A leader hands over its lead first. Removed nodes stop, and their data can never be a member
-/// again. Exit code 73 if a majority of the remaining voters does not answer. The change goes on
-/// if this command is interrupted.
+/// again. Exit code 73 if a majority of the remaining voters has not caught up. The change goes
+/// on if this command is interrupted.
 #[derive(Debug, Args)]
 #[command(before_help = "Example:\n  dsctl cluster remove node-lock-4 node-lock-5")]
 #[group(skip)]

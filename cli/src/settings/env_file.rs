@@ -82,8 +82,20 @@ fn parse(name: &str, bytes: &[u8]) -> std::result::Result<Vec<Expected>, String>
     for address in parse::endpoints(get("PEER_ADDRESSES").unwrap_or_default())? {
         found.push(Expected { node: None, role, address, listen: None });
     }
+    // Those of JOIN are the last resort: their machines may have gone.
     if found.is_empty() {
-        return Err("it has neither NODE_PORT nor NODE_ADVERTISE nor PEER_ADDRESSES".to_owned());
+        let listed = parse::endpoints(get("JOIN").unwrap_or_default())?.into_iter();
+        found.extend(listed.map(|address| Expected {
+            node: None,
+            role: None,
+            address,
+            listen: None,
+        }));
+    }
+    if found.is_empty() {
+        return Err(
+            "it has neither NODE_PORT nor NODE_ADVERTISE nor JOIN nor PEER_ADDRESSES".to_owned()
+        );
     }
     Ok(found)
 }

@@ -73,6 +73,7 @@ pub fn node(role: Role, number: usize, ports: &Ports, data_dir: &Path) -> NodeCo
         port,
         advertise: address(&port),
         resp_public_address: None,
+        join: Vec::new(),
         peers: own.iter().filter(|p| **p != port).map(address).collect(),
         cluster: elsewhere.flat_map(|other| ports.of(other)).map(address).collect(),
         absolute_names: Vec::new(),

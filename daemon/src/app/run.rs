@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dsync::net::TcpNetwork;
 use dsync_core::config::{Key, LimitsConfig};
-use dsync_core::doctor::{Explanation, Fix};
+use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_core::logs::NodeEvent;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -118,6 +118,22 @@ async fn end_of(node: &RunningNode, signals: &mut Signals) -> StopReason {
     }
 }
 
+/// The last words of a node that was removed.
+fn removal(node: &RunningNode) -> Explanation {
+    let config = &node.service().parts().me.config;
+    let mut again =
+        format!("move DATA_DIR {} away, start it, and run `dsctl cluster add`", config.data_dir);
+    if !config.joins() {
+        let members = node.service().peers_in_force().filter(|all| !all.is_empty());
+        let members = members.map_or_else(|| "…".to_owned(), |all| all.join(","));
+        again = format!(
+            "replace PEER_ADDRESSES by JOIN={members}, or it may found a second cluster. Then {again}"
+        );
+    }
+    let what = Explanation::new("this node was removed from its cluster").of(Condition::Removed);
+    what.detail(&format!("To add it again, {again}"))
+}
+
 /// Runs a node until a signal or a failure, then stops it.
 async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitCode, CannotStart> {
     match end_of(&node, signals).await {
@@ -133,15 +149,9 @@ async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitC
             Err(CannotStart::internal(why.leading_to("this node has failed")))
         }
         StopReason::Removed => {
-            let dir = node.service().parts().me.config.data_dir.clone();
-            let members = node.service().peers_in_force().filter(|all| !all.is_empty());
-            let members = members.map_or_else(|| "…".to_owned(), |all| all.join(","));
+            let what = removal(&node);
             tracing::info!(event = %NodeEvent::NodeStopping, "stopping: this node was removed");
             stop(node, signals).await;
-            let what = Explanation::new("this node was removed from its cluster").detail(&format!(
-                "To add it again, name current members in PEER_ADDRESSES={members}, or it may found a \
-                 second cluster. Then move DATA_DIR {dir} away, start it, and run `dsctl cluster add`"
-            ));
             Err(CannotStart::new(exit::REMOVED, what))
         }
         StopReason::Called(address) => Err(again(node, signals, &address).await),

@@ -34,7 +34,8 @@ impl ShutdownNotice {
     /// Creates a notice for a node with this configuration; `None`: its name is not valid.
     pub fn of(config: &NodeConfig, net: &Net) -> Option<Self> {
         let node = Name::parse("NODE_ID", &config.node_id).ok()?;
-        let to = config.peers.iter().chain(&config.cluster).cloned().collect();
+        let to =
+            config.peers.iter().chain(&config.cluster).chain(config.seeds()).cloned().collect();
         let address = config.advertise.clone();
         Some(Self { net: net.clone(), node, role: config.role, address, to })
     }

@@ -1,10 +1,13 @@
 //! The directory of known nodes, shared by all parts of this node.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use dsync::preamble::{ClientHello, Plane};
-use dsync_core::node::{Directory, DirectoryEntry, Hello, Role, same_node};
+use dsync_core::node::{
+    ClusterId, Clusters, Directory, DirectoryEntry, Greeted, Hello, Role, same_node,
+};
 use dsync_core::raft::roster::Roster;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -17,6 +20,9 @@ const GONE_MS: u64 = 5_000;
 pub struct Nodes {
     started: Instant,
     directory: Mutex<Directory>,
+    clusters: Mutex<Clusters>,
+    /// The Raft cluster of this node.
+    own: OnceLock<ClusterId>,
     /// Who was removed, and who is a member still.
     removed: Mutex<(Arc<Roster>, BTreeSet<String>)>,
 }
@@ -27,12 +33,38 @@ impl Nodes {
         Arc::new(Self {
             started: Instant::now(),
             directory: Mutex::default(),
+            clusters: Mutex::default(),
+            own: OnceLock::new(),
             removed: Mutex::default(),
         })
     }
 
     fn now_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Uses what nodes have said of their clusters, with the time.
+    pub fn clusters<T>(&self, work: impl FnOnce(&mut Clusters, u64) -> T) -> T {
+        work(&mut self.clusters.lock(), self.now_ms())
+    }
+
+    /// The nodes of a role that run, each with the time since which it is known.
+    pub fn running(&self, role: Role) -> Vec<(Greeted, Instant)> {
+        // Rounded up, so that nothing earlier counts as later.
+        let since = |one: &Greeted| self.started + Duration::from_millis(one.since_ms + 1);
+        self.clusters(|all, now| {
+            all.running(now, role).map(|one| (one.clone(), since(one))).collect()
+        })
+    }
+
+    /// Sets the Raft cluster of this node, which never changes.
+    pub fn belong_to(&self, cluster: ClusterId) {
+        self.own.get_or_init(|| cluster);
+    }
+
+    /// That cluster.
+    pub fn own_cluster(&self) -> Option<ClusterId> {
+        self.own.get().copied()
     }
 
     /// Adds the entries of another node.

@@ -7,12 +7,13 @@ use std::time::Duration;
 use dsync::api::{AdminRequest, HOPS_MAX, NodeAnswer, NodeClient, RequestHeader, ServiceRequest};
 use dsync::connection::IN_FLIGHT_PEER;
 use dsync::net::Net;
-use dsync::preamble::Plane;
+use dsync::preamble::{Greeting, Plane};
 use dsync::{CallError, NodeConnection};
 use dsync_core::Code;
 use dsync_core::config::NodeConfig;
 use dsync_core::error::Fault;
 use dsync_core::lanes::Priority;
+use dsync_core::node::{ClusterId, Role};
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -51,6 +52,7 @@ pub struct Forwarder {
     net: Net,
     own_greeting: OwnGreeting,
     node: String,
+    role: Role,
     address: String,
     nodes: Arc<Nodes>,
     routes: Mutex<VecMap<(String, Kind), Arc<Route>>>,
@@ -65,7 +67,15 @@ impl Forwarder {
         nodes: Arc<Nodes>,
     ) -> Self {
         let (node, address) = (config.node_id.clone(), config.advertise.clone());
-        Self { net, own_greeting, node, address, nodes, routes: Mutex::default() }
+        Self {
+            net,
+            own_greeting,
+            node,
+            role: config.role,
+            address,
+            nodes,
+            routes: Mutex::default(),
+        }
     }
 
     /// NODE_ID of this node.
@@ -88,7 +98,8 @@ impl Forwarder {
         self.nodes.address_of(&member.node).unwrap_or_else(|| member.address.clone())
     }
 
-    /// Forwards a request.
+    /// Forwards a request, unless the node at that address is not of the cluster that this node has or serves in
+    /// its role: any process can come by a name or an address.
     ///
     /// # Errors
     /// `Unavailable`, with effect `None` if it was not sent, and `Unknown` if the answer was lost.
@@ -100,7 +111,54 @@ impl Forwarder {
         until: Instant,
     ) -> Result<NodeAnswer<R::Reply>, Fault> {
         let way = self.way_of(address, &request);
-        let (client, head, left) = self.prepare(address, &way, head, until).await?;
+        let mut ready = self.prepare(address, &way, head, until).await?;
+        if let Some(wanted) = self.cluster_of(ready.0.greeting().role) {
+            // The connection may be older than its membership.
+            if ready.0.greeting().cluster.is_none() {
+                way.connection.discard(&ready.0);
+                ready = self.prepare(address, &way, head, until).await?;
+            }
+            let Greeting { id, role, cluster, .. } = ready.0.greeting();
+            if *cluster != Some(wanted) {
+                return Err(Fault::unavailable(format!(
+                    "{id} at {address} is no member of the {role} cluster {wanted}"
+                )));
+            }
+        }
+        self.send(address, &way, ready, request).await
+    }
+
+    /// Sends a request about one node to that node, whatever its cluster is.
+    ///
+    /// # Errors
+    /// As of [`Self::forward_request`].
+    pub async fn ask_node<R: ServiceRequest>(
+        &self,
+        address: &str,
+        head: &RequestHeader,
+        request: R,
+        until: Instant,
+    ) -> Result<NodeAnswer<R::Reply>, Fault> {
+        let way = self.way_of(address, &request);
+        let ready = self.prepare(address, &way, head, until).await?;
+        self.send(address, &way, ready, request).await
+    }
+
+    fn cluster_of(&self, role: Role) -> Option<ClusterId> {
+        if role == self.role {
+            self.nodes.own_cluster()
+        } else {
+            self.nodes.clusters(|all, _| all.served(role))
+        }
+    }
+
+    async fn send<R: ServiceRequest>(
+        &self,
+        address: &str,
+        way: &Route,
+        (client, head, left): (NodeConnection, RequestHeader, Duration),
+        request: R,
+    ) -> Result<NodeAnswer<R::Reply>, Fault> {
         let sent = client.send(head, request, left).await;
         if sent.is_ok() {
             way.answered.store(true, Ordering::Relaxed);

@@ -60,15 +60,15 @@ struct Inner {
     own_greeting: OwnGreeting,
     /// Role and address of this node.
     me: (Role, String),
-    /// PEER_ADDRESSES.
-    configured: Vec<String>,
-    /// The same; or the other members in the log, once one was added or removed.
+    /// PEER_ADDRESSES; or the other members, with `JOIN` and once one was added or removed.
     peers: Mutex<Vec<String>>,
     others: Vec<String>,
     nodes: Arc<Nodes>,
     slots: Mutex<VecMap<String, Slot>>,
     /// Current addresses of members that have moved and are in no list.
     moved: Mutex<BTreeSet<String>>,
+    /// Further addresses, at which no node is missed.
+    seeds: Mutex<BTreeSet<String>>,
     ended: Departures,
     /// The address that the others use for this node, once it was verified.
     called: watch::Sender<Option<String>>,
@@ -86,20 +86,20 @@ impl Greeter {
             net,
             own_greeting,
             me: (config.role, config.advertise.clone()),
-            configured: config.peers.clone(),
             peers: Mutex::new(config.peers.clone()),
             others: config.cluster.clone(),
             nodes,
             slots: Mutex::new(VecMap::new()),
             moved: Mutex::new(BTreeSet::new()),
+            seeds: Mutex::default(),
             ended: Departures::default(),
             called: watch::Sender::new(None),
         };
         Self { inner: Arc::new(inner) }
     }
 
-    /// Sends one greeting to all configured nodes in parallel, and to moved `members` and nodes
-    /// `beside` this one that are in no list. Returns the answers of the peers.
+    /// Sends one greeting to all configured nodes in parallel, to moved `members` and nodes
+    /// `beside` this one that are in no list, and to the `seeds`.
     ///
     /// # Cancel safety
     /// Cancel safe: answers so far are kept.
@@ -108,26 +108,20 @@ impl Greeter {
         me: &Hello,
         members: &BTreeSet<String>,
         beside: BTreeSet<String>,
-    ) -> Vec<PeerAnswer> {
-        let moved = self.look_for(me, members, beside);
-        let peers = self.listed();
-        let all = peers.iter().chain(&self.inner.others).chain(&moved);
-        let greeting = join_few(all.map(|address| self.greet(address, me)));
-        // If all members have moved at once, only their files know where they are. And a removed node that is started
-        // empty, with its old file, must hear of this cluster before it founds another.
-        let former = self.former();
-        futures::future::join(
-            greeting,
-            join_few(former.iter().map(|address| self.meet(address, me))),
-        )
-        .await;
-        self.answers()
+        seeds: BTreeSet<String>,
+    ) {
+        let mut all = self.look_for(me, members, beside);
+        all.extend(self.listed().into_iter().chain(self.inner.others.iter().cloned()));
+        let seeds: BTreeSet<String> = seeds.difference(&all).cloned().collect();
+        all.extend(seeds.iter().cloned());
+        *self.inner.seeds.lock() = seeds;
+        self.inner.slots.lock().retain(|address, _| all.contains(address));
+        join_few(all.iter().map(|address| self.greet(address, me))).await;
     }
 
-    /// The addresses of PEER_ADDRESSES at which no member is any more.
-    pub fn former(&self) -> Vec<String> {
-        let peers = self.listed();
-        self.inner.configured.iter().filter(|it| !peers.contains(it)).cloned().collect()
+    /// Whether the last round has tried that address.
+    pub fn has_tried(&self, address: &str) -> bool {
+        self.inner.slots.lock().contains_key(address)
     }
 
     fn listed(&self) -> Vec<String> {
@@ -139,9 +133,10 @@ impl Greeter {
         let mut gone = self.listed();
         gone.retain(|address| !peers.contains(address) && !self.inner.others.contains(address));
         self.inner.moved.lock().retain(|address| !peers.contains(address));
+        self.inner.seeds.lock().retain(|address| !peers.contains(address));
         *self.inner.peers.lock() = peers;
-        let mut slots = self.inner.slots.lock();
-        gone.iter().filter_map(|address| Some(slots.remove(address)?.hello?.1)).collect()
+        let slots = self.inner.slots.lock();
+        gone.iter().filter_map(|address| Some(slots.get(address)?.hello.clone()?.1)).collect()
     }
 
     /// Greets any node once.
@@ -165,7 +160,7 @@ impl Greeter {
     ) -> BTreeSet<String> {
         let (inner, peers) = (&self.inner, self.listed());
         let mut before = inner.moved.lock();
-        let mut slots = inner.slots.lock();
+        let slots = inner.slots.lock();
         let listed = || peers.iter().chain(&inner.others);
         let here: BTreeSet<&str> = listed()
             .filter_map(|address| slots.get(address).filter(|slot| slot.error.is_none()))
@@ -176,9 +171,6 @@ impl Greeter {
         let known = elsewhere.filter_map(|name| inner.nodes.address_of(name));
         let known = known.chain(beside.into_iter().filter(|address| *address != me.address));
         let moved: BTreeSet<String> = known.filter(|a| !listed().any(|one| one == a)).collect();
-        for gone in before.difference(&moved) {
-            slots.remove(gone);
-        }
         before.clone_from(&moved);
         moved
     }
@@ -203,6 +195,9 @@ impl Greeter {
                 slot.error = None;
             }
             Err(why) => {
+                if let Some((_, last)) = &slot.hello {
+                    self.inner.nodes.clusters(|all, _| all.miss(&last.address));
+                }
                 slot.connection = None;
                 slot.error = Some(why);
             }
@@ -274,6 +269,7 @@ impl Greeter {
     /// Processes a validated greeting in either direction.
     pub fn heard(&self, hello: &Hello) {
         self.inner.ended.heard(hello);
+        self.inner.nodes.clusters(|all, now| all.hear(now, hello));
         let itself = DirectoryEntry {
             node: hello.node.clone(),
             role: hello.role,
@@ -342,7 +338,18 @@ impl Greeter {
 
     /// The last answer of each peer, or why there is none.
     pub fn answers(&self) -> Vec<PeerAnswer> {
-        let moved = self.inner.moved.lock();
+        let moved = self.inner.moved.lock().clone();
+        self.answers_of(self.listed().iter().chain(&moved))
+    }
+
+    /// The same of the seeds.
+    pub fn answers_of_seeds(&self) -> Vec<PeerAnswer> {
+        let seeds = self.inner.seeds.lock().clone();
+        self.answers_of(seeds.iter())
+    }
+
+    /// The same of these addresses.
+    pub fn answers_of<'a>(&self, addresses: impl Iterator<Item = &'a String>) -> Vec<PeerAnswer> {
         let slots = self.inner.slots.lock();
         let answer = |address: &String| {
             let slot = slots.get(address);
@@ -355,7 +362,7 @@ impl Greeter {
             let format = slot.and_then(|s| s.format).unwrap_or(Format::FIRST);
             PeerAnswer { address: address.clone(), hello, format }
         };
-        self.listed().iter().chain(&*moved).map(answer).collect()
+        addresses.map(answer).collect()
     }
 
     /// NODE_ID of this node.
@@ -455,7 +462,8 @@ mod tests {
         };
         let own_greeting = OwnGreeting::new(&config.node_id);
         let greeter = Greeter::new(Arc::new(TcpNetwork), own_greeting, &config, Nodes::new());
-        let answers = greeter.round(&me, &BTreeSet::new(), BTreeSet::new()).await;
+        greeter.round(&me, &BTreeSet::new(), BTreeSet::new(), BTreeSet::new()).await;
+        let answers = greeter.answers();
         let Decision::Wait(why) = formation::decide(&me, &answers) else { panic!("{answers:?}") };
         let reason = "connection refused: nothing listens there";
         assert!(why.ends_with(&format!("; 127.0.0.1:{free}: {reason}")), "{why}");

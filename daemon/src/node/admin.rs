@@ -29,7 +29,7 @@ impl NodeService {
             return match self.address_of_target(target) {
                 // A request about one node must fail fast if that node does not answer.
                 Ok(address) => {
-                    let mut answer = self.forward_request(&address, head, request, until).await;
+                    let mut answer = self.ask_node(&address, head, request, until).await;
                     if let Err(fault) = answer.result.as_mut() {
                         fault.retryable = false;
                     }
@@ -43,15 +43,14 @@ impl NodeService {
                 // With the target set, the leader would send the request back.
                 let head = RequestHeader { target: None, ..head.clone() };
                 let known = forwarder.address_of(&leader);
-                let answer = self.forward_request(&known, &head, request.clone(), until).await;
+                let mut sent =
+                    forwarder.forward_request(&known, &head, request.clone(), until).await;
                 let unsent = |fault: &Fault| fault.retryable && fault.effect == Effect::None;
-                let reached = answer.served_by != forwarder.node();
-                if reached || leader.address == known || !answer.result.as_ref().is_err_and(unsent)
-                {
-                    return answer;
+                if leader.address != known && sent.as_ref().is_err_and(unsent) {
+                    // The directory may have the address of an earlier process, or of a namesake.
+                    sent = forwarder.forward_request(&leader.address, &head, request, until).await;
                 }
-                // The directory may still have the address of an earlier process.
-                return self.forward_request(&leader.address, &head, request, until).await;
+                return sent.unwrap_or_else(|fault| forwarder.answer(Err(fault)));
             }
             // This request also works without a leader.
             if !self.parts.storage.is_available() && request != AdminRequest::Formats {
@@ -61,7 +60,7 @@ impl NodeService {
         forwarder.answer(self.admin_here(request, until).await)
     }
 
-    pub(super) async fn forward_request(
+    pub(super) async fn ask_node(
         &self,
         address: &str,
         head: &RequestHeader,
@@ -69,7 +68,7 @@ impl NodeService {
         until: Instant,
     ) -> NodeAnswer<AdminReply> {
         let forwarder = &self.parts.forwarder;
-        let sent = forwarder.forward_request(address, head, request, until).await;
+        let sent = forwarder.ask_node(address, head, request, until).await;
         sent.unwrap_or_else(|fault| forwarder.answer(Err(fault)))
     }
 
@@ -93,19 +92,21 @@ impl NodeService {
             return Ok(entry.address);
         }
         let config = &self.parts.me.config;
-        let configured = config.peers.iter().chain(&config.cluster).find(|a| *a == target);
-        configured.cloned().ok_or_else(|| {
-            let known = self.parts.nodes.list();
-            let names: Vec<&str> = known.iter().map(|entry| entry.node.as_str()).collect();
-            Fault::new(
-                Code::NotFound,
-                format!(
-                    "{} does not know a node {target:?}; it knows {}",
-                    config.node_id,
-                    names.join(", ")
-                ),
-            )
-        })
+        let configured = config.peers.iter().chain(&config.cluster).any(|a| a == target);
+        (configured || self.parts.greeter.has_tried(target)).then(|| target.to_owned()).ok_or_else(
+            || {
+                let known = self.parts.nodes.list();
+                let names: Vec<&str> = known.iter().map(|entry| entry.node.as_str()).collect();
+                Fault::new(
+                    Code::NotFound,
+                    format!(
+                        "{} does not know a node {target:?}; it knows {}",
+                        config.node_id,
+                        names.join(", ")
+                    ),
+                )
+            },
+        )
     }
 
     /// The leader, if it is another node that can read the request.
@@ -132,6 +133,28 @@ impl NodeService {
         Ok(AdminReply::Done(written))
     }
 
+    async fn replace(&self, node: String) -> Result<String, Fault> {
+        let raft = self.parts.storage.require_raft()?;
+        // Its last greeting may be from before its data was lost.
+        let (me, answers) = self.greet().await;
+        raft.replace(&self.named(node), &me, &answers).await
+    }
+
+    async fn surroundings(&self, writes: bool) -> AdminReply {
+        let parts = &*self.parts;
+        let servers = parts.storage.redis().map(RedisLink::servers).unwrap_or_default();
+        AdminReply::Surroundings(Box::new(
+            environment::look(&parts.me.config, &servers, writes, &parts.redis_probes).await,
+        ))
+    }
+
+    async fn report(&self) -> NodeReport {
+        let (mut report, peers) = join(self.self_report(), self.peer_reports()).await;
+        report.exits.extend(self.removed_members());
+        NodeReport { peers, ..report }
+    }
+
+    #[expect(clippy::cognitive_complexity, reason = "a table with one arm for each request")]
     async fn admin_here(&self, request: AdminRequest, until: Instant) -> Result<AdminReply, Fault> {
         let parts = &*self.parts;
         let within = until.saturating_duration_since(Instant::now());
@@ -149,11 +172,7 @@ impl NodeService {
                 Box::pin(raft()?.transfer(&self.named(to), within)).await.map(AdminReply::Done)
             }
             AdminRequest::RaftReplace { node } => {
-                // Its last greeting may be from before its data was lost.
-                let (me, answers) = self.greet().await;
-                Box::pin(raft()?.replace(&self.named(node), &me, &answers))
-                    .await
-                    .map(AdminReply::Done)
+                Box::pin(self.replace(node)).await.map(AdminReply::Done)
             }
             AdminRequest::SnapshotRead { id, offset } => {
                 Box::pin(raft()?.read_backup(id, offset, within)).await
@@ -165,13 +184,7 @@ impl NodeService {
                 let address = self.address_of_target(&address)?;
                 Ok(AdminReply::Dial(self.dial_check(&address).await))
             }
-            AdminRequest::Surroundings { writes } => {
-                let servers = parts.storage.redis().map(RedisLink::servers).unwrap_or_default();
-                let seen =
-                    environment::look(&parts.me.config, &servers, writes, &parts.redis_probes)
-                        .await;
-                Ok(AdminReply::Surroundings(Box::new(seen)))
-            }
+            AdminRequest::Surroundings { writes } => Ok(Box::pin(self.surroundings(writes)).await),
             AdminRequest::Logs { after, level, events_only, limit, wait_ms } => {
                 let filter = LogFilter { after, level, events_only, limit };
                 Ok(AdminReply::Logs(self.logs(filter, wait_ms, until).await))
@@ -185,16 +198,16 @@ impl NodeService {
                     Box::pin(self.probe(role, within)).await.err().map(Into::into),
                 ))
             }
-            AdminRequest::Report => {
-                let (report, peers) = Box::pin(join(self.self_report(), self.peer_reports())).await;
-                Ok(AdminReply::Report(Box::new(NodeReport { peers, ..report })))
-            }
+            AdminRequest::Report => Ok(AdminReply::Report(Box::pin(self.report()).await.into())),
             AdminRequest::RoleProbe(ProbeRequest { role, within_ms }) => {
                 let within = within.min(Duration::from_millis(within_ms));
                 let fault = Box::pin(self.probe(role, within)).await.err();
                 Ok(AdminReply::RoleProbe(Box::new(ProbeReport::new(fault))))
             }
             AdminRequest::Members(request) => Box::pin(self.change_members(request)).await,
+            AdminRequest::Init => Box::pin(self.init(until)).await,
+            AdminRequest::Found(of) => Box::pin(self.found(of.role, until)).await,
+            AdminRequest::Accept(of) => Box::pin(self.accept(of.role)).await,
             AdminRequest::Formats => self.upgrade().await,
             AdminRequest::FinishUpgrade => self.finish_upgrade(within).await,
         }

@@ -2,7 +2,8 @@
 
 use dsync::api::{AdminReply, Setting};
 use dsync_core::Code;
-use dsync_core::doctor::{Fix, PEERS_IN_FORCE, Problem};
+use dsync_core::config::Address;
+use dsync_core::doctor::{Condition, ExitReport, Explanation, Fix, PEERS_IN_FORCE, Problem};
 use dsync_core::error::Fault;
 use dsync_core::node::Hello;
 use dsync_core::raft::admission::{NAME_PEERS, NO_PEERS};
@@ -10,11 +11,13 @@ use dsync_core::raft::change::MemberRequest;
 use dsync_core::raft::formation::PeerAnswer;
 
 use super::NodeService;
-use crate::raft::{RaftGroup, Wanted};
+use crate::raft::Wanted;
 use crate::task::join_few;
 
-/// Maximum number of nodes in one request, and of strangers that a new node asks.
+/// Maximum number of nodes in one request.
 const NODES_MAX: usize = 16;
+/// Maximum number of removed members in a report.
+const REMOVED_MAX: usize = 32;
 
 impl NodeService {
     /// Answers a request about the members, at the leader.
@@ -43,50 +46,71 @@ impl NodeService {
                 storage.require_raft()?.change(Wanted::Removed(&nodes), &me, &peers).await
             }
             MemberRequest::Add(nodes) => {
-                let addresses = nodes.iter().map(|node| self.address_of_newcomer(node));
-                let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
                 let answers =
-                    join_few(addresses.iter().map(|address| greeter.meet(address, &me))).await;
+                    join_few(nodes.iter().map(|node| self.meet_newcomer(node, &me))).await;
+                let answers = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
                 storage.require_raft()?.change(Wanted::Added(&answers), &me, &peers).await
             }
         };
         list.map(|list| AdminReply::Members(Box::new(list)))
     }
 
-    /// Only a node that has come forward: a request must not make this one connect to other addresses.
-    fn address_of_newcomer(&self, given: &str) -> Result<String, Fault> {
+    /// Greets a node that has come forward. With `JOIN`, whose machines may all have gone, any address is tried;
+    /// but the caller does not learn what else listens there.
+    async fn meet_newcomer(&self, given: &str, me: &Hello) -> Result<PeerAnswer, Fault> {
         let (parts, config) = (&*self.parts, &self.parts.me.config);
-        parts.nodes.find(given).map(|entry| entry.address).ok_or_else(|| {
-            let members = parts.storage.names();
-            let others = parts.nodes.of_role(config.role).into_iter();
-            let others =
-                others.filter(|entry| members.iter().all(|name| name != entry.node.as_str()));
-            let waiting: Vec<_> =
-                others.map(|entry| format!("{} at {}", entry.node, entry.address)).collect();
-            let hint = if waiting.is_empty() {
-                format!("start it with an empty DATA_DIR, the cluster's secret, and PEER_ADDRESSES={}; or name its role", config.advertise)
-            } else {
-                format!("these have: {}", waiting.join(", "))
-            };
-            Fault::new(
-                Code::NotFound,
-                format!("no node {given:?} has greeted the {} nodes", config.role),
+        if let Some(entry) = parts.nodes.find(given) {
+            return Ok(parts.greeter.meet(&entry.address, me).await);
+        }
+        if let Some(address) = Address::parse(given).ok().filter(|_| config.joins())
+            && let Ok(hello) = parts.greeter.meet(&address.to_string(), me).await.hello
+        {
+            return Ok(parts.greeter.meet(&hello.address, me).await);
+        }
+        let members = parts.storage.names();
+        let others = parts.nodes.of_role(config.role).into_iter();
+        let others = others.filter(|entry| members.iter().all(|name| name != entry.node.as_str()));
+        let waiting: Vec<_> =
+            others.map(|entry| format!("{} at {}", entry.node, entry.address)).collect();
+        let hint = if waiting.is_empty() {
+            let join =
+                if config.joins() { config.join.join(",") } else { config.advertise.clone() };
+            format!(
+                "start it with an empty DATA_DIR, the cluster's secret, and JOIN={join}; or name its role"
             )
-            .hint(hint)
-        })
+        } else {
+            format!("these have: {}", waiting.join(", "))
+        };
+        let text = format!("no node {given:?} has greeted the {} nodes", config.role);
+        Err(Fault::new(Code::NotFound, text).hint(hint))
     }
 
-    /// The addresses of the other members, once one was added or removed: the node's file may be older.
+    /// The addresses of the other members, where the node's file does not say them: it has `JOIN`, or one was added or
+    /// removed since. Before there is a cluster, they are those that may become its founders.
     pub(crate) fn peers_in_force(&self) -> Option<Vec<String>> {
-        let (members, me) =
-            (self.parts.storage.raft()?.edited_members()?, &self.parts.me.config.node_id);
-        Some(
-            members
-                .into_iter()
-                .filter(|(node, _)| node != me)
-                .map(|(_, address)| address)
-                .collect(),
-        )
+        let (parts, config) = (&*self.parts, &self.parts.me.config);
+        let raft =
+            parts.storage.raft().filter(|raft| config.joins() || raft.roster().is_edited())?;
+        let members = raft.addresses();
+        if !members.is_empty() {
+            let others = members.into_iter().filter(|(node, _)| *node != config.node_id);
+            return Some(others.map(|(_, address)| address).collect());
+        }
+        let voters = parts.nodes.clusters(|all, now| all.voters(now, config.role, None));
+        if !voters.is_empty() {
+            return Some(
+                voters.into_iter().filter(|address| *address != config.advertise).collect(),
+            );
+        }
+        let may_found = |answer: &PeerAnswer| {
+            answer
+                .hello
+                .as_ref()
+                .ok()
+                .is_none_or(|it| it.role == config.role && it.raft_id != parts.me.raft_id)
+        };
+        let founders = parts.greeter.answers_of(config.seeds()).into_iter().filter(may_found);
+        Some(founders.map(|answer| answer.address).collect())
     }
 
     /// The same for the doctor, which compares the nodes' lists.
@@ -97,43 +121,32 @@ impl NodeService {
 
     /// This node's file is from the time when it was alone.
     pub(super) fn outdated_file(&self) -> Option<Problem> {
+        let config = &self.parts.me.config;
         let peers = self.peers_in_force().filter(|peers| !peers.is_empty())?;
-        let fix = Fix::restart(format!("{NAME_PEERS} (PEER_ADDRESSES={})", peers.join(",")));
-        self.parts
-            .me
-            .config
-            .peers
-            .is_empty()
+        let fix = Fix::restart(format!("{NAME_PEERS} (JOIN={})", peers.join(",")));
+        (config.peers.is_empty() && !config.joins())
             .then(|| Problem::warning("DS-RAFT-017", NO_PEERS).fix(fix))
     }
 
-    /// Further answers for the decisions after a round of greetings.
-    pub(super) async fn further_answers(
-        &self,
-        me: &Hello,
-        peers: &[PeerAnswer],
-    ) -> Vec<PeerAnswer> {
-        let parts = &*self.parts;
-        if me.initialized {
-            // A leader that has moved checks its new address, as it does those of others.
-            let has_moved =
-                parts.storage.voters().get(&me.raft_id).is_some_and(|it| it.address != me.address);
-            return if has_moved && parts.storage.raft().is_some_and(RaftGroup::leads) {
-                vec![parts.greeter.meet(&me.address, me).await]
-            } else {
-                Vec::new()
-            };
-        }
-        // A node founds no cluster while anybody that it knows is in one.
-        let is_peer = |address: &str| peers.iter().any(|peer| peer.address == address);
-        let known = parts.nodes.of_role(me.role).into_iter();
-        let others =
-            known.filter(|entry| entry.node != me.node && !is_peer(&entry.address)).take(NODES_MAX);
-        let mut answers =
-            join_few(others.map(async |entry| parts.greeter.meet(&entry.address, me).await)).await;
-        answers.retain(|one| {
-            one.hello.as_ref().is_ok_and(|hello| hello.role == me.role && !hello.voters.is_empty())
-        });
-        answers
+    /// The members that were removed, for the doctor: files may still list them.
+    pub(super) fn removed_members(&self) -> Vec<ExitReport> {
+        let Some(raft) = self.parts.storage.raft() else { return Vec::new() };
+        let (roster, members) = (raft.roster(), raft.addresses());
+        let is_in_use = |node: &str, address: &str| {
+            members.iter().any(|(name, at)| name == node || at == address)
+        };
+        let gone = roster.removed().map(|(node, address)| (node, address.unwrap_or_default()));
+        let report = |(node, address): (&str, &str)| ExitReport {
+            node: node.to_owned(),
+            role: self.parts.me.config.role,
+            address: address.to_owned(),
+            // Any last words from that address are later.
+            ms_ago: u64::MAX,
+            reason: Explanation::new("it was removed from its cluster").of(Condition::Removed),
+        };
+        gone.filter(|(node, address)| !is_in_use(node, address))
+            .take(REMOVED_MAX)
+            .map(report)
+            .collect()
     }
 }

@@ -1,19 +1,18 @@
 //! One node: how it answers the requests on its connections.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dsync::api::{
     CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest, NodeAnswer, QueueReply,
-    QueueRequest, RequestHeader, ServiceRequest, Setting,
+    QueueRequest, RequestHeader, ServiceRequest as _, Setting,
 };
 use dsync::net::Net;
+use dsync_core::Code;
 use dsync_core::config::NodeConfig;
 use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::node::{DirectoryEntry, Hello, Role};
-use dsync_core::raft::formation::{self, PeerAnswer};
-use dsync_core::{Code, Effect};
+use dsync_core::raft::formation;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -37,20 +36,21 @@ pub mod gauges;
 mod handlers;
 mod hidden;
 mod info;
+mod init;
 mod logs;
 mod members;
+mod other_roles;
 mod probes;
 mod refused;
+mod rounds;
 pub mod self_report;
 mod stop;
 mod storage;
 mod upgrade;
 
 pub use self::info::CATCHING_UP;
+pub use self::other_roles::ServedFile;
 pub use self::storage::Storage;
-
-/// Maximum number of nodes of another role that are tried for one request.
-const ELSEWHERE_MAX: usize = 5;
 
 /// The data of this process about itself.
 #[derive(Debug)]
@@ -114,6 +114,8 @@ pub struct Parts {
     pub fs: Arc<dyn Fs>,
     /// The nodes that it knows.
     pub nodes: Arc<Nodes>,
+    /// The stored clusters of the other roles.
+    pub served: ServedFile,
     /// Greets other nodes.
     pub greeter: Greeter,
     /// Forwards requests.
@@ -160,7 +162,7 @@ impl NodeService {
         let parts = &*self.parts;
         let me = &parts.me;
         let members = me.config.members();
-        let voters = parts.storage.voters();
+        let (fingerprint, voters) = (formation::fingerprint(&members), parts.storage.voters());
         Hello {
             node: me.name.clone(),
             role: me.config.role,
@@ -168,7 +170,7 @@ impl NodeService {
             incarnation: me.incarnation,
             version: crate::version::get().to_owned(),
             raft_id: parts.storage.redis().map_or(me.raft_id, RedisLink::data_id),
-            fingerprint: formation::fingerprint(&members),
+            fingerprint: if me.config.joins() { !fingerprint } else { fingerprint },
             members,
             initialized: parts.storage.initialized().await,
             cluster: *parts.storage.cluster().borrow(),
@@ -188,42 +190,6 @@ impl NodeService {
             version: crate::version::get().to_owned(),
             heard_ms_ago: 0,
         }
-    }
-
-    /// Greets all nodes, and then acts on their answers.
-    pub async fn greet_round(&self) {
-        let (me, mut answers) = self.greet().await;
-        if info::guesses_address(&self.parts.me.settings) {
-            self.parts.greeter.learn_address(&me, &answers).await;
-        }
-        self.parts.nodes.merge([self.entry_of_mine()]);
-        self.parts.nodes.keep(self.belonging());
-        answers.extend(Box::pin(self.further_answers(&me, &answers)).await);
-        self.parts.storage.step(&me, &answers).await;
-        self.parts.storage.settle(&self.parts.greeter).await;
-    }
-
-    async fn greet(&self) -> (Hello, Vec<PeerAnswer>) {
-        let me = self.hello_of_mine().await;
-        let members: BTreeSet<String> = self.parts.storage.names().into_iter().collect();
-        if let Some((peers, raft)) = self.peers_in_force().zip(self.parts.storage.raft()) {
-            let (mut gone, roster) = (self.parts.greeter.follow(peers), raft.roster());
-            // Others have moved, or wait to be added; and one that has never joined does not ask about its removal.
-            gone.retain(|hello| hello.cluster.is_some() && roster.has_removed_id(hello.raft_id));
-            self.parts.nodes.keep(self.belonging());
-            self.parts.nodes.forget(&gone);
-            self.parts.nodes.hide(roster, members.clone());
-        }
-        let answers = self.parts.greeter.round(&me, &members, self.beside()).await;
-        (me, answers)
-    }
-
-    /// Nodes that are never forgotten: members by name, configured nodes by address.
-    fn belonging(&self) -> BTreeSet<String> {
-        let config = &self.parts.me.config;
-        let members = self.parts.storage.names().into_iter();
-        let peers = self.peers_in_force().unwrap_or_else(|| config.peers.clone());
-        members.chain(peers).chain(config.cluster.iter().cloned()).collect()
     }
 
     async fn serve_lock(
@@ -285,7 +251,7 @@ impl NodeService {
                 let sent = match self.address_of_target(target) {
                     Ok(address) => {
                         let forwarder = &self.parts.forwarder;
-                        forwarder.forward_request(&address, head, request, until).await
+                        forwarder.ask_node(&address, head, request, until).await
                     }
                     Err(fault) => Err(fault),
                 };
@@ -303,48 +269,6 @@ impl NodeService {
             return self.parts.forwarder.answer(Err(Fault::new(Code::WrongRole, text)));
         }
         Box::pin(self.elsewhere(Role::Cache, head, request, until)).await
-    }
-
-    /// Forwards a request to a node of another role: the first one that can be reached.
-    async fn elsewhere<R: ServiceRequest>(
-        &self,
-        role: Role,
-        head: &RequestHeader,
-        request: R,
-        until: Instant,
-    ) -> NodeAnswer<R::Reply> {
-        let parts = &*self.parts;
-        let known = parts.nodes.of_role(role);
-        let others = &parts.me.config.cluster;
-        let mut last = Fault::unavailable(format!(
-            "{} has not connected to any {role} node yet; it tries {}",
-            parts.me.name,
-            others.join(", ")
-        ));
-        if others.is_empty() {
-            let (me, mine) = (&parts.me.name, parts.me.config.role);
-            let text = format!("{me} is a {mine} node and has no address of a {role} node");
-            last = Fault::new(Code::WrongRole, text).hint(format!(
-                "add a {role} node to its CLUSTER_ADDRESSES, or use a {role} node as the \
-                     endpoint"
-            ));
-        }
-        for node in known.iter().take(ELSEWHERE_MAX) {
-            let left = until.saturating_duration_since(Instant::now());
-            // A dead node that does not answer must leave time to try another one.
-            let sent = parts.forwarder.forward_request(
-                &node.address,
-                head,
-                request.clone(),
-                until - left / 10,
-            );
-            match sent.await {
-                Ok(answer) => return answer,
-                Err(fault) if fault.retryable && fault.effect == Effect::None => last = fault,
-                Err(fault) => return parts.forwarder.answer(Err(fault)),
-            }
-        }
-        parts.forwarder.answer(Err(last))
     }
 }
 

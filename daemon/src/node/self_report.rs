@@ -32,6 +32,7 @@ impl NodeService {
     pub(super) fn lasting_problems(&self) -> Vec<Problem> {
         let parts = self.parts();
         let mut problems = parts.storage.problems();
+        problems.extend(self.splits());
         if let RunningRole::Queue(role) = &parts.role {
             problems.extend(role.write_refusal().as_ref().map(Problem::of_fault));
         }
@@ -61,7 +62,7 @@ impl NodeService {
         let at_start = |what| Problem { since_ms, ..Problem::warning("DS-CONF-002", what) };
         let mut local_problems: Vec<Problem> = mistakes.into_iter().map(at_start).collect();
         local_problems.extend(self.lost_files().into_iter().chain(self.near_limits()));
-        local_problems.extend(self.outdated_file());
+        local_problems.extend(self.outdated_file().into_iter().chain(self.silent_roles()));
         local_problems.extend(parts.security.as_ref().and_then(|security| security.problem()));
         local_problems.extend(parts.telemetry.recent.repeated().map(|(text, lasting)| {
             let what = Explanation::new(format!("this warning keeps coming: {text}"))

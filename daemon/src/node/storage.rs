@@ -92,6 +92,14 @@ impl Storage {
         self.raft().map_or_else(VecMap::new, RaftGroup::voters)
     }
 
+    /// The active format; `None` while the node has no cluster or store.
+    pub fn format(&self) -> Option<Format> {
+        match self {
+            Self::Raft(group) => group.cluster().borrow().map(|_| group.format()),
+            Self::Redis(store) => store.link().store().map(|_| store.link().format()),
+        }
+    }
+
     /// The cluster of this node.
     pub fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
         match self {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, Probe, RaftStatus};
 use dsync::peer::{Destination, RaftCall, RaftReply};
+use dsync_core::Code;
 use dsync_core::doctor::Problem;
 use dsync_core::error::Fault;
 use dsync_core::format::{Format, Upgrade};
@@ -59,7 +60,12 @@ impl RaftGroup {
         let (engine, noop) = (Core::clone(engine), encode(Kind::Command, noop));
         engine.peer_reports().keep_in(identity);
         Self {
-            members: Arc::new(Members::new(engine.clone(), Arc::clone(identity), seed)),
+            members: Arc::new(Members::new(
+                engine.clone(),
+                Arc::clone(identity),
+                (role, seed),
+                noop.clone(),
+            )),
             service: RaftService::new(engine.clone(), Arc::clone(identity)),
             engine,
             backups: Transfers::default(),
@@ -129,6 +135,19 @@ impl RaftGroup {
         self.members.step(me, peers).await;
     }
 
+    /// Founds the cluster with these other founders, on request.
+    ///
+    /// # Errors
+    /// `Conflict`: this node cannot.
+    pub async fn found(&self, me: &Hello, others: &[PeerAnswer]) -> Result<ClusterId, Fault> {
+        self.members.initialize(me, others).await.map_err(|why| Fault::new(Code::Conflict, why))
+    }
+
+    /// The active format.
+    pub fn format(&self) -> Format {
+        self.engine.format()
+    }
+
     /// The status of Raft.
     pub fn status(&self, me: &Hello) -> RaftStatus {
         status::status(&self.engine, me, &self.members.waiting_for())
@@ -137,7 +156,7 @@ impl RaftGroup {
     /// Current problems.
     pub fn problems(&self) -> Vec<Problem> {
         let mut found = status::problems(&self.engine, &self.members.waiting_for());
-        found.extend(self.members.problem());
+        found.extend(self.members.problem().into_iter().chain(self.members.rivals()));
         found
     }
 
@@ -189,9 +208,9 @@ impl RaftGroup {
         self.members.change(wanted, me, peers).await
     }
 
-    /// The members by name with their addresses, if one was ever added or removed.
-    pub fn edited_members(&self) -> Option<VecMap<String, String>> {
-        self.engine.roster().is_edited().then(|| self.members.addresses())
+    /// The members by name, with their addresses in the log.
+    pub fn addresses(&self) -> VecMap<String, String> {
+        self.members.addresses()
     }
 
     /// What operators have asked of the members.

@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dsync::peer::LogRange;
+pub use dsync_core::node::raft_id;
 use dsync_core::node::{ClusterId, RaftId, Role};
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
-use xxhash_rust::xxh3::xxh3_64;
 
 use self::stored::{Stored, decode, encode};
 use super::fs::{Fs, FsLock, read_all, replace, sync_above};
@@ -29,9 +29,9 @@ mod stored;
 const FILE: &str = "identity";
 /// Names that can be in a data directory. Any other name means that it belongs to something else.
 const OURS: [&str; 6] = ["identity", "identity.tmp", "lock", "log", "snapshots", "lost+found"];
-/// Prefixes of names with varying endings: a generated name, the journal of a cache node, and the
-/// last used Redis.
-const BEGIN: [&str; 3] = ["node_id", "cache-dirty", "store"];
+/// Prefixes of names with varying endings: a generated name, the journal of a cache node, the
+/// last used Redis, and the clusters of other roles.
+const BEGIN: [&str; 4] = ["node_id", "cache-dirty", "store", "clusters"];
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -133,11 +133,6 @@ pub struct Identity {
     stored: Stored,
     #[expect(dead_code, reason = "held for as long as the directory is used")]
     lock: Box<dyn FsLock>,
-}
-
-/// The raft id of a node with this random part, of which the low 32 bits are used.
-pub fn raft_id(node: &str, incarnation: u64) -> RaftId {
-    (xxh3_64(node.as_bytes()) << 32) | (incarnation & 0xffff_ffff)
 }
 
 /// Whether two raft ids are of one NODE_ID.

@@ -9,22 +9,23 @@ use std::time::Duration;
 use dsync_core::Code;
 use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
-use dsync_core::node::{ClusterId, Hello, RaftId};
+use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::formation::{self, Decision, PeerAnswer};
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-use super::engine::Core;
+use super::engine::{Core, ProposeError};
 use super::identity::Identity;
-use super::replace::{MembershipFix, PendingVoter, repair, replace};
 use super::types::RaftNode;
 use crate::task::spawn;
 
 mod changes;
+mod replace;
 
 pub use self::changes::Wanted;
+use self::replace::PendingVoter;
 
 /// A node without peers listens for this time before it founds a cluster: a leader calls a missing member twice a second.
 const LISTENING: Duration = Duration::from_secs(1);
@@ -34,15 +35,16 @@ const MISSED: Duration = Duration::from_secs(10);
 const ALIVE: Duration = Duration::from_secs(3);
 /// A voter that lacks more entries than this cannot become the leader soon.
 const BEHIND_MAX: u64 = 1_000;
-/// Pause after a failed replacement.
-const TRY_AGAIN: Duration = Duration::from_secs(2);
 
 /// Forms the cluster, replaces members that lost their data, and adds and removes members.
 #[derive(Debug)]
 pub struct Members {
     engine: Core,
     identity: Arc<Mutex<Identity>>,
+    role: Role,
     seed: u64,
+    /// An entry without effect.
+    noop: Result<Vec<u8>, ProposeError>,
     said: Mutex<String>,
     /// Locked during a membership change: there is only one at a time.
     changing: Arc<tokio::sync::Mutex<()>>,
@@ -55,10 +57,15 @@ pub struct Members {
 
 impl Members {
     /// `seed` is used for the id of a cluster that this node forms.
-    pub fn new(engine: Core, identity: Arc<Mutex<Identity>>, seed: u64) -> Self {
+    pub fn new(
+        engine: Core,
+        identity: Arc<Mutex<Identity>>,
+        (role, seed): (Role, u64),
+        noop: Result<Vec<u8>, ProposeError>,
+    ) -> Self {
         let (said, changing) = (Mutex::new(String::new()), Arc::default());
         let (asking, driving, taken_in) = <_>::default();
-        Self { engine, identity, seed, said, changing, asking, driving, taken_in }
+        Self { engine, identity, role, seed, noop, said, changing, asking, driving, taken_in }
     }
 
     /// True once the log contains a membership.
@@ -110,11 +117,23 @@ impl Members {
                         .to_owned(),
                 );
             }
-            Decision::Initialize => self.initialize(me, peers).await,
+            Decision::Initialize => {
+                if let Err(why) = self.initialize(me, peers).await {
+                    self.say(why);
+                }
+            }
         }
     }
 
-    async fn initialize(&self, me: &Hello, peers: &[PeerAnswer]) {
+    /// Founds the cluster with these peers, unless that was done meanwhile.
+    ///
+    /// # Errors
+    /// Why it cannot.
+    pub(super) async fn initialize(
+        &self,
+        me: &Hello,
+        peers: &[PeerAnswer],
+    ) -> Result<ClusterId, String> {
         let hellos = peers.iter().filter_map(|p| p.hello.as_ref().ok()).chain([me]);
         let members: BTreeMap<RaftId, RaftNode> = hellos
             .map(|h| (h.raft_id, RaftNode { node: h.node.to_string(), address: h.address.clone() }))
@@ -125,24 +144,22 @@ impl Members {
         let kept = self.identity.lock().cluster();
         let cluster = kept.unwrap_or_else(|| ClusterId::formed_at(format, self.seed));
         if cluster.format() > format {
-            self.say(format!(
+            return Err(format!(
                 "the cluster is being formed at format {}, but a peer supports only format \
                  {format}: upgrade that peer, or move this node's DATA_DIR away",
                 cluster.format()
             ));
-            return;
         }
-        if let Err(error) = self.identity.lock().join(cluster) {
-            tracing::error!(%error, "cannot write the cluster's id to DATA_DIR");
-            return;
-        }
+        let stored = self.identity.lock().join(cluster);
+        stored.map_err(|error| format!("cannot write the cluster's id to DATA_DIR: {error}"))?;
         self.engine.transport().set_cluster(cluster);
-        announce(cluster, &members, self.identity.lock().dir());
+        announce(me, cluster, &members, self.identity.lock().dir());
         self.say(String::new());
         // NotAllowed means that the cluster is already formed, which is fine.
         if let Err(error) = self.engine.raft().initialize(members).await {
             tracing::info!(%error, "another node has formed the cluster meanwhile");
         }
+        Ok(cluster)
     }
 
     /// For the leader of a new cluster: writes the format of the cluster to the log, for nodes that
@@ -159,54 +176,6 @@ impl Members {
             drop(turn);
         };
         spawn(work);
-    }
-
-    /// For the leader: finishes the changes of a previous leader, and replaces a voter that lost
-    /// its data; one at a time, and in parallel to the greetings.
-    fn repair(&self, me: &Hello, peers: &[PeerAnswer]) {
-        let leads = self.engine.leader_time().is_some() && self.engine.quorum_lost_for().is_none();
-        if !leads {
-            return;
-        }
-        self.taken_in.hear(peers);
-        let Ok(turn) = Arc::clone(&self.changing).try_lock_owned() else { return };
-        let Some(what) = self.to_mend(me, peers) else { return self.tell_format(turn) };
-        let (engine, taken_in) = (self.engine.clone(), self.taken_in.clone());
-        let work = async move {
-            match repair(&engine, &what, &taken_in).await {
-                Ok(text) => tracing::warn!(event = %NodeEvent::MembersChanged, "{text}"),
-                Err(fault) => {
-                    tracing::warn!(%fault, "cannot {what} yet");
-                    tokio::time::sleep(TRY_AGAIN).await;
-                }
-            }
-            drop(turn);
-        };
-        spawn(work);
-    }
-
-    fn to_mend(&self, me: &Hello, peers: &[PeerAnswer]) -> Option<MembershipFix> {
-        let membership = self.engine.metrics().membership_config;
-        // openraft leaves this to the leader that started the change, which may be gone.
-        if let [_, .., voters] = membership.membership().get_joint_config().as_slice() {
-            return Some(MembershipFix::Finish(voters.clone()));
-        }
-        let members = self.members();
-        let answered = peers.iter().filter_map(|p| p.hello.as_ref().ok());
-        let ghosts = formation::left_over(&members, answered.chain([me]));
-        if !ghosts.is_empty() {
-            return Some(MembershipFix::Remove(ghosts));
-        }
-        let wiped = formation::wiped(me, &members, peers);
-        let roster = self.engine.roster();
-        let stays = |hello: &Hello| {
-            !roster.has_removed_node(hello.node.as_str()) && !roster.has_removed_id(hello.raft_id)
-        };
-        let dead = wiped.into_iter().find(|(old, hello)| !self.is_alive(*old) && stays(hello));
-        let replace = dead.map(|(old, hello)| MembershipFix::Replace(old, Box::new(hello.clone())));
-        replace.or_else(|| {
-            Some(self.moved(peers)).filter(|all| !all.is_empty()).map(MembershipFix::Move)
-        })
     }
 
     fn is_alive(&self, id: RaftId) -> bool {
@@ -230,7 +199,13 @@ impl Members {
 
     /// Members in the log, by raft id.
     pub fn members(&self) -> formation::Members {
-        members_of(&self.engine)
+        let membership = self.engine.metrics().membership_config;
+        let membership = membership.membership();
+        let name = |id: RaftId| Some((id, membership.get_node(&id)?.node.clone()));
+        formation::Members {
+            voters: membership.voter_ids().filter_map(name).collect(),
+            learners: membership.non_write_voter_ids().filter_map(name).collect(),
+        }
     }
 
     /// Voters by raft id.
@@ -252,71 +227,6 @@ impl Members {
             let names = names.into_iter().collect::<Vec<_>>().join(", ");
             Fault::new(Code::NotFound, format!("{node:?} is not a voter; the voters are {names}"))
         })
-    }
-
-    /// Replaces the voter with that name by the node that now uses the name.
-    ///
-    /// # Errors
-    /// `NotFound`: no such voter; `Conflict`: it still has its data, or that of another cluster;
-    /// `Unavailable`: it does not answer, or did not catch up in time.
-    ///
-    /// # Cancel safety
-    /// Once started, it continues without the caller.
-    pub async fn replace_named(
-        &self,
-        node: &str,
-        me: &Hello,
-        peers: &[PeerAnswer],
-    ) -> Result<String, Fault> {
-        let before = self.voter(node)?;
-        let hello = peers
-            .iter()
-            .filter_map(|p| p.hello.as_ref().ok())
-            .chain([me])
-            .find(|h| h.node.as_str() == node && h.role == me.role)
-            .ok_or_else(|| Fault {
-                // An operator should see this immediately, and start the node before trying again.
-                retryable: false,
-                ..Fault::unavailable(format!("{node} does not answer the leader"))
-            })?;
-        let conflict = |why: String| Err(Fault::new(Code::Conflict, why));
-        if hello.raft_id == before {
-            return conflict(format!(
-                "{node} still has its data (raft id {before:016x}): nothing to replace"
-            ));
-        }
-        if let Some(other) = hello.cluster.filter(|cluster| Some(*cluster) != me.cluster) {
-            return conflict(format!(
-                "{node} at {} has data of another cluster, {other}, and cannot replace the lost \
-                 member: stop it, move its DATA_DIR away and start it again; then it joins by \
-                 itself",
-                hello.address
-            ));
-        }
-        if self.is_alive(before) {
-            return Err(Fault::unavailable(format!(
-                "{node} answered under its raft id {before:016x} within the last {} s: it cannot \
-                 be replaced while it is alive",
-                ALIVE.as_secs()
-            )));
-        }
-        let turn = Arc::clone(&self.changing).lock_owned().await;
-        let old = self.voter(node)?;
-        if old == hello.raft_id {
-            // The leader has already done this by itself.
-            return Ok(format!("{node} votes again under a new raft id {old:016x}"));
-        }
-        let (engine, hello, taken_in) = (self.engine.clone(), hello.clone(), self.taken_in.clone());
-        let work = async move {
-            let done = replace(&engine, (old, &hello), &taken_in).await;
-            if let Ok(text) = &done {
-                tracing::warn!(event = %NodeEvent::MembersChanged, "{text}");
-            }
-            drop(turn);
-            done
-        };
-        let done = spawn(work).await;
-        done.map_err(|error| Fault::new(Code::Internal, format!("replacing {node}: {error}")))?
     }
 
     /// Transfers leadership to that voter.
@@ -408,11 +318,11 @@ impl Members {
     }
 }
 
-fn announce(cluster: ClusterId, members: &BTreeMap<RaftId, RaftNode>, dir: &Path) {
+fn announce(me: &Hello, cluster: ClusterId, members: &BTreeMap<RaftId, RaftNode>, dir: &Path) {
     let names: Vec<&str> = members.values().map(|n| n.node.as_str()).collect();
     let members = names.join(", ");
     let (event, dir) = (NodeEvent::ClusterFormed, dir.display());
-    if names.len() == 1 {
+    if names.len() == 1 && !me.joins() {
         let why = "PEER_ADDRESSES is empty: forming a cluster of one node";
         tracing::warn!(%event, %cluster, members, "{why}, new and empty, in DATA_DIR {dir}");
     } else {
@@ -421,22 +331,12 @@ fn announce(cluster: ClusterId, members: &BTreeMap<RaftId, RaftNode>, dir: &Path
     }
 }
 
-pub(super) fn members_of(engine: &Core) -> formation::Members {
-    let membership = engine.metrics().membership_config;
-    let membership = membership.membership();
-    let name = |id: RaftId| Some((id, membership.get_node(&id)?.node.clone()));
-    formation::Members {
-        voters: membership.voter_ids().filter_map(name).collect(),
-        learners: membership.non_write_voter_ids().filter_map(name).collect(),
-    }
-}
-
 /// Describes the situation of a node that meets a cluster of which it is not a member.
 fn join_text(me: &Hello, peers: &[PeerAnswer], member: &str, dir: &Path) -> String {
     let voters = peers
         .iter()
         .filter_map(|p| p.hello.as_ref().ok())
-        .find(|h| h.initialized)
+        .find(|h| h.initialized && h.role == me.role)
         .map(|h| h.voters.as_slice())
         .unwrap_or_default();
     match voters.iter().find(|(name, _)| name == me.node.as_str()) {

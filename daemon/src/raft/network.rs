@@ -27,6 +27,7 @@ use openraft::raft::{
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep};
 
+use self::timeouts::{APPEND_TIMEOUT, PIECE_TIMEOUT, bytes_of, time_to_append, time_to_restore};
 use super::appends::worth_sending;
 use super::transport::Transport;
 use super::types::{
@@ -35,17 +36,12 @@ use super::types::{
 };
 use super::validate;
 
+mod timeouts;
+
 /// Size of a piece of a snapshot.
 static SNAPSHOT_PIECE: TunableLimit =
     TunableLimit::new("raft: piece of a snapshot", 1_024, 512 * 1024);
 
-/// An append waits for the follower's disk; openraft's own timeout is only a fraction of the
-/// heartbeat interval.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
-/// The slowest connection on which a follower can catch up.
-const BYTES_PER_MS: usize = 200;
-/// Timeout of a piece of a snapshot.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a refused snapshot.
 const SNAPSHOT_AGAIN: Duration = Duration::from_secs(2);
 /// How long the persistent connection substitutes for one that could not be opened, before another
@@ -134,19 +130,22 @@ impl PeerNetwork {
         self.try_call(call, within).await.map_err(|why| {
             self.connection = None;
             self.transport.note_failure(self.target, &self.node, &why);
+            if self.class == Class::Snapshot {
+                self.transport.note(self.target, |contact| contact.stall = Some(why.clone()));
+            }
             unreachable(why)
         })
     }
 
     async fn try_call(&mut self, call: RaftCall, within: Duration) -> Result<RaftReply, String> {
-        let client = self.connect(within).await?;
+        let (asked_at, client) = (Instant::now(), self.connect(within).await?);
         let to = self.transport.destination(self.target)?;
         let reply = client
             .raft(to, call, within)
             .await
             .map_err(|error| error.to_string())?
             .map_err(|fault| self.transport.refused(self.target, client.address(), &fault))?;
-        self.transport.note_success(self.target);
+        self.transport.note(self.target, |contact| contact.answered(asked_at));
         Ok(reply)
     }
 
@@ -234,6 +233,8 @@ impl PeerNetwork {
             let within =
                 PIECE_TIMEOUT + if done { time_to_restore(data.len()) } else { Duration::ZERO };
             let reply = self.call(call, within).await?;
+            self.transport
+                .note(self.target, |it| if done { it.advanced() } else { it.received(end) });
             let RaftReply::Received(theirs) = reply else {
                 return Err(unreachable(format!("unexpected reply: {reply:?}")));
             };
@@ -244,26 +245,6 @@ impl PeerNetwork {
             offset = end;
         }
     }
-}
-
-/// A second per 10 MB: enough for a slow disk, without waiting too long for a lost answer.
-fn time_to_restore(bytes: usize) -> Duration {
-    Duration::from_millis(u64::try_from(bytes / 10_000).unwrap_or(u64::MAX))
-}
-
-/// The timeout of an append while that many bytes are in flight to its follower.
-fn time_to_append(bytes: usize) -> Duration {
-    APPEND_TIMEOUT + Duration::from_millis(u64::try_from(bytes / BYTES_PER_MS).unwrap_or(u64::MAX))
-}
-
-/// Size of what a call contains.
-fn bytes_of(call: &RaftCall) -> usize {
-    let RaftCall::Append { entries, .. } = call else { return 0 };
-    let of = |entry: &peer::Entry| match &entry.payload {
-        peer::Payload::Normal { data, .. } => data.len(),
-        peer::Payload::Blank | peer::Payload::Membership(_) => 0,
-    };
-    entries.iter().map(of).sum()
 }
 
 /// The call for an append, unless its leader has resigned.
@@ -372,24 +353,26 @@ impl Line {
         let call = append_call(&rpc, &self.transport)?;
         let bytes = bytes_of(&call);
         let within = time_to_append(self.under_way.fetch_add(bytes, Ordering::Relaxed) + bytes);
+        let asked_at = Instant::now();
         let sent = self.connection.raft(self.to, call, within).await;
         self.under_way.fetch_sub(bytes, Ordering::Relaxed);
-        let answer = match sent {
-            Ok(Ok(reply)) => appended(&rpc, &reply),
-            Ok(Err(fault)) => {
-                let address = self.connection.address();
-                Err(unreachable(self.transport.refused(self.to.to, address, &fault)).into())
+        let (transport, peer) = (&self.transport, self.to.to);
+        let reply = sent.map_err(|error| error.to_string()).and_then(|reply| {
+            reply.map_err(|fault| transport.refused(peer, self.connection.address(), &fault))
+        });
+        let reply = reply.map_err(|why| {
+            self.broken.store(true, Ordering::Relaxed);
+            transport.note_failure(peer, &self.node, &why);
+            transport.note(peer, |contact| contact.stall = Some(why.clone()));
+            unreachable(why)
+        })?;
+        transport.note(peer, |contact| {
+            contact.answered(asked_at);
+            if reply == RaftReply::Appended && !rpc.entries.is_empty() {
+                contact.advanced();
             }
-            Err(error) => Err(unreachable(error.to_string()).into()),
-        };
-        match &answer {
-            Ok(_) => self.transport.note_success(self.to.to),
-            Err(error) => {
-                self.broken.store(true, Ordering::Relaxed);
-                self.transport.note_failure(self.to.to, &self.node, &error.to_string());
-            }
-        }
-        answer
+        });
+        appended(&rpc, &reply)
     }
 }
 

@@ -2,8 +2,8 @@
 //! restored.
 //!
 //! Snapshots of the first format contain the pieces of the backup and the state of the machine.
-//! Since the second one, a [`preface`] with the format comes first. Since the third, they
-//! have the [`Origin`] and the [`Roster`] before the state.
+//! Since the second one, a preface with the format comes first. Since the third, they
+//! have the [`Origin`] and the [`Roster`] before the state, and since the fourth the roster's [`Appendix`].
 
 use std::any::Any;
 use std::io;
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use dsync_core::format::Format;
 use dsync_core::raft::LogPosition;
 use dsync_core::raft::roster::{Intent, Roster, WITH_ROSTER};
+use dsync_core::record::{Appendix, WITH_RECORDS};
 use dsync_core::unique_numbers::{self, Origin, SECOND_BITS, WITH_ORIGIN};
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,11 @@ use super::chunks::Chunks;
 use super::engine::ProposeError;
 use super::machine::{AnyMachine, AnyState, Encode, Machine, Read};
 use super::types::{Entry, EntryPayload, LogId, Membership};
+
+mod preface;
+
+pub(super) use self::preface::check_format;
+use self::preface::{after_preface, preface};
 
 /// What a log entry has, followed by it. Append only: the variant's number is stored on disk.
 #[derive(Serialize, Deserialize)]
@@ -372,6 +378,10 @@ impl Replica {
                 bytes =
                     postcard::to_extend(&(origin, &*roster), bytes).map_err(io::Error::other)?;
             }
+            if format >= WITH_RECORDS {
+                let appendix = Appendix::of([&*roster]).map_err(io::Error::other)?;
+                bytes = postcard::to_extend(&appendix, bytes).map_err(io::Error::other)?;
+            }
             machine(bytes)
         })
     }
@@ -428,11 +438,16 @@ pub(super) fn read(bytes: &[u8], state: Read<AnyState>) -> io::Result<Snapshot> 
     } else {
         (0, rest)
     };
-    let ((origin, roster), rest) = if format >= WITH_ORIGIN {
+    let ((origin, mut roster), mut rest) = if format >= WITH_ORIGIN {
         postcard::take_from_bytes(rest).map_err(invalid)?
     } else {
         ((None, Roster::default()), rest)
     };
+    if format >= WITH_RECORDS {
+        let appendix: Appendix;
+        (appendix, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
+        appendix.add_to([&mut roster]).map_err(invalid)?;
+    }
     Ok(Snapshot { format, restoring, piece_ms, origin, roster, state: state(rest)? })
 }
 
@@ -447,46 +462,6 @@ fn unreadable(index: u64, error: &postcard::Error) -> String {
 #[expect(clippy::needless_pass_by_value, reason = "`map_err` gives it so")]
 fn invalid(error: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error.to_string())
-}
-
-/// Refuses a snapshot by its first bytes if its format is not supported.
-///
-/// # Errors
-/// The format, and what to do.
-pub(super) fn check_format(bytes: &[u8]) -> io::Result<()> {
-    // If it is not a snapshot at all, another check reports it.
-    let format = after_preface(bytes).map_or(Format::FIRST, |(format, _)| format);
-    format.check().map(drop).map_err(invalid)
-}
-
-/// An id that no restore uses: a preface starts with it.
-const NO_RESTORE: u64 = u64::MAX;
-/// Nodes of the first format read these zeros as an empty state of any machine.
-const EMPTY_STATE: [u8; 64] = [0; 64];
-
-/// The start of a snapshot, by which nodes of the first format refuse it. They read it as an empty
-/// restore, the version of the machine's snapshot, and an empty state, and ignore the rest.
-fn preface(format: Format) -> io::Result<Vec<u8>> {
-    if format == Format::FIRST {
-        return Ok(Vec::new());
-    }
-    let none = Restoring { id: NO_RESTORE, pieces: Chunks::default() };
-    let bytes = none.write(Vec::new())?;
-    let mut bytes = postcard::to_extend(&format, bytes).map_err(io::Error::other)?;
-    bytes.extend(EMPTY_STATE);
-    Ok(bytes)
-}
-
-/// The format of a snapshot, and the data after the preface.
-fn after_preface(bytes: &[u8]) -> io::Result<(Format, &[u8])> {
-    let ((id, _), rest): ((u64, &[u8]), _) = postcard::take_from_bytes(bytes).map_err(invalid)?;
-    if id != NO_RESTORE {
-        return Ok((Format::FIRST, bytes));
-    }
-    let (format, rest): (Format, _) = postcard::take_from_bytes(rest).map_err(invalid)?;
-    let rest =
-        rest.strip_prefix(&EMPTY_STATE).ok_or_else(|| invalid("its beginning is damaged"))?;
-    Ok((format, rest))
 }
 
 #[cfg(test)]

@@ -189,5 +189,5 @@ fn the_first_origin_counts_and_comes_back_with_a_snapshot() {
 fn the_id_of_a_restore_has_the_clock() {
     let (wall_ms, id) = (1_800_000_000_999, restore_id(1_800_000_000_999, u64::MAX));
     assert_eq!((id >> 32, id >> RANDOM_BITS), (wall_ms / 1_000, unique_numbers::of_clock(wall_ms)));
-    assert_ne!(restore_id(u64::MAX, u64::MAX), NO_RESTORE);
+    assert_ne!(restore_id(u64::MAX, u64::MAX), preface::NO_RESTORE);
 }

@@ -125,6 +125,23 @@ impl Core {
         .await
     }
 
+    /// Tests the links to those of these members that have got nothing for a while. A large append would take a
+    /// minute to fail.
+    pub(super) async fn test_links(&self, mut behind: Vec<Member>) {
+        let transport = self.transport();
+        behind.retain(|(id, _)| {
+            transport.note(*id, |it| it.stall.is_none() && it.quiet_since.elapsed() > AGAIN)
+        });
+        for ((id, _), sent) in self.send_large(behind).await {
+            transport.note(id, |contact| {
+                if sent != Sent::Answered && contact.quiet_since.elapsed() > AGAIN {
+                    contact.stall = Some(format!("a message of {LARGE} bytes gets no answer"));
+                }
+                contact.quiet_since = Instant::now();
+            });
+        }
+    }
+
     fn report_lost(&self, lost: &[Member]) {
         if lost.is_empty() {
             self.active_problems().clear(ProblemKind::Packets);

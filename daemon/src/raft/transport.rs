@@ -18,6 +18,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::contact::Contact;
 use super::election::Elections;
 use super::identity::{self, is_same_name};
 use super::links::Links;
@@ -28,26 +29,6 @@ use crate::telemetry::{ElectionReason, Metrics};
 
 type Clock = Box<dyn Fn() -> u64 + Send + Sync>;
 type OnTime = Box<dyn Fn(u64, u64) + Send + Sync>;
-
-/// The recent answers of a peer.
-#[derive(Debug, Clone)]
-pub struct Contact {
-    /// When it last answered.
-    pub last_success: Option<Instant>,
-    /// The last error, with its time.
-    pub last_failure: Option<(Instant, String)>,
-}
-
-impl Contact {
-    /// True if the last call failed.
-    pub fn failed_last(&self) -> bool {
-        match (self.last_success, &self.last_failure) {
-            (Some(good), Some((bad, _))) => *bad >= good,
-            (None, failure) => failure.is_some(),
-            (Some(_), None) => false,
-        }
-    }
-}
 
 /// Access to the peers, shared by all connections.
 pub struct Transport {
@@ -147,6 +128,7 @@ impl Transport {
 
     /// Sets the cluster, which is already stored on disk.
     pub fn set_cluster(&self, cluster: ClusterId) {
+        self.nodes.belong_to(cluster);
         self.cluster.send_replace(Some(cluster));
     }
 
@@ -290,6 +272,11 @@ impl Transport {
         self.missed.lock().is_some_and(|at| at.elapsed() < within)
     }
 
+    /// The nodes that this one knows.
+    pub(super) fn nodes(&self) -> &Nodes {
+        &self.nodes
+    }
+
     /// The connections that are kept to the other members.
     pub(super) fn links(&self) -> &Links {
         &self.links
@@ -403,23 +390,14 @@ impl Transport {
         fault.to_string()
     }
 
-    pub(super) fn note_success(&self, peer: RaftId) {
-        let mut contacts = self.contacts.lock();
-        let contact = contacts
-            .get_or_insert_with(peer, || Contact { last_success: None, last_failure: None });
-        contact.last_success = Some(Instant::now());
+    /// Updates what is known of the answers of a peer.
+    pub(super) fn note<T>(&self, peer: RaftId, update: impl FnOnce(&mut Contact) -> T) -> T {
+        update(self.contacts.lock().get_or_insert_with(peer, Contact::new))
     }
 
     /// Records a failure, and logs it once per outage.
     pub(super) fn note_failure(&self, peer: RaftId, node: &RaftNode, why: &str) {
-        let mut contacts = self.contacts.lock();
-        let contact = contacts
-            .get_or_insert_with(peer, || Contact { last_success: None, last_failure: None });
-        let first = match (&contact.last_success, &contact.last_failure) {
-            (Some(good), Some((bad, _))) => good > bad,
-            (_, last) => last.is_none(),
-        };
-        if first {
+        if self.note(peer, |contact| contact.failed(why)) {
             tracing::warn!(
                 node = self.own_greeting.node(),
                 peer = %node.node,
@@ -428,6 +406,5 @@ impl Transport {
                 "peer does not answer"
             );
         }
-        contact.last_failure = Some((Instant::now(), why.to_owned()));
     }
 }

@@ -152,6 +152,9 @@ pub fn membership_to_peer(membership: &Membership) -> peer::Membership {
 /// # Errors
 /// [`Unusable::Membership`]: a set of voters is empty, or a voter is not a member.
 pub fn membership_from_peer(membership: &peer::Membership) -> Result<Membership, Unusable> {
+    if membership.configs.iter().any(std::collections::BTreeSet::is_empty) {
+        return Err(Unusable::Membership("it has an empty set of voters".to_owned()));
+    }
     let nodes: BTreeMap<RaftId, RaftNode> =
         membership.nodes.iter().map(|(id, member)| (*id, node_from_peer(member))).collect();
     Membership::new(membership.configs.clone(), nodes)

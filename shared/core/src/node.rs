@@ -8,10 +8,12 @@ use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::name::{NAME_MAX, Name};
 
+mod clusters;
 mod directory;
 mod names;
 mod stores;
 
+pub use self::clusters::{Clusters, Greeted, Standing, Way};
 pub use self::names::same_node;
 pub use self::stores::data_id;
 
@@ -60,6 +62,12 @@ impl fmt::Display for Role {
 /// A node's raft id: 32 bits of `xxh3(NODE_ID)` and 32 random bits, which are chosen for each empty
 /// data directory, so that a node that lost its data never votes under its old id.
 pub type RaftId = u64;
+
+/// The raft id of a node with this random part, of which the low 32 bits are used.
+#[doc(hidden)]
+pub fn raft_id(node: &str, random: u64) -> RaftId {
+    (xxhash_rust::xxh3::xxh3_64(node.as_bytes()) << 32) | (random & 0xffff_ffff)
+}
 
 /// Identity of a cluster, created by the node that forms it; never zero.
 ///
@@ -111,7 +119,8 @@ pub struct Hello {
     /// Its raft id. A node that stores in Redis has none, and sends its [`data_id`] here; 0 while it is not
     /// connected, and from released nodes.
     pub raft_id: RaftId,
-    /// Fingerprint of the sorted member list in its configuration (including itself).
+    /// Fingerprint of the sorted member list in its configuration (including itself). That of a `JOIN` is inverted,
+    /// so that no node with PEER_ADDRESSES, of any version, founds a cluster with it.
     pub fingerprint: u64,
     /// The member list itself, to report differences.
     pub members: Vec<String>,
@@ -126,6 +135,18 @@ pub struct Hello {
 }
 
 impl Hello {
+    /// Whether its list is a `JOIN`.
+    #[doc(hidden)]
+    pub fn joins(&self) -> bool {
+        self.fingerprint == !crate::raft::formation::fingerprint(&self.members)
+    }
+
+    /// Whether it keeps its state in Raft: only then is its raft id made of its name.
+    #[doc(hidden)]
+    pub fn has_raft(&self) -> bool {
+        self.raft_id == raft_id(self.node.as_str(), self.raft_id)
+    }
+
     /// Checks that the greeting is small enough to be stored and forwarded. Entries of its
     /// directory are not checked here: [`Directory::merge`] skips invalid ones, so that they do not
     /// prevent the greeting.

@@ -328,6 +328,9 @@ pub(super) fn admin_requests_all() -> Vec<AdminRequest> {
         AdminRequest::Members(MemberRequest::Remove(vec!["r".into()])),
         AdminRequest::Report,
         AdminRequest::RoleProbe(ProbeRequest { role: Role::Queue, within_ms: 1 }),
+        AdminRequest::Init,
+        AdminRequest::Found(RoleRequest { role: Role::Queue }),
+        AdminRequest::Accept(RoleRequest { role: Role::Cache }),
     ]
 }
 
@@ -338,7 +341,7 @@ fn admin_requests() {
         &samples,
         variants!(AdminRequest: Ping NodeInfo Directory RaftStatus RaftProbe RaftTransfer RaftReplace
             SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade SelfReport
-            ClientProbe Members Report RoleProbe)
+            ClientProbe Members Report RoleProbe Init Found Accept)
     ));
 }
 

@@ -26,7 +26,7 @@ pub(super) async fn keep_greeting(service: NodeService, stop: CancellationToken)
             link.needs_comparing(compared).await;
         };
         let formed = service.parts().storage.initialized().await;
-        let warns = !service.parts().greeter.former().is_empty();
+        let warns = !service.former_peers().is_empty();
         let pause = match (formed, warns) {
             (false, _) => FORMING,
             (true, true) => WARNING,

@@ -30,7 +30,7 @@ use crate::cluster::forward::Forwarder;
 use crate::cluster::greeting::Greeter;
 use crate::node::environment::RedisProbeCache;
 use crate::node::self_report::ProblemAges;
-use crate::node::{LocalNode, NodeService, Parts, RunningRole, Storage};
+use crate::node::{LocalNode, NodeService, Parts, RunningRole, ServedFile, Storage};
 use crate::raft::fs::Fs;
 use crate::raft::identity::Identity;
 use crate::raft::log::{LogEndFile, LogOptions, LogStore};
@@ -295,8 +295,9 @@ impl RaftBase {
         if cluster.is_none() {
             tracing::info!(
                 "DATA_DIR {} is new: this node joins the cluster of its peers, or starts a new one \
-                 with them",
-                config.data_dir
+                 with them{}",
+                config.data_dir,
+                if config.joins() { " on request" } else { "" }
             );
         }
         let identity = Arc::new(Mutex::new(identity));
@@ -423,6 +424,7 @@ async fn build(
     let (common, started) = start_role(config, telemetry, host, stop).await?;
     let Common { config, nodes, own_greeting, forwarder, incarnation, raft_id } = common;
     let parts = Parts {
+        served: ServedFile::load(&*host.fs, &config, &nodes),
         net: Arc::clone(&host.net),
         fs: Arc::clone(&host.fs),
         greeter: Greeter::new(Arc::clone(&host.net), own_greeting, &config, Arc::clone(&nodes)),

@@ -13,7 +13,8 @@ use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
 use super::limited::Limited;
 
 /// The settings from which verbs derive the roles and the state of nodes.
-const VISIBLE_SETTINGS: [Key; 3] = [Key::Store, Key::PeerAddresses, Key::ClusterAddresses];
+const VISIBLE_SETTINGS: [Key; 4] =
+    [Key::Store, Key::Join, Key::PeerAddresses, Key::ClusterAddresses];
 
 /// In place of what is hidden. The doctor takes it for the fix, and would otherwise advise a restart.
 const ASK_WITHOUT_PREFIX: &str = "run the doctor with a token without a prefix to see the cause";

@@ -143,6 +143,9 @@ pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
         | AdminRequest::RaftTransfer { .. }
         | AdminRequest::RaftReplace { .. }
         | AdminRequest::Members(MemberRequest::Add(_) | MemberRequest::Remove(_))
+        | AdminRequest::Init
+        | AdminRequest::Found(_)
+        | AdminRequest::Accept(_)
         | AdminRequest::FinishUpgrade => NameScope::All(""),
     }
 }

@@ -11,7 +11,7 @@ use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId};
 use dsync_core::raft::admission::Admission;
-use dsync_core::raft::change::{MemberList, Pending, Seat, Seats, Step};
+use dsync_core::raft::change::{Hindrance, MemberList, Pending, Seat, Seats, Step};
 use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::raft::roster::WITH_ROSTER;
 use openraft::ChangeMembers;
@@ -23,12 +23,11 @@ use crate::raft::engine::ProposeError;
 use crate::raft::types::{LogId, RaftNode};
 use crate::task::spawn;
 
-/// Time between two steps. A member has caught up if it has what the leader had one step earlier.
+/// Time between two steps.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Timeout of a transfer, and of the confirmation that this node leads.
+/// Timeout of a transfer, and of the confirmation that this node leads. A member that takes no longer to get an
+/// entry has caught up.
 const WITHIN: Duration = Duration::from_secs(2);
-/// How often a removal is checked before it is refused: on a busy machine, single heartbeats fail.
-const LOOKS: u32 = 10;
 /// The check of the doctor that a change fails.
 const CHECK: &str = "DS-RAFT-016";
 
@@ -50,15 +49,20 @@ fn unavailable(error: ProposeError) -> Fault {
 
 impl Members {
     /// The members now. `recent`: the entry with which one has caught up.
-    fn seats(&self, recent: u64) -> Seats {
+    pub(super) fn seats(&self, recent: u64) -> Seats {
         let metrics = self.engine.metrics();
         let (membership, leader) = (metrics.membership_config.membership(), metrics.id);
-        let seat = |(id, member): (&RaftId, &RaftNode)| Seat {
+        let contact = |id: &RaftId| self.engine.transport().contact(*id);
+        // On a busy machine, single heartbeats fail.
+        let lately = Duration::from_millis(self.engine.timers().election_max_ms);
+        let was_heard = |id| contact(id)?.last_success.filter(|at| at.elapsed() < lately);
+        let seat = |(id, member): (_, &RaftNode)| Seat {
+            stall: contact(id).and_then(|contact| contact.stall),
             id: *id,
             node: member.node.clone(),
             address: member.address.clone(),
             votes: membership.voter_ids().any(|voter| voter == *id),
-            is_live: *id == leader || self.answers(*id),
+            is_live: *id == leader || self.answers(*id) || was_heard(id).is_some(),
             matched: metrics
                 .replication
                 .as_ref()
@@ -72,8 +76,29 @@ impl Members {
         Seats { leader, all: membership.nodes().map(seat).collect(), is_joint, recent }
     }
 
-    fn last_index(&self) -> u64 {
+    pub(super) fn last_index(&self) -> u64 {
         self.engine.metrics().last_log_index.unwrap_or(0)
+    }
+
+    /// The entry of the latest membership.
+    pub(super) fn latest_change(&self) -> Option<LogId> {
+        *self.engine.metrics().membership_config.log_id()
+    }
+
+    /// The members, of which those have caught up that have all that is committed.
+    fn seats_now(&self) -> Seats {
+        self.seats(self.engine.reached().committed)
+    }
+
+    /// Commits an entry without effect, and returns an index that was new with it. Who has that is alive and
+    /// up to date: one that has just died still answered a moment ago.
+    async fn fresh_entry(&self) -> Result<u64, ProposeError> {
+        let fresh = self.last_index() + 1;
+        let written = tokio::time::timeout(2 * WITHIN, self.engine.write(self.noop.clone()?)).await;
+        written.map_err(|_| {
+            ProposeError::NoQuorum("an entry was not committed in time".to_owned())
+        })??;
+        Ok(fresh)
     }
 
     /// Writes a request to the log, if the group can follow it, and lists the members.
@@ -104,14 +129,16 @@ impl Members {
             advice = Admission { me, seats: &seats, roster: &roster, format }.advice(peers);
         }
         self.go_on();
-        Ok(MemberList { advice, ..self.seats(0).list(&self.engine.roster(), self.last_index()) })
+        Ok(MemberList { advice, ..self.seats_now().list(&self.engine.roster(), self.last_index()) })
     }
 
     async fn write(&self, wanted: Wanted<'_>, me: &Hello) -> Result<(), Fault> {
-        let mut looks = 1;
+        let is_removal = matches!(wanted, Wanted::Removed(_));
+        let recent = if is_removal { self.fresh_entry().await.map_err(unavailable)? } else { 0 };
+        let until = Instant::now() + WITHIN;
         let intent = loop {
             self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
-            let (seats, roster) = (self.seats(0), self.engine.roster());
+            let (seats, roster) = (self.seats(recent), self.engine.roster());
             let group =
                 Admission { me, seats: &seats, roster: &roster, format: self.engine.format() };
             match wanted {
@@ -129,7 +156,7 @@ impl Members {
                     break group.add(answers)?;
                 }
                 Wanted::Removed(nodes) => match group.remove(nodes) {
-                    Err(fault) if fault.code == Code::Conflict && looks < LOOKS => looks += 1,
+                    Err(fault) if fault.code == Code::Conflict && Instant::now() < until => {}
                     other => break other?,
                 },
             }
@@ -145,7 +172,7 @@ impl Members {
         if !roster.is_edited() || self.engine.leader_time().is_none() {
             return None;
         }
-        self.seats(self.last_index()).pending(&roster)
+        self.seats_now().pending(&roster)
     }
 
     /// A change that is under way, stuck, or half done without a leader.
@@ -161,6 +188,12 @@ impl Members {
             return Some(
                 Problem::warning(CHECK, format!("a change of members is under way: {what}"))
                     .fix(fix),
+            );
+        }
+        let replacing = self.engine.leader_time().and_then(|_| self.seats_now().lag_of_learners());
+        if let Some(Hindrance { why, fix: Some(fix) }) = replacing {
+            return Some(
+                Problem::failure(CHECK, format!("a replacement is stuck: {why}")).fix(fix),
             );
         }
         let membership = self.engine.metrics().membership_config;
@@ -188,8 +221,11 @@ impl Members {
         let Ok(turn) = Arc::clone(&self.driving).try_lock_owned() else { return };
         let members = Arc::clone(self);
         spawn(async move {
+            let (mut recent, mut noted) = (members.last_index(), Instant::now());
             while members.pending().is_some() {
-                let recent = members.last_index();
+                if noted.elapsed() > WITHIN {
+                    (recent, noted) = (members.last_index(), Instant::now());
+                }
                 tokio::time::sleep(PAUSE).await;
                 if let Err(why) = members.take_step(recent).await {
                     tracing::info!(why, "a change of members goes on later");
@@ -204,13 +240,16 @@ impl Members {
         let Ok(_turn) = self.changing.try_lock() else { return Ok(()) };
         // A new leader may not have applied the latest request yet.
         self.engine.catch_up(WITHIN).await.map_err(|error| error.to_string())?;
-        let at = *self.engine.metrics().membership_config.log_id();
-        let seats = self.seats(recent);
+        let (at, seats) = (self.latest_change(), self.seats(recent));
         let Some(Pending { what, step }) = seats.pending(&self.engine.roster()) else {
             return Ok(());
         };
-        let change = match step {
-            Step::Wait | Step::Stuck(_) => return Ok(()),
+        match step {
+            Step::Stuck(_) => return Ok(()),
+            Step::Wait => {
+                self.test_links(&seats).await;
+                return Ok(());
+            }
             Step::HandOver(node) => {
                 return self.transfer(&node, WITHIN).await.map(drop).map_err(|it| it.message);
             }
@@ -220,13 +259,9 @@ impl Members {
                     .map(|it| (it.id, RaftNode { node: it.node, address: it.address }));
                 return self.change_from(at, ChangeMembers::AddNodes(nodes.collect())).await;
             }
-            Step::Dismiss(ids) => ChangeMembers::RemoveNodes(ids),
-            Step::Voters(ids) => {
-                self.hear_from(&ids).await?;
-                ChangeMembers::ReplaceAllVoters(ids)
-            }
-        };
-        self.change_from(at, change).await?;
+            Step::Dismiss(ids) => self.change_from(at, ChangeMembers::RemoveNodes(ids)).await?,
+            Step::Voters(ids) => self.change_voters(at, ids).await?,
+        }
         tracing::warn!(event = %NodeEvent::MembersChanged, "done with {what}");
         // They get no more entries, so they would take seconds to find out.
         for Seat { id, node, address, .. } in seats.all {
@@ -235,22 +270,33 @@ impl Members {
         Ok(())
     }
 
-    /// Waits until a majority of these has answered anew. One that has just died still counts as alive for a while, and
-    /// a change that has begun cannot be taken back.
-    async fn hear_from(&self, voters: &BTreeSet<RaftId>) -> Result<(), String> {
-        let (since, transport) = (Instant::now(), self.engine.transport());
-        let is_heard = |id: &&RaftId| {
-            let last = transport.contact(**id).and_then(|contact| contact.last_success);
-            **id == transport.raft_id() || last.is_some_and(|at| at > since)
-        };
-        self.engine.catch_up(WITHIN).await.map_err(|error| error.to_string())?;
-        while 2 * voters.iter().filter(is_heard).count() <= voters.len() {
-            if since.elapsed() > WITHIN {
-                return Err("no majority of the new voters answers".to_owned());
+    /// Makes these the voters once a majority of them has a new entry on disk: a change that has begun cannot be
+    /// taken back. Adding, removing and replacing all pass here.
+    pub(super) async fn change_voters(
+        &self,
+        at: Option<LogId>,
+        voters: BTreeSet<RaftId>,
+    ) -> Result<(), String> {
+        let fresh = self.fresh_entry().await.map_err(|error| error.to_string())?;
+        let until = Instant::now() + WITHIN;
+        while let Some(hindrance) = self.seats(fresh).hindrance(&voters) {
+            if Instant::now() > until {
+                return Err(hindrance.why);
             }
             tokio::time::sleep(PAUSE / 20).await;
         }
-        Ok(())
+        self.change_from(at, ChangeMembers::ReplaceAllVoters(voters)).await
+    }
+
+    /// Finds out whether the members that answer, and are behind, can get entries at all.
+    pub(super) async fn test_links(&self, seats: &Seats) {
+        let behind =
+            seats.all.iter().filter(|seat| seat.is_live && seat.matched < Some(seats.recent));
+        let others = behind.filter(|seat| seat.id != seats.leader);
+        let member = |seat: &Seat| {
+            (seat.id, RaftNode { node: seat.node.clone(), address: seat.address.clone() })
+        };
+        self.engine.test_links(others.map(member).collect()).await;
     }
 
     fn tell_if_removed(&self, id: RaftId, node: String, address: String) {
@@ -263,7 +309,7 @@ impl Members {
     }
 
     /// Changes the membership, if it is still the one of that entry.
-    async fn change_from(
+    pub(super) async fn change_from(
         &self,
         at: Option<LogId>,
         change: ChangeMembers<RaftId, RaftNode>,

@@ -52,7 +52,8 @@ impl Key {
             | Self::DsyncInsecure
             | Self::LogFormat
             | Self::LogLevel => Agreement::Free,
-            Self::Store
+            Self::Join
+            | Self::Store
             | Self::RedisDb
             | Self::RedisAllowUnsafe
             | Self::RaftHeartbeatMs

@@ -2,8 +2,8 @@
 
 use super::cache::cache;
 use super::identity::{
-    NODE_ID_MAX, absolute_names, advertise, data_dir, host, is_id_letter, neighbours, node_id,
-    parse_id, port, resp_public_address, role,
+    NODE_ID_MAX, absolute_names, advertise, data_dir, host, is_id_letter, join, neighbours,
+    node_id, parse_id, port, resp_public_address, role,
 };
 use super::limits::limits;
 use super::problem::{Refused, Warning};
@@ -89,7 +89,8 @@ fn build(values: &mut Values, host_name: &str) -> NodeConfig {
     let host = host(values);
     let port = port(values);
     let advertise = advertise(values, &host, port, host_name);
-    let (peers, cluster) = neighbours(values, advertise.as_ref(), &host);
+    let join = join(values, &host);
+    let (peers, cluster) = neighbours(values, advertise.as_ref(), &host, !join.is_empty());
     let data_dir = data_dir(values, role, node_id.as_deref(), host_name, port);
     if role == Some(Role::Lock) {
         // It does not use Redis, and may not have its secret.
@@ -115,6 +116,7 @@ fn build(values: &mut Values, host_name: &str) -> NodeConfig {
         port: port.unwrap_or_default(),
         resp_public_address: resp_public_address(values),
         advertise: advertise.as_ref().map(Address::to_string).unwrap_or_default(),
+        join,
         peers: peers.iter().map(Address::to_string).collect(),
         cluster: cluster.iter().map(Address::to_string).collect(),
         absolute_names: absolute_names(values),

@@ -7,8 +7,8 @@ use super::address::{
 };
 use super::problem::shown;
 use super::values::Values;
-use super::{AUTO, Address, Key};
-use crate::node::Role;
+use super::{AUTO, Address, Key, spelt};
+use crate::node::{MEMBERS_MAX, Role};
 
 /// Maximum length of a NODE_ID in bytes.
 pub(super) const NODE_ID_MAX: usize = 64;
@@ -150,7 +150,7 @@ pub(super) fn advertise(
 pub(super) fn absolute_names(values: &Values) -> Vec<String> {
     absolute_in(
         values,
-        &[Key::NodeHost, Key::NodeAdvertise, Key::PeerAddresses, Key::ClusterAddresses],
+        &[Key::NodeHost, Key::NodeAdvertise, Key::Join, Key::PeerAddresses, Key::ClusterAddresses],
     )
 }
 
@@ -160,15 +160,43 @@ pub(super) fn absolute_in(values: &Values, keys: &[Key]) -> Vec<String> {
     lists.iter().flat_map(|given| absolute_hosts(&given.value)).collect()
 }
 
+/// The addresses of JOIN, sorted. This node stays among them: whether it is listed makes it a founder.
+pub(super) fn join(values: &mut Values, host: &str) -> Vec<String> {
+    let listed = addresses(values, Key::Join);
+    heard_here_alone(values, host, Key::Join, &listed);
+    let mut join: Vec<String> = listed.iter().map(|address| spelt(&address.to_string())).collect();
+    join.sort();
+    join.dedup();
+    if join.len() > MEMBERS_MAX {
+        let message = format!("JOIN has {} addresses, the limit is {MEMBERS_MAX}", join.len());
+        values.problem(
+            &values.place(Key::Join),
+            message,
+            "list the founders; other nodes need not be there",
+        );
+    }
+    values.settle(Key::Join, join.join(","));
+    join
+}
+
 /// Peers and nodes of other roles, without this node.
 pub(super) fn neighbours(
     values: &mut Values,
     advertise: Option<&Address>,
     host: &str,
+    joins: bool,
 ) -> (Vec<Address>, Vec<Address>) {
     let problems_before = values.problems.len();
     let mut peers = addresses(values, Key::PeerAddresses);
     let mut cluster = addresses(values, Key::ClusterAddresses);
+    if joins && !peers.is_empty() {
+        let message = "JOIN and PEER_ADDRESSES are both set, but a cluster is founded in one way";
+        values.problem(
+            &values.place(Key::PeerAddresses),
+            message,
+            "remove PEER_ADDRESSES: JOIN replaces it",
+        );
+    }
     if let Some(own) = advertise {
         let listen = Address { host: host.to_owned(), port: own.port };
         let is_self = |other: &Address| {
@@ -194,9 +222,9 @@ pub(super) fn neighbours(
         }
     }
     cluster.retain(|address| !peers.contains(address));
-    heard_here_alone(values, host, &peers);
+    heard_here_alone(values, host, Key::PeerAddresses, &peers);
     let names_itself = values.get(Key::NodeId).is_some_and(|given| given.value == AUTO);
-    if peers.is_empty() && !names_itself && values.problems.len() == problems_before {
+    if peers.is_empty() && !joins && !names_itself && values.problems.len() == problems_before {
         let place = values.place(Key::PeerAddresses);
         values.warn(&place, "PEER_ADDRESSES lists no other node: this node forms a cluster of one");
     }
@@ -208,7 +236,7 @@ pub(super) fn neighbours(
 
 /// Warns if the node listens only on loopback, but has peers on other machines, which cannot reach
 /// it.
-fn heard_here_alone(values: &mut Values, host: &str, peers: &[Address]) {
+fn heard_here_alone(values: &mut Values, host: &str, key: Key, peers: &[Address]) {
     let is_elsewhere =
         |peer: &&Address| peer.host.parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback());
     let behind_another = values.get(Key::NodeAdvertise).is_some();
@@ -217,8 +245,9 @@ fn heard_here_alone(values: &mut Values, host: &str, peers: &[Address]) {
     if let Some(peer) = elsewhere {
         let place = values.place(Key::NodeHost);
         let message = format!(
-            "NODE_HOST={host} can only be reached from this machine, but PEER_ADDRESSES has \
-             {peer}: set NODE_HOST to an address that the others can reach, or 0.0.0.0"
+            "NODE_HOST={host} can only be reached from this machine, but {} has \
+             {peer}: set NODE_HOST to an address that the others can reach, or 0.0.0.0",
+            key.name()
         );
         values.mistake(&place, message);
     }

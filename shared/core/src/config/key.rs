@@ -14,6 +14,8 @@ pub enum Key {
     NodePort,
     /// Address that others use to reach the node.
     NodeAdvertise,
+    /// Nodes of the cluster, which is founded on request.
+    Join,
     /// The other nodes of the same role.
     PeerAddresses,
     /// Nodes of other roles.
@@ -128,12 +130,13 @@ pub enum Key {
 
 impl Key {
     /// All keys.
-    pub const ALL: [Self; 60] = [
+    pub const ALL: [Self; 61] = [
         Self::NodeId,
         Self::NodeType,
         Self::NodeHost,
         Self::NodePort,
         Self::NodeAdvertise,
+        Self::Join,
         Self::PeerAddresses,
         Self::ClusterAddresses,
         Self::DataDir,
@@ -199,6 +202,7 @@ impl Key {
             Self::NodeHost => "NODE_HOST",
             Self::NodePort => "NODE_PORT",
             Self::NodeAdvertise => "NODE_ADVERTISE",
+            Self::Join => "JOIN",
             Self::PeerAddresses => "PEER_ADDRESSES",
             Self::ClusterAddresses => "CLUSTER_ADDRESSES",
             Self::DataDir => "DATA_DIR",

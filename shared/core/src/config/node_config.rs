@@ -143,6 +143,8 @@ pub struct NodeConfig {
     pub advertise: String,
     /// `RESP_PUBLIC_ADDRESS`: where Redis clients from other networks reach it.
     pub resp_public_address: Option<String>,
+    /// `JOIN`: nodes of any role, perhaps with this one, sorted. A node that has it founds no cluster by itself.
+    pub join: Vec<String>,
     /// PEER_ADDRESSES: the other nodes of this role, `host:port` each.
     pub peers: Vec<String>,
     /// CLUSTER_ADDRESSES: some nodes of other roles.
@@ -197,9 +199,23 @@ impl NodeConfig {
         }
     }
 
-    /// This node and its peers as a sorted list, with `localhost` replaced by `127.0.0.1`, so that
+    /// Whether it has `JOIN`.
+    pub const fn joins(&self) -> bool {
+        !self.join.is_empty()
+    }
+
+    /// The addresses of `JOIN` except the one that this node advertises.
+    pub fn seeds(&self) -> impl Iterator<Item = &String> {
+        let own = spelt(&self.advertise);
+        self.join.iter().filter(move |address| **address != own)
+    }
+
+    /// `JOIN`, or else this node and its peers, as a sorted list, with `localhost` replaced by `127.0.0.1`, so that
     /// nodes compute the same list even if their files spell it differently.
     pub fn members(&self) -> Vec<String> {
+        if self.joins() {
+            return self.join.clone();
+        }
         let mut all: Vec<String> = std::iter::once(&self.advertise)
             .chain(&self.peers)
             .map(|address| spelt(address))

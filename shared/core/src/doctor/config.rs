@@ -95,7 +95,7 @@ fn letters(one: &NodeFile) -> Vec<Check> {
         );
     }
     for line in &one.file.lines {
-        let is_list = matches!(line.key.as_str(), "PEER_ADDRESSES" | "CLUSTER_ADDRESSES");
+        let is_list = matches!(line.key.as_str(), "JOIN" | "PEER_ADDRESSES" | "CLUSTER_ADDRESSES");
         if is_list && line.value.trim().contains(' ') {
             found.push(
                 Check::warn(

@@ -49,6 +49,10 @@ pub enum Condition {
     StoreSilent,
     /// It has problems that the caller may not see.
     Hidden,
+    /// It has met two clusters of one role.
+    TwoClusters,
+    /// It was removed from its Raft group.
+    Removed,
 }
 
 impl Condition {

@@ -38,7 +38,8 @@ fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
             && outside.iter().any(|other| has(other, node))
             && (lacks(node) || is_small)
     };
-    let founders = group.nodes.iter().map(|(node, _)| *node).filter(|node| is_founder(node));
+    let founders = group.nodes.iter().map(|(node, _)| *node);
+    let founders = founders.filter(|node| !node.joins() && is_founder(node));
     let founders: Vec<&NodeObservation> = founders.collect();
     // A whole cluster has not left a latecomer out by mistake.
     let is_complete = group.voters.len() >= 3 && outside.len() < group.voters.len();

@@ -14,7 +14,7 @@ use self::absence::{absent, anybody, is_any_mute};
 use super::Fix;
 use super::dial::{AddressSource, Dial, DialClass, DialResult};
 use super::observations::{NodeObservation, Observations};
-use super::{Check, PEERS_IN_FORCE, clusters, list, merge, security};
+use super::{Check, clusters, list, merge, security};
 use crate::node::Role;
 use crate::vec_map::VecMap;
 
@@ -241,13 +241,6 @@ fn of_a_peer_that_does_not(
     Some(with_container(observed, peer, check.because(said)))
 }
 
-/// Whether members have changed, and no node looks for one at that address any more.
-fn may_have_left(observed: &Observations, address: &str) -> bool {
-    let mut nodes = observed.nodes.iter();
-    nodes.clone().any(|node| node.settings.contains_key(PEERS_IN_FORCE))
-        && nodes.all(|node| node.peers().iter().all(|peer| peer != address))
-}
-
 /// Checks the connections from `dsctl`. Addresses that other nodes can reach are not reported,
 /// because container names do not resolve on the host.
 fn from_here(observed: &Observations) -> Vec<Check> {
@@ -282,12 +275,7 @@ fn from_here(observed: &Observations) -> Vec<Check> {
             continue;
         }
         let said = format!("from here: {address}: {}", dial.detail);
-        let mut check = absent(observed, &name, address, dial).because(said);
-        if check.id == "DS-NET-002" && may_have_left(observed, address) {
-            check.fix = check.fix.map(|fix| {
-                format!("if its node was removed or has moved, take {address} out of the endpoints and the node files; otherwise {fix}").into()
-            });
-        }
+        let check = absent(observed, &name, address, dial).because(said);
         // If other nodes answer, and none of them knows a node there, there is probably none.
         let guess =
             *listed == AddressSource::Default && !observed.nodes.is_empty() && name == *address;

@@ -74,7 +74,11 @@ impl Problem {
     pub fn name_taken(node: &str, address: &str) -> Self {
         let what =
             Explanation::new(format!("NODE_ID {node} is in use by a running node at {address}"));
-        let what = what.advise(format!("give each node a {UNIQUE_NODE_ID}"));
+        Self::of_twin(what.advise(format!("give each node a {UNIQUE_NODE_ID}")))
+    }
+
+    /// Two running nodes have one name.
+    pub fn of_twin(what: Explanation) -> Self {
         Self::failure("DS-NET-006", what).about(About::Group)
     }
 

@@ -235,6 +235,11 @@ impl NodeObservation {
         text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect()
     }
 
+    /// Whether it has `JOIN`: then no list of its file has to agree with the members.
+    pub(super) fn joins(&self) -> bool {
+        !self.addresses("JOIN").is_empty()
+    }
+
     /// The other nodes of its type.
     pub(super) fn peers(&self) -> Vec<String> {
         let is_edited = self.settings.contains_key(PEERS_IN_FORCE);

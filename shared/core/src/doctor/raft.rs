@@ -11,6 +11,8 @@ use crate::vec_map::VecMap;
 
 /// A leader without the acknowledgement of a majority for this long does not count.
 const FRESH_MS: u64 = 1_500;
+/// The fix for nodes with `JOIN` that have found no cluster.
+const INIT: &str = "if the cluster exists, start its nodes; to found it, start every node in JOIN, and run dsctl cluster init";
 
 /// The Raft nodes of one type and one cluster.
 pub(super) struct Group<'a> {
@@ -77,6 +79,10 @@ impl<'a> Group<'a> {
 
     pub(super) fn forming(&self) -> bool {
         self.nodes.iter().all(|(_, raft)| raft.voters.is_empty())
+    }
+
+    fn awaits_init(&self) -> bool {
+        self.forming() && self.nodes.iter().all(|(node, _)| node.joins())
     }
 
     pub(super) fn missing(&self) -> Vec<String> {
@@ -164,7 +170,9 @@ fn has_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
         let why = raft.last_election.as_ref().map_or(String::new(), |why| format!("; {why}"));
         format!("{}: {}, term {}{why}", node.node, raft.state, raft.term)
     });
-    let fix = if group.forming() {
+    let fix = if group.awaits_init() {
+        INIT.to_owned()
+    } else if group.forming() {
         "start every node in PEER_ADDRESSES".to_owned()
     } else if group.has_majority() {
         format!("wait for the election; if it lasts, restart the {role} nodes one by one")
@@ -205,7 +213,7 @@ fn enough(group: &Group<'_>) -> Option<Check> {
         return Some(Check::pass("DS-RAFT-003", format!("{all} {} nodes vote", group.role)));
     }
     let (first, _) = group.nodes.first()?;
-    let masked = first.peers().is_empty();
+    let masked = first.peers().is_empty() && !first.joins();
     let nodes = if all == 1 { "node is" } else { "nodes are" };
     let text = format!("only {all} {} {nodes} to vote: losing one stops the service", group.role);
     let mut check = Check::warn("DS-RAFT-003", text).at(&first.node);
@@ -215,9 +223,7 @@ fn enough(group: &Group<'_>) -> Option<Check> {
             first.node
         ));
     }
-    Some(check.fix(
-        "run three nodes: start more with a member in PEER_ADDRESSES, then `dsctl cluster add`",
-    ))
+    Some(check.fix("run three nodes: start more with a member in JOIN, then `dsctl cluster add`"))
 }
 
 fn formation(group: &Group<'_>) -> Option<Check> {
@@ -237,7 +243,7 @@ fn formation(group: &Group<'_>) -> Option<Check> {
             all.get_or_default(raft.fingerprint).push(node.node.clone());
             all
         });
-    let differ = lists.len() > 1;
+    let differ = lists.len() > 1 && !group.awaits_init();
     if differ {
         evidence.extend(
             group.nodes.iter().map(|(node, _)| {
@@ -246,7 +252,9 @@ fn formation(group: &Group<'_>) -> Option<Check> {
         );
     }
     let silent: Vec<String> = silent.into_iter().collect();
-    let fix = if differ {
+    let fix = if group.awaits_init() {
+        INIT.to_owned()
+    } else if differ {
         "PEER_ADDRESSES of each node must name all other nodes of its type".to_owned()
     } else if silent.is_empty() {
         "wait a few seconds: a new cluster forms once its nodes have greeted each other".to_owned()

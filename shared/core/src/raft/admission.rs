@@ -1,8 +1,8 @@
 //! Whether a leader accepts a request to add or remove members. A refusal changes nothing.
 
-use super::change::{Seat, Seats, lacks_majority};
+use super::change::{Hindrance, Seat, Seats};
 use super::formation::PeerAnswer;
-use super::roster::{Intent, Newcomer, Roster};
+use super::roster::{Intent, Newcomer, Roster, WITH_RIVALS};
 use crate::doctor::is_loopback;
 use crate::fault::{Code, Fault};
 use crate::format::Format;
@@ -56,9 +56,8 @@ impl Admission<'_> {
             Fault::new(Code::Unavailable, text).hint("check that it runs, and its NODE_ADVERTISE")
         })?;
         let (node, id) = (hello.node.to_string(), hello.raft_id);
-        let anew = format!(
-            "stop {node}, move its DATA_DIR away, and start it with a member in PEER_ADDRESSES"
-        );
+        let anew =
+            format!("stop {node}, move its DATA_DIR away, and start it with a member in JOIN");
         let namesakes = || self.seats.all.iter().filter(|seat| seat.node == node);
         let is_joining = self.roster.joining().iter().any(|one| one.id == id);
         let (text, hint) = if hello.role != me.role {
@@ -144,12 +143,23 @@ impl Admission<'_> {
             return Err(conflict("no voter would remain".to_owned(), "add other nodes first"));
         }
         let has_voter = staying.len() < self.staying(&[]).len();
-        if let Some((why, silent)) = lacks_majority(&staying).filter(|_| has_voter) {
-            let hint = format!("nothing was changed; start {silent}, or remove that first");
+        let hindrance = self.seats.hindrance(&staying.iter().map(|seat| seat.id).collect());
+        if let Some(Hindrance { why, fix }) = hindrance.filter(|_| has_voter) {
+            let hint =
+                format!("nothing was changed; {}", fix.as_deref().unwrap_or("try again then"));
             return Err(conflict(format!("the group would lose its majority: {why}"), hint));
         }
-        let ids = all.iter().filter(|(_, node, _)| nodes.contains(node)).map(|(id, ..)| *id);
-        Ok(Some(Intent::Remove { ids: ids.collect(), nodes }))
+        let leaving = all.iter().filter(|(_, node, _)| nodes.contains(node));
+        if self.format < WITH_RIVALS {
+            let ids = leaving.map(|(id, ..)| *id).collect();
+            return Ok(Some(Intent::Remove { nodes, ids }));
+        }
+        let member = |&(id, node, address): &(_, &String, &String)| Newcomer {
+            id,
+            node: node.clone(),
+            address: address.clone(),
+        };
+        Ok(Some(Intent::Retire(leaving.map(member).collect())))
     }
 
     /// What an operator should know, once a request is in the roster. `peers`: the answers of the other members.
@@ -169,7 +179,8 @@ impl Admission<'_> {
         }
         let hellos = peers.iter().filter_map(|peer| peer.hello.as_ref().ok()).chain([self.me]);
         let stays = |hello: &&Hello| voters.iter().any(|node| *node == hello.node.as_str());
-        let alone = hellos.filter(stays).filter(|hello| count > 1 && hello.members.len() == 1);
+        let is_alone = |hello: &&Hello| count > 1 && hello.members.len() == 1 && !hello.joins();
+        let alone = hellos.filter(stays).filter(is_alone);
         advice.extend(alone.map(|hello| format!("{}: {NO_PEERS}; {NAME_PEERS}", hello.node)));
         advice
     }
@@ -178,7 +189,7 @@ impl Admission<'_> {
 /// The danger of a member whose file is from the time when it was alone.
 pub const NO_PEERS: &str = "its PEER_ADDRESSES is empty, so with a lost disk it founds a second cluster if no member reaches it";
 /// What to do about that.
-pub const NAME_PEERS: &str = "name the other members there";
+pub const NAME_PEERS: &str = "replace it by JOIN, with the addresses of the members";
 
 #[cfg(test)]
 mod tests {
@@ -259,6 +270,7 @@ mod tests {
         };
         assert_eq!(remove("vvV", &[], "n3:1"), Ok(true));
         assert_eq!(remove("vvV", &[], "n2"), Err(Code::Conflict));
+        assert_eq!(remove("vvc", &[], "n2"), Err(Code::Conflict), "the third is behind");
         assert_eq!(remove("vv", &[2], "n1"), Err(Code::Conflict), "the other one is leaving");
         assert_eq!(remove("vv", &[3], "n3"), Ok(false));
         assert_eq!(remove("vv", &[], "n3"), Err(Code::NotFound));

@@ -1,6 +1,6 @@
 //! Decides the next step by which a leader makes its members those of the [`Roster`].
 //!
-//! - M1 The voters change only to a set of which a majority answers: a change that has begun cannot be undone.
+//! - M1 The voters change only to a set of which a majority has caught up ([`Seats::hindrance`]): a change that has begun cannot be undone.
 //! - M2 Newcomers vote only after all of them have caught up, so that one node becomes three in one step.
 //! - M3 A leader hands its lead over before it is removed.
 
@@ -26,6 +26,8 @@ pub struct Seat {
     pub is_live: bool,
     /// The last entry that it is known to have.
     pub matched: Option<u64>,
+    /// Why the leader's entries do not reach it, if none has since a failure.
+    pub stall: Option<String>,
 }
 
 /// A Raft group, as its leader sees it.
@@ -54,7 +56,7 @@ pub enum Step {
     HandOver(String),
     /// Nothing: it goes on by itself.
     Wait,
-    /// Nothing: it needs a node that does not answer. The text says what an operator can do.
+    /// Nothing: it needs a node that does not answer, or gets no entries. The text says what an operator can do.
     Stuck(String),
 }
 
@@ -128,12 +130,22 @@ fn ids<'a>(seats: impl IntoIterator<Item = &'a Seat>) -> BTreeSet<RaftId> {
     seats.into_iter().map(|seat| seat.id).collect()
 }
 
-/// Why these could not decide by themselves, and the names of those that do not answer.
-pub(super) fn lacks_majority(voters: &[&Seat]) -> Option<(String, String)> {
-    let (live, all) = (voters.iter().filter(|seat| seat.is_live).count(), voters.len());
-    let silent = names(voters.iter().copied().filter(|seat| !seat.is_live));
-    let why = || format!("only {live} of the {all} voters that would remain answer; not {silent}");
-    (2 * live <= all).then(|| (why(), silent.clone()))
+/// Why a change of the voters cannot be made now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hindrance {
+    /// The reason.
+    pub why: String,
+    /// What an operator can do; `None`: it ends by itself.
+    pub fix: Option<String>,
+}
+
+impl Hindrance {
+    fn of(self, what: &str) -> Pending {
+        Pending {
+            what: format!("{what}: {}", self.why),
+            step: self.fix.map_or(Step::Wait, Step::Stuck),
+        }
+    }
 }
 
 impl Seat {
@@ -161,28 +173,67 @@ impl Seats {
         seat.is_live && seat.matched.is_some_and(|matched| matched >= self.recent)
     }
 
+    /// The rule for every change of the voters: why these could not commit by themselves.
+    pub fn hindrance(&self, voters: &BTreeSet<RaftId>) -> Option<Hindrance> {
+        let seats = || self.all.iter().filter(|seat| voters.contains(&seat.id));
+        let (live, all) = (seats().filter(|seat| seat.is_live).count(), voters.len());
+        if 2 * live <= all {
+            let silent = names(seats().filter(|seat| !seat.is_live));
+            let why =
+                format!("only {live} of the {all} voters that would remain answer; not {silent}");
+            let fix =
+                format!("start {silent}; remove what is gone for good: dsctl cluster remove NODE");
+            return Some(Hindrance { why, fix: Some(fix) });
+        }
+        let ready = seats().filter(|seat| self.has_caught_up(seat)).count();
+        self.lag_of(seats().filter(|seat| seat.is_live)).filter(|_| 2 * ready <= all)
+    }
+
+    /// Why not all of these have caught up.
+    fn lag_of<'a>(&self, seats: impl Iterator<Item = &'a Seat>) -> Option<Hindrance> {
+        let behind: Vec<&Seat> = seats.filter(|seat| !self.has_caught_up(seat)).collect();
+        let Some((seat, stall)) = behind.iter().find_map(|seat| Some((seat, seat.stall.as_ref()?)))
+        else {
+            let why = format!("waiting for {} to catch up", names(behind.iter().copied()));
+            return (!behind.is_empty()).then_some(Hindrance { why, fix: None });
+        };
+        let leader = names(self.all.iter().filter(|seat| seat.id == self.leader));
+        let Seat { node, address, .. } = seat;
+        Some(Hindrance {
+            why: format!(
+                "{node} answers, but the log of {leader} does not reach it at {address}: {stall}"
+            ),
+            fix: Some(format!(
+                "check the link from {leader} to {address} (MTU, firewall, proxy), and the disk of {node}; or \
+                 give it up: dsctl cluster remove {node}"
+            )),
+        })
+    }
+
+    /// Why the learners that answer have not caught up; also those that replace a voter, and are in no request.
+    pub fn lag_of_learners(&self) -> Option<Hindrance> {
+        self.lag_of(self.all.iter().filter(|seat| !seat.votes && seat.is_live))
+    }
+
     fn removing(&self, roster: &Roster) -> Option<Pending> {
         let (leaving, staying): (Vec<&Seat>, Vec<_>) =
             self.all.iter().partition(|seat| seat.leaves(roster));
         let mut what = format!("removing {}", names(leaving.iter().copied()));
         let learners = ids(leaving.iter().copied().filter(|seat| !seat.votes));
-        let voters: Vec<&Seat> = staying.into_iter().filter(|seat| seat.votes).collect();
+        let voters = || staying.iter().copied().filter(|seat| seat.votes);
         let step = if leaving.is_empty() {
             return None;
         } else if !learners.is_empty() {
             Step::Dismiss(learners)
-        } else if let Some((why, silent)) = lacks_majority(&voters) {
-            what = format!("{what}: {why}");
-            Step::Stuck(format!(
-                "start {silent}; remove what is gone for good: dsctl cluster remove NODE"
-            ))
+        } else if let Some(hindrance) = self.hindrance(&ids(voters())) {
+            return Some(hindrance.of(&what));
         } else if leaving.iter().any(|seat| seat.id == self.leader) {
-            let ready = voters.iter().filter(|seat| self.has_caught_up(seat));
-            let best = ready.max_by_key(|seat| seat.matched);
+            let best =
+                voters().filter(|seat| self.has_caught_up(seat)).max_by_key(|seat| seat.matched);
             what = format!("{what}: the lead is handed over");
             best.map_or(Step::Wait, |seat| Step::HandOver(seat.node.clone()))
         } else {
-            Step::Voters(ids(voters))
+            Step::Voters(ids(voters()))
         };
         Some(Pending { what, step })
     }
@@ -199,21 +250,19 @@ impl Seats {
         let learners = || self.all.iter().filter(joins).filter(|seat| !seat.votes);
         learners().next()?;
         let silent = names(learners().filter(|seat| !seat.is_live));
-        let behind = names(learners().filter(|seat| !self.has_caught_up(seat)));
-        let voters: Vec<&Seat> = self.all.iter().filter(|seat| seat.votes || joins(seat)).collect();
-        let (what, step) = if !silent.is_empty() {
-            let fix = format!(
+        let is_silent = (!silent.is_empty()).then(|| Hindrance {
+            why: format!("no answer from {silent}"),
+            fix: Some(format!(
                 "start {silent}; after a lost disk, add it once more; or give it up: dsctl cluster remove NODE"
-            );
-            (format!("{what}: no answer from {silent}"), Step::Stuck(fix))
-        } else if !behind.is_empty() {
-            (format!("{what}: waiting for {behind} to catch up"), Step::Wait)
-        } else if let Some((why, silent)) = lacks_majority(&voters) {
-            (format!("{what}: {why}"), Step::Stuck(format!("start {silent}")))
-        } else {
-            (what, Step::Voters(ids(voters)))
-        };
-        Some(Pending { what, step })
+            )),
+        });
+        let voters = ids(self.all.iter().filter(|seat| seat.votes || joins(seat)));
+        let hindrance =
+            is_silent.or_else(|| self.lag_of(learners())).or_else(|| self.hindrance(&voters));
+        Some(match hindrance {
+            Some(hindrance) => hindrance.of(&what),
+            None => Pending { what, step: Step::Voters(voters) },
+        })
     }
 
     /// The members and the change, for an operator.
@@ -243,15 +292,16 @@ pub(super) mod tests {
     use super::*;
 
     /// A letter for each member, from 1, which leads: a voter, a learner, or in upper case one that does not answer;
-    /// `b` is a learner that is behind.
+    /// `b` is a learner that is behind, `s` one that gets no entries, and `c` a voter that catches up.
     pub(in crate::raft) fn seats(letters: &str) -> Seats {
         let seat = |(letter, id): (char, RaftId)| Seat {
             id,
             node: format!("n{id}"),
             address: format!("n{id}:1"),
-            votes: letter.eq_ignore_ascii_case(&'v'),
+            votes: matches!(letter, 'v' | 'V' | 'c'),
             is_live: letter.is_lowercase(),
-            matched: Some(if letter == 'b' { 9 } else { 10 }),
+            matched: Some(if matches!(letter, 'b' | 's' | 'c') { 9 } else { 10 }),
+            stall: (letter == 's').then(|| "no reply".to_owned()),
         };
         Seats {
             leader: 1,
@@ -305,6 +355,21 @@ pub(super) mod tests {
             "a newcomer mends that"
         );
         assert_eq!(step("vv", &[], &[1, 2]), STUCK, "never nobody");
+    }
+
+    #[test]
+    fn a_voter_stays_while_the_others_could_not_commit_without_it() {
+        assert_eq!(step("vvc", &[], &[2]), Some(Step::Wait));
+        assert_eq!(step("vvc", &[], &[3]), Some(Step::Voters([1, 2].into())));
+        assert_eq!(step("vvvc", &[], &[2]), Some(Step::Voters([1, 3, 4].into())));
+        assert_eq!(step("vccl", &[4], &[]), Some(Step::Wait));
+    }
+
+    #[test]
+    fn a_newcomer_that_gets_no_entries_is_stuck_and_its_link_is_named() {
+        let pending = seats("vls").pending(&roster(&[2, 3], &[])).unwrap();
+        assert!(pending.what.ends_with("the log of n1 does not reach it at n3:1: no reply"));
+        assert!(matches!(pending.step, Step::Stuck(fix) if fix.contains("from n1 to n3:1")));
     }
 
     #[test]

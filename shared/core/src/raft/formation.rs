@@ -6,6 +6,7 @@
 //! - F2 No node initialises a cluster while any peer does not answer, is already initialised, has
 //!   another role, has the same name, or lists other members: all nodes must agree.
 //! - F3 If all agree, the node with the smallest name initialises the cluster with all of them.
+//! - F4 A node with `JOIN` does none of this: it waits for [`founding`](super::founding), or for a member.
 //!
 //! So two nodes could both initialise only with the same list, and then only one of them has the
 //! smallest name.
@@ -13,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::advertise::{address_used_by, is_itself};
+use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::node::{Hello, RaftId, Role};
 use crate::vec_map::VecSet;
@@ -57,6 +59,17 @@ pub fn common_format(peers: &[PeerAnswer]) -> Format {
 pub fn decide(me: &Hello, peers: &[PeerAnswer]) -> Decision {
     if let Some(member) = initialized(me.role, peers) {
         return Decision::Join(member);
+    }
+    if me.joins() {
+        let silent = peers
+            .iter()
+            .filter_map(|it| Some(format!("; {}: {}", it.address, it.hello.as_ref().err()?)));
+        return Decision::Wait(format!(
+            "no {} cluster answers at the addresses of JOIN: this node waits for one, or for `dsctl cluster init` \
+             to found it{}",
+            me.role,
+            silent.collect::<String>()
+        ));
     }
     let obstacles: Vec<String> = peers.iter().filter_map(|peer| obstacle(me, peer)).collect();
     if !obstacles.is_empty() {
@@ -125,6 +138,44 @@ pub fn wiped<'a>(
         .collect()
 }
 
+/// The node that an operator means to put in place of the voter with this name and raft id.
+///
+/// # Errors
+/// `Unavailable`: none of that name answers. `Conflict`: the voter itself does, or several, or one of another cluster.
+pub fn successor<'a>(
+    me: &'a Hello,
+    (node, id): (&str, RaftId),
+    peers: &'a [PeerAnswer],
+) -> Result<&'a Hello, Fault> {
+    let answered = peers.iter().filter_map(|peer| peer.hello.as_ref().ok()).chain([me]);
+    let named = answered.filter(|hello| hello.node.as_str() == node && hello.role == me.role);
+    let named: BTreeMap<RaftId, &Hello> = named.map(|hello| (hello.raft_id, hello)).collect();
+    let why = match named.values().copied().collect::<Vec<_>>()[..] {
+        _ if named.contains_key(&id) => {
+            format!("{node} still has its data (raft id {id:016x}): nothing to replace")
+        }
+        [] => {
+            // An operator should see this immediately, and start the node before trying again.
+            return Err(Fault {
+                retryable: false,
+                ..Fault::unavailable(format!("{node} does not answer the leader"))
+            });
+        }
+        [only] => match only.cluster.filter(|cluster| Some(*cluster) != me.cluster) {
+            None => return Ok(only),
+            Some(other) => format!(
+                "{node} at {} has data of another cluster, {other}, and cannot replace the lost member: stop it, move \
+                 its DATA_DIR away and start it again; then it joins by itself",
+                only.address
+            ),
+        },
+        [one, other, ..] => {
+            format!("both {} and {} answer as {node}: stop one", one.address, other.address)
+        }
+    };
+    Err(Fault::new(Code::Conflict, why))
+}
+
 /// Learners with that name other than `kept`: old instances of a node that lost its data again.
 pub fn stale_learners(members: &Members, node: &str, kept: RaftId) -> BTreeSet<RaftId> {
     let of_node = members.learners.iter().filter(|(id, name)| **id != kept && *name == node);
@@ -169,6 +220,11 @@ fn obstacle(me: &Hello, peer: &PeerAnswer) -> Option<String> {
         return Some(format!(
             "{who} at {at} is a {} node: PEER_ADDRESSES of a {} node must list only {} nodes",
             hello.role, me.role, me.role
+        ));
+    }
+    if hello.joins() {
+        return Some(format!(
+            "{who} at {at} has JOIN: give it to all nodes, and run `dsctl cluster init`"
         ));
     }
     if hello.fingerprint != me.fingerprint {
@@ -254,6 +310,20 @@ mod tests {
             Format::LATEST,
             "this node does not know that of a later one"
         );
+    }
+
+    #[test]
+    fn nobody_initializes_with_or_beside_a_join() {
+        let joining = |node| Hello {
+            fingerprint: !fingerprint(&hello(node, &ALL).members),
+            ..hello(node, &ALL)
+        };
+        let peers = [answer("b", joining("b")), answer("c", joining("c"))];
+        assert!(
+            matches!(decide(&joining("a"), &peers), Decision::Wait(why) if why.contains("cluster init"))
+        );
+        assert!(matches!(decide(&joining("a"), &[]), Decision::Wait(_)));
+        assert!(waits(&peers).contains("b at b:1 has JOIN"));
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod change;
 mod clock;
 pub mod disk_space;
 pub mod formation;
+pub mod founding;
 mod pipeline;
 mod position;
 pub mod replicas;

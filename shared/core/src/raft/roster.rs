@@ -5,9 +5,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::Format;
 use crate::node::RaftId;
+use crate::record::Record;
 
 /// The first format in which members can be added and removed.
 pub const WITH_ROSTER: Format = Format(3);
+/// The first format that has the addresses of removed members, and [`Intent::Rival`].
+pub const WITH_RIVALS: Format = Format(4);
 /// Maximum number of removed names, and of removed raft ids. Older ones are forgotten: such a node is ignored, but not told.
 const REMOVED_MAX: usize = 1_000;
 
@@ -34,23 +37,42 @@ pub enum Intent {
         /// The raft ids that they have now.
         ids: Vec<RaftId>,
     },
+    /// `Remove` with their addresses. Since [`WITH_RIVALS`], like the next.
+    Retire(Vec<Newcomer>),
+    /// This node has run beside a living voter of its name, so only an operator can give it that seat. The leader
+    /// writes this by itself.
+    Rival(RaftId),
 }
 
 /// The requests so far.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[record(stored)]
 pub struct Roster {
     joining: Vec<Newcomer>,
     removed_nodes: Vec<String>,
     removed_ids: Vec<RaftId>,
     is_edited: bool,
     changes: u64,
+    /// Names of `removed_nodes`, with their last addresses.
+    #[serde(skip)]
+    #[record(tag = 1, since = 4)]
+    last_addresses: Vec<(String, String)>,
+    #[serde(skip)]
+    #[record(tag = 2, since = 4)]
+    rivals: Vec<RaftId>,
 }
 
 impl Roster {
     /// Applies a request. A repetition does no harm.
     pub fn apply(&mut self, intent: Intent) {
-        (self.is_edited, self.changes) = (true, self.changes + 1);
         match intent {
+            Intent::Rival(id) => return remember(&mut self.rivals, id),
+            Intent::Retire(members) => {
+                for Newcomer { id, node, address } in members {
+                    remember(&mut self.last_addresses, (node.clone(), address));
+                    self.remove(vec![node], vec![id]);
+                }
+            }
             Intent::Add(newcomers) => {
                 for new in newcomers {
                     // It has lost its disk on the way.
@@ -60,18 +82,22 @@ impl Roster {
                     }
                     self.joining.retain(|old| old.node != new.node);
                     self.removed_nodes.retain(|node| *node != new.node);
+                    self.last_addresses.retain(|(node, _)| *node != new.node);
                     self.joining.push(new);
                 }
             }
-            Intent::Remove { nodes, ids } => {
-                self.joining.retain(|one| !nodes.contains(&one.node));
-                for node in nodes {
-                    remember(&mut self.removed_nodes, node);
-                }
-                for id in ids {
-                    remember(&mut self.removed_ids, id);
-                }
-            }
+            Intent::Remove { nodes, ids } => self.remove(nodes, ids),
+        }
+        (self.is_edited, self.changes) = (true, self.changes + 1);
+    }
+
+    fn remove(&mut self, nodes: Vec<String>, ids: Vec<RaftId>) {
+        self.joining.retain(|one| !nodes.contains(&one.node));
+        for node in nodes {
+            remember(&mut self.removed_nodes, node);
+        }
+        for id in ids {
+            remember(&mut self.removed_ids, id);
         }
     }
 
@@ -106,6 +132,19 @@ impl Roster {
     /// Whether the data with this raft id must never be a member again.
     pub fn has_removed_id(&self, id: RaftId) -> bool {
         self.removed_ids.contains(&id)
+    }
+
+    /// The removed names, the latest first, each with its last address if that is known.
+    pub fn removed(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
+        self.removed_nodes.iter().rev().map(|node| {
+            let last = self.last_addresses.iter().rfind(|(name, _)| name == node);
+            (node.as_str(), last.map(|(_, address)| address.as_str()))
+        })
+    }
+
+    /// Whether that node has run beside a living voter of its name.
+    pub fn is_rival(&self, id: RaftId) -> bool {
+        self.rivals.contains(&id)
     }
 
     /// Whether a member was ever added or removed. Then the files of the nodes may be out of date.
@@ -162,6 +201,22 @@ mod tests {
         roster.apply(add(4, "b"));
         assert!(!roster.has_removed_node("b"));
         assert_eq!([1, 2, 3, 4].map(|id| roster.has_removed_id(id)), [false, true, true, false]);
+    }
+
+    #[test]
+    fn a_rival_is_no_change_of_members_and_an_address_is_kept_until_its_name_is_back() {
+        let mut roster = Roster::default();
+        roster.apply(Intent::Rival(9));
+        assert!(roster.is_rival(9) && !roster.is_edited() && roster.changes() == 0);
+        roster.apply(remove(2, "b"));
+        roster.apply(Intent::Retire(vec![Newcomer {
+            id: 3,
+            node: "c".into(),
+            address: "c:1".into(),
+        }]));
+        assert_eq!(roster.removed().collect::<Vec<_>>(), [("c", Some("c:1")), ("b", None)]);
+        roster.apply(add(4, "c"));
+        assert_eq!(roster.removed().collect::<Vec<_>>(), [("b", None)]);
     }
 
     #[test]

@@ -32,7 +32,7 @@ impl Operation for Members {
 /// Begin to add nodes to a Raft group; they vote once all of them have caught up
 #[derive(Debug, Clone, Args, Parameters)]
 pub struct Add {
-    /// Addresses or names of nodes that run with an empty DATA_DIR, and a member in PEER_ADDRESSES
+    /// Addresses or names of nodes that run with an empty DATA_DIR, and JOIN or a member in PEER_ADDRESSES
     #[arg(required = true, value_name = "ADDRESS")]
     #[param(name = "node")]
     nodes: Vec<String>,
@@ -136,7 +136,7 @@ pub struct ClusterMembers {
     pub last_index: u64,
     /// The state of the change that is under way; null: there is none.
     pub pending: Option<String>,
-    /// If that change needs a node that does not answer: what to do.
+    /// If that change needs a node that does not answer, or gets no entries: what to do.
     pub stuck: Option<String>,
     /// What an operator should know after this request.
     pub advice: Vec<String>,

@@ -1,6 +1,8 @@
 //! The verbs about all nodes together.
 
+mod accept;
 mod formats;
+mod init;
 mod members;
 #[cfg(any(test, feature = "testing"))]
 pub mod sample;
@@ -10,6 +12,8 @@ mod topology;
 mod upgrade;
 mod upgrade_progress;
 
+pub use accept::Accept;
+pub use init::Init;
 pub use members::{Add, ClusterMembers, Members, Remove};
 pub use status::{ClusterStatus, Status, problems_cell, state_cell, summary};
 pub use topology::{ClusterTopology, Topology};
@@ -25,8 +29,10 @@ macro_rules! cluster_verbs {
             Status        derived  derived;
             Topology      derived  derived;
             Members       derived  derived;
+            Init          derived  derived;
             Add           own      derived;
             Remove        own      derived;
+            Accept        derived  derived;
             Wait          own      none;
             Upgrade       own      derived;
             FinishUpgrade none     derived;

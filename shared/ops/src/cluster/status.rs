@@ -1,10 +1,12 @@
 //! `cluster status`.
 
 use clap::Args;
-use dsync::api::NodeInfo;
+use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync_core::Fault;
+use dsync_core::doctor::Condition;
 use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
+use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -27,8 +29,25 @@ impl Operation for Status {
         let replies = survey::node_infos(backend).await?;
         let told = formats::upgrades(backend, &replies, None).await;
         let upgrades: Vec<_> = told.into_iter().flatten().map(|one| one.upgrade).collect();
-        Ok(ClusterStatus::of(&replies, &upgrades))
+        let splits = join_all(replies.iter().map(|one| has_met_two_clusters(backend, one))).await;
+        Ok(ClusterStatus {
+            is_split: splits.contains(&true),
+            ..ClusterStatus::of(&replies, &upgrades)
+        })
     }
+}
+
+async fn has_met_two_clusters(backend: &dyn Backend, one: &NodeReply<NodeInfo>) -> bool {
+    if one.answer.as_ref().is_ok_and(|info| !info.problems.is_empty())
+        && let Ok(AdminReply::Report(report)) =
+            survey::ask(backend, &one.known, AdminRequest::Report).await
+    {
+        return report
+            .problems
+            .iter()
+            .any(|problem| problem.what.condition == Condition::TwoClusters);
+    }
+    false
 }
 
 impl NodeReply<NodeInfo> {
@@ -56,6 +75,9 @@ pub struct ClusterStatus {
     labels: Vec<String>,
     #[serde(skip)]
     summary: String,
+    /// A node has met two clusters of one role.
+    #[serde(skip)]
+    is_split: bool,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -97,6 +119,7 @@ impl ClusterStatus {
             unfinished_upgrades: open.map(|one| RoleUpgrade::of(one, None)).collect(),
             labels: replies.iter().map(|one| one.known.label().to_owned()).collect(),
             summary: summary(replies),
+            is_split: false,
         }
     }
 }
@@ -124,7 +147,13 @@ impl Answer for ClusterStatus {
     }
 
     fn verdict(&self) -> Verdict {
-        if self.items.iter().any(|one| one.reachable) { Verdict::Done } else { Verdict::Incomplete }
+        if self.is_split {
+            Verdict::Findings
+        } else if self.items.iter().any(|one| one.reachable) {
+            Verdict::Done
+        } else {
+            Verdict::Incomplete
+        }
     }
 }
 

@@ -72,8 +72,11 @@ fn chosen(group: &Group) -> Result<&NodeRef> {
     let leader = verdict::leader(group);
     let name = leader.as_ref().ok().map(|status| status.node.as_str());
     let answering = || group.replies.iter().filter(|one| one.answer.is_ok());
-    let known = answering().find(|one| one.known.node.as_deref() == name);
-    match (known.or_else(|| answering().next()), leader) {
+    // A node that waits to be added knows no leader, even if it has the leader's name.
+    let members =
+        || answering().filter(|one| one.answer.as_ref().is_ok_and(|it| it.leader.is_some()));
+    let known = members().find(|one| one.known.node.as_deref() == name);
+    match (known.or_else(|| members().next()).or_else(|| answering().next()), leader) {
         (Some(one), _) => Ok(&one.known),
         (None, Err(why)) if !group.replies.is_empty() => Err(Error::new(Code::Unavailable, why)),
         (None, _) => {

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use dsync_core::access::Right;
 use dsync_core::format::Format;
+use dsync_core::node::Role;
+use dsync_core::record::Record;
 use dsync_core::spec::{Idempotency, Spec};
 use futures::future::BoxFuture;
 use tarpc::client::RpcError;
@@ -89,6 +91,14 @@ impl NodeClient {
     ) -> BoxFuture<'_, Result<NodeResponse, RpcError>> {
         Box::pin(self.0.call(context, request))
     }
+}
+
+/// A request about the cluster of a role.
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+#[doc(hidden)]
+pub struct RoleRequest {
+    /// The role.
+    pub role: Role,
 }
 
 /// What one node is in charge of. A client remembers which node answered, and asks it first next time.

@@ -153,6 +153,8 @@ impl ServiceRequest for AdminRequest {
             Self::FinishUpgrade => {
                 spec("cluster upgrade --finish", Admin, Idempotent, Format(2)).slow()
             }
+            Self::Init | Self::Found(_) => spec("cluster init", Admin, NotIdempotent, Format(4)),
+            Self::Accept(_) => spec("cluster accept", Admin, Idempotent, Format(4)).slow(),
             Self::RaftTransfer { .. } => spec("raft transfer", Admin, NotIdempotent, FIRST),
             Self::RaftReplace { .. } => spec("raft replace", Admin, NotIdempotent, FIRST),
             Self::Members(MemberRequest::Show) => read("cluster members", Kind::Admin, Format(3)),
@@ -173,6 +175,9 @@ impl ServiceRequest for AdminRequest {
     fn audit_subject(&self) -> Option<String> {
         if let Self::Members(MemberRequest::Add(nodes) | MemberRequest::Remove(nodes)) = self {
             return Some(nodes.join(" "));
+        }
+        if let Self::Found(of) | Self::Accept(of) = self {
+            return Some(of.role.to_string());
         }
         let (Self::RaftTransfer { to: node } | Self::RaftReplace { node }) = self else {
             return None;

@@ -52,9 +52,9 @@ pub(super) const CHECKS: &[Entry] = &[
         Network,
         12,
         "every node has its own name",
-        "Two processes use the same NODE_ID. The other nodes treat them as one, so votes and \
-         leases are counted wrongly. Give each node its own NODE_ID and DATA_DIR, or use \
-         NODE_ID=auto.",
+        "Two processes use the same NODE_ID. Give each node its own NODE_ID and DATA_DIR, or use \
+         NODE_ID=auto. A node that has run beside a voter of its name gets that seat only by \
+         `dsctl raft replace`.",
     ),
     check(
         "DS-NET-007",
@@ -71,7 +71,8 @@ pub(super) const CHECKS: &[Entry] = &[
         "PEER_ADDRESSES must list the other nodes of the same type and cluster. Nodes of other \
          types belong in CLUSTER_ADDRESSES. Nodes with empty PEER_ADDRESSES each form a cluster \
          of their own, and a node that is started with the DATA_DIR of another cluster belongs to \
-         that one.",
+         that one. Two clusters of one type grant the same locks. Nodes of other types stay with \
+         the one that they have served, until `dsctl cluster accept`.",
     ),
     check(
         "DS-NET-009",
@@ -149,7 +150,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "no node has stopped because of an error",
         "A node has stopped or cannot start, and has reported the reason: its configuration is not \
          valid, its port or DATA_DIR is in use, its disk is full, or its data is damaged. Fix that \
-         before you start it again.",
+         before you start it again. A member that was removed belongs in no list but JOIN.",
     ),
     check(
         "DS-NET-018",
@@ -198,7 +199,7 @@ pub(super) const CHECKS: &[Entry] = &[
         44,
         "the cluster has formed",
         "A new cluster forms once all nodes in PEER_ADDRESSES have answered, and all of them list \
-         the same nodes. Until then there is no leader.",
+         the same nodes; with JOIN, at `dsctl cluster init`. Until then there is no leader.",
     ),
     check(
         "DS-RAFT-005",
@@ -281,7 +282,7 @@ pub(super) const CHECKS: &[Entry] = &[
         Raft,
         26,
         "nodes belong to the cluster of their peers",
-        "The members of a cluster are the nodes in PEER_ADDRESSES at the time it formed, and \
+        "The members of a cluster are the nodes in JOIN or PEER_ADDRESSES when it formed, and \
          those that `dsctl cluster add` has added, identified by NODE_ID. A node whose list was too \
          short forms a cluster without the others, which then wait to be added. A node with a new NODE_ID is not a \
          member of its old cluster; with NODE_ID=auto, this also happens after a change of the \
@@ -303,7 +304,8 @@ pub(super) const CHECKS: &[Entry] = &[
         26,
         "no change of members is under way",
         "`dsctl cluster add` or `cluster remove` has not ended. That is a warning while it goes \
-         on, and a failure while it needs a node that does not answer. Start that node; or give a \
+         on, and a failure while it needs a node that does not answer or gets no \
+         entries. Start that node, or mend its link; or give a \
          newcomer up by `dsctl cluster remove`. A change that is half done needs a majority of \
          the old and of the new voters, and cannot be taken back.",
     ),
@@ -314,7 +316,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "every member has peers in its file",
         "The node was the only one when it was started, and others were added since. If it loses \
          its disk, and no member reaches it in the first second after its start, it founds a \
-         second cluster, which grants the same locks. Name the other members in its \
+         second cluster, which grants the same locks. Give it JOIN in place of \
          PEER_ADDRESSES.",
     ),
     check(

@@ -182,7 +182,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "nodes forward writes in time",
         "Any node accepts a write and forwards it to the leader. Here forwarding is slow or \
          fails, although the leader itself accepts writes; or a node cannot reach the nodes of \
-         another type, which it finds by its CLUSTER_ADDRESSES.",
+         another type, which it finds by its JOIN or CLUSTER_ADDRESSES.",
     ),
     check(
         "DS-WRITE-007",

@@ -86,9 +86,10 @@ fn has_port(address: &str, port: u16) -> bool {
 pub(super) fn checks(nodes: &[Node]) -> Vec<Check> {
     let mut found: Vec<Check> = nodes.iter().flat_map(|node| of_other_types(nodes, node)).collect();
     for role in [Role::Lock, Role::Queue, Role::Cache] {
-        // Nodes with a Redis find each other there.
+        // Nodes with a Redis find each other there, and those with JOIN by their cluster.
         let group = nodes.iter().filter(|node| node.config.role == role);
-        let group: Vec<&Node> = group.filter(|node| node.config.store == Store::Raft).collect();
+        let group: Vec<&Node> =
+            group.filter(|node| node.config.store == Store::Raft && !node.config.joins()).collect();
         let lists: Vec<Members> = group.iter().map(|node| members(nodes, node)).collect();
         let different = differences(&lists).into_iter();
         found.extend(different.filter_map(|one| Some(differs(&group, group.get(one.at)?, &one))));

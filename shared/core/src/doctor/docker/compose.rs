@@ -87,7 +87,8 @@ pub struct Compose {
 impl Service {
     /// True if it has settings that only nodes have.
     pub(super) fn is_node(&self) -> bool {
-        let keys = ["NODE_PORT", "NODE_TYPE", "NODE_ID", "NODE_ADVERTISE", "PEER_ADDRESSES"];
+        let keys =
+            ["NODE_PORT", "NODE_TYPE", "NODE_ID", "NODE_ADVERTISE", "JOIN", "PEER_ADDRESSES"];
         keys.iter().any(|key| self.environment.contains_key(*key))
     }
 

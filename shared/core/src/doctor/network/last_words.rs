@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::observations::{NodeObservation, Observations};
-use super::super::{Check, Condition, ExitReport, Fix, UNNAMED, replicas};
+use super::super::{Check, Condition, ExitReport, Fix, UNNAMED, list, replicas};
 use super::{twins, who};
 use crate::config::spelt;
 use crate::released_texts::doctor::exit_in_log;
@@ -30,7 +30,9 @@ pub(super) fn of<'a>(
             && !is_running(one)
             && ![address, &one.node].contains(&name)
     };
-    latest(&|one| spelt(&one.address) == spelt(address) && !is_intruder(one))
+    // The address of a removed member may be another node's by now.
+    let is_former = |one: &ExitReport| is_removal(one) && ![address, &one.node].contains(&name);
+    latest(&|one| spelt(&one.address) == spelt(address) && !is_intruder(one) && !is_former(one))
         .or_else(|| latest(&|one| one.node == name))
         .or_else(|| stray(observed, missing?, (name, address)))
 }
@@ -49,6 +51,7 @@ fn stray<'a>(
             node.heard_ms_ago.get(address).is_some_and(|ago| ago + SKEW_MS < one.ms_ago);
         observed.nodes.iter().all(|node| node.node != one.node)
             && (is_taken || !is_listed)
+            && !is_removal(one)
             && (one.role == node.role && !was_heard)
             && (name == address || one.node == UNNAMED)
     };
@@ -66,6 +69,9 @@ pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Opt
     let container = observed.containers.iter().find(|one| one.is_at(address));
     let logged = container.and_then(|one| exit_in_log(&one.log));
     let words = of(observed, name, address);
+    if let Some(words) = words.filter(|words| is_removal(words)) {
+        return Some(still_listed(observed, &words.node, address));
+    }
     let reason = words.map(|words| &words.reason).or(logged.as_ref())?;
     let told = words.map(|words| words.node.as_str()).filter(|told| *told != UNNAMED);
     let ago = words.map_or(String::new(), |words| format!(" {} s ago", words.ms_ago / 1_000));
@@ -97,4 +103,30 @@ pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Opt
     let where_ = if name == address { String::new() } else { format!(" ({address})") };
     let check = Check::fail("DS-NET-017", format!("{name}{where_} is down: {}", reason.summary));
     Some(check.at(name).because(said).fix(fix))
+}
+
+fn is_removal(words: &ExitReport) -> bool {
+    words.reason.condition == Condition::Removed
+}
+
+/// The finding for an address of a member that was removed: starting it cannot work.
+fn still_listed(observed: &Observations, name: &str, address: &str) -> Check {
+    let lists =
+        |key: &str, node: &NodeObservation| node.addresses(key).iter().any(|one| one == address);
+    let files = ["PEER_ADDRESSES", "CLUSTER_ADDRESSES"].into_iter().filter_map(|key| {
+        // Members go by their log, and their old PEER_ADDRESSES keeps that machine from founding a cluster.
+        let counts = |node: &&NodeObservation| {
+            key != "PEER_ADDRESSES" || node.peers().iter().any(|it| it == address)
+        };
+        let nodes = observed.nodes.iter().filter(|node| lists(key, node)).filter(counts);
+        let names: Vec<String> = nodes.map(|node| node.node.clone()).collect();
+        (!names.is_empty()).then(|| format!("{key} of {}, and out of ", list(&names)))
+    });
+    let fix = format!(
+        "take {address} out of {}the endpoints and node files of dsctl",
+        files.collect::<String>()
+    );
+    Check::warn("DS-NET-017", format!("{name} ({address}) was removed from its cluster"))
+        .at(name)
+        .fix(fix)
 }

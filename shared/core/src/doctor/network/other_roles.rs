@@ -37,10 +37,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
                 found.push(if dial.class.is_shut() { check } else { check.only_warns() });
                 continue;
             };
-            let check = absent(observed, &name, &address, dial)
-                .because(said)
-                .because("if it was removed for good, delete it from CLUSTER_ADDRESSES");
-            found.push(check);
+            found.push(absent(observed, &name, &address, dial).because(said));
         }
     }
     // Those that the user asked for are reported one by one.

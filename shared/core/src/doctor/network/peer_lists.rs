@@ -155,7 +155,8 @@ pub(super) fn agreement(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let nodes = observed.nodes.iter().filter(|node| node.role == role);
-        let nodes: Vec<&NodeObservation> = nodes.filter(|node| !is_found_by_redis(node)).collect();
+        let nodes: Vec<&NodeObservation> =
+            nodes.filter(|node| !is_found_by_redis(node) && !node.joins()).collect();
         let members = |node: &&NodeObservation| Members {
             own: vec![node.node.clone()],
             peers: node.peers().iter().filter_map(|peer| member(observed, node, peer)).collect(),
@@ -175,6 +176,12 @@ fn differs(
     let known = |member: &str| nodes.iter().find(|other| other.node == member);
     let is_forming =
         |one: &NodeObservation| one.raft_now().is_some_and(|raft| raft.voters.is_empty());
+    // A newcomer needs one member, and `cluster add`.
+    let is_member =
+        |other: &&NodeObservation| other.raft_now().is_some_and(|raft| !raft.voters.is_empty());
+    if is_forming(node) && nodes.iter().any(|other| is_member(other) && lists(node, other)) {
+        return None;
+    }
     // A cluster keeps its own list of members. Only a new one needs those that do not answer.
     if !is_forming(node) {
         let voters = node.raft_now().map_or(&[][..], |raft| &raft.voters);

@@ -95,14 +95,22 @@ fn after_a_move_the_lists_of_the_others_are_outdated() {
 }
 
 #[test]
-fn an_endpoint_that_no_member_has_may_be_of_a_removed_one() {
+fn the_endpoint_of_a_removed_member_is_not_to_be_started() {
     let mut observed = healthy();
     let dial = not(DialClass::Refused);
     observed.reach.push(DialResult { dial, ..reach(4, AddressSource::Endpoint) });
     assert!(fix(&report(&observed), "DS-NET-002").starts_with("start "));
-    observed.nodes[0].settings.insert(PEERS_IN_FORCE.to_owned(), "h:8002,h:8003".to_owned());
-    let said = fix(&report(&observed), "DS-NET-002");
-    assert!(said.starts_with("if its node was removed or has moved, take h:8004 out"), "{said}");
+    observed.exits.push(exit(
+        "lock-4",
+        "h:8004",
+        Explanation::new("removed").of(Condition::Removed),
+    ));
+    let report = report(&observed);
+    assert_eq!(findings(&report), [("DS-NET-017", Some("lock-4"))]);
+    assert_eq!(
+        fix(&report, "DS-NET-017"),
+        "take h:8004 out of the endpoints and node files of dsctl"
+    );
 }
 
 #[test]

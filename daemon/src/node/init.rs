@@ -1,0 +1,101 @@
+//! `cluster init`: carries out the plan of [`dsync_core::raft::founding`].
+
+use std::time::Duration;
+
+use dsync::api::{AdminReply, AdminRequest, RequestHeader, RoleRequest};
+use dsync_core::Code;
+use dsync_core::error::Fault;
+use dsync_core::node::{Hello, Role, Standing};
+use dsync_core::raft::advertise::is_itself;
+use dsync_core::raft::founding::{self, Founders};
+use tokio::time::Instant;
+
+use super::NodeService;
+use crate::roles::leader::answer_by;
+use crate::task::join_few;
+
+/// Time between two checks whether the new cluster has a leader.
+const PAUSE: Duration = Duration::from_millis(20);
+
+impl NodeService {
+    /// Has the first founder of each role found its cluster.
+    pub(super) async fn init(&self, until: Instant) -> Result<AdminReply, Fault> {
+        let (_, plan) = self.plan_founding().await?;
+        let asked = plan.iter().map(|Founders { role, first, .. }| async {
+            let (head, request) =
+                (RequestHeader::default(), AdminRequest::Found(RoleRequest { role: *role }));
+            self.parts
+                .forwarder
+                .ask_node(&first.address, &head, request, answer_by(until))
+                .await?
+                .result
+        });
+        let (mut done, mut failed) = (Vec::new(), None);
+        for result in join_few(asked).await {
+            match result {
+                Ok(AdminReply::Done(text)) => done.push(text),
+                other => failed = other.err().or(failed),
+            }
+        }
+        match failed {
+            None => Ok(AdminReply::Done(done.join("; "))),
+            Some(fault) if done.is_empty() => Err(fault),
+            Some(fault) => {
+                Err(fault.hint(format!("{}; run it again for the rest", done.join("; "))))
+            }
+        }
+    }
+
+    /// Founds the cluster of this node's role, and waits until it has a leader.
+    pub(super) async fn found(&self, role: Role, until: Instant) -> Result<AdminReply, Fault> {
+        let (me, plan) = self.plan_founding().await?;
+        let is_mine = |founders: &Founders| {
+            founders.role == role
+                && founders.first.hello.as_ref().is_ok_and(|first| is_itself(&me, first))
+        };
+        let Founders { first, others, .. } = plan.into_iter().find(is_mine).ok_or_else(|| {
+            Fault::new(
+                Code::Conflict,
+                format!("the {role} nodes have changed while their cluster was being founded"),
+            )
+            .hint("`dsctl cluster status` shows whether another request has founded it")
+        })?;
+        let raft = self.parts.storage.require_raft()?;
+        let cluster = raft.found(&me, &others).await?;
+        let until = answer_by(until);
+        while !raft.has_leader() && Instant::now() < until {
+            tokio::time::sleep(PAUSE).await;
+        }
+        let founders = [first].into_iter().chain(others).filter_map(|answer| answer.hello.ok());
+        let names: Vec<String> = founders.map(|hello| hello.node.to_string()).collect();
+        Ok(AdminReply::Done(format!(
+            "founded the {role} cluster {cluster} with {}",
+            names.join(", ")
+        )))
+    }
+
+    async fn plan_founding(&self) -> Result<(Hello, Vec<Founders>), Fault> {
+        let (parts, me) = (&*self.parts, self.hello_of_mine().await);
+        if !parts.me.config.joins() {
+            let text = format!(
+                "{} has no JOIN: its cluster forms by itself, from PEER_ADDRESSES",
+                me.node
+            );
+            return Err(Fault::new(Code::Conflict, text)
+                .hint("`dsctl cluster status` shows whether it has"));
+        }
+        let answers =
+            join_few(parts.me.config.join.iter().map(|address| parts.greeter.meet(address, &me)))
+                .await;
+        let member = |role| {
+            let (voter, _) = parts
+                .nodes
+                .running(role)
+                .into_iter()
+                .find(|(it, _)| it.standing == Standing::Voter)?;
+            Some(format!("{} at {}", voter.node, voter.address))
+        };
+        let plan = founding::plan(&me, &answers, member)?;
+        Ok((me, plan))
+    }
+}

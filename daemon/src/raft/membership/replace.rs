@@ -1,0 +1,314 @@
+//! Replacement of a member that lost its data, and completion of changes that a previous leader
+//! started.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_core::Code;
+use dsync_core::doctor::{Explanation, Problem};
+use dsync_core::error::Fault;
+use dsync_core::logs::NodeEvent;
+use dsync_core::node::{Hello, RaftId, Standing};
+use dsync_core::raft::formation::{self, PeerAnswer};
+use dsync_core::raft::roster::{Intent, WITH_RIVALS};
+use openraft::ChangeMembers;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::{ALIVE, Members};
+use crate::raft::types::RaftNode;
+use crate::task::spawn;
+
+/// A new member that is silent, or gets no entries, for this time is given up: other changes wait meanwhile.
+const CATCH_UP: Duration = Duration::from_secs(10);
+/// Pause after a failed replacement.
+const TRY_AGAIN: Duration = Duration::from_secs(2);
+
+/// A pending membership change.
+#[derive(Debug)]
+enum MembershipFix {
+    /// A change is only half done: both the old and the new voters decide. Finish it, so that only
+    /// these voters remain.
+    Finish(BTreeSet<RaftId>),
+    /// Remove the old raft ids of replaced members.
+    Remove(BTreeSet<RaftId>),
+    /// The node with this raft id and this address runs beside a living voter of its name.
+    Rival(RaftId, RaftNode),
+    /// A voter lost its data: its node answers with another raft id.
+    Replace(RaftId, Box<Hello>),
+    /// These members have new addresses. The raft id in each call keeps another node there from passing as one of them.
+    Move(BTreeMap<RaftId, RaftNode>),
+}
+
+impl fmt::Display for MembershipFix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Finish(_) => write!(f, "finish the membership change"),
+            Self::Remove(_) => write!(f, "remove the old raft ids of replaced members"),
+            Self::Rival(_, rival) => write!(f, "note that {rival} has the name of a voter"),
+            Self::Move(_) => write!(f, "note the new addresses of members"),
+            Self::Replace(_, hello) => write!(f, "replace the wiped node {}", hello.node),
+        }
+    }
+}
+
+/// A voter that is being replaced: the address and the raft id of its successor. The replacement is cancelled if
+/// that node loses its data again meanwhile.
+#[derive(Debug, Default)]
+pub(super) struct PendingVoter(Mutex<Option<(String, RaftId, CancellationToken)>>);
+
+impl PendingVoter {
+    fn begin(&self, hello: &Hello) -> CancellationToken {
+        let given_up = CancellationToken::new();
+        *self.0.lock() = Some((hello.address.clone(), hello.raft_id, given_up.clone()));
+        given_up
+    }
+
+    /// Processes new greetings of the peers.
+    fn hear(&self, peers: &[PeerAnswer]) {
+        let taken_in = self.0.lock();
+        let Some((address, id, given_up)) = &*taken_in else { return };
+        let mut answered = peers.iter().filter_map(|peer| peer.hello.as_ref().ok());
+        if answered.any(|hello| hello.address == *address && hello.raft_id != *id) {
+            given_up.cancel();
+        }
+    }
+}
+
+impl Members {
+    /// For the leader: finishes the changes of a previous leader, and replaces a voter that lost
+    /// its data; one at a time, and in parallel to the greetings.
+    pub(super) fn repair(self: &Arc<Self>, me: &Hello, peers: &[PeerAnswer]) {
+        let leads = self.engine.leader_time().is_some() && self.engine.quorum_lost_for().is_none();
+        if !leads {
+            return;
+        }
+        self.taken_in.hear(peers);
+        let Ok(turn) = Arc::clone(&self.changing).try_lock_owned() else { return };
+        let Some(what) = self.to_mend(me, peers) else { return self.tell_format(turn) };
+        let members = Arc::clone(self);
+        spawn(async move {
+            match members.mend(&what).await {
+                Ok(text) => tracing::warn!(event = %NodeEvent::MembersChanged, "{text}"),
+                Err(why) => {
+                    tracing::warn!(why, "cannot {what} yet");
+                    tokio::time::sleep(TRY_AGAIN).await;
+                }
+            }
+            drop(turn);
+        });
+    }
+
+    fn to_mend(&self, me: &Hello, peers: &[PeerAnswer]) -> Option<MembershipFix> {
+        let membership = self.engine.metrics().membership_config;
+        // openraft leaves this to the leader that started the change, which may be gone.
+        if let [_, .., voters] = membership.get_joint_config().as_slice() {
+            return Some(MembershipFix::Finish(voters.clone()));
+        }
+        let (members, roster) = (self.members(), self.engine.roster());
+        let mut rivals =
+            self.namesakes().into_iter().filter(|one| one.is_proven && !roster.is_rival(one.id));
+        if let Some(rival) = rivals.next().filter(|_| self.engine.format() >= WITH_RIVALS) {
+            return Some(MembershipFix::Rival(rival.id, rival.node));
+        }
+        let answered = peers.iter().filter_map(|p| p.hello.as_ref().ok());
+        let ghosts = formation::left_over(&members, answered.chain([me]));
+        if !ghosts.is_empty() {
+            return Some(MembershipFix::Remove(ghosts));
+        }
+        let may_follow = |Hello { node, raft_id, .. }: &Hello| {
+            !(roster.has_removed_node(node.as_str())
+                || roster.has_removed_id(*raft_id)
+                || roster.is_rival(*raft_id))
+        };
+        let wiped = formation::wiped(me, &members, peers);
+        let dead = wiped.into_iter().find(|(old, hello)| !self.is_alive(*old) && may_follow(hello));
+        let replace = dead.map(|(old, hello)| MembershipFix::Replace(old, Box::new(hello.clone())));
+        replace.or_else(|| {
+            Some(self.moved(peers)).filter(|all| !all.is_empty()).map(MembershipFix::Move)
+        })
+    }
+
+    /// The running nodes that have the name of a voter, and no vote in their own log.
+    fn namesakes(&self) -> Vec<Namesake> {
+        let (transport, voters) = (self.engine.transport(), self.voters());
+        let running = transport.nodes().running(self.role);
+        let others = running.into_iter().filter(|(one, _)| one.standing == Standing::Waiting);
+        let namesakes = others.filter(|(one, _)| !voters.contains_key(&one.raft_id)).filter_map(
+            |(one, since)| {
+                let (voter, _) = voters.iter().find(|(_, voter)| voter.node == one.node)?;
+                let alive_at = transport.contact(*voter).and_then(|contact| contact.alive_at);
+                let is_proven = *voter == transport.raft_id() || alive_at > Some(since);
+                Some(Namesake {
+                    id: one.raft_id,
+                    node: RaftNode { node: one.node, address: one.address },
+                    is_proven,
+                })
+            },
+        );
+        namesakes.collect()
+    }
+
+    /// A problem for each running node that has claimed the name of a living voter.
+    pub fn rivals(&self) -> Vec<Problem> {
+        let (roster, members) = (self.engine.roster(), self.members());
+        let is_rival =
+            |one: &Namesake| roster.is_rival(one.id) && !members.learners.contains_key(&one.id);
+        let problem = |Namesake { node: RaftNode { node, address }, .. }| {
+            let what =
+                format!("two nodes have the NODE_ID {node}: a voter, and a newer one at {address}");
+            Problem::of_twin(Explanation::new(what).fix(format!(
+                "give the node at {address} its own NODE_ID and an empty DATA_DIR; if it is to replace the voter, \
+                 stop that, and run dsctl raft replace {node}"
+            )))
+        };
+        self.namesakes().into_iter().filter(is_rival).map(problem).collect()
+    }
+
+    async fn mend(&self, what: &MembershipFix) -> Result<String, String> {
+        let ids = |ids: &BTreeSet<RaftId>| {
+            let ids: Vec<String> = ids.iter().map(|id| format!("{id:016x}")).collect();
+            ids.join(", ")
+        };
+        let at = self.latest_change();
+        match what {
+            MembershipFix::Finish(voters) => {
+                self.change_from(at, ChangeMembers::ReplaceAllVoters(voters.clone())).await?;
+                Ok(format!("finished the membership change to {}", ids(voters)))
+            }
+            MembershipFix::Remove(ghosts) => {
+                self.change_from(at, ChangeMembers::RemoveNodes(ghosts.clone())).await?;
+                Ok(format!("removed the old raft ids of replaced members: {}", ids(ghosts)))
+            }
+            MembershipFix::Rival(id, rival) => {
+                self.engine.intend(&Intent::Rival(*id)).await.map_err(|error| error.to_string())?;
+                Ok(format!(
+                    "{rival} has the name of a living voter: only `dsctl raft replace` admits it"
+                ))
+            }
+            MembershipFix::Move(members) => {
+                self.change_from(at, ChangeMembers::SetNodes(members.clone())).await?;
+                let all: Vec<String> = members.values().map(ToString::to_string).collect();
+                Ok(format!("members have moved: {}", all.join(", ")))
+            }
+            MembershipFix::Replace(old, hello) => self.replace(*old, hello).await,
+        }
+    }
+
+    /// Replaces the voter with that name by the node that now uses the name.
+    ///
+    /// # Errors
+    /// `NotFound`: no such voter; `Conflict`: it still has its data, or that of another cluster, or two nodes claim
+    /// its name; `Unavailable`: it does not answer, or did not catch up in time.
+    ///
+    /// # Cancel safety
+    /// Once started, it continues without the caller.
+    pub async fn replace_named(
+        self: &Arc<Self>,
+        node: &str,
+        me: &Hello,
+        peers: &[PeerAnswer],
+    ) -> Result<String, Fault> {
+        let before = self.voter(node)?;
+        let hello = formation::successor(me, (node, before), peers)?.clone();
+        if self.is_alive(before) {
+            return Err(Fault::unavailable(format!(
+                "{node} answered under its raft id {before:016x} within the last {} s: it cannot \
+                 be replaced while it is alive",
+                ALIVE.as_secs()
+            )));
+        }
+        let turn = Arc::clone(&self.changing).lock_owned().await;
+        let old = self.voter(node)?;
+        if old == hello.raft_id {
+            // The leader has already done this by itself.
+            return Ok(format!("{node} votes again under a new raft id {old:016x}"));
+        }
+        let members = Arc::clone(self);
+        let work = async move {
+            let done = members.replace(old, &hello).await;
+            if let Ok(text) = &done {
+                tracing::warn!(event = %NodeEvent::MembersChanged, "{text}");
+            }
+            drop(turn);
+            done
+        };
+        let failed = |why: &dyn fmt::Display| format!("replacing {node}: {why}");
+        let done = spawn(work).await.map_err(|error| Fault::new(Code::Internal, failed(&error)))?;
+        done.map_err(|why| Fault::unavailable(failed(&why)))
+    }
+
+    /// Adds the new instance of a voter, lets it catch up, and then lets it vote in place of the old
+    /// one.
+    async fn replace(&self, old: RaftId, hello: &Hello) -> Result<String, String> {
+        let (from, to) = (format!("{old:016x}"), format!("{:016x}", hello.raft_id));
+        tracing::warn!(node = %hello.node, from, to, "a member lost its data: it joins again");
+        let given_up = self.taken_in.begin(hello);
+        let caught_up = given_up.run_until_cancelled(self.catch_up(hello)).await;
+        caught_up.ok_or("its data was lost again")??;
+        let at = self.latest_change();
+        let mut voters: BTreeSet<RaftId> = self.members().voters.into_keys().collect();
+        if !voters.remove(&old) {
+            return Err("it is no longer a voter".to_owned());
+        }
+        if self.is_alive(old) {
+            return Err("the voter of that name is back".to_owned());
+        }
+        voters.insert(hello.raft_id);
+        self.change_voters(at, voters).await?;
+        let ghosts = formation::stale_learners(&self.members(), hello.node.as_str(), hello.raft_id);
+        if !ghosts.is_empty() {
+            self.change_from(self.latest_change(), ChangeMembers::RemoveNodes(ghosts)).await?;
+        }
+        Ok(format!("{} votes again under a new raft id {to}", hello.node))
+    }
+
+    /// Adds a learner, and waits until it has all entries that existed at the start.
+    async fn catch_up(&self, hello: &Hello) -> Result<(), String> {
+        let node = RaftNode { node: hello.node.to_string(), address: hello.address.clone() };
+        let mut why = format!("it has not answered for {} s", CATCH_UP.as_secs());
+        let mut until = Instant::now() + CATCH_UP;
+        tokio::time::timeout_at(until, self.engine.raft().add_learner(hello.raft_id, node, false))
+            .await
+            .map_err(|_| why.clone())?
+            .map_err(|error| error.to_string())?;
+        // openraft would consider a learner up to date even if it lacks some thousand entries.
+        let wanted = self.last_index();
+        loop {
+            let mut seats = self.seats(wanted);
+            seats.all.retain(|seat| seat.votes || seat.id == hello.raft_id);
+            let is_live = seats.all.iter().any(|seat| seat.id == hello.raft_id && seat.is_live);
+            match seats.lag_of_learners() {
+                None if is_live => return Ok(()),
+                None => {}
+                Some(stuck) if stuck.fix.is_some() => why = stuck.why,
+                // A large state takes longer than any limit.
+                Some(_) => until = Instant::now() + CATCH_UP,
+            }
+            if self.engine.leader_time().is_none() {
+                return Err(
+                    "this node no longer leads; the next leader continues by itself".to_owned()
+                );
+            }
+            if self.engine.roster().has_removed_node(hello.node.as_str()) {
+                return Err("it is being removed".to_owned());
+            }
+            if Instant::now() >= until {
+                return Err(why);
+            }
+            self.test_links(&seats).await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+}
+
+/// A running node that has the name of a voter.
+struct Namesake {
+    id: RaftId,
+    node: RaftNode,
+    /// The voter has been alive since this node was first heard.
+    is_proven: bool,
+}

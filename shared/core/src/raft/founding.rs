@@ -1,0 +1,201 @@
+//! Founds clusters on request, from the greetings of all addresses of `JOIN`.
+//!
+//! - Every address must answer: one that cannot be reached may be the cluster.
+//! - The listed nodes of a role are its founders, if all are empty and have the same `JOIN`.
+//! - The founder with the smallest name does it, so two requests at once found one cluster.
+
+use super::admission::VOTERS_MAX;
+use super::advertise::is_itself;
+use super::formation::PeerAnswer;
+use crate::fault::{Code, Fault};
+use crate::node::{Hello, Role};
+
+/// The founders of one role.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Founders {
+    /// Their role.
+    pub role: Role,
+    /// The one that founds the cluster.
+    pub first: PeerAnswer,
+    /// The others.
+    pub others: Vec<PeerAnswer>,
+}
+
+fn conflict(text: String, hint: &str) -> Fault {
+    Fault::new(Code::Conflict, text).hint(format!("nothing was founded; {hint}"))
+}
+
+/// The roles that have no cluster yet, with their founders. `member`: a running voter of a role, wherever it is.
+///
+/// # Errors
+/// `Conflict`: there is nothing to found, or the nodes do not agree. `Unavailable`: an address does not answer.
+pub fn plan(
+    me: &Hello,
+    answers: &[PeerAnswer],
+    member: impl Fn(Role) -> Option<String>,
+) -> Result<Vec<Founders>, Fault> {
+    let (mut planned, mut founded) = (Vec::new(), Vec::new());
+    for role in [Role::Lock, Role::Queue, Role::Cache] {
+        let hellos =
+            answers.iter().filter_map(|answer| Some((answer, answer.hello.as_ref().ok()?)));
+        let mut listed: Vec<_> = hellos.filter(|(_, hello)| hello.role == role).collect();
+        listed.sort_by_key(|(_, hello)| (&hello.node, hello.raft_id));
+        listed.dedup_by(|(_, one), (_, other)| is_itself(one, other));
+        // The first may have stored its id, and crashed before it founded the cluster.
+        let has_data = |(at, (_, hello)): &(usize, &(_, &Hello))| {
+            hello.has_raft() && (hello.initialized || *at > 0 && hello.cluster.is_some())
+        };
+        let with_data = listed.iter().enumerate().find(has_data);
+        let with_data =
+            with_data.map(|(_, (answer, hello))| format!("{} at {}", hello.node, answer.address));
+        if let Some(member) = with_data.or_else(|| member(role)) {
+            founded.push(format!("{member} belongs to a {role} cluster"));
+        } else if listed.iter().any(|(_, hello)| hello.has_raft()) {
+            planned.push((role, listed));
+        }
+    }
+    if planned.is_empty() && !founded.is_empty() {
+        let hint = "a cluster is founded once: empty nodes join by `dsctl cluster add`";
+        return Err(conflict(founded.join("; "), hint));
+    }
+    let silent = answers
+        .iter()
+        .filter_map(|it| Some(format!("{}: {}", it.address, it.hello.as_ref().err()?)));
+    let silent: Vec<String> = silent.collect();
+    if !silent.is_empty() {
+        let text = format!("{} reaches not all addresses of JOIN; {}", me.node, silent.join("; "));
+        return Err(Fault::unavailable(text)
+            .hint("nothing was founded; start all of them: one that is down may have data"));
+    }
+    if planned.is_empty() {
+        return Err(conflict(
+            "all nodes of JOIN keep their data in Redis".to_owned(),
+            "they serve without it",
+        ));
+    }
+    planned.into_iter().map(|(role, listed)| founders(me, role, &listed)).collect()
+}
+
+/// `listed`: sorted by name.
+fn founders(me: &Hello, role: Role, listed: &[(&PeerAnswer, &Hello)]) -> Result<Founders, Fault> {
+    for (answer, hello) in listed {
+        let who = format!("{} at {}", hello.node, answer.address);
+        if !hello.has_raft() {
+            return Err(conflict(
+                format!("{who} keeps its data in Redis"),
+                "give all of its role the same STORE",
+            ));
+        }
+        if hello.fingerprint != me.fingerprint {
+            let its = if hello.joins() {
+                format!("JOIN={}", hello.members.join(","))
+            } else {
+                "no JOIN".to_owned()
+            };
+            let text =
+                format!("{who} has {its}, and {} has JOIN={}", me.node, me.members.join(","));
+            return Err(conflict(text, "give all nodes the same JOIN"));
+        }
+    }
+    if let Some([(one, hello), (other, _)]) =
+        listed.windows(2).find(|pair| matches!(pair, [a, b] if a.1.node == b.1.node))
+    {
+        let text =
+            format!("both {} and {} have the NODE_ID {}", one.address, other.address, hello.node);
+        return Err(conflict(text, "give each its own"));
+    }
+    let mut answers = listed.iter().map(|(answer, _)| (*answer).clone());
+    let Some(first) = answers.next().filter(|_| listed.len() <= VOTERS_MAX) else {
+        let text =
+            format!("JOIN has {} {role} nodes, the limit is {VOTERS_MAX} voters", listed.len());
+        return Err(conflict(text, "list three or five"));
+    };
+    Ok(Founders { role, first, others: answers.collect() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::formation::fingerprint;
+    use super::*;
+    use crate::format::Format;
+    use crate::name::Name;
+    use crate::node::{ClusterId, raft_id};
+
+    fn empty(node: &str, role: Role) -> Hello {
+        let members = vec!["all".to_owned()];
+        Hello {
+            node: Name::parse("node", node).unwrap(),
+            role,
+            address: format!("{node}:1"),
+            incarnation: 1,
+            version: String::new(),
+            raft_id: raft_id(node, 1),
+            fingerprint: !fingerprint(&members),
+            members,
+            initialized: false,
+            cluster: None,
+            voters: Vec::new(),
+            directory: Vec::new(),
+        }
+    }
+
+    fn lock(node: &str) -> Hello {
+        empty(node, Role::Lock)
+    }
+
+    /// The first founder and the number of the others, for each role.
+    fn planned(
+        hellos: Vec<Result<Hello, String>>,
+        member: Option<&str>,
+    ) -> Result<Vec<(String, usize)>, Fault> {
+        let answer = |hello: Result<Hello, String>| PeerAnswer {
+            address: hello.as_ref().map_or("x:1", |hello| &hello.address).to_owned(),
+            hello,
+            format: Format::LATEST,
+        };
+        let answers: Vec<_> = hellos.into_iter().map(answer).collect();
+        let plan = plan(&lock("b"), &answers, |role| {
+            member.filter(|_| role == Role::Lock).map(str::to_owned)
+        })?;
+        Ok(plan
+            .into_iter()
+            .map(|founders| (founders.first.address, founders.others.len()))
+            .collect())
+    }
+
+    #[test]
+    fn each_role_on_raft_is_founded_by_its_smallest_name() {
+        let on_redis = Hello { raft_id: 0, initialized: true, ..empty("c", Role::Cache) };
+        let all = [lock("b"), empty("q", Role::Queue), lock("a"), on_redis, lock("b")].map(Ok);
+        assert_eq!(
+            planned(all.to_vec(), None).unwrap(),
+            [("a:1".to_owned(), 1), ("q:1".to_owned(), 0)]
+        );
+        assert_eq!(planned(all.to_vec(), Some("z")).unwrap(), [("q:1".to_owned(), 0)]);
+    }
+
+    #[test]
+    fn nothing_is_founded_unless_all_answer_agree_and_are_empty() {
+        for (other, code, why) in [
+            (Err("refused".to_owned()), Code::Unavailable, "x:1: refused"),
+            (
+                Ok(Hello { initialized: true, ..lock("c") }),
+                Code::Conflict,
+                "c at c:1 belongs to a lock cluster",
+            ),
+            (Ok(Hello { cluster: Some(ClusterId(8)), ..lock("c") }), Code::Conflict, "belongs to"),
+            (Ok(Hello { fingerprint: 1, ..lock("c") }), Code::Conflict, "c at c:1 has no JOIN"),
+            (Ok(Hello { raft_id: 0, ..lock("c") }), Code::Conflict, "in Redis"),
+            (
+                Ok(Hello { raft_id: raft_id("b", 2), ..lock("b") }),
+                Code::Conflict,
+                "have the NODE_ID b",
+            ),
+        ] {
+            let fault = planned(vec![Ok(lock("b")), other], None).unwrap_err();
+            assert!(fault.code == code && fault.message.contains(why), "{fault:?}");
+        }
+        let retired = planned(vec![Ok(lock("b")), Err("refused".to_owned())], Some("z at z:1"));
+        assert_eq!(retired.unwrap_err().message, "z at z:1 belongs to a lock cluster");
+    }
+}

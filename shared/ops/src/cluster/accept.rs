@@ -1,0 +1,103 @@
+//! `cluster accept`.
+
+use std::time::Duration;
+
+use clap::Args;
+use dsync::api::{AdminReply, AdminRequest, NodeInfo, RoleRequest};
+use dsync_core::Code;
+use dsync_core::node::Role;
+use futures::future::join_all;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::survey;
+use crate::node::NodeReply;
+use crate::raft::OfRole;
+use crate::view::{Table, View};
+use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Verdict};
+
+/// Maximum time for one node, which greets the others first.
+const EACH: Duration = Duration::from_secs(3);
+
+/// Make the nodes of the other roles use the successor of a lost cluster
+///
+/// A node forwards requests only to the cluster that it has served before. After this, it serves
+/// the only one of that role that runs. Run it again for nodes that were down.
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl cluster accept --role lock")]
+pub struct Accept {
+    #[command(flatten)]
+    of: OfRole,
+}
+
+impl Operation for Accept {
+    const ROUTE: Route = Route::post("/v1/cluster/accept").without_idempotency_key();
+    type Answer = ClusterAcceptance;
+
+    async fn run(self, backend: &dyn Backend) -> Result<ClusterAcceptance> {
+        let role = self.of.role().unwrap_or(Role::Lock);
+        let mut nodes = survey::node_infos(backend).await?;
+        nodes.retain(|one| one.known.role != Some(role));
+        let results = join_all(nodes.iter().map(|one| accept_at(one, role, backend))).await;
+        let (mut items, mut failure) = (Vec::new(), None);
+        for (one, result) in nodes.iter().zip(results) {
+            let (node, accepted) = (one.known.label().to_owned(), result.is_ok());
+            let message = result.unwrap_or_else(|error| {
+                let message = error.fault.message.clone();
+                failure.get_or_insert(error);
+                message
+            });
+            items.push(NodeAcceptance { node, accepted, message });
+        }
+        Ok(ClusterAcceptance { items, role: role.as_str(), failure })
+    }
+}
+
+async fn accept_at(one: &NodeReply<NodeInfo>, role: Role, backend: &dyn Backend) -> Result<String> {
+    let (route, request) =
+        (backend.route_to(&one.known), AdminRequest::Accept(RoleRequest { role }));
+    match backend.admin_within(&route, request, EACH).await.map(|served| served.reply) {
+        Ok(AdminReply::Done(message)) => Ok(message),
+        Ok(_) => Err(Error::unexpected(one.known.label())),
+        Err(error) if error.fault.code == Code::Incompatible => {
+            Ok("runs an earlier version, which serves any cluster".to_owned())
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// What the nodes of the other roles serve now.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ClusterAcceptance {
+    items: Vec<NodeAcceptance>,
+    /// The role of the cluster.
+    role: &'static str,
+    #[serde(skip)]
+    failure: Option<Error>,
+}
+
+/// One of those nodes.
+#[derive(Debug, Serialize, JsonSchema)]
+struct NodeAcceptance {
+    /// NODE_ID, or the address.
+    node: String,
+    /// It serves the cluster that runs.
+    accepted: bool,
+    /// Which that is, or why not.
+    message: String,
+}
+
+impl Answer for ClusterAcceptance {
+    const KIND: &'static str = "ClusterAcceptance";
+    const ITEM_KIND: Option<&'static str> = Some("NodeAcceptance");
+
+    fn view(&self) -> View {
+        let document = self.document();
+        let table = Table::of(document.records(), "NODE:node,ACCEPTED:accepted,RESULT:message");
+        View::from(document).table(table).named("node")
+    }
+
+    fn verdict(&self) -> Verdict {
+        self.failure.clone().map_or(Verdict::Done, Verdict::Partly)
+    }
+}

@@ -1,0 +1,47 @@
+//! `cluster init`.
+
+use clap::Args;
+use dsync::api::{AdminReply, AdminRequest};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::node::NodeRoute;
+use crate::view::View;
+use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Served};
+
+/// Found the cluster of nodes that have JOIN, once
+///
+/// Every address of JOIN must answer. Each role on Raft whose listed nodes are all empty gets its
+/// cluster, with those as its voters. Exit code 73 if all have one already.
+#[derive(Debug, Args, Parameters)]
+#[command(before_help = "Example:\n  dsctl cluster init -e 10.0.0.1:8001")]
+pub struct Init;
+
+impl Operation for Init {
+    const ROUTE: Route = Route::post("/v1/cluster/init").without_idempotency_key();
+    type Answer = ClusterInit;
+
+    async fn run(self, backend: &dyn Backend) -> Result<ClusterInit> {
+        let Served { reply, by } =
+            backend.admin_at(&NodeRoute::default(), AdminRequest::Init).await?;
+        let AdminReply::Done(message) = reply else { return Err(Error::unexpected(&by)) };
+        Ok(ClusterInit { message, served_by: by })
+    }
+}
+
+/// Clusters were founded.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ClusterInit {
+    /// Their roles, ids and voters, for people.
+    message: String,
+    /// The node whose `JOIN` was used.
+    served_by: String,
+}
+
+impl Answer for ClusterInit {
+    const KIND: &'static str = "ClusterInit";
+
+    fn view(&self) -> View {
+        View::from(self.document()).columns("RESULT:message,SERVED BY:served_by").named("served_by")
+    }
+}
