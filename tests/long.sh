@@ -3,7 +3,7 @@
 # Before a release, every test has to pass at its first try.
 export NEXTEST_RETRIES=0
 
-parts=(api releases properties seldom mutants redis7 valkey redis8 doors contract doctor losses containers sim1 sim2 sim3 sim4 soak)
+parts=(api releases properties seldom mutants redis7 valkey redis8 doors contract doctor losses containers sim1 sim2 sim3 sim4 members soak)
 
 with_server() {
   local folder
@@ -73,8 +73,9 @@ part() {
     # Each has two tests, because a test computes on one core.
     sim1) DSYNC_SIM_SEEDS=480 simulate 'test(/^lock::seeds_of_the_/)' ;;
     sim2) DSYNC_SIM_SEEDS=480 DSYNC_SIM_FROM=960 simulate 'test(/^lock::seeds_of_the_/)' ;;
-    sim3) simulate 'test(/^lock::/) - test(/^lock::seeds_of_the_/)' ;;
-    sim4) simulate 'not test(/^lock::/)' ;;
+    sim3) simulate 'test(/^lock::/) - test(/^lock::seeds_of_the_/) - test(::members_change_)' ;;
+    sim4) simulate 'not test(/^lock::/) - test(::members_change_)' ;;
+    members) DSYNC_SIM_SEEDS=200 simulate 'test(::members_change_)' ;;
     properties | releases | losses | containers | soak) "$1" ;;
   esac
 }

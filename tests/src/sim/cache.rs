@@ -29,6 +29,7 @@ use super::faults::{
 };
 use super::hosts::{CLIENTS, Hosts, NodeSettings, node_name, simulation, together};
 use super::invariants::ask_and_compare;
+use super::members::{CHANGES_UNTIL_MS, Founding, MEMBERS, add_outsiders, members_schedule};
 use crate::cache::journal::{Journal, Summary};
 use crate::cache::load::{Mix, Work, look_on, seen, work};
 use crate::cache::test_client::{CacheTestClient, set, text};
@@ -85,6 +86,8 @@ pub enum Faults {
     Stops,
     /// Links of one node at a time.
     Links,
+    /// Members come and go, among the usual faults.
+    Members(Founding),
 }
 
 impl Faults {
@@ -117,10 +120,17 @@ impl CacheSetup {
             Faults::Moves => moves_schedule(seed, until, lease),
             Faults::Late => late_schedule(seed, until, lease),
             Faults::Stops => stops_schedule(seed, self.nodes, until),
+            Faults::Members(_) => members_schedule(seed),
             Faults::Links => links_schedule(seed, self.nodes, until),
         };
         plan.retain(|(_, fault)| self.faults.have(*fault));
         plan
+    }
+
+    /// A longer run, in which the members change.
+    pub fn with_members(seed: u64, founding: Founding) -> Self {
+        let (nodes, until_ms, faults) = (MEMBERS, CHANGES_UNTIL_MS, Faults::Members(founding));
+        Self { nodes, until_ms, faults, clients: 4, look_ms: 60, ..Self::new(seed) }
     }
 
     /// A run of the usual size.
@@ -255,8 +265,8 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
         cache.memory_bytes = FEW_KEYS;
     }
     let told = NodeSettings { role: Role::Cache, cache };
-    let hosts = Hosts::new(setup.seed, setup.nodes, told);
-    let hosts = hosts.whose_clocks_differ();
+    let founding = if let Faults::Members(founding) = setup.faults { Some(founding) } else { None };
+    let hosts = Hosts::new(setup.seed, setup.nodes, told, founding).whose_clocks_differ();
     let leaders = Leaders::default();
     for at in 0..setup.nodes {
         let leaders = Rc::clone(&leaders);
@@ -271,6 +281,7 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     });
     together(&mut sim, CLIENTS, clients.chain(lookers(&hosts, setup, &shared)).collect());
     let views = watch(&mut sim, &hosts, &shared);
+    let changes = add_outsiders(&mut sim, &hosts, setup.seed);
     let mut figures = CacheRunStats { seeds: 1, ..CacheRunStats::default() };
     let mut plan = setup.plan().into_iter().peekable();
     loop {
@@ -279,7 +290,7 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
         while let Some((_, fault)) = plan.next_if(|(due, _)| *due <= at) {
             for fault in fault.led_by(leader(&leaders, &mut sim), setup.nodes) {
                 hosts.inflict(&mut sim, fault);
-                count(&mut figures, fault);
+                count(&mut figures, fault.name());
             }
         }
         if at >= setup.until_ms + 2 * setup.lease_ms {
@@ -290,6 +301,7 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
             break;
         }
     }
+    count(&mut figures, changes.accepted());
     let end = finish(&mut sim, &hosts, &shared, setup.seed);
     let views = std::mem::take(&mut *views.lock());
     figures.simulated = sim.elapsed();
@@ -319,8 +331,8 @@ fn lookers(
     })
 }
 
-fn count(figures: &mut CacheRunStats, fault: Fault) {
-    if let Some(name) = fault.name() {
+fn count(figures: &mut CacheRunStats, faults: impl IntoIterator<Item = &'static str>) {
+    for name in faults {
         *figures.faults.entry(name.to_owned()).or_insert(0) += 1;
     }
 }
@@ -328,7 +340,7 @@ fn count(figures: &mut CacheRunStats, fault: Fault) {
 /// A hand at each node alone, and one at any.
 fn hands(hosts: &Hosts, name: &str, patience: Duration) -> Vec<CacheTestClient> {
     let each = (0..hosts.nodes()).map(|at| hosts.client_at(name, at));
-    let all = each.chain([hosts.client(name)]);
+    let all = each.chain([hosts.user(name)]);
     all.map(|client| CacheTestClient::new(client).within(patience)).collect()
 }
 

@@ -19,7 +19,7 @@ use super::backups::save_and_restore;
 use super::faults::{Fault, links_schedule, schedule};
 use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation, together};
 use super::invariants::{CheckCounts, Invariants, Watched, ask_and_compare};
-use super::members::{FOUNDERS, Operator, members_schedule};
+use super::members::{CHANGES_UNTIL_MS, Founding, MEMBERS, add_outsiders, members_schedule};
 use crate::history::{History, Recorder, SharedHistory, Us};
 use crate::load::{Mix, left, work};
 
@@ -49,7 +49,7 @@ pub struct Setup {
     /// Nothing goes wrong but links of one node at a time.
     pub links: bool,
     /// Three nodes form the cluster, and an operator adds and removes members.
-    pub members: bool,
+    pub members: Option<Founding>,
 }
 
 impl Setup {
@@ -57,26 +57,26 @@ impl Setup {
     pub fn new(seed: u64) -> Self {
         let mix = Mix { pause_ms: 200, hold_ms: 200, locks: 6, ..Mix::default() };
         let (faults_until_ms, until_ms, links) = (20_000, 32_000, false);
-        Self { seed, nodes: 3, clients: 5, faults_until_ms, until_ms, mix, links, members: false }
+        Self { seed, nodes: 3, clients: 5, faults_until_ms, until_ms, mix, links, members: None }
     }
 
     /// A longer run, in which the members change.
-    pub fn with_members(seed: u64) -> Self {
+    pub fn with_members(seed: u64, founding: Founding) -> Self {
+        let (faults_until_ms, until_ms) = (CHANGES_UNTIL_MS, CHANGES_UNTIL_MS + 15_000);
         Self {
-            nodes: 5,
-            faults_until_ms: 30_000,
-            until_ms: 45_000,
-            members: true,
+            nodes: MEMBERS,
+            faults_until_ms,
+            until_ms,
+            members: Some(founding),
             ..Self::new(seed)
         }
     }
 
     fn plan(&self) -> Vec<(u64, Fault)> {
-        let plan = match (self.links, self.members) {
-            (true, _) => links_schedule,
-            (false, true) => members_schedule,
-            (false, false) => schedule,
-        };
+        if self.members.is_some() {
+            return members_schedule(self.seed);
+        }
+        let plan = if self.links { links_schedule } else { schedule };
         plan(self.seed, self.nodes, self.faults_until_ms)
     }
 }
@@ -122,11 +122,7 @@ pub fn run(setup: Setup) -> Run {
     let told = NodeSettings { role: Role::Lock, cache: CacheConfig::default() };
     let world = World {
         setup,
-        hosts: Hosts::new(setup.seed, setup.nodes, told).founded_by(if setup.members {
-            FOUNDERS
-        } else {
-            setup.nodes
-        }),
+        hosts: Hosts::new(setup.seed, setup.nodes, told, setup.members),
         nodes: Rc::new(RefCell::new((0..setup.nodes).map(|_| None).collect())),
     };
     for at in 0..setup.nodes {
@@ -134,7 +130,9 @@ pub fn run(setup: Setup) -> Run {
     }
     let stop = Arc::new(AtomicBool::new(false));
     let clients = (0..setup.clients).map(|number| {
-        let client = world.hosts.client(&format!("client-{number}"));
+        let host = format!("client-{number}");
+        let client =
+            if number % 2 == 0 { world.hosts.client(&host) } else { world.hosts.user(&host) };
         let (recorder, stop) = (Arc::clone(&recorder), Arc::clone(&stop));
         work(client, recorder, number, setup.seed, setup.mix, stop).boxed_local()
     });
@@ -146,9 +144,7 @@ pub fn run(setup: Setup) -> Run {
         save_and_restore(&operator, seed, &stopped, &count).await;
         Ok(())
     });
-    if setup.members {
-        world.add_operator(&mut sim, &recorder);
-    }
+    let changes = add_outsiders(&mut sim, &world.hosts, seed);
     let mut plan = setup.plan().into_iter().peekable();
     let mut outage = None;
     let mut invariants = Invariants::new(setup.seed, setup.nodes);
@@ -172,6 +168,7 @@ pub fn run(setup: Setup) -> Run {
             break;
         }
     }
+    changes.accepted().into_iter().for_each(|name| recorder.fired(name));
     let nodes = world.ask_all(&mut sim, &recorder);
     let (history, simulated) = (recorder.history(), sim.elapsed());
     let (trace, looks) = (world.hosts.trace().lines(), invariants.looks());
@@ -204,16 +201,6 @@ impl World {
         if let Some(place) = self.nodes.borrow_mut().get_mut(at) {
             *place = None;
         }
-    }
-
-    fn add_operator(&self, sim: &mut turmoil::Sim<'_>, recorder: &SharedHistory) {
-        let Setup { seed, nodes, faults_until_ms, .. } = self.setup;
-        let (client, trace) = (self.hosts.client("changer"), self.hosts.trace().clone());
-        let operator = Operator { client, recorder: Arc::clone(recorder), trace, nodes };
-        sim.client("changer", async move {
-            operator.work(seed, Duration::from_millis(faults_until_ms)).await;
-            Ok(())
-        });
     }
 
     fn inflict(

@@ -35,6 +35,8 @@ pub enum Fault {
     /// While it is down, its disk comes back shorter, older or with other bytes. If it notices, it gets a
     /// new disk.
     Damage(usize, u64),
+    /// The same, and it is the copy.
+    Image(usize),
     /// The process ends, and its disk is empty.
     Wipe(usize),
     /// It has another address from its next start on.
@@ -100,6 +102,7 @@ impl Fault {
             Self::Restart(_) => "restart",
             Self::Full(..) => "full disk",
             Self::Damage(..) => "damaged disk",
+            Self::Image(_) => "old image",
             Self::Wipe(_) => "lost disk",
             Self::Move(_) => "new address",
             Self::Hang(_, 1..) => "hanging disk",

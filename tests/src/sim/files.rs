@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use super::hosts::node_name;
+use super::members::{FOUNDERS, Founding, GATEWAY, STRAY};
 
 const PORT: u16 = 7_000;
 
@@ -40,6 +41,8 @@ impl Machine {
 #[derive(Debug)]
 pub(super) struct Files {
     pub(super) told: NodeSettings,
+    /// `None`: the members never change.
+    pub(super) founding: Option<Founding>,
     /// The first so many nodes form the cluster; the others wait to be added.
     founders: usize,
     machines: Mutex<Vec<Machine>>,
@@ -48,17 +51,23 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub(super) fn new(told: NodeSettings, nodes: usize, founders: usize) -> Self {
+    pub(super) fn new(told: NodeSettings, nodes: usize, founding: Option<Founding>) -> Self {
+        let founders = founding.map_or(nodes, |_| FOUNDERS);
         let machines = (0..nodes).map(|at| Machine { lists_all: at >= founders, has_moved: false });
         let folder = TempDir::with_prefix("dsync-sim-").expect("a temporary folder can be made");
-        Self { told, founders, machines: Mutex::new(machines.collect()), folder }
+        Self { told, founding, founders, machines: Mutex::new(machines.collect()), folder }
     }
 
     /// The addresses at which clients try a node.
     pub(super) fn addresses(&self, at: usize) -> Vec<String> {
-        let may_move = self.founders < self.machines.lock().len();
+        let may_move = self.founding.is_some() && at < GATEWAY;
         let all = [false, true].into_iter().filter(|has_moved| may_move || !has_moved);
         all.map(|has_moved| Machine { has_moved, lists_all: false }.address(at)).collect()
+    }
+
+    /// The address that a node has from its next start on.
+    pub(super) fn address(&self, at: usize) -> String {
+        self.machines.lock().get(at).copied().unwrap_or_default().address(at)
     }
 
     /// From its next start on, a node has its other address.
@@ -68,7 +77,7 @@ impl Files {
         }
     }
 
-    /// A node on a new disk gets a new file: the founders may all have gone.
+    /// With `PEER_ADDRESSES`, a node on a new disk gets a new file: the founders may all have gone.
     pub(super) fn renew(&self, at: usize) {
         if let Some(machine) = self.machines.lock().get_mut(at) {
             machine.lists_all = true;
@@ -76,6 +85,28 @@ impl Files {
     }
 
     pub(super) fn config(&self, at: usize) -> NodeConfig {
+        let usual = self.with_peers(at);
+        let Some(founding) = self.founding else { return usual };
+        let first = |at| Machine::default().address(at);
+        let role = match (at, usual.role) {
+            (GATEWAY, Role::Lock) => Role::Queue,
+            (GATEWAY, _) => Role::Lock,
+            (_, role) => role,
+        };
+        let alone = NodeConfig { role, peers: Vec::new(), ..usual.clone() };
+        match (at, founding) {
+            (STRAY, _) => NodeConfig { cluster: vec![first(GATEWAY)], ..alone },
+            (_, Founding::Join) => {
+                NodeConfig { join: (0..FOUNDERS).chain([GATEWAY]).map(first).collect(), ..alone }
+            }
+            (GATEWAY, Founding::Peers) => {
+                NodeConfig { cluster: (0..FOUNDERS).map(first).collect(), ..alone }
+            }
+            (_, Founding::Peers) => NodeConfig { cluster: vec![first(GATEWAY)], ..usual },
+        }
+    }
+
+    fn with_peers(&self, at: usize) -> NodeConfig {
         let machines = self.machines.lock().clone();
         let machine = machines.get(at).copied().unwrap_or_default();
         let is_listed = |other: usize| other != at && (machine.lists_all || other < self.founders);
@@ -87,6 +118,7 @@ impl Files {
             port: machine.port(),
             advertise: machine.address(at),
             resp_public_address: None,
+            join: Vec::new(),
             peers: peers.map(|(at, other)| other.address(at)).collect(),
             cluster: Vec::new(),
             absolute_names: Vec::new(),

@@ -23,6 +23,7 @@ use super::disks;
 use super::faults::Fault;
 use super::files::Files;
 pub(super) use super::files::NodeSettings;
+use super::members::{Founding, GATEWAY, STRAY};
 use super::net::{Clock, Conditions, SimNetwork};
 use super::trace::Trace;
 
@@ -112,19 +113,21 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
-    pub(super) fn new(seed: u64, nodes: usize, told: NodeSettings) -> Self {
-        let disks = (0..nodes).map(|_| SimFs::new()).collect();
-        let lives = (0..nodes).map(|_| Arc::default()).collect();
+    /// With a `founding`, the members change, and there are a [`GATEWAY`] and a [`STRAY`] beside the `nodes`.
+    pub(super) fn new(
+        seed: u64,
+        nodes: usize,
+        told: NodeSettings,
+        founding: Option<Founding>,
+    ) -> Self {
+        let machines = founding.map_or(nodes, |_| STRAY + 1);
+        let disks = (0..machines).map(|_| SimFs::new()).collect();
+        let lives = (0..machines).map(|_| Arc::default()).collect();
         let trace = Trace::default();
-        let files = Arc::new(Files::new(told, nodes, nodes));
+        let files = Arc::new(Files::new(told, nodes, founding));
         let copies = Mutex::default();
         let (clocks_differ, conditions) = (false, Conditions::default());
         Self { seed, nodes, files, clocks_differ, trace, conditions, disks, lives, copies }
-    }
-
-    /// The same, but only the first so many nodes form the cluster.
-    pub(super) fn founded_by(self, founders: usize) -> Self {
-        Self { files: Arc::new(Files::new(self.files.told, self.nodes, founders)), ..self }
     }
 
     /// The same, with clocks that show other times and go at rates that differ by up to 4 %.
@@ -134,6 +137,10 @@ impl Hosts {
 
     pub(super) fn trace(&self) -> &Trace {
         &self.trace
+    }
+
+    pub(super) fn files(&self) -> &Arc<Files> {
+        &self.files
     }
 
     pub(super) fn write_back(&self) -> bool {
@@ -167,7 +174,8 @@ impl Hosts {
             },
             limits: Limits::default(),
             engine: EngineOptions::default(),
-            seed: self.seed.wrapping_mul(31).wrapping_add(number),
+            // The id of a cluster has its format in place of the lowest byte.
+            seed: self.seed.wrapping_mul(31).wrapping_add(number + (u64::from(at == STRAY) << 32)),
             started_ms: 0,
         };
         let life = self.lives.get(at).cloned().unwrap_or_default();
@@ -224,6 +232,14 @@ impl Hosts {
         self.client_of(host, (0..self.nodes).flat_map(|at| self.files.addresses(at)).collect())
     }
 
+    /// The same, but where members change, its requests enter at a node of another role.
+    pub(super) fn user(&self, host: &str) -> Client {
+        self.files.founding.map_or_else(
+            || self.client(host),
+            |_| self.client_of(host, self.files.addresses(GATEWAY)),
+        )
+    }
+
     /// A client on that host, of one node.
     pub(super) fn client_at(&self, host: &str, at: usize) -> Client {
         self.client_of(host, self.files.addresses(at)).fail_fast()
@@ -253,7 +269,8 @@ impl Hosts {
                     self.copies.lock().insert(at, disk.image());
                 }
             }
-            Fault::Damage(at, seed) => self.damage(sim, at, seed),
+            Fault::Damage(at, seed) => self.damage(sim, at, Some(seed)),
+            Fault::Image(at) => self.damage(sim, at, None),
             Fault::Hang(at, by) => {
                 if let Some(disk) = self.disks.get(at) {
                     disk.hang(Duration::from_millis(by));
@@ -361,14 +378,17 @@ impl Hosts {
         renewed
     }
 
-    /// Something befalls the disk of a node that is down.
-    fn damage(&self, sim: &mut turmoil::Sim<'_>, at: usize, seed: u64) {
+    /// Something befalls the disk of a node that is down; without a seed, its copy is put back.
+    fn damage(&self, sim: &mut turmoil::Sim<'_>, at: usize, seed: Option<u64>) {
         let (Some(life), Some(disk)) = (self.lives.get(at), self.disks.get(at)) else { return };
         // A process that was told to stop may not have ended yet.
         self.crash(sim, at, Crash::Process);
         life.lock().damaged = true;
         let copy = self.copies.lock().remove(&at);
-        disks::damage(disk, copy.as_ref(), seed);
+        match seed {
+            Some(seed) => disks::damage(disk, copy.as_ref(), seed),
+            None => copy.iter().for_each(|copy| disk.put_back(copy)),
+        }
     }
 
     fn may_end(&self, sim: &mut turmoil::Sim<'_>, at: usize, fault: Fault) {

@@ -1,50 +1,132 @@
 //! Members that come, go, move and lose their disks, among the usual faults.
 
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest};
 use dsync::{CallOptions, Client};
 use dsync_core::raft::change::{MemberList, MemberRequest, MemberState};
-use dsync_core::{Effect, Fault as Refusal};
+use dsync_core::{Code, Effect, Fault as Refusal};
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::faults::{Fault, schedule};
-use super::hosts::node_name;
+use super::files::Files;
+use super::hosts::{Hosts, node_name};
 use super::trace::Trace;
-use crate::history::SharedHistory;
 
 /// With fewer voters, a lost disk would be the loss of the majority.
 pub(super) const FOUNDERS: usize = 3;
+/// The nodes that can be members.
+pub(super) const MEMBERS: usize = 5;
+/// The place of a node of another role, at which requests enter.
+pub(super) const GATEWAY: usize = MEMBERS;
+/// That of a retired machine. It starts empty, founds a cluster of its own, and greets the gateway.
+pub(super) const STRAY: usize = GATEWAY + 1;
+/// Faults happen, and members change, up to this time.
+pub(super) const CHANGES_UNTIL_MS: u64 = 30_000;
 /// After the last fault, all nodes are voters within this time.
 const SETTLED: Duration = Duration::from_secs(60);
 
-/// The usual plan, in which nodes that stop start at another address, and one that is killed loses its disk.
-pub(super) fn members_schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
-    let usual = schedule(seed, nodes, until_ms);
+/// How a cluster whose members change is founded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Founding {
+    /// By itself, from `PEER_ADDRESSES`.
+    Peers,
+    /// On request, from a `JOIN` that no machine ever changes.
+    Join,
+}
+
+/// The usual plan, in which nodes that stop start at another address, one that is killed loses its disk or comes
+/// back as its image, and the gateway shares the fate of every second node.
+pub(super) fn members_schedule(seed: u64) -> Vec<(u64, Fault)> {
+    let usual = schedule(seed, MEMBERS, CHANGES_UNTIL_MS);
     // Two disks at a time may be a majority.
     let mut is_lost = usual.iter().any(|(_, fault)| matches!(fault, Fault::Damage(..)));
-    let changed = |(at, fault)| match fault {
-        Fault::Stop(node) => vec![(at, fault), (at, Fault::Move(node))],
-        Fault::Kill(node) if !std::mem::replace(&mut is_lost, true) => {
-            vec![(at, Fault::Wipe(node))]
-        }
-        _ => vec![(at, fault)],
+    let mut stray = Some(Fault::Start(STRAY));
+    let changed = |(at, fault): (u64, Fault)| {
+        let faults = match fault {
+            Fault::Stop(node) => vec![fault, Fault::Move(node)],
+            Fault::Kill(node) if !std::mem::replace(&mut is_lost, true) => vec![Fault::Wipe(node)],
+            Fault::Damage(node, drawn) if drawn % 3 > 0 => vec![Fault::Image(node)],
+            Fault::PowerCut(node, drawn) if node % 2 == 0 => {
+                vec![fault, Fault::PowerCut(GATEWAY, drawn)]
+            }
+            Fault::Start(_) => vec![fault, Fault::Start(GATEWAY)],
+            _ => vec![fault],
+        };
+        let with_the_first = stray.take_if(|_| fault.name().is_some());
+        with_the_first.into_iter().chain(faults).map(move |fault| (at, fault))
     };
     usual.into_iter().flat_map(changed).collect()
 }
 
+/// What the operator has done.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Changes {
+    /// The names of the changes that were accepted.
+    accepted: Rc<RefCell<Vec<&'static str>>>,
+    /// All nodes are voters, and stay that.
+    settled: CancellationToken,
+}
+
+impl Changes {
+    pub(super) fn accepted(&self) -> Vec<&'static str> {
+        self.accepted.borrow().clone()
+    }
+
+    pub(super) async fn until_settled(&self) {
+        self.settled.cancelled().await;
+    }
+}
+
+/// If members change: adds the nodes outside of the group, and the operator.
+pub(super) fn add_outsiders(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, seed: u64) -> Changes {
+    let (files, changes) = (Arc::clone(hosts.files()), Changes::default());
+    if files.founding.is_some() {
+        hosts.add_node(sim, GATEWAY, |_| {});
+        hosts.add_node(sim, STRAY, |_| {});
+        sim.crash(node_name(STRAY));
+        let (client, trace) = (hosts.client("changer"), hosts.trace().clone());
+        let operator = Operator { client, files, trace, changes: changes.clone() };
+        sim.client("changer", async move {
+            operator.found().await;
+            operator.work(seed).await;
+            operator.changes.settled.cancel();
+            Ok(())
+        });
+    } else {
+        changes.settled.cancel();
+    }
+    changes
+}
+
 /// Somebody who adds and removes members at random, whatever else happens.
-pub(super) struct Operator {
-    pub(super) client: Client,
-    pub(super) recorder: SharedHistory,
-    pub(super) trace: Trace,
-    pub(super) nodes: usize,
+struct Operator {
+    client: Client,
+    files: Arc<Files>,
+    trace: Trace,
+    changes: Changes,
 }
 
 impl Operator {
+    async fn found(&self) {
+        while self.files.founding == Some(Founding::Join) {
+            sleep(Duration::from_millis(100)).await;
+            let answer = self.client.admin(AdminRequest::Init, CallOptions::default()).await;
+            let result = answer.and_then(|answer| answer.result);
+            self.trace.add(&format!("operator: init: {result:?}"));
+            if result.err().is_none_or(|refusal| refusal.code == Code::Conflict) {
+                return;
+            }
+        }
+    }
+
     async fn ask(&self, request: MemberRequest) -> Result<MemberList, Refusal> {
         let options = CallOptions { timeout: Duration::from_secs(3), ..CallOptions::default() };
         let said = format!("{request:?}");
@@ -58,15 +140,21 @@ impl Operator {
     }
 
     fn outsiders(&self, list: &MemberList) -> Vec<String> {
-        let all = (0..self.nodes).map(node_name);
-        all.filter(|node| list.members.iter().all(|one| one.node != *node)).collect()
+        let is_outside = |at: &usize| list.members.iter().all(|one| one.node != node_name(*at));
+        // All nodes of its JOIN may have gone: then a node has greeted nobody.
+        let joins = self.files.founding == Some(Founding::Join);
+        (0..MEMBERS)
+            .filter(is_outside)
+            .map(|at| if joins { self.files.address(at) } else { node_name(at) })
+            .collect()
     }
 
-    /// Changes members up to that time, and then makes all nodes voters.
+    /// Changes members, and then makes all nodes voters.
     ///
     /// # Panics
     /// If they do not become that.
-    pub(super) async fn work(&self, seed: u64, until: Duration) {
+    async fn work(&self, seed: u64) {
+        let until = Duration::from_millis(CHANGES_UNTIL_MS);
         let (mut random, until) = (SmallRng::seed_from_u64(seed ^ 0x3e3b), Instant::now() + until);
         while Instant::now() < until {
             sleep(Duration::from_millis(random.random_range(50..2_000))).await;
@@ -114,7 +202,7 @@ impl Operator {
             ("members removed", MemberRequest::Remove(spare))
         };
         match self.ask(request).await {
-            Ok(_) => self.recorder.fired(name),
+            Ok(_) => self.changes.accepted.borrow_mut().push(name),
             // It may still arrive, and with the next one leave too few voters.
             Err(refusal) if refusal.effect == Effect::Unknown => {
                 sleep(Duration::from_secs(5)).await;

@@ -26,6 +26,7 @@ pub use faults::{
     stops_schedule,
 };
 pub use invariants::{CheckCounts, Invariants, NodeObservation};
+pub use members::Founding;
 pub use net::SimNetwork;
 pub use queue::{QueueRun, run_queue};
 pub use recovery_time::{WAY_BACK_KINDS, run_way_back};

@@ -21,8 +21,8 @@ use super::backups::{restore, save_in_peace};
 use super::faults::{links_schedule, schedule};
 use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation};
 use super::invariants::ask_and_compare;
+use super::members::{Changes, Founding, MEMBERS, add_outsiders, members_schedule};
 use super::queue_groups::hold_groups;
-use super::trace::Trace;
 use crate::jobs::test_client::job;
 use crate::jobs::{Findings, Load, Mix, QueueTestClient};
 
@@ -51,26 +51,34 @@ pub struct QueueRun {
 ///
 /// # Panics
 /// When a promise is broken.
-pub fn run_queue(seed: u64, links: bool) -> QueueRun {
+pub fn run_queue(seed: u64, links: bool, members: Option<Founding>) -> QueueRun {
     seed_this_thread(seed);
     let _drawn = draw(seed);
     let mut sim = simulation(seed, LONGEST_MS);
     let told = NodeSettings { role: Role::Queue, cache: CacheConfig::default() };
-    let hosts = Hosts::new(seed, NODES, told);
-    for at in 0..NODES {
+    let nodes = members.map_or(NODES, |_| MEMBERS);
+    let hosts = Hosts::new(seed, nodes, told, members);
+    for at in 0..nodes {
         hosts.add_node(&mut sim, at, |_| {});
     }
     let found = Arc::new(Mutex::new(Findings::default()));
-    let (client, trace) = (hosts.client(CLIENTS), hosts.trace().clone());
-    let into = Arc::clone(&found);
+    let changes = add_outsiders(&mut sim, &hosts, seed);
+    let (client, user, trace) = (hosts.client(CLIENTS), hosts.user(CLIENTS), hosts.trace().clone());
+    let (into, members_change) = (Arc::clone(&found), changes.clone());
     // All of them on one host: they share a clock, by which leases are judged.
     sim.client(CLIENTS, async move {
-        *into.lock() = work(client, seed, &trace).await;
+        *into.lock() = work(&client, &user, seed, &members_change).await;
+        assert_eq!(
+            ask_and_compare(&client, nodes, &trace, seed).await.len(),
+            nodes,
+            "seed {seed}: a node did not answer"
+        );
         Ok(())
     });
     let until = u64::try_from(FAULTS_UNTIL.as_millis()).unwrap_or(u64::MAX);
     let plan = if links { links_schedule } else { schedule };
-    let mut plan = plan(seed, NODES, until).into_iter().peekable();
+    let plan = members.map_or_else(|| plan(seed, NODES, until), |_| members_schedule(seed));
+    let mut plan = plan.into_iter().peekable();
     let mut faults = BTreeMap::new();
     loop {
         let at = u64::try_from(sim.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -85,31 +93,37 @@ pub fn run_queue(seed: u64, links: bool) -> QueueRun {
             break;
         }
     }
+    for name in changes.accepted() {
+        *faults.entry(name.to_owned()).or_insert(0) += 1;
+    }
     let found = std::mem::take(&mut *found.lock());
     QueueRun { found, faults, simulated: sim.elapsed() }
 }
 
-/// All the work of a run, and a look at the nodes when it is done.
-async fn work(client: Client, seed: u64, trace: &Trace) -> Findings {
+/// All the work of a run. Half of the producers and consumers are `user`s.
+async fn work(client: &Client, user: &Client, seed: u64, changes: &Changes) -> Findings {
     let peace = Instant::now() + FAULTS_UNTIL;
     let queue = Name::parse("queue", "work").expect("a queue's name");
-    let load = Load::start(|_| client.clone(), &queue, seed, MIX);
+    let load = Load::start(
+        |name| if name.ends_with(['0', '2']) { client } else { user }.clone(),
+        &queue,
+        seed,
+        MIX,
+    );
     let (found, (), ()) = tokio::join!(
         biased;
-        load.judge(&client, &queue, true),
-        tick(&client, peace, seed),
-        Box::pin(hold_groups(&client, peace, seed)),
+        load.judge(client, &queue, true),
+        tick(client, peace, seed, changes),
+        Box::pin(hold_groups(client, peace, seed)),
     );
     let user = QueueTestClient::new(client.clone(), "work");
     user.audit().await;
     come_back(&user.at("saved")).await;
-    let nodes = ask_and_compare(&client, NODES, trace, seed).await;
-    assert_eq!(nodes.len(), NODES, "seed {seed}: a node did not answer");
     found
 }
 
 /// A schedule runs through the faults, and has pushed one job for each second in the end.
-async fn tick(client: &Client, peace: Instant, seed: u64) {
+async fn tick(client: &Client, peace: Instant, seed: u64, changes: &Changes) {
     const SECOND: Duration = Duration::from_secs(1);
     let schedules = Schedules::new(client, "ticks").expect("a queue's name");
     let each_second = || Recurring::every(SECOND, Job::new("")).missed(Missed::All);
@@ -122,6 +136,7 @@ async fn tick(client: &Client, peace: Instant, seed: u64) {
         }
     };
     sleep_until(peace).await;
+    changes.until_settled().await;
     let last_ms = async || schedules.list().await.ok()?.pop()?.last_ms;
     while last_ms().await < Some(first_ms + 10_000) {
         sleep_until(Instant::now() + SECOND).await;

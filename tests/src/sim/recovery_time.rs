@@ -44,8 +44,12 @@ pub fn run_way_back(seed: u64) -> (Vec<Fault>, Duration) {
     let _drawn = draw(seed);
     let nodes = if (seed / WAY_BACK_KINDS).is_multiple_of(2) { 3 } else { 5 };
     let mut sim = simulation(seed, LONGEST_MS);
-    let hosts =
-        Hosts::new(seed, nodes, NodeSettings { role: Role::Lock, cache: CacheConfig::default() });
+    let hosts = Hosts::new(
+        seed,
+        nodes,
+        NodeSettings { role: Role::Lock, cache: CacheConfig::default() },
+        None,
+    );
     for at in 0..nodes {
         hosts.add_node(&mut sim, at, |_| {});
     }

@@ -7,7 +7,7 @@ use dsync_core::cache::line_events::WritePolicy;
 use dsync_tests::cache::load::Mix;
 use dsync_tests::sim::{CacheRunStats, CacheSetup, Faults, run_cache};
 
-use super::{check_apart, logs, report, seeds};
+use super::{WITH_MEMBERS, assert_members_changed, check_apart, founding, logs, report, seeds};
 
 /// Kinds of faults that some seeds have together at least. There are two more: that of two nodes at once, for
 /// which three are too few, and one that may be missing in so few seeds.
@@ -60,7 +60,10 @@ fn setup(kind: &str, seed: u64) -> CacheSetup {
             let faults = Faults::Cuts;
             CacheSetup { write: WritePolicy::Back, faults, until_ms: 12_000, mix, ..usual }
         }
-        other => panic!("there is no setup {other}"),
+        other => CacheSetup::with_members(
+            seed,
+            founding(other).unwrap_or_else(|| panic!("there is no setup {other}")),
+        ),
     }
 }
 
@@ -82,7 +85,9 @@ fn check(kind: &str, seed: u64) -> CacheRunStats {
     let by_nodes =
         |line: &&String| line.split(' ').nth(1).is_some_and(|who| who.starts_with("node-"));
     let connects = run.trace.iter().filter(is_connect).filter(by_nodes).count();
-    assert!(connects < CONNECTS, "{kind}, seed {seed}: nodes connected {connects} times");
+    // There are seven nodes, and each that is removed starts again.
+    let most = if founding(kind).is_some() { 3 * CONNECTS } else { CONNECTS };
+    assert!(connects < most, "{kind}, seed {seed}: nodes connected {connects} times");
     let seen = run.figures.seen;
     assert!(
         seen.reads > 300 && seen.writes > 100,
@@ -122,6 +127,16 @@ fn three_nodes_are_linearizable() {
 #[test]
 fn five_nodes_are_linearizable() {
     check_through("five", 8);
+}
+
+#[test]
+fn members_change_with_peer_addresses() {
+    assert_members_changed(&check_many("members", WITH_MEMBERS, |total| total.lost == 0).faults);
+}
+
+#[test]
+fn members_change_with_join() {
+    assert_members_changed(&check_many("join", WITH_MEMBERS, |total| total.lost == 0).faults);
 }
 
 #[test]

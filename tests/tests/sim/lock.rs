@@ -13,7 +13,9 @@ use dsync_tests::process::clock;
 use dsync_tests::sim::{CheckCounts, Run, Setup, run};
 use serde::{Deserialize, Serialize};
 
-use super::{apart, asked, check_apart, logs, report, seeds};
+use super::{
+    WITH_MEMBERS, apart, asked, assert_members_changed, check_apart, founding, logs, report, seeds,
+};
 
 /// Seeds per test.
 const SEEDS: u64 = 96;
@@ -36,9 +38,9 @@ const KINDS: [&str; 11] = [
 
 /// Runs a seed and holds everything against it. To repeat one: `DSYNC_SIM_SEED=<seed>`.
 fn check(kind: &str, seed: u64) -> (Run, Report) {
-    let setup = match kind {
-        "members" => Setup::with_members(seed),
-        _ => Setup { links: kind == "links", ..Setup::new(seed) },
+    let setup = match founding(kind) {
+        Some(founding) => Setup::with_members(seed, founding),
+        None => Setup { links: kind == "links", ..Setup::new(seed) },
     };
     let run = run(setup);
     if let Ok(file) = std::env::var("DSYNC_SIM_TRACE_TO") {
@@ -166,11 +168,13 @@ fn with_bad_links_of_one_node_the_others_serve() {
 }
 
 #[test]
-fn members_come_go_move_and_lose_their_disks() {
-    let total = check_all("members", 0..seeds(20));
-    for fault in ["members added", "members removed", "new address", "lost disk"] {
-        assert!(total.faults.contains_key(fault), "never seen: {fault}");
-    }
+fn members_change_with_peer_addresses() {
+    assert_members_changed(&check_all("members", 0..seeds(WITH_MEMBERS)).faults);
+}
+
+#[test]
+fn members_change_with_join() {
+    assert_members_changed(&check_all("join", 0..seeds(WITH_MEMBERS)).faults);
 }
 
 /// Where a run writes its trace, as (file, seed), when this very test runs itself.

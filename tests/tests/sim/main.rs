@@ -5,9 +5,11 @@ mod lock;
 mod queue;
 mod recovery_time;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
+use dsync_tests::sim::Founding;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -18,6 +20,23 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// How many seeds a test checks: as many as it wants, `DSYNC_SIM_TIMES` times over; or as `DSYNC_SIM_SEEDS` asks for.
 fn seeds(wanted: u64) -> u64 {
     asked("DSYNC_SIM_SEEDS").unwrap_or(wanted * asked("DSYNC_SIM_TIMES").unwrap_or(1))
+}
+
+/// Seeds of a simulation of members, unless more are asked for.
+const WITH_MEMBERS: u64 = 3;
+
+/// How the cluster is founded, if that is a kind of run in which the members change.
+fn founding(kind: &str) -> Option<Founding> {
+    [("members", Founding::Peers), ("join", Founding::Join)]
+        .into_iter()
+        .find(|(name, _)| *name == kind)
+        .map(|(_, it)| it)
+}
+
+fn assert_members_changed(faults: &BTreeMap<String, u64>) {
+    for fault in ["members added", "members removed", "new address", "lost disk", "old image"] {
+        assert!(faults.contains_key(fault), "never seen: {fault}");
+    }
 }
 
 /// The number in that variable.

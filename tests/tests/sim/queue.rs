@@ -5,7 +5,7 @@
 
 use dsync_tests::sim::{QueueRun, run_queue};
 
-use super::{check_apart, report, seeds};
+use super::{WITH_MEMBERS, assert_members_changed, check_apart, founding, logs, report, seeds};
 
 /// Kinds of faults.
 const FAULTS: usize = 12;
@@ -41,11 +41,22 @@ fn with_bad_links_no_job_is_lost_or_leased_twice() {
 }
 
 #[test]
+fn members_change_with_peer_addresses() {
+    assert_members_changed(&check_many("members", WITH_MEMBERS).faults);
+}
+
+#[test]
+fn members_change_with_join() {
+    assert_members_changed(&check_many("join", WITH_MEMBERS).faults);
+}
+
+#[test]
 fn one_seed_that_is_asked_for() {
     // A seed that failed elsewhere is repeated by naming it; else any one will do.
     let seed = std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
-    let links = std::env::var("DSYNC_SIM_KIND").is_ok_and(|kind| kind == "links");
-    let run = run_queue(seed, links);
+    let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_default();
+    logs();
+    let run = run_queue(seed, kind == "links", founding(&kind));
     println!("seed {seed}: {run:?}");
     report(&run);
 }
