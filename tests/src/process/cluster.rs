@@ -123,13 +123,13 @@ impl Cluster {
         let first = cluster.node(0).advertise.clone();
         cluster.nodes.iter().for_each(|node| node.list_peers(&[&first]));
         cluster.node(0).list_peers(&[]);
+        cluster.start_proxies().await;
         cluster.node(0).spawn();
         cluster.wait_for_leader().await;
         cluster
     }
 
-    /// Starts every node that does not run, behind its proxy if there shall be one.
-    pub async fn spawn_all(&mut self) {
+    async fn start_proxies(&mut self) {
         if self.plan.proxied && self.proxies.is_empty() {
             for node in &self.nodes {
                 let proxy =
@@ -137,6 +137,11 @@ impl Cluster {
                 self.proxies.push(proxy.await.expect("a claimed port can be listened on"));
             }
         }
+    }
+
+    /// Starts every node that does not run, behind its proxy if there shall be one.
+    pub async fn spawn_all(&mut self) {
+        self.start_proxies().await;
         for node in self.nodes.iter_mut().filter_map(|n| (!n.is_running()).then_some(n)) {
             node.spawn();
         }

@@ -205,6 +205,12 @@ impl Node {
         all.lines().skip(skip).collect::<Vec<_>>().join("\n")
     }
 
+    /// Waits until it has logged that text.
+    pub async fn until_logged(&self, text: &str) {
+        let what = format!("{} to log {text:?}", self.name);
+        super::local::wait_until(&what, async || self.logged().contains(text).then_some(())).await;
+    }
+
     /// Changes its `.env` file, which it reads at its next start.
     pub fn edit(&self, from: &str, to: &str) {
         let lines = fs::read_to_string(&self.env_file).expect("the test's folder is readable");
@@ -214,12 +220,17 @@ impl Node {
 
     /// Changes its PEER_ADDRESSES.
     pub fn list_peers(&self, peers: &[&str]) {
+        self.replace_peers(&format!("PEER_ADDRESSES={}", peers.join(",")));
+    }
+
+    /// Puts that line in the place of its PEER_ADDRESSES.
+    pub fn replace_peers(&self, line: &str) {
         let lines = fs::read_to_string(&self.env_file).expect("the test's folder is readable");
         let old = lines
             .lines()
             .find(|line| line.starts_with("PEER_ADDRESSES="))
             .expect("a line for them");
-        self.edit(&format!("{old}\n"), &format!("PEER_ADDRESSES={}\n", peers.join(",")));
+        self.edit(&format!("{old}\n"), &format!("{line}\n"));
     }
 
     /// Moves a node that does not run and is not proxied to another port.

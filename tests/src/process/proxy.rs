@@ -26,6 +26,8 @@ pub struct Rule {
     pub hold: bool,
     /// As `hold`, but a node's greeting passes: requests have their effect, and no answer.
     pub mute: bool,
+    /// A connection carries nothing more after a larger piece, as on a path that drops large packets.
+    pub mtu: Option<usize>,
     /// Added latency.
     pub delay: Duration,
     /// Chance per piece that the connection is reset instead.
@@ -253,7 +255,10 @@ async fn wait_for_passage(faults: &Faults, from: &str, to: &str, piece: &[u8]) -
     let mut counted = false;
     loop {
         let rule = faults.rule(from, to);
-        if !rule.hold && (is_greeting || !rule.mute) {
+        if !rule.hold
+            && (is_greeting || !rule.mute)
+            && rule.mtu.is_none_or(|mtu| piece.len() <= mtu)
+        {
             return rule;
         }
         if !counted {

@@ -6,28 +6,34 @@ use std::time::Duration;
 
 use dsync::Client;
 use dsync::lock::{Acquire, Session, SessionOptions};
-use dsync_tests::load::{Load, Mix};
+use dsync_tests::load::{Load, Mix, holdings};
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::node::http_get;
+use dsync_tests::process::proxy::Rule;
 use dsync_tests::process::{Cluster, Plan, dsctl};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-const EXIT_REMOVED: i32 = 77;
-const LONG: Duration = Duration::from_secs(40);
+pub(super) const EXIT_REMOVED: i32 = 77;
+pub(super) const LONG: Duration = Duration::from_secs(40);
 
 fn names(cluster: &Cluster, places: &[usize]) -> Vec<String> {
     places.iter().map(|at| cluster.nodes[*at].name.clone()).collect()
 }
 
-async fn change(cluster: &Cluster, verb: &str, places: &[usize], timeout: &str) -> dsctl::Run {
+pub(super) async fn change(
+    cluster: &Cluster,
+    verb: &str,
+    places: &[usize],
+    timeout: &str,
+) -> dsctl::Run {
     let names = names(cluster, places);
     let words = ["cluster", verb, "--timeout", timeout, "-o", "json"].into_iter();
     cluster.dsctl(&words.chain(names.iter().map(String::as_str)).collect::<Vec<_>>()).await
 }
 
-async fn add(cluster: &mut Cluster, places: &[usize]) -> Value {
+pub(super) async fn add(cluster: &mut Cluster, places: &[usize]) -> Value {
     for at in places {
         cluster.node(*at).spawn();
     }
@@ -42,14 +48,14 @@ async fn grown(size: usize) -> Cluster {
     cluster
 }
 
-async fn keeps_its_lock(endpoints: &str) {
+pub(super) async fn keeps_its_lock(endpoints: &str) {
     let refused = ["lock", "acquire", "kept", "--owner", "other", "--timeout", "30s", "-o", "json"];
     let run = dsctl::run(endpoints, &refused).await;
     assert!(run.stdout.contains("would_block"), "{run}");
 }
 
 /// Waits until these are the voters, and nothing is under way.
-async fn settled(cluster: &Cluster, places: &[usize]) {
+pub(super) async fn settled(cluster: &Cluster, places: &[usize]) {
     let wanted = names(cluster, places);
     let listed = async || {
         let run = cluster.dsctl(&["cluster", "members", "-o", "json"]).await;
@@ -227,9 +233,7 @@ async fn what_would_lose_the_majority_is_refused_and_what_is_stuck_is_told() {
 
     // A newcomer that dies before it has caught up, which takes two steps of the leader.
     cluster.node(3).spawn();
-    let waits =
-        async || cluster.nodes[3].logged().contains("waits for `dsctl cluster add").then_some(());
-    cluster.wait_until("it to say how it is added", waits).await;
+    cluster.nodes[3].until_logged("waits for `dsctl cluster add").await;
     ask_only(&cluster, "add", &[3]).await;
     cluster.node(3).kill();
     let told = async || {
@@ -269,4 +273,51 @@ async fn members_that_have_moved_find_each_other_by_the_log() {
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
     keeps_its_lock(&cluster.endpoints()).await;
+}
+
+/// From now on, greetings and heartbeats reach that node, and the log does not.
+async fn starve(cluster: &Cluster, at: usize) {
+    for other in &cluster.nodes {
+        cluster.faults.set(
+            &other.name,
+            &cluster.nodes[at].name,
+            Rule { mtu: Some(1_500), ..Rule::default() },
+        );
+    }
+    let client = cluster.client("filler");
+    holdings::hold(
+        &client,
+        holdings::open(&client, "filler", 3_600_000).await,
+        &"x".repeat(200),
+        100,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_voter_stays_while_the_majority_without_it_has_not_caught_up() {
+    let cluster = Cluster::start_plan(Plan { proxied: true, ..Plan::default() }).await;
+    let leader = cluster.wait_for_leader().await.at;
+    let [behind, healthy] = [1, 2].map(|step| (leader + step) % 3);
+    starve(&cluster, behind).await;
+    let refused = change(&cluster, "remove", &[healthy], "10s").await;
+    assert!(refused.expect(73).stdout.contains(&cluster.nodes[behind].name), "{refused}");
+    cluster.dsctl(&["lock", "acquire", "goes-on"]).await.expect(0);
+    cluster.faults.heal();
+    cluster.wait_for_convergence().await;
+    change(&cluster, "remove", &[healthy], "40s").await.ok();
+}
+
+#[tokio::test]
+async fn adding_ends_if_the_log_does_not_reach_a_newcomer_and_names_the_link() {
+    let mut cluster = Cluster::start_alone(Plan { proxied: true, ..Plan::default() }).await;
+    starve(&cluster, 2).await;
+    cluster.spawn_all().await;
+    let link = format!("link from node-lock-1 to {}", cluster.nodes[2].advertise);
+    let stuck = change(&cluster, "add", &[1, 2], "5s").await;
+    assert!(stuck.expect(75).to_string().contains(&link), "{stuck}");
+    let found = Diagnosis::of(&cluster.endpoints()).await;
+    assert!(found.run.expect(1).stdout.contains(&link), "{}", found.run);
+    cluster.faults.heal();
+    settled(&cluster, &[0, 1, 2]).await;
 }

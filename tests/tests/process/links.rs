@@ -12,6 +12,7 @@ const CLOSED: Rule = Rule {
     closed: true,
     hold: false,
     mute: false,
+    mtu: None,
     delay: Duration::ZERO,
     reset: 0.0,
     corrupt: 0.0,

@@ -229,7 +229,8 @@ async fn a_majority_is_gone(role: Role) {
     }
     follow(&mut cluster, 0, MAJORITY, &[]).await;
     let line = "dsctl lock raise-token ";
-    let skip: &[(&str, &str)] = if role == Role::Lock { &[] } else { &[(line, "true ")] };
+    let others = [(line, "true "), ("--role lock", "--role queue")];
+    let skip: &[(&str, &str)] = if role == Role::Lock { &[] } else { &others };
     follow(&mut cluster, 0, FORMED, skip).await;
     assert!(is_there(&cluster, role).await.is_some(), "it is back");
     if role == Role::Lock {
@@ -261,7 +262,11 @@ async fn all_disks_of_the_cache_nodes_are_gone() {
     cluster.kill_all();
     cluster.nodes.iter_mut().for_each(Node::wipe);
     cluster.spawn_all().await;
-    let changed = [("dsctl lock raise-token ", "true "), ("locks.snap", "values.snap")];
+    let changed = [
+        ("dsctl lock raise-token ", "true "),
+        ("locks.snap", "values.snap"),
+        ("--role lock", "--role cache"),
+    ];
     follow(&mut cluster, 0, FORMED, &changed).await;
     assert!(is_there(&cluster, Role::Cache).await.is_some(), "it is back");
 

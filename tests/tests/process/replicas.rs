@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use dsd::raft::EngineOptions;
 use dsd::raft::fs::RealFs;
@@ -22,6 +23,7 @@ use serde_json::Value;
 /// What is written to a state, and what it turns into on one node.
 const WRITTEN: &str = "as-it-was-written";
 const CHANGED: &str = "as-it-was-changed";
+const OUTVOTED: &str = "another state than the majority";
 const DIFFERING: &str = "dsync_raft_differing_members";
 const COMPARED: &str = "dsync_raft_compared_index";
 
@@ -64,13 +66,24 @@ async fn root_cause(endpoints: &str) -> Value {
 
 /// The leader and one follower grant locks. That follower is put back to an image from before, and grants
 /// them again with the third node, which was down. Returns the place of the former leader, which is down.
-async fn two_histories(cluster: &mut Cluster, locks: usize, crash: bool) -> usize {
+async fn two_histories(
+    cluster: &mut Cluster,
+    locks: usize,
+    crash: bool,
+    elections: usize,
+) -> usize {
     cluster.wait_for_convergence().await;
     let knows = cluster.wait_for_leader().await.at;
     let (restored, absent) = ((knows + 1) % 3, (knows + 2) % 3);
     cluster.node(absent).kill();
     let image = image(&cluster.nodes[restored]);
     take(cluster, "alice", locks).await;
+    for at in [restored, knows].into_iter().cycle().take(elections) {
+        cluster
+            .dsctl(&["raft", "transfer", &cluster.nodes[at].name, "--timeout", "30s"])
+            .await
+            .expect(0);
+    }
     cluster.node(restored).kill();
     if crash {
         end_is_stored(&cluster.nodes[knows]).await;
@@ -101,7 +114,7 @@ async fn stops_as_contradicted(node: &mut Node) {
 #[tokio::test]
 async fn a_node_whose_committed_entries_the_leader_contradicts_stops_and_says_why() {
     let mut cluster = Cluster::start(3).await;
-    let knows = two_histories(&mut cluster, 5, false).await;
+    let knows = two_histories(&mut cluster, 5, false, 0).await;
     // A supervisor starts it again.
     for _ in 0..2 {
         stops_as_contradicted(cluster.node(knows)).await;
@@ -125,11 +138,54 @@ async fn a_node_whose_committed_entries_the_leader_contradicts_stops_and_says_wh
     cluster.wait_for_convergence().await;
 }
 
+#[tokio::test]
+async fn a_node_that_differs_and_has_the_higher_term_stops_itself_and_not_the_majority() {
+    let mut cluster = Cluster::start(3).await;
+    let knows = two_histories(&mut cluster, 5, true, 6).await;
+    stops_as_contradicted(cluster.node(knows)).await;
+    cluster.dsctl(&["lock", "acquire", "goes-on", "--timeout", "30s"]).await.expect(0);
+    assert_eq!(cluster.nodes.iter_mut().map(Node::is_running).filter(|runs| *runs).count(), 2);
+    assert_eq!(root_cause(&cluster.endpoints()).await["node"], *cluster.nodes[knows].name);
+}
+
+#[tokio::test]
+async fn an_image_is_refused_by_a_node_that_knew_better_before_its_crash() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.wait_for_convergence().await;
+    let leader = cluster.wait_for_leader().await.at;
+    let (restored, knows) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (image, id) = (image(&cluster.nodes[restored]), cluster.raft_id(restored).await);
+    take(&cluster, "early", 5).await;
+    let written = cluster.raft().await[leader].as_ref().unwrap().committed;
+    let is_stored = async || {
+        let identity = fs::read_to_string(cluster.nodes[knows].data_dir.join("identity")).unwrap();
+        let (_, position) = identity.split_once("seen=")?.1.split_once(&format!("{id:x}:"))?;
+        let index = position.split([':', ',', '\n']).nth(1)?;
+        (u64::from_str_radix(index, 16).ok()? >= written).then_some(())
+    };
+    wait_until("the position to be stored", is_stored).await;
+    cluster.node(knows).kill();
+    take(&cluster, "alice", 0).await;
+    cluster.kill_all();
+    for (file, bytes) in image {
+        fs::write(file, bytes).unwrap();
+    }
+    cluster.node(knows).spawn();
+    // The second time, nobody is there to tell it.
+    for _ in 0..2 {
+        let node = cluster.node(restored);
+        node.spawn();
+        assert_eq!(node.exit_code(ELECTION_PATIENCE).await, 70);
+        assert!(node.tail(5).contains("older copy"), "{}", node.tail(20));
+        cluster.kill_all();
+    }
+}
+
 /// No later record says that the last entries were committed.
 #[tokio::test]
 async fn a_node_that_crashed_while_idle_knows_what_it_has_committed() {
     let mut cluster = Cluster::start(3).await;
-    let knows = two_histories(&mut cluster, 0, true).await;
+    let knows = two_histories(&mut cluster, 0, true, 0).await;
     stops_as_contradicted(cluster.node(knows)).await;
 }
 
@@ -157,18 +213,21 @@ fn find(bytes: &[u8], text: &str) -> Option<usize> {
     bytes.windows(text.len()).position(|part| part == text.as_bytes())
 }
 
-fn figures(local: &Local, name: &str) -> [u64; 3] {
-    [0, 1, 2].map(|at| {
-        let page = local.metrics(at);
-        page.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
-    })
+fn figure(local: &Local, name: &str, at: usize) -> u64 {
+    let page = local.metrics(at);
+    page.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
 }
 
-fn alerts(local: &Local, role: Role) -> Vec<String> {
+fn figures(local: &Local, name: &str) -> [u64; 3] {
+    [0, 1, 2].map(|at| figure(local, name, at))
+}
+
+fn alerts(local: &Local, role: Role, running: &[usize]) -> Vec<String> {
     let mut watch = Watch::default();
     for _ in 0..3 {
-        let page = |at| ((format!("node-{at}"), role.to_string()), Some(local.metrics(at)));
-        watch.add((0..3).map(page).collect());
+        let page =
+            |at: &usize| ((format!("node-{at}"), role.to_string()), Some(local.metrics(*at)));
+        watch.add(running.iter().map(page).collect());
     }
     watch.alerts().into_iter().collect()
 }
@@ -211,10 +270,6 @@ async fn with_a_snapshot(role: Role) -> (Local, usize) {
     (local, odd)
 }
 
-fn only(odd: usize) -> [u64; 3] {
-    [0, 1, 2].map(|at| if at == odd { 2 } else { 1 })
-}
-
 async fn an_idle_node_with_another_state_is_found(role: Role) {
     let (mut local, odd) = with_a_snapshot(role).await;
     // A state that was read from a snapshot is no other one.
@@ -223,20 +278,29 @@ async fn an_idle_node_with_another_state_is_found(role: Role) {
     let compared = async || figures(&local, COMPARED).iter().all(|at| *at >= applied).then_some(());
     wait_until("the states to be compared", compared).await;
     assert_eq!(figures(&local, DIFFERING), [0; 3]);
-    assert!(alerts(&local, role).is_empty());
+    assert!(alerts(&local, role, &[0, 1, 2]).is_empty());
 
     local.stop(odd).await;
     change_snapshot(&local.folder(odd));
+    // Two that differ cannot tell which of them is right.
+    let (other, third) = ((odd + 1) % 3, (odd + 2) % 3);
+    local.stop(third).await;
     local.run(odd).await;
-    let found = async || (figures(&local, DIFFERING) == only(odd)).then_some(());
-    wait_until("all to find the difference", found).await;
-    assert_eq!(alerts(&local, role), ["DsyncReplicasDiffer"]);
-    let (root, name) =
-        (root_cause(&local.endpoints()).await, local.status(odd).await.unwrap().node);
-    assert_eq!((&root["id"], &root["node"]), (&"DS-RAFT-015".into(), &name.into()), "{root}");
+    let found =
+        async || [odd, other].iter().all(|at| figure(&local, DIFFERING, *at) == 1).then_some(());
+    wait_until("both to find the difference", found).await;
+    assert!(alerts(&local, role, &[odd, other]).contains(&"DsyncReplicasDiffer".to_owned()));
+    let run = dsctl::run(&local.endpoints(), &["doctor", "cluster", "raft"]).await;
+    assert!(run.stdout.contains("DS-RAFT-015"), "{run}");
+
+    let name = local.status(odd).await.unwrap().node;
+    local.run(third).await;
+    assert!(local.ended(odd).await.contains(OUTVOTED));
+    assert!(local.try_run(odd).await.unwrap_err().contains(OUTVOTED));
+    let root = root_cause(&local.endpoints()).await;
+    assert_eq!((&root["id"], &root["node"]), (&"DS-NET-017".into(), &name.into()), "{root}");
 
     // As the doctor says.
-    local.stop(odd).await;
     local.wipe(odd);
     local.run(odd).await;
     let mended = async || {
@@ -267,9 +331,14 @@ async fn another_state_is_found_while_writes_go_on() {
     change_snapshot(&local.folder(odd));
     let client = local.client();
     local.run(odd).await;
-    wait_until("all to find the difference", async || {
-        holdings::open(&client, "busy", 3_600_000).await;
-        (figures(&local, DIFFERING) == only(odd)).then_some(())
-    })
-    .await;
+    let writes = async {
+        loop {
+            holdings::open(&client, "busy", 3_600_000).await;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::select! {
+        why = local.ended(odd) => assert!(why.contains(OUTVOTED), "{why}"),
+        () = writes => {}
+    }
 }

@@ -1,0 +1,263 @@
+//! Which nodes belong to a cluster, and get its requests: founding on request, strays, newcomers and namesakes.
+#![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use dsync::CallOptions;
+use dsync::api::LockRequest;
+use dsync_core::node::Role;
+use dsync_tests::process::cluster::client_of;
+use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::node::Node;
+use dsync_tests::process::{Cluster, Plan, dsctl};
+use rustix::process::Signal;
+use tokio::time::{sleep, timeout};
+
+use super::growing::{EXIT_REMOVED, LONG, add, change, keeps_its_lock, settled};
+
+const WAITS: &str = "waits for `dsctl cluster add";
+const KEEP: [&str; 7] = ["lock", "acquire", "kept", "--ttl", "1h", "--timeout", "30s"];
+
+fn addresses(cluster: &Cluster, places: &[usize]) -> String {
+    places.iter().map(|at| cluster.nodes[*at].advertise.as_str()).collect::<Vec<_>>().join(",")
+}
+
+/// A further node, which is not started.
+fn outsider(cluster: &mut Cluster, name: &str, lines: &str) -> Node {
+    let (port, metrics) = (cluster.spare_port(), cluster.spare_port());
+    let folder = cluster.folder().join(port.to_string());
+    std::fs::create_dir(&folder).unwrap();
+    Node::prepare(&folder, name, port, metrics, lines)
+}
+
+/// A running queue node that lists these lock nodes. All lock nodes list it from their next start on.
+async fn queue_node(cluster: &mut Cluster, places: &[usize]) -> Node {
+    let lines = format!("STORE=raft\nCLUSTER_ADDRESSES={}\n", addresses(cluster, places));
+    let mut queue = outsider(cluster, "node-queue-1", &lines);
+    queue.role = Role::Queue;
+    queue.spawn();
+    for node in &cluster.nodes {
+        node.edit(
+            "NODE_ADVERTISE=",
+            &format!("CLUSTER_ADDRESSES={}\nNODE_ADVERTISE=", queue.listen),
+        );
+    }
+    queue.until_logged("leader elected").await;
+    dsctl::run(&queue.listen, &KEEP).await.expect(0);
+    queue
+}
+
+async fn until_served(cluster: &Cluster, node: &Node) {
+    let served =
+        async || (dsctl::run(&node.listen, &["lock", "list"]).await.code == 0).then_some(());
+    cluster.wait_until("it to serve", served).await;
+}
+
+async fn restart(node: &mut Node) {
+    node.signal(Signal::TERM);
+    assert_eq!(node.exit_code(LONG).await, 0);
+    node.spawn();
+}
+
+async fn remove(cluster: &mut Cluster, places: &[usize]) {
+    change(cluster, "remove", places, "40s").await.ok();
+    for at in places {
+        assert_eq!(cluster.node(*at).exit_code(LONG).await, EXIT_REMOVED);
+    }
+}
+
+/// Waits for a diagnosis that has this finding.
+async fn finding(cluster: &Cluster, endpoints: &str, id: &str) -> Diagnosis {
+    let found = async || {
+        Some(Diagnosis::of(endpoints).await)
+            .filter(|it| it.findings().iter().any(|(its, ..)| its == id))
+    };
+    cluster.wait_until(&format!("the doctor to find {id}"), found).await
+}
+
+fn failures(found: &Diagnosis) -> Vec<String> {
+    found
+        .findings()
+        .into_iter()
+        .filter(|(_, status, _)| status == "fail")
+        .map(|(id, ..)| id)
+        .collect()
+}
+
+#[tokio::test]
+async fn nodes_with_join_found_one_cluster_on_request_and_never_another() {
+    let mut cluster = Cluster::prepare(Plan { size: 6, ..Plan::default() });
+    let join = format!("JOIN={}", addresses(&cluster, &[0, 1, 2]));
+    cluster.nodes.iter().for_each(|node| node.replace_peers(&join));
+    for at in [0, 1, 3] {
+        cluster.node(at).spawn();
+        cluster.nodes[at].until_logged("dsctl cluster init").await;
+    }
+    let refused = cluster.dsctl(&["cluster", "init", "--timeout", "3s"]).await;
+    assert!(refused.expect(69).stderr.contains(&cluster.nodes[2].advertise), "{refused}");
+    cluster.node(2).spawn();
+    cluster.nodes[2].until_logged("dsctl cluster init").await;
+    let found = Diagnosis::of(&addresses(&cluster, &[0, 1, 2])).await;
+    assert!(
+        found.document["root_cause"]["fix"].to_string().contains("dsctl cluster init"),
+        "{}",
+        found.run
+    );
+
+    // At a node that is no founder.
+    dsctl::run(&cluster.nodes[3].listen, &["cluster", "init"]).await.expect(0);
+    cluster.dsctl(&KEEP).await.expect(0);
+    cluster.dsctl(&["cluster", "init"]).await.expect(73);
+    settled(&cluster, &[0, 1, 2]).await;
+    cluster.nodes[3].until_logged(WAITS).await;
+    cluster.spawn_all().await;
+    change(&cluster, "add", &[3, 4, 5], "40s").await.ok();
+    remove(&mut cluster, &[0, 1, 2]).await;
+    let found = Diagnosis::of(&addresses(&cluster, &[3, 4, 5])).await;
+    found.expect_healthy();
+
+    for at in 0..3 {
+        cluster.node(at).wipe();
+        cluster.node(at).spawn();
+    }
+    cluster.nodes[0].until_logged(WAITS).await;
+    dsctl::run(&cluster.nodes[0].listen, &["cluster", "init"]).await.expect(73);
+    change(&cluster, "add", &[0], "40s").await.ok();
+    keeps_its_lock(&cluster.nodes[0].listen).await;
+}
+
+#[tokio::test]
+async fn a_cluster_changes_to_join_in_place_and_still_replaces_a_lost_disk() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.dsctl(&KEEP).await.expect(0);
+    let join = format!("JOIN={}", addresses(&cluster, &[0, 1, 2]));
+    for at in 0..3 {
+        cluster.nodes[at].replace_peers(&join);
+        restart(cluster.node(at)).await;
+        cluster.wait_for_convergence().await;
+        assert_eq!(failures(&Diagnosis::of(&cluster.endpoints()).await), [""; 0]);
+    }
+    let old = cluster.raft_id(1).await;
+    cluster.node(1).kill();
+    cluster.node(1).wipe();
+    cluster.node(1).spawn();
+    cluster.wait_for_rejoin("node-lock-2", old).await;
+    keeps_its_lock(&cluster.nodes[1].listen).await;
+}
+
+#[tokio::test]
+async fn a_retired_machine_that_founds_a_cluster_gets_no_request_and_is_named() {
+    let mut cluster = Cluster::start_alone(Plan { size: 4, ..Plan::default() }).await;
+    add(&mut cluster, &[1, 2, 3]).await;
+    let mut queue = queue_node(&mut cluster, &[1, 2, 3]).await;
+    remove(&mut cluster, &[0]).await;
+    let members = addresses(&cluster, &[1, 2, 3]);
+    for at in 1..4 {
+        cluster.nodes[at].list_peers(&[&members]);
+        restart(cluster.node(at)).await;
+        cluster.wait_for_convergence().await;
+    }
+    queue.kill();
+    cluster.node(0).wipe();
+    cluster.node(0).spawn();
+    until_served(&cluster, &cluster.nodes[0]).await;
+    queue.spawn();
+    until_served(&cluster, &queue).await;
+    let status = async || {
+        keeps_its_lock(&queue.listen).await;
+        Some(dsctl::run(&queue.listen, &["cluster", "status"]).await).filter(|run| run.code == 1)
+    };
+    let status = cluster.wait_until("the status to fail", status).await;
+    assert!(status.stdout.contains("more than one cluster of lock nodes"), "{status}");
+    for _ in 0..40 {
+        keeps_its_lock(&queue.listen).await;
+    }
+    let found = finding(&cluster, &members, "DS-NET-008").await;
+    assert!(found.run.expect(1).stdout.contains("node-lock-1"), "{}", found.run);
+    cluster.dsctl(&["cluster", "accept", "-e", &queue.listen]).await.expect(73);
+}
+
+#[tokio::test]
+async fn the_successor_of_a_lost_cluster_is_served_on_request() {
+    let mut cluster = Cluster::start(1).await;
+    let mut queue = queue_node(&mut cluster, &[0]).await;
+    cluster.node(0).kill();
+    cluster.node(0).wipe();
+    cluster.node(0).spawn();
+    cluster.wait_for_leader().await;
+    finding(&cluster, &queue.listen, "DS-NET-008").await;
+    let refused = dsctl::run(&queue.listen, &["lock", "acquire", "kept", "--timeout", "1s"]).await;
+    assert!(refused.expect(69).stderr.contains("dsctl cluster accept --role lock"), "{refused}");
+    cluster.dsctl(&["cluster", "accept", "--role", "lock"]).await.expect(0);
+    dsctl::run(&queue.listen, &KEEP).await.expect(0);
+    queue.kill();
+    queue.spawn();
+    until_served(&cluster, &queue).await;
+    keeps_its_lock(&queue.listen).await;
+}
+
+#[tokio::test]
+async fn nodes_that_wait_to_be_added_get_no_request_and_need_not_list_each_other() {
+    let mut cluster = Cluster::start(3).await;
+    let queue = queue_node(&mut cluster, &[0, 1, 2]).await;
+    let lines = format!(
+        "PEER_ADDRESSES={}\nCLUSTER_ADDRESSES={}\n",
+        addresses(&cluster, &[0, 1, 2]),
+        queue.listen
+    );
+    let mut newcomers = ["new-1", "new-2"].map(|name| outsider(&mut cluster, name, &lines));
+    for node in &mut newcomers {
+        node.spawn();
+        node.until_logged(WAITS).await;
+    }
+    let endpoints =
+        format!("{},{},{}", cluster.endpoints(), newcomers[0].listen, newcomers[1].listen);
+    let found = Diagnosis::of(&endpoints).await;
+    assert!(found.findings().iter().all(|(id, ..)| id != "DS-NET-004"), "{}", found.run);
+    let client = client_of(vec![queue.listen.clone()], "lister").fail_fast();
+    for _ in 0..40 {
+        let list =
+            LockRequest::List { prefix: String::new(), waiting: false, after: None, limit: 1 };
+        let answer = client.lock(list, CallOptions::default()).await.unwrap();
+        assert!(answer.result.is_ok() && answer.served_by.starts_with("node-lock-"), "{answer:?}");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_with_the_name_of_a_living_voter_gets_its_seat_only_by_command() {
+    let mut cluster = Cluster::start(3).await;
+    let real = cluster.wait_for_leader().await.at;
+    let (name, id) = (cluster.nodes[real].name.clone(), cluster.raft_id(real).await);
+    let others = addresses(&cluster, &[(real + 1) % 3, (real + 2) % 3]);
+    let mut copy = outsider(&mut cluster, &name, &format!("PEER_ADDRESSES={others}\n"));
+    copy.spawn();
+    finding(&cluster, &cluster.endpoints(), "DS-NET-006").await;
+    drop(
+        timeout(LONG / 4, cluster.nodes[real].until_logged("has the name of a living voter")).await,
+    );
+    dsctl::run(&others, &["cluster", "members"]).await.expect(0);
+    let has_its_seat = async |cluster: &Cluster| {
+        let leader = cluster.wait_for_leader().await.at;
+        cluster.raft().await[leader].as_ref().unwrap().voters.iter().any(|(.., its)| *its == id)
+    };
+    cluster.node(real).kill();
+    sleep(Duration::from_secs(8)).await;
+    assert!(has_its_seat(&cluster).await);
+    dsctl::run(&others, &["raft", "replace", &name, "--timeout", "30s"]).await.expect(0);
+    assert!(!has_its_seat(&cluster).await);
+}
+
+#[tokio::test]
+async fn a_removed_node_that_files_still_list_is_not_to_be_started() {
+    let mut cluster = Cluster::start(4).await;
+    let queue = queue_node(&mut cluster, &[0, 1, 2, 3]).await;
+    remove(&mut cluster, &[0]).await;
+    cluster.node(0).spawn();
+    assert_eq!(cluster.node(0).exit_code(LONG).await, EXIT_REMOVED);
+    let found =
+        Diagnosis::of(&format!("{},{}", queue.listen, addresses(&cluster, &[1, 2, 3]))).await;
+    let fix =
+        format!("take {} out of CLUSTER_ADDRESSES of node-queue-1", cluster.nodes[0].advertise);
+    assert!(found.run.expect(0).stdout.contains(&fix), "{}", found.run);
+}
