@@ -114,7 +114,7 @@ impl From<NotProposed> for Fault {
 /// A handle for the proposer. Cheap to clone.
 pub struct Proposer<M: Batched> {
     jobs: mpsc::Sender<Job<M>>,
-    memory: [Arc<Semaphore>; 3],
+    memory: [Arc<Semaphore>; 4],
 }
 
 impl<M: Batched> Clone for Proposer<M> {
@@ -137,7 +137,7 @@ impl<M: Batched> Proposer<M> {
         settings: M::Settings,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let (jobs, receiver) = mpsc::channel(3 * QUEUE_BYTES / COUNTED_MIN);
+        let (jobs, receiver) = mpsc::channel(Priority::ALL.len() * QUEUE_BYTES / COUNTED_MIN);
         let deadlines = engine.peek(|state| state.deadlines());
         let task = Task {
             engine,
@@ -283,7 +283,8 @@ impl<M: Batched> Task<M> {
     fn fill(&mut self, now_ms: u64) -> (Vec<Job<M>>, usize) {
         let (mut jobs, mut requests, mut bytes) = (Vec::new(), 0, 0);
         while !Self::is_full(requests, bytes)
-            && let Some(job) = self.lingering.pop_front().or_else(|| self.waiting.pop())
+            && let Some(job) =
+                self.lingering.pop_front().or_else(|| self.waiting.pop(Priority::Work))
         {
             self.bytes -= job.size;
             let since_ms = self.ms(job.submitted);

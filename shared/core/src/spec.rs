@@ -96,6 +96,17 @@ impl Spec {
     pub const fn releases(self) -> Self {
         Self { priority: Priority::Release, ..self }
     }
+
+    /// The same for one of so many bytes.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn releases_with(self, bytes: usize) -> Self {
+        if bytes > 4_096 {
+            Self { priority: Priority::LargeRelease, ..self }
+        } else {
+            self.releases()
+        }
+    }
 }
 
 /// What happens if a request is sent again under its id.

@@ -44,10 +44,10 @@ struct Waiting {
 impl Waiting {
     /// The next write whose caller still waits.
     fn next(&mut self) -> Option<&Write> {
-        while self.writes.front().is_some_and(|(_, write)| write.told.is_closed()) {
-            self.writes.pop();
+        while self.writes.front(Priority::Work).is_some_and(|write| write.told.is_closed()) {
+            self.writes.pop(Priority::Work);
         }
-        self.writes.front().map(|(_, write)| write)
+        self.writes.front(Priority::Work)
     }
 }
 
@@ -117,7 +117,7 @@ impl Writes {
         };
         let (mut gathered, mut waiters) = (Gathered::default(), Vec::new());
         while gathered.has_room() && waiting.next().is_some_and(|next| next.run == run) {
-            let Some(Write { call, told, .. }) = waiting.writes.pop() else { break };
+            let Some(Write { call, told, .. }) = waiting.writes.pop(Priority::Work) else { break };
             gathered.push(call);
             waiters.push(told);
         }

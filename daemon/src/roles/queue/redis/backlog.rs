@@ -45,23 +45,21 @@ impl Backlog {
         }
     }
 
-    /// The priority of the command whose turn it is.
-    pub(super) fn next(&self) -> Option<Priority> {
-        self.0.front().map(|(priority, _)| priority)
+    /// Whether a command waits that is no less urgent than `least`.
+    pub(super) fn has(&self, least: Priority) -> bool {
+        self.0.front(least).is_some()
     }
 
     /// As many commands as fit into one call, none less urgent than `least`, and all with one durability: pushes
     /// before pops. `each`: the size of a delivered job.
     pub(super) fn take_call(&mut self, least: Priority, each: usize) -> Vec<Job> {
-        let durability = self.0.front().and_then(|(_, job)| job.durability);
-        let fits =
-            |(priority, job): (Priority, &Job)| priority <= least && job.durability == durability;
+        let durability = self.0.front(least).and_then(|job| job.durability);
         let (mut jobs, mut bytes, mut items) = (Vec::new(), 0, 0);
         while jobs.len() < CALL_COMMANDS
             && bytes < CALL_BYTES
             && items < BATCH_MAX
-            && self.0.front().is_some_and(fits)
-            && let Some(job) = self.0.pop()
+            && self.0.front(least).is_some_and(|job| job.durability == durability)
+            && let Some(job) = self.0.pop(least)
         {
             let touches = job.command.touches();
             let gives = Kind::of(&job.command) == Kind::Pop;
@@ -116,8 +114,9 @@ impl Job {
         dsync_core::queue::redis::is_long(&self.command)
     }
 
+    /// Whether it must wait for the [`Window`].
     pub(super) fn is_work(&self) -> bool {
-        self.command.spec().priority == Priority::Work
+        self.command.spec().priority >= Priority::LargeRelease
     }
 }
 

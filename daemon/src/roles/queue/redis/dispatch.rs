@@ -219,13 +219,13 @@ impl Task {
                 continue;
             }
             let least = if held.is_empty() { Priority::Work } else { Priority::Release };
-            if in_flight.len() < IN_FLIGHT && self.plain.next().is_some_and(|next| next <= least) {
+            if in_flight.len() < IN_FLIGHT && self.plain.has(least) {
                 let (ready, waits) = self.next_calls(least);
                 in_flight.extend(ready.into_iter().map(|admitted| self.call(admitted)));
                 held.extend(waits);
                 continue;
             }
-            if writing.is_empty() && confirming.is_empty() && self.safe.next().is_some() {
+            if writing.is_empty() && confirming.is_empty() && self.safe.has(Priority::Work) {
                 let jobs = self.safe.take_call(Priority::Work, 0);
                 writing.push(write(Arc::clone(&self.inner), self.queue.clone(), jobs));
             }

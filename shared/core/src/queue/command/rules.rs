@@ -76,7 +76,9 @@ impl Command {
                 Spec::new("queue pop", Writer, Pop, known, since)
             }
             // These refer to one delivery, and receipts are never reused.
-            Self::Finish(ack) => settle("queue ack", ack.since()).releases(),
+            Self::Finish(ack) => {
+                settle("queue ack", ack.since()).releases_with(ack.optional_size())
+            }
             Self::Ack { .. } => settle("queue ack", FIRST).releases(),
             Self::Nack { .. } => settle("queue nack", FIRST).releases(),
             Self::Reject { .. } => settle("queue reject", FIRST).releases(),
@@ -100,8 +102,10 @@ impl Command {
             Self::Once { .. } => {
                 Spec::new("queue once", Admin, Manage, WITHIN_ONCE, WITH_ONCE).unaudited()
             }
-            Self::Complete { .. } => settle("queue ack", WITH_OPTIONS).releases(),
-            Self::Progress { .. } => settle("queue progress", WITH_OPTIONS).releases(),
+            Self::Complete { result, .. } => {
+                settle("queue ack", WITH_OPTIONS).releases_with(result.0.len())
+            }
+            Self::Progress { .. } => settle("queue progress", WITH_OPTIONS),
             Self::ChangeJob { change, .. } => change.spec(),
             Self::Configure { .. } => latest("queue configure", Admin, Manage, WITHIN_ONCE),
             Self::ClearFence { .. } => latest("queue clear-fence", Admin, Manage, WITHIN_ONCE),
@@ -111,14 +115,19 @@ impl Command {
         }
     }
 
-    /// The commands about one delivery keep their order. Of several deliveries, the first one counts.
+    /// The commands about one delivery keep their order. Of several deliveries, the first one counts. A renewal waits for
+    /// none of them: it is what keeps the lease while a large result waits.
     #[doc(hidden)]
     pub fn order_key(&self) -> OrderKey {
         let (Items::Receipts([first, ..]) | Items::Returned([first, ..]), _) = self.contents()
         else {
             return OrderKey::NONE;
         };
-        OrderKey::of(first.id.as_str())
+        if matches!(self, Self::Extend { .. }) {
+            OrderKey::NONE
+        } else {
+            OrderKey::of(first.id.as_str())
+        }
     }
 
     /// Whether only nodes may send it.
