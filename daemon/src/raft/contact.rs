@@ -17,6 +17,8 @@ pub struct Contact {
     pub(super) quiet_since: Instant,
     /// The most bytes of a snapshot that it has taken: a transfer that begins again makes no progress up to there.
     snapshot_bytes: usize,
+    /// The latest term in which it has acknowledged an entry to this node, and the highest index of those.
+    pub(super) acked: Option<(u64, u64)>,
 }
 
 impl Contact {
@@ -28,6 +30,7 @@ impl Contact {
             stall: None,
             quiet_since: Instant::now(),
             snapshot_bytes: 0,
+            acked: None,
         }
     }
 

@@ -5,7 +5,10 @@
 //! to elect a leader that lacks committed entries. A node that has applied them would keep its state,
 //! and apply the rest of the other log to it; or depose that leader by its higher term.
 
-use dsync::peer::RaftCall;
+use std::time::Duration;
+
+use dsync::PeerConnection;
+use dsync::peer::{Landmark, LogId, RaftCall, RaftReply, Vote, WITH_COMMITTED};
 use dsync_core::node::RaftId;
 use dsync_core::released_texts::doctor::CONTRADICTED;
 
@@ -13,7 +16,78 @@ use super::engine::Core;
 use super::halt::Halt;
 use super::types::log_id_to_peer;
 
+/// Timeout of a request.
+const WITHIN: Duration = Duration::from_secs(1);
+
 impl Core {
+    /// Compares the committed entries of a member with those here. A candidate shows none of its own, and each side
+    /// can see only a conflict within its own log.
+    ///
+    /// # Errors
+    /// It does not answer.
+    pub(super) async fn compare_committed(
+        &self,
+        id: RaftId,
+        link: &PeerConnection,
+    ) -> Result<(), String> {
+        if link.format() < WITH_COMMITTED {
+            return Ok(());
+        }
+        let call = RaftCall::Committed(self.last_committed());
+        let told = link.raft(self.transport().destination(id)?, call, WITHIN).await;
+        let told = told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
+        let RaftReply::Committed { last, conflicts } = told else {
+            return Err("another answer".to_owned());
+        };
+        let found_there =
+            || conflicts.then(|| "has committed other entries than this node".to_owned());
+        if let Some(how) = self.conflict_with(last).or_else(found_there) {
+            self.note_conflict(id, how, 0, None);
+        }
+        Ok(())
+    }
+
+    /// The other side of that.
+    pub(super) fn answer_committed(&self, from: RaftId, theirs: Option<Landmark>) -> RaftReply {
+        let conflicts =
+            self.conflict_with(theirs).map(|how| self.note_conflict(from, how, 0, None)).is_some();
+        RaftReply::Committed { last: self.last_committed(), conflicts }
+    }
+
+    /// Whether the committed entries of that member are known to conflict with those here.
+    pub(super) fn conflicts_with(&self, id: RaftId) -> bool {
+        self.peer_reports().contradictions.lock().evidence_of(id).is_some()
+    }
+
+    /// After a crash, a snapshot may cover more than the log knows to be committed.
+    fn last_applied(&self) -> Option<LogId> {
+        self.applied().borrow().last.as_ref().map(log_id_to_peer)
+    }
+
+    fn last_committed(&self) -> Option<Landmark> {
+        let committed = self.metrics().local_committed.as_ref().map(log_id_to_peer);
+        let last = committed.into_iter().chain(self.last_applied()).max_by_key(|id| id.index)?;
+        Some(self.log().landmark(last))
+    }
+
+    fn conflict_with(&self, committed: Option<Landmark>) -> Option<String> {
+        let Landmark { id, stamp } = committed?;
+        // An entry with the id of a committed one is that entry, even before its commit is known here.
+        if stamp.zip(self.log().landmark(id).stamp).is_some_and(|(theirs, own)| theirs != own) {
+            return Some(format!("has another entry {} of term {}", id.index, id.term));
+        }
+        let no_leader = Vote { term: 0, node: None, committed: false };
+        self.log().contradiction(self.last_applied(), &no_leader, (Some(id), None), &[])
+    }
+
+    /// Remembers that of a member. Returns for how long it has led without this node.
+    fn note_conflict(&self, id: RaftId, how: String, term: u64, t_ms: Option<u64>) -> u64 {
+        if self.metrics().membership_config.get_node(&id).is_none() {
+            return 0;
+        }
+        self.peer_reports().contradictions.lock().refuse(id, how, term, t_ms)
+    }
+
     /// Compares what a call shows of its sender's log with the entries that are committed here.
     ///
     /// # Errors
@@ -29,19 +103,20 @@ impl Core {
             RaftCall::Vote { vote, .. } | RaftCall::Transfer { from: vote, .. } => {
                 (vote, None, None, [].as_slice())
             }
-            RaftCall::Standing { .. } | RaftCall::Roster(_) | RaftCall::Hashes => return Ok(()),
+            RaftCall::Standing { .. }
+            | RaftCall::Roster(_)
+            | RaftCall::Hashes
+            | RaftCall::Committed(_) => return Ok(()),
         };
-        // After a crash, a snapshot may cover more than the log knows to be committed.
-        let applied = self.applied().borrow().last.as_ref().map(log_id_to_peer);
-        let contradictions = &self.peer_reports().contradictions;
-        let known = contradictions.lock().evidence_of(from);
-        let found = || self.log().contradiction(applied, vote, (committed, other), entries);
+        let known = self.peer_reports().contradictions.lock().evidence_of(from);
+        let found =
+            || self.log().contradiction(self.last_applied(), vote, (committed, other), entries);
         let Some(how) = known.or_else(found) else { return Ok(()) };
         let evidence = format!("{} {how}", self.transport().name_of(from));
         // The clock of a leader is 0 once it no longer leads.
         let t_ms =
             if let RaftCall::Append { t_ms: t_ms @ 1.., .. } = call { Some(*t_ms) } else { None };
-        let led_ms = contradictions.lock().refuse(from, how, vote.term, t_ms);
+        let led_ms = self.note_conflict(from, how, vote.term, t_ms);
         let member = self.metrics().membership_config.get_node(&from).cloned();
         if let Some(member) = member
             && led_ms > 2 * self.timers().election_max_ms

@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep};
 
 use self::timeouts::{APPEND_TIMEOUT, PIECE_TIMEOUT, bytes_of, time_to_append, time_to_restore};
 use super::appends::worth_sending;
+use super::contact::Contact;
 use super::transport::Transport;
 use super::types::{
     RaftNode, TypeConfig, Vote, entry_to_peer, log_id_from_peer, log_id_to_peer,
@@ -292,25 +293,28 @@ fn appended(
         | RaftReply::Transferring
         | RaftReply::Known(_)
         | RaftReply::Roster(_)
+        | RaftReply::Committed { .. }
         | RaftReply::Hashes(_) => Err(unexpected(reply)),
     }
 }
 
-/// If a follower lacks entries that it has just acknowledged, it received two appends in the wrong
-/// order: send them again. openraft would assume that the follower has lost its log, and stop the
-/// leader.
+/// If a follower lacks entries that it has acknowledged, it received two appends in the wrong order, or was started
+/// from an older copy: try again. openraft would assume that the follower has lost its log, and stop the leader.
+/// Replies must pass here in the order of their appends.
 fn in_order(
-    acked: &mut Option<LogIdOf<TypeConfig>>,
-    reply: Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>,
+    contact: &mut Contact,
+    term: u64,
+    result: AppendResult<TypeConfig>,
 ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-    match &reply {
-        Ok(Ok(matching)) => *acked = (*acked).max(*matching),
-        Ok(Err(AppendError::Conflict { log_id, .. })) if *acked >= Some(*log_id) => {
-            return Err(unreachable("an append overtook the previous one".to_owned()).into());
+    let place = |id: &LogIdOf<TypeConfig>| (term, id.index());
+    match &result {
+        Ok(matching) => contact.acked = contact.acked.max(matching.as_ref().map(place)),
+        Err(AppendError::Conflict { log_id, .. }) if contact.acked >= Some(place(log_id)) => {
+            return Err(unreachable("it lacks entries that it has acknowledged".to_owned()).into());
         }
-        _ => {}
+        Err(_) => {}
     }
-    reply
+    Ok(result)
 }
 
 /// One connection on which appends follow each other without waiting.
@@ -390,7 +394,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             Class::Heartbeat => Duration::from_millis(self.transport.timers().election_min_ms),
             Class::Append | Class::Snapshot => time_to_append(bytes_of(&call)),
         };
-        appended(&rpc, &self.call(call, within).await?)
+        let result = appended(&rpc, &self.call(call, within).await?)?;
+        self.transport
+            .note(self.target, |contact| in_order(contact, rpc.vote.leader_id().term, result))
     }
 
     /// Keeps several appends in flight: the next entry does not wait for the answer to the previous
@@ -415,11 +421,14 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         Box::pin(async move {
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
             let line = Line::open(self).await?;
+            let (transport, peer, term) =
+                (Arc::clone(&self.transport), self.target, first.vote.leader_id().term);
             let appends = stream::iter([first]).chain(input);
             let appends =
                 worth_sending(appends).map(move |rpc| unconstrained(line.clone().append(rpc)));
-            let mut acked = None;
-            let replies = appends.buffered(PIPELINE).map(move |reply| in_order(&mut acked, reply));
+            let replies = appends
+                .buffered(PIPELINE)
+                .map(move |reply| transport.note(peer, |contact| in_order(contact, term, reply?)));
             Ok(replies.boxed())
         })
     }
@@ -447,6 +456,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let covered = snapshot.meta.last_log_id.map(|id| (vote.leader_id().term, id.index()));
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = async {
@@ -454,6 +464,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
                 if sent.is_err() {
                     // openraft reads the whole snapshot from disk for each attempt.
                     sleep(SNAPSHOT_AGAIN).await;
+                } else {
+                    self.transport.note(self.target, |contact| contact.acked = contact.acked.max(covered));
                 }
                 sent
             } => Ok(sent?),

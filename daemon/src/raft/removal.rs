@@ -138,10 +138,12 @@ impl Core {
         let known = self.transport().namesake(by);
         let by = known.map_or_else(|| self.transport().name_of(by), |it| it.node);
         let lacks_changes = told.changes > self.roster().changes();
+        // Any other copy finds out when it reports to a member, which shows too whether it has served on.
+        let has = self.extents().0;
+        let is_apart = lacks_changes || has.index == 0 || self.is_alone();
         if told.is_removed {
             self.removal().cancel();
-        } else if is_behind(self.extents().0, told.kept) && (lacks_changes || !self.has_served_on())
-        {
+        } else if is_behind(has, told.kept) && is_apart {
             self.halt(Halt::OlderCopy(format!("{by} knows later entries of its log")));
         } else if lacks_changes && self.leader_time().is_some() {
             let engine = self.clone();

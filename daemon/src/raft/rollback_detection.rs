@@ -280,7 +280,7 @@ impl Core {
     }
 
     /// The same for a leader, before its entries hide what this node lacks. A leader that cannot be
-    /// asked is still followed, because this is harmless.
+    /// asked is still followed: it sends nothing to a node that lacks what it has acknowledged.
     ///
     /// # Errors
     /// This node stops.
@@ -325,10 +325,11 @@ impl Core {
         join_few(all).await;
     }
 
-    /// Whether a majority has gone on with this node, although it may be an older copy. Then it is too late to stop
+    /// Whether a majority has gone on with this node, and without the one that takes it for an older copy. Then it is too late to stop
     /// it: that would take their majority, and the node that knows better is the one that differs.
-    pub(super) fn has_served_on(&self) -> bool {
-        self.is_with_majority() && !self.is_alone()
+    fn has_served_on(&self, without: RaftId) -> bool {
+        let serves = self.is_with_majority() && self.leader().is_none_or(|(id, _)| id != without);
+        (serves || self.conflicts_with(without)) && !self.is_alone()
     }
 
     /// Reports to one member; returns the connection to it.
@@ -347,7 +348,10 @@ impl Core {
             let RaftReply::Known(before) = reports else { return Err("another answer".to_owned()) };
             // Entries may have been added and acknowledged while the request was in flight.
             let (has, _) = self.extents();
-            if is_behind(has, before) && !self.has_served_on() {
+            if is_behind(has, before) || !self.peer_reports().confirmed_by.lock().contains(&id) {
+                self.compare_committed(id, &link).await?;
+            }
+            if is_behind(has, before) && !self.has_served_on(id) {
                 self.halt(Halt::OlderCopy(format!(
                     "it ends at entry {} in term {}, but {} knows that it had entry {} in term {}",
                     has.index, has.term, member.node, before.index, before.term

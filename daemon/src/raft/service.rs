@@ -155,6 +155,7 @@ impl RaftService {
                 Ok(RaftReply::Known(self.engine.heard_of(to.from, kept, short)))
             }
             RaftCall::Hashes => Ok(RaftReply::Hashes(self.engine.hashes())),
+            RaftCall::Committed(last) => Ok(self.engine.answer_committed(to.from, last)),
             RaftCall::Roster(told) => {
                 self.engine.is_told(to.from, told);
                 Ok(RaftReply::Roster(self.engine.knows(to.from)))
@@ -218,7 +219,10 @@ impl RaftService {
             | RaftCall::Vote { vote, .. }
             | RaftCall::Snapshot { vote, .. }
             | RaftCall::Transfer { from: vote, .. } => vote.node,
-            RaftCall::Standing { .. } | RaftCall::Hashes | RaftCall::Roster(_) => None,
+            RaftCall::Standing { .. }
+            | RaftCall::Hashes
+            | RaftCall::Roster(_)
+            | RaftCall::Committed(_) => None,
         };
         let denied = |why: String| Err(Fault::new(Code::Denied, why));
         if let Some(node) = vote.filter(|node| *node != from) {

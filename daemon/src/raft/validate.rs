@@ -73,6 +73,9 @@ pub(super) fn check(call: &RaftCall, own: impl Fn() -> OwnNumbers) -> Result<(),
             judge.place("the end of its log", place(has))?;
             judge.place("the start of its log", place(kept))
         }
+        RaftCall::Committed(last) => {
+            judge.place("the last committed entry", last.map(|last| last.id))
+        }
         RaftCall::Hashes | RaftCall::Roster(_) => Ok(()),
     }
 }

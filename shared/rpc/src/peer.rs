@@ -232,6 +232,18 @@ pub enum RaftCall {
     Hashes,
     /// What the sender knows of the receiver. Since format 3.
     Roster(Acquaintance),
+    /// The last entry that the sender has committed. Since [`WITH_COMMITTED`].
+    Committed(Option<Landmark>),
+}
+
+/// A committed entry, by which two logs are compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Landmark {
+    /// Its place.
+    pub id: LogId,
+    /// Its cluster time and its nonce (zeros unless it is a command), if it is still in the log. After a disk image was restored,
+    /// a term can be used twice, and an id with it.
+    pub stamp: Option<(u64, u64)>,
 }
 
 /// What one node knows of another one of its cluster, which need not be a member.
@@ -249,6 +261,8 @@ pub struct Acquaintance {
 pub const WITH_STANDING: Format = Format(2);
 /// The first format whose nodes know `Hashes`.
 pub const WITH_HASHES: Format = Format(3);
+/// The first format whose nodes know `Committed`.
+pub const WITH_COMMITTED: Format = Format(4);
 
 /// Raft's replies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -280,4 +294,11 @@ pub enum RaftReply {
     Hashes(Vec<StateHash>),
     /// Reply to `Roster`: the same the other way round.
     Roster(Acquaintance),
+    /// Reply to `Committed`.
+    Committed {
+        /// The same of the receiver.
+        last: Option<Landmark>,
+        /// The receiver has found that the two logs conflict.
+        conflicts: bool,
+    },
 }

@@ -145,9 +145,8 @@ async fn numbers_at_the_end_of_their_range_end_no_node() {
     let (id, to) = identity(&cluster, follower).await;
     for term in [u64::MAX / 4, u64::MAX / 2] {
         let to = Destination { cluster: id, to, from: 7 };
-        let far = elect(term, LogId { term, index: 1 << 40 });
-        let granted = call(&cluster, follower, to, far).await.unwrap();
-        assert!(matches!(granted, RaftReply::Voted { granted: true, .. }), "{granted:?}");
+        let far = append(term, None, None, Vec::new(), 0);
+        assert_eq!(call(&cluster, follower, to, far).await.unwrap(), RaftReply::Appended);
         let leader = cluster.wait_for_leader().await;
         assert!(leader.term > term, "{leader:?}");
     }

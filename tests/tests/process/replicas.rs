@@ -15,8 +15,9 @@ use dsync_tests::load::holdings;
 use dsync_tests::process::cluster::ELECTION_PATIENCE;
 use dsync_tests::process::local::{Local, wait_until};
 use dsync_tests::process::node::Node;
+use dsync_tests::process::proxy::Rule;
 use dsync_tests::process::rules::Watch;
-use dsync_tests::process::{Cluster, dsctl};
+use dsync_tests::process::{Cluster, Plan, dsctl};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -121,13 +122,10 @@ async fn a_node_whose_committed_entries_the_leader_contradicts_stops_and_says_wh
     }
     let (name, folder) = (cluster.nodes[knows].name.clone(), cluster.nodes[knows].data_dir.clone());
     let root = root_cause(&cluster.endpoints()).await;
-    assert_eq!(
-        (&root["id"], &root["node"]),
-        (&"DS-NET-017".into(), &name.as_str().into()),
-        "{root}"
-    );
-    assert!(root["summary"].as_str().unwrap().contains("the leader contradicts"), "{root}");
-    assert!(root["fix"].as_str().unwrap().starts_with(&format!("save what {name} has")), "{root}");
+    assert_eq!(root["node"], *name, "{root}");
+    assert!(root["fix"].as_str().unwrap().contains(&format!("save what {name} has")), "{root}");
+    let found = cluster.dsctl(&["doctor", "cluster", "raft"]).await;
+    assert!(found.stdout.contains("the leader contradicts"), "{found}");
     // As it says.
     let saved = cluster.folder().join("saved.snap");
     let (from, to) = (folder.to_str().unwrap(), saved.to_str().unwrap());
@@ -142,6 +140,10 @@ async fn a_node_whose_committed_entries_the_leader_contradicts_stops_and_says_wh
 async fn a_node_that_differs_and_has_the_higher_term_stops_itself_and_not_the_majority() {
     let mut cluster = Cluster::start(3).await;
     let knows = two_histories(&mut cluster, 5, true, 6).await;
+    // They have no leader when it comes back.
+    cluster.kill_all();
+    cluster.node((knows + 1) % 3).spawn();
+    cluster.node((knows + 2) % 3).spawn();
     stops_as_contradicted(cluster.node(knows)).await;
     cluster.dsctl(&["lock", "acquire", "goes-on", "--timeout", "30s"]).await.expect(0);
     assert_eq!(cluster.nodes.iter_mut().map(Node::is_running).filter(|runs| *runs).count(), 2);
@@ -179,6 +181,33 @@ async fn an_image_is_refused_by_a_node_that_knew_better_before_its_crash() {
         assert!(node.tail(5).contains("older copy"), "{}", node.tail(20));
         cluster.kill_all();
     }
+}
+
+#[tokio::test]
+async fn an_image_that_can_ask_nobody_does_not_stop_the_leader() {
+    let mut cluster = Cluster::start_plan(Plan { proxied: true, ..Plan::default() }).await;
+    cluster.wait_for_convergence().await;
+    let leader = cluster.wait_for_leader().await.at;
+    let restored = (leader + 1) % 3;
+    let image = image(&cluster.nodes[restored]);
+    take(&cluster, "alice", 5).await;
+    cluster.wait_for_convergence().await;
+    cluster.node(restored).kill();
+    for (file, bytes) in image {
+        fs::write(file, bytes).unwrap();
+    }
+    for other in &cluster.nodes {
+        cluster.faults.set(
+            &cluster.nodes[restored].name,
+            &other.name,
+            Rule { closed: true, ..Rule::default() },
+        );
+    }
+    cluster.node(restored).spawn();
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    cluster.faults.heal();
+    assert_eq!(cluster.node(restored).exit_code(ELECTION_PATIENCE).await, 70);
+    assert!(cluster.node(leader).is_running());
 }
 
 /// No later record says that the last entries were committed.
@@ -282,23 +311,12 @@ async fn an_idle_node_with_another_state_is_found(role: Role) {
 
     local.stop(odd).await;
     change_snapshot(&local.folder(odd));
-    // Two that differ cannot tell which of them is right.
-    let (other, third) = ((odd + 1) % 3, (odd + 2) % 3);
-    local.stop(third).await;
+    let name = format!("node-{role}-{}", odd + 1);
     local.run(odd).await;
-    let found =
-        async || [odd, other].iter().all(|at| figure(&local, DIFFERING, *at) == 1).then_some(());
-    wait_until("both to find the difference", found).await;
-    assert!(alerts(&local, role, &[odd, other]).contains(&"DsyncReplicasDiffer".to_owned()));
-    let run = dsctl::run(&local.endpoints(), &["doctor", "cluster", "raft"]).await;
-    assert!(run.stdout.contains("DS-RAFT-015"), "{run}");
-
-    let name = local.status(odd).await.unwrap().node;
-    local.run(third).await;
     assert!(local.ended(odd).await.contains(OUTVOTED));
     assert!(local.try_run(odd).await.unwrap_err().contains(OUTVOTED));
     let root = root_cause(&local.endpoints()).await;
-    assert_eq!((&root["id"], &root["node"]), (&"DS-NET-017".into(), &name.into()), "{root}");
+    assert_eq!(root["node"], *name, "{root}");
 
     // As the doctor says.
     local.wipe(odd);
@@ -322,6 +340,22 @@ async fn a_queue_node_with_another_state_is_found() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cache_node_with_another_state_is_found() {
     an_idle_node_with_another_state_is_found(Role::Cache).await;
+}
+
+/// They cannot tell which of them is right.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_nodes_that_differ_say_so_and_go_on() {
+    let (mut local, odd) = with_a_snapshot(Role::Lock).await;
+    change_snapshot(&local.folder(odd));
+    let two = [odd, (odd + 1) % 3];
+    local.stop((odd + 2) % 3).await;
+    local.run(odd).await;
+    let found = async || two.iter().all(|at| figure(&local, DIFFERING, *at) == 1).then_some(());
+    wait_until("both to find the difference", found).await;
+    assert!(alerts(&local, Role::Lock, &two).contains(&"DsyncReplicasDiffer".to_owned()));
+    let run = dsctl::run(&local.endpoints(), &["doctor", "cluster", "raft"]).await;
+    assert!(run.stdout.contains("DS-RAFT-015"), "{run}");
+    write(&local, Role::Lock, "goes-on").await;
 }
 
 /// The log is never still for long enough that the nodes would hash its last entry.

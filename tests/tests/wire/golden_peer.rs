@@ -44,6 +44,7 @@ fn raft_calls() {
         RaftCall::Standing { has: extent, kept: extent, short: true },
         RaftCall::Hashes,
         RaftCall::Roster(known),
+        RaftCall::Committed(Some(Landmark { id, stamp: Some((1, 2)) })),
     ];
     let replies = [
         RaftReply::Appended,
@@ -56,14 +57,17 @@ fn raft_calls() {
         RaftReply::Known(extent),
         RaftReply::Hashes(vec![StateHash { index: 300, hash: 5 }]),
         RaftReply::Roster(known),
+        RaftReply::Committed { last: None, conflicts: true },
     ];
-    let calls =
-        golden(&calls, variants!(RaftCall: Append Vote Snapshot Transfer Standing Hashes Roster));
+    let calls = golden(
+        &calls,
+        variants!(RaftCall: Append Vote Snapshot Transfer Standing Hashes Roster Committed),
+    );
     let replies = golden(
         &replies,
         variants!(
             RaftReply: Appended AppendedUpTo Conflict HigherVote Voted Received Transferring Known
-                Hashes Roster
+                Hashes Roster Committed
         ),
     );
     insta::assert_snapshot!(format!("{payload_bytes}{calls}{replies}"));

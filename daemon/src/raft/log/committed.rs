@@ -1,6 +1,6 @@
 //! Compares what a leader shows of its log with the committed entries of this one.
 
-use dsync::peer::{Entry, LogId, Vote};
+use dsync::peer::{Entry, Landmark, LogId, Payload, Vote};
 use dsync_core::raft::replicas::fit_one_log;
 
 use super::memory::Memory;
@@ -18,6 +18,16 @@ impl LogWatch {
         entries: &[Entry],
     ) -> Option<String> {
         self.0.memory.read().contradiction(applied, leader, ids, entries)
+    }
+
+    /// That entry, as another node can compare it.
+    pub(in crate::raft) fn landmark(&self, id: LogId) -> Landmark {
+        let own = self.0.memory.read().range(&(id.index..=id.index)).next().map(entry_to_peer);
+        let stamp = |own: Entry| match own.payload {
+            Payload::Normal { t_ms, nonce, .. } => (t_ms, nonce),
+            Payload::Blank | Payload::Membership(_) => (0, 0),
+        };
+        Landmark { id, stamp: own.filter(|own| own.id == id).map(stamp) }
     }
 }
 
