@@ -110,6 +110,15 @@ impl Nodes {
         all
     }
 
+    /// The same for requests by name, which a node from a copied file must not get in place of a voter.
+    pub fn list_meant(&self) -> Vec<DirectoryEntry> {
+        let meant = |one: DirectoryEntry| DirectoryEntry {
+            address: self.clusters(|all, now| all.meant(now, &one)),
+            ..one
+        };
+        self.list().into_iter().map(meant).collect()
+    }
+
     /// From now on, nodes that were removed are listed only while they run.
     pub fn hide(&self, roster: Arc<Roster>, members: BTreeSet<String>) {
         *self.removed.lock() = (roster, members);
@@ -127,10 +136,13 @@ impl Nodes {
 
     /// The node with that name or address, or else the only one whose name is spelt like it.
     pub fn find(&self, target: &str) -> Option<DirectoryEntry> {
-        let (exact, others): (Vec<_>, Vec<_>) =
-            self.list().into_iter().partition(|e| e.node.as_str() == target || e.address == target);
+        let at_address = self.list().into_iter().filter(|e| e.address == target);
+        let (exact, others): (Vec<_>, Vec<_>) = self
+            .list_meant()
+            .into_iter()
+            .partition(|e| e.node.as_str() == target || e.address == target);
         let mut alike = others.into_iter().filter(|e| same_node(e.node.as_str(), target));
-        exact.into_iter().next().or_else(|| alike.next().filter(|_| alike.next().is_none()))
+        at_address.chain(exact).next().or_else(|| alike.next().filter(|_| alike.next().is_none()))
     }
 }
 

@@ -162,7 +162,7 @@ impl NodeService {
         match request {
             AdminRequest::Ping => Ok(AdminReply::Pong),
             AdminRequest::NodeInfo => Ok(AdminReply::Node(Box::new(self.info().await))),
-            AdminRequest::Directory => Ok(AdminReply::Directory(parts.nodes.list())),
+            AdminRequest::Directory => Ok(AdminReply::Directory(parts.nodes.list_meant())),
             AdminRequest::RaftStatus => {
                 let me = self.hello_of_mine().await;
                 Ok(AdminReply::Raft(Box::new(raft()?.status(&me))))

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, RequestHeader, RoleRequest};
-use dsync_core::Code;
 use dsync_core::error::Fault;
 use dsync_core::node::{Hello, Role, Standing};
 use dsync_core::raft::advertise::is_itself;
 use dsync_core::raft::founding::{self, Founders};
+use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
 use super::NodeService;
@@ -16,6 +16,8 @@ use crate::task::join_few;
 
 /// Time between two checks whether the new cluster has a leader.
 const PAUSE: Duration = Duration::from_millis(20);
+/// A founder has run for so long. By then, the members of a cluster that has it in its `JOIN` have greeted it.
+const LISTENING: Duration = Duration::from_millis(3_500);
 
 impl NodeService {
     /// Has the first founder of each role found its cluster.
@@ -48,6 +50,7 @@ impl NodeService {
 
     /// Founds the cluster of this node's role, and waits until it has a leader.
     pub(super) async fn found(&self, role: Role, until: Instant) -> Result<AdminReply, Fault> {
+        tokio::time::sleep_until(self.parts.me.started + LISTENING).await;
         let (me, plan) = self.plan_founding().await?;
         let is_mine = |founders: &Founders| {
             founders.role == role
@@ -68,10 +71,13 @@ impl NodeService {
         }
         let founders = [first].into_iter().chain(others).filter_map(|answer| answer.hello.ok());
         let names: Vec<String> = founders.map(|hello| hello.node.to_string()).collect();
-        Ok(AdminReply::Done(format!(
-            "founded the {role} cluster {cluster} with {}",
-            names.join(", ")
-        )))
+        let text = format!("founded the {role} cluster {cluster} with {}", names.join(", "));
+        if !raft.has_leader() {
+            let fault = Fault::new(Code::Timeout, format!("{text}, but it has no leader yet"));
+            let hint = "do not found it again; `dsctl doctor cluster health` shows whether they reach each other";
+            return Err(Fault { effect: Effect::Done, retryable: false, ..fault.hint(hint) });
+        }
+        Ok(AdminReply::Done(text))
     }
 
     async fn plan_founding(&self) -> Result<(Hello, Vec<Founders>), Fault> {
@@ -87,6 +93,8 @@ impl NodeService {
         let answers =
             join_few(parts.me.config.join.iter().map(|address| parts.greeter.meet(address, &me)))
                 .await;
+        // Those may know of members that are in no list.
+        self.greet_told_of().await;
         let member = |role| {
             let (voter, _) = parts
                 .nodes

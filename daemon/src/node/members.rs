@@ -49,10 +49,20 @@ impl NodeService {
                 let answers =
                     join_few(nodes.iter().map(|node| self.meet_newcomer(node, &me))).await;
                 let answers = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
+                self.replace_namesakes(&me, &answers).await;
                 storage.require_raft()?.change(Wanted::Added(&answers), &me, &peers).await
             }
         };
         list.map(|list| AdminReply::Members(Box::new(list)))
+    }
+
+    /// Gives nodes the seats of dead voters of their names: one whose `JOIN` no longer answers cannot come forward.
+    async fn replace_namesakes(&self, me: &Hello, answers: &[PeerAnswer]) {
+        let Some(raft) = self.parts.storage.raft() else { return };
+        for hello in answers.iter().filter_map(|answer| answer.hello.as_ref().ok()) {
+            // Whatever this refuses is added, or refused, like any other node.
+            drop(raft.replace(hello.node.as_str(), me, answers).await);
+        }
     }
 
     /// Greets a node that has come forward. With `JOIN`, whose machines may all have gone, any address is tried;

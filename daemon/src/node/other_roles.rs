@@ -26,7 +26,11 @@ const FILE: &str = "clusters";
 
 /// What the file in DATA_DIR has.
 #[derive(Debug)]
-pub struct ServedFile(Mutex<String>);
+pub struct ServedFile {
+    text: Mutex<String>,
+    /// Locked by the request that looks for the clusters of a role.
+    choosing: tokio::sync::Mutex<()>,
+}
 
 impl ServedFile {
     /// Reads it into `nodes`. Without it, the node is like a new one.
@@ -40,7 +44,7 @@ impl ServedFile {
                 path.display()
             ),
         }
-        Self(Mutex::new(nodes.clusters(|all, _| all.encode())))
+        Self { text: Mutex::new(nodes.clusters(|all, _| all.encode())), choosing: <_>::default() }
     }
 }
 
@@ -58,7 +62,7 @@ impl NodeService {
     /// Follows the clusters of the other roles, and stores them if they have changed, which blocks.
     pub(super) fn settle_clusters(&self) -> io::Result<()> {
         let (parts, may_choose) = (&*self.parts, self.may_choose());
-        let mut stored = parts.served.0.lock();
+        let mut stored = parts.served.text.lock();
         let text = parts.nodes.clusters(|all, now| {
             self.other_roles().for_each(|role| all.settle(now, role, may_choose));
             all.encode()
@@ -73,18 +77,20 @@ impl NodeService {
     }
 
     /// The addresses to try for a role, in order.
-    fn addresses_of(&self, role: Role) -> Vec<String> {
+    async fn addresses_of(&self, role: Role) -> Vec<String> {
         let (nodes, may_choose) = (&self.parts.nodes, self.may_choose());
         let way = || nodes.clusters(|all, now| (all.served(role), all.way(now, role, may_choose)));
-        match way() {
+        let mut found = way();
+        if may_choose && matches!(found, (None, Way::Voters(_))) {
+            let _turn = self.parts.served.choosing.lock().await;
+            Box::pin(self.greet_told_of()).await;
+            // Before its first request. If that fails, the next round of greetings tries again.
+            drop(self.settle_clusters());
+            found = way();
+        }
+        match found {
             (_, Way::Anyone) => nodes.of_role(role).into_iter().map(|node| node.address).collect(),
-            (served, Way::Voters(addresses)) => {
-                // Before its first request. If that fails, the next round of greetings tries again.
-                if served.is_none() && may_choose {
-                    drop(self.settle_clusters());
-                }
-                addresses
-            }
+            (_, Way::Voters(addresses)) => addresses,
         }
     }
 
@@ -97,7 +103,7 @@ impl NodeService {
         until: Instant,
     ) -> NodeAnswer<R::Reply> {
         let (forwarder, mut last) = (&self.parts.forwarder, None);
-        for address in self.addresses_of(role).iter().take(ELSEWHERE_MAX) {
+        for address in self.addresses_of(role).await.iter().take(ELSEWHERE_MAX) {
             let left = until.saturating_duration_since(Instant::now());
             // A dead node that does not answer must leave time to try another one.
             match forwarder.forward_request(address, head, request.clone(), until - left / 10).await
@@ -158,6 +164,7 @@ impl NodeService {
         let (me, heard) = (self.hello_of_mine().await, parts.nodes.running(role));
         let again = join_few(heard.iter().map(|(one, _)| parts.greeter.meet(&one.address, &me)));
         let (answers, _) = tokio::join!(again, self.greet());
+        self.greet_told_of().await;
         let (cluster, is_new) = parts.nodes.clusters(|all, now| {
             answers
                 .iter()

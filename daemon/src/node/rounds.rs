@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dsync_core::node::{Clusters, Hello, Standing};
+use dsync_core::node::Hello;
 use dsync_core::raft::formation::PeerAnswer;
 
 use super::{NodeService, info};
@@ -10,16 +10,15 @@ use crate::raft::RaftGroup;
 
 /// Maximum number of nodes of one role that are greeted because others have told of them.
 const TOLD_OF_MAX: usize = 16;
+/// Maximum number of such greetings in a row.
+const STEPS_MAX: usize = 2;
 
 impl NodeService {
     /// Greets all nodes, and then acts on their answers.
     pub async fn greet_round(&self) {
         let parts = &*self.parts;
-        let (mut me, mut answers) = self.greet().await;
-        // No cluster is founded or chosen before the nodes that those answers tell of were asked.
-        if self.seeds(&me).iter().any(|address| !parts.greeter.has_tried(address)) {
-            (me, answers) = self.greet().await;
-        }
+        let first = self.greet().await;
+        let (me, mut answers) = self.greet_told_of().await.unwrap_or(first);
         if info::guesses_address(&parts.me.settings) {
             let config = &parts.me.config;
             let listed = if config.joins() {
@@ -42,6 +41,25 @@ impl NodeService {
         }
         parts.storage.step(&me, &answers).await;
         parts.storage.settle(&parts.greeter).await;
+    }
+
+    /// Greets again if others have told of further nodes: no cluster is founded or chosen before those were asked.
+    pub(super) async fn greet_told_of(&self) -> Option<(Hello, Vec<PeerAnswer>)> {
+        let mut last = None;
+        for _ in 0..STEPS_MAX {
+            let (me, cluster) =
+                (self.hello_of_mine().await, self.parts.me.config.cluster.iter().cloned());
+            if self
+                .seeds(&me)
+                .into_iter()
+                .chain(cluster)
+                .all(|address| self.parts.greeter.has_tried(&address))
+            {
+                break;
+            }
+            last = Some(self.greet().await);
+        }
+        last
     }
 
     /// Returns this node's greeting, and the answers that concern its own role.
@@ -76,9 +94,6 @@ impl NodeService {
             parts.me.config.seeds().cloned().chain(self.former_peers()).collect();
         for role in self.other_roles().chain([me.role]) {
             let told_of = parts.nodes.of_role(role).into_iter().take(TOLD_OF_MAX);
-            let is_served = |all: &Clusters, now| {
-                all.running(now, role).any(|one| one.standing != Standing::Waiting)
-            };
             parts.nodes.clusters(|all, now| {
                 // Greeting another cluster would keep the two in touch after the mistake was mended.
                 let is_foreign = |address: &str| {
@@ -91,9 +106,10 @@ impl NodeService {
                     seeds.extend(
                         namesakes.map(|entry| entry.address).filter(|address| !is_foreign(address)),
                     );
-                } else if all.served(role).is_some() {
-                    seeds.extend(all.served_voters(role).cloned());
-                } else if role == me.role || !is_served(all, now) {
+                    return;
+                }
+                seeds.extend(all.served_voters(role).cloned());
+                if role == me.role || !all.is_reached(now, role) {
                     seeds.extend(
                         told_of.map(|entry| entry.address).chain(all.voters(now, role, None)),
                     );

@@ -360,7 +360,8 @@ pub fn stopping() -> Fault {
 /// The fault while there is no leader.
 pub fn no_leader(role: Role) -> Fault {
     Fault::outage(Cause::NoLeader { role }).hint(format!(
-        "see `dsctl raft leader`: a majority of the {role} nodes must run and reach each other"
+        "see `dsctl raft leader`: a majority of the {role} nodes must run and reach each other, \
+         and new ones with JOIN need `dsctl cluster init`"
     ))
 }
 

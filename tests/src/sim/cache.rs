@@ -129,7 +129,9 @@ impl CacheSetup {
 
     /// A longer run, in which the members change.
     pub fn with_members(seed: u64, founding: Founding) -> Self {
-        let (nodes, until_ms, faults) = (MEMBERS, CHANGES_UNTIL_MS, Faults::Members(founding));
+        // Each removal makes writes wait for a lease, so few succeed before the changes end.
+        let (nodes, until_ms, faults) =
+            (MEMBERS, CHANGES_UNTIL_MS + 5_000, Faults::Members(founding));
         Self { nodes, until_ms, faults, clients: 4, look_ms: 60, ..Self::new(seed) }
     }
 

@@ -30,6 +30,8 @@ pub(super) const GATEWAY: usize = MEMBERS;
 pub(super) const STRAY: usize = GATEWAY + 1;
 /// Faults happen, and members change, up to this time.
 pub(super) const CHANGES_UNTIL_MS: u64 = 30_000;
+/// `cluster init` takes so long.
+const FOUNDING_MS: u64 = 3_500;
 /// After the last fault, all nodes are voters within this time.
 const SETTLED: Duration = Duration::from_secs(60);
 
@@ -45,7 +47,7 @@ pub enum Founding {
 /// The usual plan, in which nodes that stop start at another address, one that is killed loses its disk or comes
 /// back as its image, and the gateway shares the fate of every second node.
 pub(super) fn members_schedule(seed: u64) -> Vec<(u64, Fault)> {
-    let usual = schedule(seed, MEMBERS, CHANGES_UNTIL_MS);
+    let usual = schedule(seed, MEMBERS, CHANGES_UNTIL_MS - FOUNDING_MS);
     // Two disks at a time may be a majority.
     let mut is_lost = usual.iter().any(|(_, fault)| matches!(fault, Fault::Damage(..)));
     let mut stray = Some(Fault::Start(STRAY));
@@ -61,7 +63,7 @@ pub(super) fn members_schedule(seed: u64) -> Vec<(u64, Fault)> {
             _ => vec![fault],
         };
         let with_the_first = stray.take_if(|_| fault.name().is_some());
-        with_the_first.into_iter().chain(faults).map(move |fault| (at, fault))
+        with_the_first.into_iter().chain(faults).map(move |fault| (FOUNDING_MS + at, fault))
     };
     usual.into_iter().flat_map(changed).collect()
 }

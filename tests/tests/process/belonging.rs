@@ -93,7 +93,7 @@ async fn nodes_with_join_found_one_cluster_on_request_and_never_another() {
         cluster.node(at).spawn();
         cluster.nodes[at].until_logged("dsctl cluster init").await;
     }
-    let refused = cluster.dsctl(&["cluster", "init", "--timeout", "3s"]).await;
+    let refused = cluster.dsctl(&["cluster", "init", "--timeout", "2s"]).await;
     assert!(refused.expect(69).stderr.contains(&cluster.nodes[2].advertise), "{refused}");
     cluster.node(2).spawn();
     cluster.nodes[2].until_logged("dsctl cluster init").await;
@@ -116,12 +116,30 @@ async fn nodes_with_join_found_one_cluster_on_request_and_never_another() {
     let found = Diagnosis::of(&addresses(&cluster, &[3, 4, 5])).await;
     found.expect_healthy();
 
+    // It has no address at which a node runs.
+    let (port, old) = (cluster.spare_port(), cluster.raft_id(5).await);
+    cluster.node(5).kill();
+    cluster.node(5).wipe();
+    cluster.node(5).move_to(port);
+    cluster.node(5).spawn();
+    let add = ["cluster", "add", &cluster.nodes[5].listen];
+    cluster
+        .wait_until("it to be admitted", async || {
+            (cluster.dsctl(&add).await.code == 0).then_some(())
+        })
+        .await;
+    assert_ne!(cluster.raft_id(5).await, old);
+
     for at in 0..3 {
         cluster.node(at).wipe();
         cluster.node(at).spawn();
     }
-    cluster.nodes[0].until_logged(WAITS).await;
-    dsctl::run(&cluster.nodes[0].listen, &["cluster", "init"]).await.expect(73);
+    // At once, as a script would.
+    let init = async || {
+        Some(dsctl::run(&cluster.nodes[0].listen, &["cluster", "init"]).await)
+            .filter(|run| run.code != 69)
+    };
+    cluster.wait_until("an answer", init).await.expect(73);
     change(&cluster, "add", &[0], "40s").await.ok();
     keeps_its_lock(&cluster.nodes[0].listen).await;
 }
@@ -174,7 +192,39 @@ async fn a_retired_machine_that_founds_a_cluster_gets_no_request_and_is_named() 
     }
     let found = finding(&cluster, &members, "DS-NET-008").await;
     assert!(found.run.expect(1).stdout.contains("node-lock-1"), "{}", found.run);
-    cluster.dsctl(&["cluster", "accept", "-e", &queue.listen]).await.expect(73);
+    dsctl::run(&queue.listen, &["cluster", "accept"]).await.expect(73);
+
+    // A new node hears of both clusters, and chooses neither.
+    let lines = format!(
+        "STORE=raft\nCLUSTER_ADDRESSES={}\nJOIN={}\n",
+        cluster.nodes[0].listen, queue.listen
+    );
+    let mut new = outsider(&mut cluster, "node-queue-2", &lines);
+    new.role = Role::Queue;
+    new.spawn();
+    new.until_logged(WAITS).await;
+    dsctl::run(&new.listen, &["lock", "acquire", "kept", "--timeout", "2s"]).await.expect(69);
+}
+
+#[tokio::test]
+async fn a_node_that_was_down_while_all_voters_changed_finds_the_new_ones() {
+    let mut cluster = Cluster::start_alone(Plan { size: 2, ..Plan::default() }).await;
+    let [mut stays, mut away] = [
+        queue_node(&mut cluster, &[0]).await,
+        outsider(&mut cluster, "node-queue-2", "STORE=raft\n"),
+    ];
+    away.edit("STORE=", &format!("JOIN={}\nSTORE=", stays.listen));
+    away.role = Role::Queue;
+    away.spawn();
+    until_served(&cluster, &away).await;
+    away.kill();
+    add(&mut cluster, &[1]).await;
+    remove(&mut cluster, &[0]).await;
+    until_served(&cluster, &stays).await;
+    away.spawn();
+    until_served(&cluster, &away).await;
+    stays.kill();
+    keeps_its_lock(&away.listen).await;
 }
 
 #[tokio::test]

@@ -321,3 +321,24 @@ async fn adding_ends_if_the_log_does_not_reach_a_newcomer_and_names_the_link() {
     cluster.faults.heal();
     settled(&cluster, &[0, 1, 2]).await;
 }
+
+#[tokio::test]
+async fn a_replacement_that_is_stuck_keeps_no_other_out() {
+    let mut cluster = Cluster::start_plan(Plan { size: 5, proxied: true, ..Plan::default() }).await;
+    let leader = cluster.wait_for_leader().await.at;
+    let mut wiped = [1, 2].map(|step| (leader + step) % 5);
+    wiped.sort_unstable();
+    let [stuck, other] = wiped;
+    let old = cluster.raft_id(other).await;
+    starve(&cluster, stuck).await;
+    for at in wiped {
+        cluster.node(at).kill();
+        cluster.node(at).wipe();
+        cluster.node(at).spawn();
+    }
+    let is_replaced = async || {
+        let view = cluster.raft().await.swap_remove(other)?;
+        (view.id != old && view.voters.iter().any(|(.., id)| *id == view.id)).then_some(())
+    };
+    cluster.wait_until("the other one to vote", is_replaced).await;
+}

@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep};
 
 use super::documents::{BROKEN, Block, blocks};
 
+const FOUNDED: &str = "a cluster is founded";
 const ADDED: &str = "members are added";
 const REMOVED: &str = "a member is removed";
 const REPLACED: &str = "a node is replaced";
@@ -61,7 +62,12 @@ fn every_procedure_is_followed() {
     let redis = [&[REDIS_SAVED, REDIS_RESTORED][..], &IN_COMPOSE].concat();
     assert_eq!(
         names,
-        [&redis[..], &[ADDED, REMOVED, REPLACED, REDIS_MOVED, MAJORITY, FORMED, RAISED]].concat()
+        [
+            &[FOUNDED][..],
+            &redis,
+            &[ADDED, REMOVED, REPLACED, REDIS_MOVED, MAJORITY, FORMED, RAISED]
+        ]
+        .concat()
     );
 }
 
@@ -184,8 +190,12 @@ async fn one_node_of_each_role_becomes_three_others() {
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let lines = if role == Role::Lock { "" } else { "STORE=raft\n" }.to_owned();
         let mut cluster =
-            Cluster::start_alone(Plan { size: 4, role: Some(role), lines, ..Plan::default() })
-                .await;
+            Cluster::prepare(Plan { size: 4, role: Some(role), lines, ..Plan::default() });
+        let join = format!("JOIN={}", cluster.nodes[0].listen);
+        cluster.nodes.iter().for_each(|node| node.replace_peers(&join));
+        cluster.node(0).spawn();
+        cluster.nodes[0].until_logged("dsctl cluster init").await;
+        follow(&mut cluster, 0, FOUNDED, &[]).await;
         put(&cluster, role).await;
         cluster.spawn_all().await;
         let newcomers: Vec<_> = cluster.nodes[1..].iter().map(|node| node.listen.clone()).collect();

@@ -313,6 +313,7 @@ async fn a_client_does_not_go_on_with_another_cluster_through_a_node_of_another_
     };
     locks.wait_until("the client to know its cluster", knows).await;
     replace(&mut locks).await;
+    json(&queues, "cluster accept").await;
     assert!(is_refused(&locks, &client).await);
 }
 

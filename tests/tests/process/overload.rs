@@ -1,5 +1,4 @@
 //! A live worker keeps its job while patient callers push more than the store takes.
-#![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 
@@ -64,7 +63,7 @@ async fn on_raft() {
     let leader = &cluster.nodes[cluster.wait_for_leader().await.at];
     let far = Rule { delay: Duration::from_millis(130), ..Rule::default() };
     let slow_down = || {
-        cluster.nodes.iter().for_each(|other| cluster.faults.set(&leader.name, &other.name, far))
+        cluster.nodes.iter().for_each(|other| cluster.faults.set(&leader.name, &other.name, far));
     };
     a_worker_keeps_its_job(&leader.listen, slow_down).await;
 }

@@ -125,7 +125,11 @@ impl Members {
                 || roster.is_rival(*raft_id))
         };
         let wiped = formation::wiped(me, &members, peers);
-        let dead = wiped.into_iter().find(|(old, hello)| !self.is_alive(*old) && may_follow(hello));
+        let dead =
+            wiped.into_iter().filter(|(old, hello)| !self.is_alive(*old) && may_follow(hello));
+        // In turn, or one that cannot catch up would keep the others out.
+        let last = self.taken_in.0.lock().as_ref().map(|(_, id, _)| *id);
+        let dead = dead.min_by_key(|(_, hello)| (Some(hello.raft_id) <= last, hello.raft_id));
         let replace = dead.map(|(old, hello)| MembershipFix::Replace(old, Box::new(hello.clone())));
         replace.or_else(|| {
             Some(self.moved(peers)).filter(|all| !all.is_empty()).map(MembershipFix::Move)
@@ -155,8 +159,9 @@ impl Members {
     /// A problem for each running node that has claimed the name of a living voter.
     pub fn rivals(&self) -> Vec<Problem> {
         let (roster, members) = (self.engine.roster(), self.members());
-        let is_rival =
-            |one: &Namesake| roster.is_rival(one.id) && !members.learners.contains_key(&one.id);
+        let is_rival = |one: &Namesake| {
+            (one.is_proven || roster.is_rival(one.id)) && !members.learners.contains_key(&one.id)
+        };
         let problem = |Namesake { node: RaftNode { node, address }, .. }| {
             let what =
                 format!("two nodes have the NODE_ID {node}: a voter, and a newer one at {address}");

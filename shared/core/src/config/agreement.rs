@@ -49,11 +49,11 @@ impl Key {
             | Self::ClusterSecretPreviousFile
             | Self::TlsCa
             | Self::TokensFile
+            | Self::Join
             | Self::DsyncInsecure
             | Self::LogFormat
             | Self::LogLevel => Agreement::Free,
-            Self::Join
-            | Self::Store
+            Self::Store
             | Self::RedisDb
             | Self::RedisAllowUnsafe
             | Self::RaftHeartbeatMs

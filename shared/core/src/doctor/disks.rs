@@ -25,7 +25,7 @@ pub(super) fn wiped(group: &Group<'_>, led: bool) -> Option<Check> {
         format!("{names} lost {} data", if group.wiped.len() == 1 { "its" } else { "their" });
     let check = if led {
         Check::warn("DS-RAFT-013", format!("{text} and is copying it from the leader"))
-            .fix("wait until it votes again: dsctl raft peers")
+            .fix("wait until it votes again: dsctl raft peers; if it does not, dsctl cluster add ADDRESS admits it or says why")
     } else {
         Check::fail("DS-RAFT-013", format!("{text}, and there is no leader to copy it from")).fix(
             "if DATA_DIR is relative, start them in the folder in which they ran before; else \

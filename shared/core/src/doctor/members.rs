@@ -35,7 +35,7 @@ fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
     let is_founder = |node: &NodeObservation| {
         let is_small = is_whole && group.voters.len() <= node.peers().len();
         group.voters.contains(&node.node)
-            && outside.iter().any(|other| has(other, node))
+            && outside.iter().any(|other| !other.joins() && has(other, node))
             && (lacks(node) || is_small)
     };
     let founders = group.nodes.iter().map(|(node, _)| *node);

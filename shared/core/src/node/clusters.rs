@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{ClusterId, DIRECTORY_MAX, FORGET_MS, Hello, RaftId, Role};
+use super::{ClusterId, DIRECTORY_MAX, DirectoryEntry, FORGET_MS, Hello, RaftId, Role};
 use crate::doctor::{About, Condition, Explanation, Problem};
 use crate::fault::{Code, Fault};
 use crate::raft::admission::VOTERS_MAX;
@@ -161,7 +161,28 @@ impl Clusters {
         self.served.get(&role).map(|served| served.cluster)
     }
 
-    /// The last known addresses of its voters.
+    /// Whether there is no need to look for the nodes of a role: a voter of the served cluster runs, or, if none is
+    /// served, a node on Redis.
+    pub fn is_reached(&self, now_ms: u64, role: Role) -> bool {
+        self.running(now_ms, role).any(|one| match self.served(role) {
+            Some(served) => one.standing == Standing::Voter && one.cluster == Some(served),
+            None => one.standing == Standing::OnRedis,
+        })
+    }
+
+    /// The address at which a name is meant: gossip has the latest process of that name, but a voter that runs
+    /// keeps its name against a node that is none.
+    pub fn meant(&self, now_ms: u64, entry: &DirectoryEntry) -> String {
+        let is_voter =
+            |one: &&Greeted| one.standing == Standing::Voter && one.node == entry.node.as_str();
+        let voter = self
+            .at(&entry.address)
+            .filter(is_voter)
+            .or_else(|| self.running(now_ms, entry.role).find(is_voter));
+        voter.map_or(&entry.address, |one| &one.address).clone()
+    }
+
+    /// The last known addresses of the voters of the served cluster.
     pub fn served_voters(&self, role: Role) -> impl Iterator<Item = &String> {
         self.served.get(&role).into_iter().flat_map(|served| &served.voters)
     }
@@ -291,7 +312,7 @@ fn listed(clusters: &VecMap<ClusterId, Vec<&Greeted>>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{DirectoryEntry, raft_id};
+    use super::super::raft_id;
     use super::*;
     use crate::name::Name;
 

@@ -65,9 +65,10 @@ pub fn decide(me: &Hello, peers: &[PeerAnswer]) -> Decision {
             .iter()
             .filter_map(|it| Some(format!("; {}: {}", it.address, it.hello.as_ref().err()?)));
         return Decision::Wait(format!(
-            "no {} cluster answers at the addresses of JOIN: this node waits for one, or for `dsctl cluster init` \
-             to found it{}",
+            "no {} cluster answers at the addresses of JOIN: this node waits for `dsctl cluster init`, or, if \
+             the cluster runs elsewhere, for `dsctl cluster add {}` there{}",
             me.role,
+            me.address,
             silent.collect::<String>()
         ));
     }

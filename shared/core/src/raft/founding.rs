@@ -55,7 +55,8 @@ pub fn plan(
         }
     }
     if planned.is_empty() && !founded.is_empty() {
-        let hint = "a cluster is founded once: empty nodes join by `dsctl cluster add`";
+        let hint = "a cluster is founded once: empty nodes join by `dsctl cluster add`. If it has never had a leader, \
+                    move the DATA_DIR of all its founders away, and try again";
         return Err(conflict(founded.join("; "), hint));
     }
     let silent = answers
@@ -103,6 +104,15 @@ fn founders(me: &Hello, role: Role, listed: &[(&PeerAnswer, &Hello)]) -> Result<
         let text =
             format!("both {} and {} have the NODE_ID {}", one.address, other.address, hello.node);
         return Err(conflict(text, "give each its own"));
+    }
+    for (at, (_, hello)) in listed.iter().enumerate() {
+        if let Some((_, other)) =
+            listed.iter().take(at).find(|(_, other)| other.address == hello.address)
+        {
+            let text =
+                format!("both {} and {} advertise {}", other.node, hello.node, hello.address);
+            return Err(conflict(text, "correct NODE_ADVERTISE"));
+        }
     }
     let mut answers = listed.iter().map(|(answer, _)| (*answer).clone());
     let Some(first) = answers.next().filter(|_| listed.len() <= VOTERS_MAX) else {
@@ -185,6 +195,7 @@ mod tests {
             ),
             (Ok(Hello { cluster: Some(ClusterId(8)), ..lock("c") }), Code::Conflict, "belongs to"),
             (Ok(Hello { fingerprint: 1, ..lock("c") }), Code::Conflict, "c at c:1 has no JOIN"),
+            (Ok(Hello { address: "b:1".to_owned(), ..lock("c") }), Code::Conflict, "advertise b:1"),
             (Ok(Hello { raft_id: 0, ..lock("c") }), Code::Conflict, "in Redis"),
             (
                 Ok(Hello { raft_id: raft_id("b", 2), ..lock("b") }),

@@ -49,7 +49,10 @@ impl Operation for Accept {
             });
             items.push(NodeAcceptance { node, accepted, message });
         }
-        Ok(ClusterAcceptance { items, role: role.as_str(), failure })
+        match failure {
+            Some(error) if items.iter().all(|one| !one.accepted) => Err(error),
+            failure => Ok(ClusterAcceptance { items, role: role.as_str(), failure }),
+        }
     }
 }
 

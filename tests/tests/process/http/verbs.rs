@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 const NO_DOCUMENT: [&str; 7] =
     ["welcome", "livez", "readyz", "openapi", "node_ca", "lock_events", "cache_get"];
 /// They succeed only for a node that has lost its data, or is one of several, so their steps are ones that fail.
-const NEED_OTHER_NODES: [&str; 2] = ["raft_replace", "cluster_remove"];
+const NEED_OTHER_NODES: [&str; 3] = ["raft_replace", "cluster_init", "cluster_remove"];
 /// Fields that differ between two clusters, or from one moment to the next: only their types are compared. So are
 /// those of times, which end in `_ms`, `_ms_ago` or `_us`.
 const VARYING: &str = "token last_token session receipt version incarnation epoch address listen pid \

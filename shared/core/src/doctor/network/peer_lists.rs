@@ -35,7 +35,10 @@ pub(super) fn elsewhere(
     peer: &str,
     dial: &Dial,
 ) -> Option<Check> {
-    if !dial.class.is_nobody() || last_words::of(observed, peer, peer).is_some() {
+    // The list of such a member is its log.
+    let has_no_list = node.joins() && node.raft_now().is_some_and(|raft| !raft.voters.is_empty());
+    let key = if node.joins() { "JOIN" } else { "PEER_ADDRESSES" };
+    if has_no_list || !dial.class.is_nobody() || last_words::of(observed, peer, peer).is_some() {
         return None;
     }
     if let Some(moved) = moved(observed, node, peer) {
@@ -46,7 +49,7 @@ pub(super) fn elsewhere(
         let source = moved.sources.get("NODE_PORT");
         let source = source.map_or(String::new(), |source| format!(" (it is set in: {source})"));
         let fix = format!(
-            "NODE_PORT={} for {}{source}, or {} in PEER_ADDRESSES of the others",
+            "NODE_PORT={} for {}{source}, or {} in {key} of the others",
             port(peer),
             moved.node,
             moved.address
@@ -61,7 +64,7 @@ pub(super) fn elsewhere(
     let (_, meant) = mistaken(observed, node).into_iter().find(|(address, _)| address == peer)?;
     let text =
         format!("{} looks for {} at {peer} instead of {}", node.node, meant.node, meant.address);
-    let fix = replace(peer, &meant.address, &node.node);
+    let fix = format!("replace {peer} with {} in {key} of {}", meant.address, node.node);
     Some(Check::fail("DS-NET-003", text).at(&node.node).fix(Fix::restart(fix)))
 }
 
