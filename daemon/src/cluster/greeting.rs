@@ -288,9 +288,6 @@ impl Greeter {
             inner.nodes.leave(node, &exit.address);
             return;
         }
-        if exit.reason.condition == Condition::Removed {
-            inner.nodes.leave(node, &exit.address);
-        }
         let running =
             if exit.reason.condition.is_displaced() { self.running() } else { Vec::new() };
         let shared = match running.iter().find(|(_, at)| *at == exit.address) {

@@ -29,9 +29,16 @@ impl NodeService {
             parts.greeter.learn_address(&me, &listed).await;
         }
         parts.nodes.merge([self.entry_of_mine()]);
-        parts.nodes.keep(self.belonging());
+        let before = self.served_voters();
         if let Err(error) = self.settle_clusters() {
             tracing::debug!(%error, "cannot save in DATA_DIR which clusters this node serves");
+        }
+        parts.nodes.keep(self.belonging());
+        // They were removed, and would count as down for a minute.
+        for gone in
+            before.difference(&self.served_voters()).filter_map(|address| parts.nodes.find(address))
+        {
+            parts.nodes.leave(gone.node.as_str(), &gone.address);
         }
         // A leader that has moved checks its new address, as it does those of others.
         let has_moved =
@@ -128,6 +135,13 @@ impl NodeService {
         self.parts.me.config.peers.iter().filter(|it| !peers.contains(it)).cloned().collect()
     }
 
+    /// The addresses of the voters of the other roles.
+    fn served_voters(&self) -> BTreeSet<String> {
+        self.parts.nodes.clusters(|all, _| {
+            self.other_roles().flat_map(|role| all.served_voters(role)).cloned().collect()
+        })
+    }
+
     /// Nodes that are never forgotten: members by name, configured nodes and the voters of other roles by address.
     fn belonging(&self) -> BTreeSet<String> {
         let (parts, config) = (&*self.parts, &self.parts.me.config);
@@ -135,9 +149,7 @@ impl NodeService {
         let mut all: BTreeSet<String> = parts.storage.names().into_iter().chain(peers).collect();
         all.extend(config.cluster.iter().cloned());
         if config.joins() {
-            parts.nodes.clusters(|it, _| {
-                all.extend(self.other_roles().flat_map(|role| it.served_voters(role)).cloned());
-            });
+            all.extend(self.served_voters());
         }
         all
     }

@@ -42,7 +42,7 @@ impl Halt {
         match self {
             Self::OlderCopy(evidence) => {
                 Explanation::new(format!("the data of this node is an older copy: {evidence}"))
-                    .detail("Never restore a single member from a disk image")
+                    .detail("Never restore a single member from a disk image. If it has served since, keep its data: it may have the only copy of those writes")
                     .advise(REJOIN)
             }
             Self::Contradicted(evidence) => diverged(

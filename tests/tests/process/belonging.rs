@@ -228,6 +228,16 @@ async fn a_node_that_was_down_while_all_voters_changed_finds_the_new_ones() {
 }
 
 #[tokio::test]
+async fn a_removed_voter_does_not_count_as_down_at_another_role() {
+    let mut cluster = Cluster::start(4).await;
+    let queue = queue_node(&mut cluster, &[1]).await;
+    remove(&mut cluster, &[0]).await;
+    dsctl::run(&queue.listen, &["cluster", "wait", "--for", "all-up", "--timeout", "30s"])
+        .await
+        .expect(0);
+}
+
+#[tokio::test]
 async fn the_successor_of_a_lost_cluster_is_served_on_request() {
     let mut cluster = Cluster::start(1).await;
     let mut queue = queue_node(&mut cluster, &[0]).await;
@@ -246,8 +256,8 @@ async fn the_successor_of_a_lost_cluster_is_served_on_request() {
     keeps_its_lock(&queue.listen).await;
 }
 
-#[tokio::test]
-async fn nodes_that_wait_to_be_added_get_no_request_and_need_not_list_each_other() {
+/// Three voters, a queue node, and two nodes that wait to be added.
+async fn with_newcomers() -> (Cluster, Node, [Node; 2]) {
     let mut cluster = Cluster::start(3).await;
     let queue = queue_node(&mut cluster, &[0, 1, 2]).await;
     let lines = format!(
@@ -260,10 +270,21 @@ async fn nodes_that_wait_to_be_added_get_no_request_and_need_not_list_each_other
         node.spawn();
         node.until_logged(WAITS).await;
     }
+    (cluster, queue, newcomers)
+}
+
+#[tokio::test]
+async fn nodes_that_wait_to_be_added_need_not_list_each_other() {
+    let (cluster, _queue, newcomers) = with_newcomers().await;
     let endpoints =
         format!("{},{},{}", cluster.endpoints(), newcomers[0].listen, newcomers[1].listen);
     let found = Diagnosis::of(&endpoints).await;
     assert!(found.findings().iter().all(|(id, ..)| id != "DS-NET-004"), "{}", found.run);
+}
+
+#[tokio::test]
+async fn nodes_that_wait_to_be_added_get_no_request() {
+    let (_cluster, queue, _newcomers) = with_newcomers().await;
     let client = client_of(vec![queue.listen.clone()], "lister").fail_fast();
     for _ in 0..40 {
         let list =
