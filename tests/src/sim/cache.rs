@@ -131,7 +131,7 @@ impl CacheSetup {
     pub fn with_members(seed: u64, founding: Founding) -> Self {
         // Each removal makes writes wait for a lease, so few succeed before the changes end.
         let (nodes, until_ms, faults) =
-            (MEMBERS, CHANGES_UNTIL_MS + 5_000, Faults::Members(founding));
+            (MEMBERS, CHANGES_UNTIL_MS + 8_000, Faults::Members(founding));
         Self { nodes, until_ms, faults, clients: 4, look_ms: 60, ..Self::new(seed) }
     }
 

@@ -97,8 +97,9 @@ pub(super) fn add_outsiders(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, seed: u64
         let (client, trace) = (hosts.client("changer"), hosts.trace().clone());
         let operator = Operator { client, files, trace, changes: changes.clone() };
         sim.client("changer", async move {
+            let until = Instant::now() + Duration::from_millis(CHANGES_UNTIL_MS);
             operator.found().await;
-            operator.work(seed).await;
+            operator.work(seed, until).await;
             operator.changes.settled.cancel();
             Ok(())
         });
@@ -151,13 +152,12 @@ impl Operator {
             .collect()
     }
 
-    /// Changes members, and then makes all nodes voters.
+    /// Changes members up to that time, and then makes all nodes voters.
     ///
     /// # Panics
     /// If they do not become that.
-    async fn work(&self, seed: u64) {
-        let until = Duration::from_millis(CHANGES_UNTIL_MS);
-        let (mut random, until) = (SmallRng::seed_from_u64(seed ^ 0x3e3b), Instant::now() + until);
+    async fn work(&self, seed: u64, until: Instant) {
+        let mut random = SmallRng::seed_from_u64(seed ^ 0x3e3b);
         while Instant::now() < until {
             sleep(Duration::from_millis(random.random_range(50..2_000))).await;
             if let Ok(list) = self.ask(MemberRequest::Show).await {

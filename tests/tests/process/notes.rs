@@ -40,7 +40,7 @@ async fn whoever_looks_or_is_refused_sees_the_note_and_the_age() {
     cluster.wait_for_leader().await;
     // Cluster time goes on from the last grant, once the first entry of the term is committed.
     cluster.wait_for_convergence().await;
-    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    tokio::time::sleep(Duration::from_millis(20)).await;
 
     let is_shown = |holder: &Value| {
         assert_eq!(holder["note"], note, "{holder}");

@@ -19,13 +19,14 @@ const CALLERS: usize = 500;
 const LEASE_MS: u64 = 5_000;
 
 async fn a_worker_keeps_its_job(address: &str, slow_down: impl FnOnce()) {
-    let user = |queue| QueueTestClient::new(client_of(vec![address.to_owned()], "caller"), queue);
+    let user =
+        |queue: &str| QueueTestClient::new(client_of(vec![address.to_owned()], "caller"), queue);
     let worker = user("mails");
     worker.create([job("1", "")]).await;
     let receipt = worker.take(Duration::from_millis(LEASE_MS), Duration::ZERO).await.receipt;
     slow_down();
     let pushes = (0..CALLERS).map(async |caller| {
-        let user = user("films");
+        let user = user(&format!("films-{}", caller % 50));
         for number in 0.. {
             let jobs = vec![job(&format!("{caller}-{number}"), vec![b'x'; 60_000])];
             if user.try_do(Command::Push { jobs }, Duration::ZERO, None).await.is_err() {
