@@ -38,6 +38,8 @@ use crate::cache::test_client::{CacheTestClient, set, text};
 const LOOK_PATIENCE: Duration = Duration::from_millis(120);
 /// In so long all nodes must serve in one view after the last fault is mended.
 const RECOVERY: Duration = Duration::from_secs(20);
+/// Work goes on at least so long after the last fault: an election takes its time, however short leases are.
+const PEACE_MS: u64 = 3_000;
 /// Bytes of a store with room for about five keys.
 const FEW_KEYS: u64 = 2_200;
 /// Time between two looks at the views.
@@ -63,7 +65,7 @@ pub struct CacheSetup {
     pub write: WritePolicy,
     /// What happens to the nodes.
     pub faults: Faults,
-    /// Faults happen up to this time, and work goes on for as long as they do.
+    /// Faults happen up to this time, and work goes on a little longer.
     pub until_ms: u64,
     /// What the clients do.
     pub mix: Mix,
@@ -295,7 +297,7 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
                 count(&mut figures, fault.name());
             }
         }
-        if at >= setup.until_ms + 2 * setup.lease_ms {
+        if at >= setup.until_ms + PEACE_MS.max(2 * setup.lease_ms) {
             shared.stop.store(true, Ordering::Relaxed);
         }
         hosts.bury(&mut sim);
