@@ -13,7 +13,8 @@ with_server() {
 }
 
 simulate() {
-  DSYNC_SIM_TIMES=${DSYNC_SIM_TIMES:-10} cargo nextest run --release --workspace --test sim -E "$1"
+  DSYNC_SIM_TIMES=${DSYNC_SIM_TIMES:-10} cargo nextest run --release --workspace --test sim -E "$1" \
+    --config profile.release.package.validit.debug-assertions=true
 }
 
 losses() {
