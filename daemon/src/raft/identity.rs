@@ -15,6 +15,7 @@ use std::sync::Arc;
 use dsync::peer::LogRange;
 pub use dsync_core::node::raft_id;
 use dsync_core::node::{ClusterId, RaftId, Role};
+use dsync_core::raft::replicas::Terms;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 
@@ -193,6 +194,7 @@ impl Identity {
                 incarnation: 0,
                 log: None,
                 seen: VecMap::new(),
+                terms: Terms::default(),
                 halted: None,
             }
         };
@@ -242,15 +244,24 @@ impl Identity {
         &self.stored.seen
     }
 
+    /// What this node had committed when those were stored.
+    pub(super) const fn terms(&self) -> &Terms {
+        &self.stored.terms
+    }
+
     /// Stores the log positions of other nodes. Blocks.
     ///
     /// # Errors
     /// [`IdentityError::Io`].
-    pub fn remember(&mut self, seen: VecMap<RaftId, LogRange>) -> Result<(), IdentityError> {
+    pub fn remember(
+        &mut self,
+        seen: VecMap<RaftId, LogRange>,
+        terms: Terms,
+    ) -> Result<(), IdentityError> {
         if seen == self.stored.seen {
             return Ok(());
         }
-        self.save(Stored { seen, ..self.stored.clone() })
+        self.save(Stored { seen, terms, ..self.stored.clone() })
     }
 
     /// Makes all later starts fail. Blocks.

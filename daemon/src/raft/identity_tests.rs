@@ -149,8 +149,18 @@ fn the_file_is_text_of_a_fixed_form() {
     let (cluster, raft_id) = (Some(ClusterId(11)), 0x0123_4567_0000_0001);
     let (node, role, incarnation) = ("node-lock-1".to_owned(), Role::Lock, 1_700_000_000_000);
     let (log, seen) = (None, VecMap::new());
-    let stored =
-        Stored { node, role, raft_id, cluster, starts: 3, incarnation, log, seen, halted: None };
+    let stored = Stored {
+        node,
+        role,
+        raft_id,
+        cluster,
+        starts: 3,
+        incarnation,
+        log,
+        seen,
+        terms: Terms::default(),
+        halted: None,
+    };
     let first = "dsync identity 1\nnode=node-lock-1\nrole=lock\nraft_id=0123456700000001\n\
                  cluster=000000000000000b\nstarts=3\n";
     let text = encode(&stored);

@@ -60,7 +60,7 @@ impl Core {
     }
 
     /// After a crash, a snapshot may cover more than the log knows to be committed.
-    fn last_applied(&self) -> Option<LogId> {
+    pub(super) fn last_applied(&self) -> Option<LogId> {
         self.applied().borrow().last.as_ref().map(log_id_to_peer)
     }
 
@@ -75,6 +75,13 @@ impl Core {
         // An entry with the id of a committed one is that entry, even before its commit is known here.
         if stamp.zip(self.log().landmark(id).stamp).is_some_and(|(theirs, own)| theirs != own) {
             return Some(format!("has another entry {} of term {}", id.index, id.term));
+        }
+        let own = self.peer_reports().terms.lock().against((id.term, id.index));
+        if let Some((term, index)) = own {
+            return Some(format!(
+                "has entry {} of term {}, but entry {index} of term {term} is committed here",
+                id.index, id.term
+            ));
         }
         let no_leader = Vote { term: 0, node: None, committed: false };
         self.log().contradiction(self.last_applied(), &no_leader, (Some(id), None), &[])

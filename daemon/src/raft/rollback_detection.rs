@@ -20,7 +20,7 @@ use dsync::{PeerConnection, peer};
 use dsync_core::format::Format;
 use dsync_core::node::RaftId;
 use dsync_core::raft::disk_space::VoterDiskSpace;
-use dsync_core::raft::replicas::Contradictions;
+use dsync_core::raft::replicas::{Contradictions, Terms};
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -68,6 +68,8 @@ pub(super) struct PeerReports {
     pub(super) removal: CancellationToken,
     /// Leaders whose logs conflict with this one.
     pub(super) contradictions: Mutex<Contradictions>,
+    /// What this node has committed.
+    pub(super) terms: Mutex<Terms>,
     /// Where the positions are stored. It holds the lock of DATA_DIR, which must end with the node.
     identity: OnceLock<Weak<Mutex<Identity>>>,
     /// Locked while they are stored.
@@ -90,6 +92,7 @@ impl PeerReports {
     pub(super) fn keep_in(&self, identity: &Arc<Mutex<Identity>>) {
         self.identity.get_or_init(|| Arc::downgrade(identity));
         self.begin(identity.lock().seen());
+        *self.terms.lock() = identity.lock().terms().clone();
     }
 
     fn begin(&self, seen: &VecMap<RaftId, LogRange>) {
@@ -206,7 +209,13 @@ impl Core {
         let is_known = membership.log_id().is_some();
         let Some(identity) = peer_reports.identity().filter(|_| is_known) else { return };
         let seen = peer_reports.of(|id| membership.get_node(id).is_some());
-        if let Ok(Err(error)) = self.run_blocking(move || identity.lock().remember(seen)).await {
+        if let Some(last) = self.last_applied() {
+            peer_reports.terms.lock().note((last.term, last.index));
+        }
+        let terms = peer_reports.terms.lock().clone();
+        if let Ok(Err(error)) =
+            self.run_blocking(move || identity.lock().remember(seen, terms)).await
+        {
             tracing::debug!(%error, "cannot save the log positions of the other nodes");
         }
     }

@@ -5,6 +5,7 @@ use std::num::ParseIntError;
 use dsync::peer::LogRange;
 use dsync_core::format::Format;
 use dsync_core::node::{ClusterId, RaftId, Role};
+use dsync_core::raft::replicas::Terms;
 use dsync_core::vec_map::VecMap;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -31,13 +32,16 @@ pub(super) struct Stored {
     pub(super) log: Option<LogEnd>,
     /// The log positions of other nodes, by raft id.
     pub(super) seen: VecMap<RaftId, LogRange>,
-    /// Why this data must not be used. Programs before format 4 drop this line.
+    /// What it has committed. Programs before format 4 drop this line and the next.
+    pub(super) terms: Terms,
+    /// Why this data must not be used.
     pub(super) halted: Option<Halt>,
 }
 
 /// Formats the whole file.
 pub(super) fn encode(stored: &Stored) -> String {
-    let Stored { node, role, raft_id, cluster, starts, incarnation, log, seen, halted } = stored;
+    let Stored { node, role, raft_id, cluster, starts, incarnation, log, seen, terms, halted } =
+        stored;
     let later = cluster.is_some_and(|cluster| cluster.format() > Format::FIRST);
     let head = if later { LATER } else { FORMAT };
     let cluster = cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string());
@@ -45,10 +49,17 @@ pub(super) fn encode(stored: &Stored) -> String {
     let seen = seen.iter().map(|(id, at)| format!("{id:x}:{:x}:{:x}", at.term, at.index));
     let seen = seen.collect::<Vec<_>>().join(",");
     let seen = if seen.is_empty() { seen } else { format!("seen={seen}\n") };
+    let terms = terms
+        .0
+        .iter()
+        .map(|(term, index)| format!("{term:x}:{index:x}"))
+        .collect::<Vec<_>>()
+        .join(",");
+    let terms = if terms.is_empty() { terms } else { format!("terms={terms}\n") };
     let halted = halted.as_ref().map_or_else(String::new, |why| format!("halted={why}\n"));
     let text = format!(
         "{head}\nnode={node}\nrole={role}\nraft_id={raft_id:016x}\ncluster={cluster}\n\
-         starts={starts}\nincarnation={incarnation}\n{log}{seen}{halted}"
+         starts={starts}\nincarnation={incarnation}\n{log}{seen}{terms}{halted}"
     );
     let checksum = xxh3_64(text.as_bytes());
     format!("{text}checksum={checksum:016x}\n")
@@ -90,6 +101,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Stored, String> {
         incarnation: if value("incarnation").is_ok() { number("incarnation")? } else { 0 },
         log: value("log").ok().map(str::parse).transpose()?,
         seen: value("seen").map_or_else(|_| Ok(VecMap::new()), seen)?,
+        terms: value("terms").map_or_else(|_| Ok(Terms::default()), terms)?,
         halted: value("halted").ok().map(Halt::parse),
     })
 }
@@ -102,6 +114,14 @@ fn seen(text: &str) -> Result<VecMap<RaftId, LogRange>, String> {
     };
     let all: Option<_> = text.split(',').map(one).collect();
     all.ok_or_else(|| format!("its seen: {text:?}"))
+}
+
+fn terms(text: &str) -> Result<Terms, String> {
+    let hex = |number| u64::from_str_radix(number, 16).ok();
+    let all = text
+        .split(',')
+        .map(|part| part.split_once(':').and_then(|(term, index)| hex(term).zip(hex(index))));
+    all.collect::<Option<_>>().map(Terms).ok_or_else(|| format!("its terms: {text:?}"))
 }
 
 #[cfg(test)]
@@ -122,10 +142,17 @@ mod tests {
                 (u64::MAX, LogRange { term: 1, index: 200 }),
                 (5, LogRange { term: 0, index: 0 }),
             ]),
+            terms: Terms(vec![(1, 20), (17, 300)]),
             halted: Some(Halt::OlderCopy("b knows entry 9".to_owned())),
         };
         assert_eq!(decode(encode(&stored).as_bytes()), Ok(stored.clone()));
-        let bare = Stored { log: None, seen: VecMap::new(), halted: None, ..stored };
+        let bare = Stored {
+            log: None,
+            seen: VecMap::new(),
+            terms: Terms::default(),
+            halted: None,
+            ..stored
+        };
         let text = encode(&bare);
         assert_eq!(text.lines().count(), 8, "as the first version writes it: {text}");
         assert_eq!(decode(text.as_bytes()), Ok(bare));

@@ -29,6 +29,30 @@ pub fn fit_one_log(one: (u64, u64), other: (u64, u64)) -> bool {
     }
 }
 
+/// The first and the last entry that a node has seen committed in each of its latest terms, as term and index. They
+/// outlast the compaction of its log.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Terms(pub Vec<(u64, u64)>);
+
+impl Terms {
+    const MAX: usize = 128;
+
+    /// Notes the latest committed entry.
+    pub fn note(&mut self, entry: (u64, u64)) {
+        match &mut self.0[..] {
+            [.., last] if entry.1 <= last.1 => {}
+            [.., first, last] if first.0 == entry.0 => *last = entry,
+            _ => self.0.push(entry),
+        }
+        self.0.drain(..self.0.len().saturating_sub(Self::MAX));
+    }
+
+    /// One of them that cannot be in one log with that entry.
+    pub fn against(&self, entry: (u64, u64)) -> Option<(u64, u64)> {
+        self.0.iter().copied().find(|own| !fit_one_log(*own, entry))
+    }
+}
+
 /// The time between two hashes of a state of this size. A power of two, so that nodes whose states
 /// differ in size still hash some of the same indexes.
 pub fn period_ms(state_bytes: u64) -> u64 {
@@ -144,6 +168,19 @@ impl Contradictions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_ends_of_each_term_tell_another_history() {
+        let mut terms = Terms::default();
+        for entry in [(1, 2), (1, 50), (1, 100), (1, 90), (5, 101), (5, 200)] {
+            terms.note(entry);
+        }
+        assert_eq!(terms.0, [(1, 2), (1, 100), (5, 101), (5, 200)]);
+        assert_eq!(
+            [(1, 34), (2, 34), (6, 300)].map(|it| terms.against(it)),
+            [None, Some((1, 100)), None]
+        );
+    }
 
     #[test]
     fn a_refused_leader_shows_its_majority_by_its_clock_within_one_term() {
