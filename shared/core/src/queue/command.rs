@@ -9,6 +9,7 @@
 
 mod details;
 mod job_change;
+mod nested;
 mod new_job;
 mod query;
 mod records;
@@ -134,6 +135,7 @@ pub enum Command {
         /// Identifies the request.
         key: u128,
         /// The command.
+        #[serde(deserialize_with = "nested::command")]
         command: Box<Self>,
     },
     /// Adds jobs with options, in order. This and the commands up to `SetClock` came with format 3.

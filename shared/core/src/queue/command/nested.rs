@@ -1,0 +1,42 @@
+//! Decodes a command within a command. Each level takes two bytes of a message, and a frame of the stack.
+
+use std::cell::Cell;
+
+use serde::de::Error as _;
+use serde::{Deserialize as _, Deserializer};
+
+use super::Command;
+
+/// Only one level is valid. A few more are decoded, so that the check can say so.
+const DEPTH_MAX: u8 = 4;
+
+thread_local! {
+    /// serde passes nothing from a value to its fields.
+    static DEPTH: Cell<u8> = const { Cell::new(0) };
+}
+
+pub(super) fn command<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Command>, D::Error> {
+    let depth = DEPTH.get();
+    if depth == DEPTH_MAX {
+        return Err(D::Error::custom("commands are nested too deeply"));
+    }
+    DEPTH.set(depth + 1);
+    let command = Box::deserialize(from);
+    DEPTH.set(depth);
+    command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_megabyte_of_nested_commands_is_refused() {
+        let once = Command::Once { key: 0, command: Box::new(Command::Resume) };
+        let bytes = postcard::to_stdvec(&once).unwrap();
+        let (level, innermost) = bytes.split_at(2);
+        let deep = [&level.repeat(500_000), innermost].concat();
+        assert!(postcard::from_bytes::<Command>(&deep).is_err());
+        assert_eq!(postcard::from_bytes(&bytes), Ok(once));
+    }
+}
