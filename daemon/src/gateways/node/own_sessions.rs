@@ -7,7 +7,9 @@
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::Code;
 use dsync_core::error::Fault;
-use dsync_core::lock::{Command, Holder, Lookup, Outcome, Request, RequestKey, SessionId, Token};
+use dsync_core::lock::{
+    Acquire, Command, Holder, Lookup, Outcome, Policy, Request, RequestKey, SessionId, Token,
+};
 use dsync_core::name::Name;
 use dsync_ops::{Error, Served};
 
@@ -60,7 +62,29 @@ pub(super) async fn send(limited: &Limited<'_>, request: LockRequest) -> Asked<L
     };
     match instead {
         Some(reply) => Ok(Served { reply, by: String::new() }),
-        None => limited.send(request).await,
+        None => send_sparing(limited, request).await,
+    }
+}
+
+/// Sends a request so that it wounds no session of another client.
+async fn send_sparing(limited: &Limited<'_>, request: LockRequest) -> Asked<LockRequest> {
+    let LockRequest::Do(Request { key, first_outstanding, command: Command::Lock(ask) }) = &request
+    else {
+        return limited.send(request).await;
+    };
+    if ask.policy != Policy::WoundWait {
+        return limited.send(request).await;
+    }
+    let with = |policy, spares_others| {
+        let command = Acquire { policy, spares_others, ..(**ask).clone() }.into();
+        LockRequest::Do(Request { key: *key, first_outstanding: *first_outstanding, command })
+    };
+    match limited.send(with(Policy::WoundWait, true)).await {
+        // Until the upgrade to format 4 is finished, it spares all.
+        Err(fault) if fault.code == Code::Incompatible => {
+            limited.send(with(Policy::Detect, false)).await
+        }
+        asked => asked,
     }
 }
 

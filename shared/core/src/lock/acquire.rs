@@ -103,7 +103,7 @@ impl LockMachine {
             max_hold_ms: request.ask.max_hold_ms,
             options: TicketOptions { note: request.ask.note.as_str().into(), lease: request.lease },
         };
-        self.wait(step, ticket, request.ask.policy)
+        self.wait(step, ticket, request.ask.policy, request.ask.spares_others)
     }
 
     /// Finds the locks that the owner already holds, and those that it must queue for.

@@ -26,6 +26,10 @@ pub struct Acquire {
     /// Any text that others can read with the grant, at most [`NOTE_MAX`](super::NOTE_MAX) bytes.
     #[record(tag = 1, since = 3)]
     pub note: String,
+    /// It wounds only sessions with the description of its own, and waits for the others: a wound ends all waits
+    /// of its victim, also those for locks that the caller has no right to.
+    #[record(tag = 2, since = 4)]
+    pub spares_others: bool,
 }
 
 /// Who requests locks, and in which session.
@@ -74,6 +78,7 @@ impl Acquire {
             max_hold_ms: 0,
             waiting_ttl_ms: 0,
             note: String::new(),
+            spares_others: false,
         }
     }
 

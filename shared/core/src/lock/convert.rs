@@ -84,7 +84,7 @@ impl LockMachine {
         if ticket.until_ms <= step.now_ms && !second {
             return self.would_block(ticket.session, &ticket.owner, &ticket.wants);
         }
-        self.wait(step, ticket, Policy::Detect)
+        self.wait(step, ticket, Policy::Detect, false)
     }
 
     fn downgrade(&mut self, step: &mut Step, name: &Name, token: Token) -> Outcome {

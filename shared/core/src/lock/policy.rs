@@ -37,7 +37,12 @@ impl LockMachine {
 
     /// Wound-wait: the grants to revoke for this request; for permits, no more than needed, the
     /// youngest first.
-    pub(super) fn younger_in_the_way(&self, ticket: &Ticket) -> BTreeSet<(Name, Token)> {
+    pub(super) fn younger_in_the_way(
+        &self,
+        ticket: &Ticket,
+        spares_others: bool,
+    ) -> BTreeSet<(Name, Token)> {
+        let meta = |session| self.state.sessions.get(&session).map(|session| &session.meta);
         let mut victims = BTreeSet::new();
         for (name, mode, _) in ticket.positions(TicketId(0)) {
             let Some(lock) = self.state.locks.get(name).filter(|lock| !lock.open_to(mode)) else {
@@ -50,6 +55,7 @@ impl LockMachine {
                 .filter(|(_, h)| {
                     h.wound.is_none() && h.age > ticket.age && stands_in_way(h, mode, ticket)
                 })
+                .filter(|(_, h)| !spares_others || meta(h.session) == meta(ticket.session))
                 .collect();
             younger.sort_by_key(|(token, held)| std::cmp::Reverse((held.age, **token)));
             for (token, held) in younger {

@@ -14,7 +14,13 @@ use crate::name::Name;
 
 impl LockMachine {
     /// Adds a request to the queues, unless a limit, its policy or a deadlock forbids it.
-    pub(super) fn wait(&mut self, step: &mut Step, mut ticket: Ticket, policy: Policy) -> Outcome {
+    pub(super) fn wait(
+        &mut self,
+        step: &mut Step,
+        mut ticket: Ticket,
+        policy: Policy,
+        spares_others: bool,
+    ) -> Outcome {
         if let Some(refusal) = self.queue_full(&ticket) {
             return refusal;
         }
@@ -24,7 +30,7 @@ impl LockMachine {
             return wounded;
         }
         let victims = match policy {
-            Policy::WoundWait => self.younger_in_the_way(&ticket),
+            Policy::WoundWait => self.younger_in_the_way(&ticket, spares_others),
             Policy::Detect | Policy::WaitDie => BTreeSet::new(),
         };
         if policy == Policy::WoundWait && self.format >= WITH_WOUNDING {
