@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::Code;
 use dsync::lock::{Acquire, LockError, Loss, Session, SessionOptions, holders};
-use dsync_tests::process::web::ask;
+use dsync_tests::process::web::{ask, ask_with};
 use dsync_tests::process::{Cluster, Plan};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -200,4 +200,27 @@ async fn until_an_upgrade_is_finished_waits_work_and_notes_are_refused() {
     let line = format!("POST /v1/lock/ticket/{}", ticket["session"].as_str().unwrap());
     assert_eq!(http(&cluster, &line, 200).await["ttl_ms"], 3_600_000);
     cluster.dsctl(&["lock", "acquire", "b", "--note", "n"]).await.expect(0);
+}
+
+#[tokio::test]
+async fn an_id_is_refused_for_a_request_with_another_note_or_hold() {
+    let cluster = Cluster::start(1).await;
+    let by_dsctl = async |options: &str| {
+        let line = format!("lock acquire a --ttl 1h --request-id 7 {options}");
+        cluster.dsctl(&line.split_whitespace().collect::<Vec<_>>()).await
+    };
+    let by_http = async |options: &str| {
+        let line = format!("POST /v1/lock/acquire/b?ttl=1h&{options}");
+        ask_with(&cluster.nodes[0].listen, &line, &[("Idempotency-Key", "7")], b"").await
+    };
+    for (flags, query, is_same) in [
+        ("--max-hold 10m", "max_hold=10m", true),
+        ("--max-hold 1h", "max_hold=1h", false),
+        ("--max-hold 10m --note other", "max_hold=10m&note=other", false),
+        ("", "", false),
+        ("--max-hold 10m", "max_hold=10m", true),
+    ] {
+        by_dsctl(flags).await.expect(if is_same { 0 } else { 73 });
+        by_http(query).await.expect(if is_same { 200 } else { 409 });
+    }
 }

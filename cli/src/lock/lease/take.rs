@@ -13,6 +13,7 @@ use futures::FutureExt as _;
 use dsync_ops::Reason;
 use dsync_ops::lock::Holders;
 use dsync_ops::lock::refusal::id_reused;
+use dsync_ops::lock::repetition;
 
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
@@ -126,6 +127,10 @@ async fn acquire(
     let repeated = ctx.settings.request_id == Some(options.id);
     let pending = ask.start((ctx, waiter), options.id, repeated, wait).await?;
     waiter.served_by.replace(pending.served_by);
+    let has_waited = pending.grants.is_err();
+    if let (true, Ok(grants)) = (repeated, &pending.grants) {
+        repetition::check(ctx, ask, grants).await?;
+    }
     let spinner = pending.grants.err().map(|waiting| {
         let text = waiting_text(&what, &waiting);
         ctx.out.detail(&text);
@@ -144,6 +149,9 @@ async fn acquire(
     })?;
     match end {
         End::Held { grants, lease } => {
+            if repeated && has_waited {
+                repetition::check(ctx, ask, &grants).await?;
+            }
             let hold_ends = end_of_hold(ctx, ask, &grants).await;
             let (session, served_by) = (pending.session, waiter.served_by.take());
             Ok(Acquired { grants, session, lease, hold_ends, served_by })

@@ -14,6 +14,7 @@ mod raise_token;
 pub mod refusal;
 mod release;
 mod renew;
+pub mod repetition;
 pub mod service;
 mod show;
 mod ticket;

@@ -8,6 +8,7 @@ use dsync_core::lock::SessionId;
 use dsync_core::lock::wait::{End, Wait, Withdrawal};
 use dsync_core::name::Name;
 use dsync_ops::human::millis;
+use dsync_ops::lock::repetition;
 use dsync_ops::lock::service::{self, Locks};
 use dsync_ops::lock::{Acquire, AcquireAll, AcquireOptions, LockGrant, LockGrantList, LockTicket};
 use dsync_ops::{Answer, Long, Result, Route};
@@ -107,7 +108,9 @@ async fn acquire(
     let locks = &Locks(backend);
     let pending = request.start((locks, waiter), backend.id, backend.has_key, wait).await?;
     let id = pending.session;
-    if backend.has_key && pending.grants.is_err() {
+    if let (true, Ok(grants)) = (backend.has_key, &pending.grants) {
+        repetition::check(backend, request, grants).await?;
+    } else if backend.has_key {
         repeated::check_place(backend, request, &pending).await?;
         // If this is a repetition, nobody has renewed the lease since the first attempt ended.
         let asked = waiter.now();
@@ -116,6 +119,9 @@ async fn acquire(
         }
     }
     let end = drive(waiter, wait).await?;
+    if let (true, End::Held { grants, .. }) = (backend.has_key && pending.grants.is_err(), &end) {
+        repetition::check(backend, request, grants).await?;
+    }
     if let End::Decided(outcome) = &end {
         return Err(locks.not_granted(outcome, request).await);
     }
