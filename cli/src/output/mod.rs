@@ -222,8 +222,8 @@ impl Output {
             | Format::Junit
             | Format::Nagios
             | Format::Prometheus => {
-                for line in failure.lines().iter().flat_map(|text| text.lines()) {
-                    let line = human::printable(line);
+                for line in failure.lines() {
+                    let line = human::printable(&line);
                     match (self.color_err, line.strip_prefix("error:")) {
                         (true, Some(rest)) => {
                             line_to_stderr(&format!("\u{1b}[1;31merror:\u{1b}[0m{rest}"));
@@ -348,9 +348,12 @@ fn text_of(view: &View, format: Format, color: bool) -> String {
         }
         Format::Json => {
             let text = serde_json::to_string_pretty(&view.document.whole()).unwrap_or_default();
-            text + "\n"
+            format!("{}\n", human::printable_json(&text))
         }
-        Format::Jsonl => lines(view.document.lines().iter().map(Value::to_string)),
+        Format::Jsonl => {
+            let text = lines(view.document.lines().iter().map(Value::to_string));
+            human::printable_json(&text).into_owned()
+        }
         Format::Yaml => yaml::text(&view.document.whole()),
     }
 }

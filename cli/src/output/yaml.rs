@@ -1,8 +1,7 @@
 //! Formats a JSON document as YAML, in block style. Texts that could be read as another type are
 //! quoted.
 
-use std::fmt::Write as _;
-
+use dsync_ops::human::printable_json;
 use serde_json::{Map, Value};
 
 /// The document, an object, as YAML.
@@ -85,22 +84,8 @@ fn string(text: &str) -> String {
 
 /// A text in JSON quotes. Characters that YAML treats as line breaks or does not allow are escaped.
 fn quoted(text: &str) -> String {
-    let is_refused = |c: char| {
-        matches!(
-            c,
-            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
-        )
-    };
-    let mut all = String::new();
-    for c in Value::from(text).to_string().chars() {
-        if is_refused(c) {
-            // Writing to a String cannot fail.
-            write!(all, "\\u{:04x}", u32::from(c)).unwrap_or_default();
-        } else {
-            all.push(c);
-        }
-    }
-    all
+    let json = Value::from(text).to_string();
+    printable_json(&json).replace('\u{fffe}', "\\ufffe").replace('\u{ffff}', "\\uffff")
 }
 
 fn pad(out: &mut String, indent: usize) {

@@ -145,8 +145,9 @@ impl Sink {
     }
 
     fn write(&mut self, ctx: &Ctx, line: &str) -> Result<()> {
+        let line = dsync_ops::human::printable_json(line);
         match self {
-            Self::Stdout => ctx.out.raw(line),
+            Self::Stdout => ctx.out.raw(&line),
             Self::File(open, draft, _) => {
                 open.write_all(line.as_bytes()).map_err(|error| cannot(draft, &error))
             }

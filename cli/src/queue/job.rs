@@ -47,8 +47,7 @@ pub(super) fn print_result(ctx: &Ctx, answer: &impl Answer, job: &QueueJobStatus
         (Format::Table, result) => {
             // The result comes from another program, and must not control the terminal.
             let text = String::from_utf8_lossy(result);
-            let lines = text.lines().map(|line| dsync_ops::human::printable(line) + "\n");
-            let shown: String = lines.collect();
+            let shown = dsync_ops::human::printable(text.trim_end_matches(['\r', '\n'])) + "\n";
             ctx.out.raw(&shown)?;
             if shown.as_bytes().trim_ascii_end() != result.trim_ascii_end() {
                 ctx.out.note("the result is shown as text; `-o plain` prints its bytes unchanged");

@@ -1,5 +1,7 @@
 //! Formats values for people.
 
+use std::borrow::Cow;
+use std::fmt::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
 
 use dsync_core::text::is_deceptive;
@@ -64,6 +66,23 @@ pub fn printable(text: &str) -> String {
         }
         safe
     })
+}
+
+/// The same JSON, with those characters as `\uXXXX`. JSON itself escapes only the ones below a blank.
+pub fn printable_json(json: &str) -> Cow<'_, str> {
+    let is_raw = |c: char| c > '~' && is_deceptive(c);
+    if !json.contains(is_raw) {
+        return json.into();
+    }
+    let escape = |mut safe: String, c| {
+        if is_raw(c) {
+            write!(safe, "\\u{:04x}", u32::from(c)).unwrap_or_default();
+        } else {
+            safe.push(c);
+        }
+        safe
+    };
+    json.chars().fold(String::with_capacity(json.len() + 8), escape).into()
 }
 
 /// Bytes: `512 B`, `1.5 MiB`.
