@@ -36,7 +36,10 @@ pub async fn run(loaded: Loaded, telemetry: Telemetry) -> Result<ExitCode, Canno
     let http = match &loaded.config.metrics_addr {
         None => None,
         Some(address) => {
-            let server = HttpServer::start(address, telemetry.clone(), security.clone()).await;
+            let names = loaded.config.security.names.iter().chain([&loaded.config.advertise]);
+            let names = names.cloned().collect();
+            let server =
+                HttpServer::start(address, telemetry.clone(), security.clone(), names).await;
             Some(server.map_err(|error| CannotStart::unavailable(error.explanation()))?)
         }
     };

@@ -68,6 +68,9 @@ pub(crate) trait NodeAccess: Send + Sync {
         request: AdminRequest,
     ) -> BoxFuture<'_, NodeAnswer<AdminReply>>;
 
+    /// Writes the audit log for an action that is no single request.
+    fn audit(&self, action: &str);
+
     /// See `NodeHandler::hit`. Every role may read.
     fn hit(&self, key: &str) -> Option<Hit>;
 

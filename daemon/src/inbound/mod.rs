@@ -2,15 +2,19 @@
 //! end. The server and the gateways both build on it, so that the gateways need not know the server.
 
 mod access;
-mod budget;
+mod arriving;
 mod counters;
 pub(crate) mod handshake_slots;
 mod identity;
 mod limits;
+pub(crate) mod memory;
+pub(crate) mod origin;
+pub(crate) mod replies;
+pub(crate) mod web_token;
 
 pub use access::Caller;
 pub(crate) use access::{Authenticator, NodeAccess};
-pub(crate) use budget::MessageBudget;
+pub(crate) use arriving::MessageBudget;
 pub use counters::{CounterSnapshot, Counters};
 pub(crate) use counters::{Gauge, count};
 pub use identity::Identity;

@@ -39,6 +39,11 @@ impl Admission {
         self.token.as_ref()?.name.as_deref()
     }
 
+    /// Whether it may learn about all names, and about the machines of the cluster.
+    pub const fn sees_all(&self) -> bool {
+        self.prefixes.is_none()
+    }
+
     fn of_node(right: Right, member: Member) -> Self {
         let who = member.to_string().into();
         Self { right, who, member: Some(member), prefixes: None, token: None }

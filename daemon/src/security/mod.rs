@@ -164,11 +164,6 @@ impl Security {
         self.tokens.find(token).map_or(PresentedToken::Unknown, PresentedToken::ValidToken)
     }
 
-    /// True for a valid token of any role.
-    pub fn knows(&self, token: &str) -> bool {
-        self.tokens.find(token).is_some()
-    }
-
     /// Returns when a caller must be disconnected, because its token was revoked or has expired.
     ///
     /// # Cancel safety

@@ -20,6 +20,7 @@ use super::turns::Turns;
 use crate::gateways::http::{Sampler, UsedKeys};
 use crate::gateways::resp;
 use crate::inbound::handshake_slots::{HandshakeSlots, Slot};
+use crate::inbound::memory::Budgets;
 use crate::inbound::{Counters, Identity, Limits, MessageBudget, count};
 use crate::security::Security;
 
@@ -76,6 +77,17 @@ fn message_budget(
     })
 }
 
+fn budgets(log_throttle: &Arc<LogThrottle>) -> Budgets {
+    let log_throttle = Arc::clone(log_throttle);
+    Budgets::new(move |what| {
+        if log_throttle.now(what) {
+            tracing::warn!(
+                "the memory for the {what} of clients is used up: further ones wait or are refused"
+            );
+        }
+    })
+}
+
 /// Access control.
 pub(super) struct AccessControl {
     pub(super) acceptor: Acceptor,
@@ -99,6 +111,8 @@ pub(super) struct Shared<N, P> {
     pub(super) handshake_slots: Arc<HandshakeSlots>,
     pub(super) connection_slots: ConnectionSlots,
     pub(super) intake: MessageBudget,
+    pub(super) budgets: Budgets,
+    pub(super) costly_connections: Turns,
     pub(super) used_keys: Arc<UsedKeys>,
     pub(super) sampler: Arc<Sampler>,
     pub(super) resp: Arc<resp::Common>,
@@ -132,6 +146,8 @@ impl Server {
         let log_throttle = Arc::new(LogThrottle::default());
         let shared = Arc::new(Shared {
             intake: message_budget(limits.arriving, &self.counters, &log_throttle),
+            budgets: budgets(&log_throttle),
+            costly_connections: Turns::new(),
             identity: Arc::new(self.identity),
             limits,
             counters: self.counters,

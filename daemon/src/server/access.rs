@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use dsync::api::{
-    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
-    QueueReply, QueueRequest, RequestHeader,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
+    NodeAnswer, QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
 use futures::future::BoxFuture;
@@ -16,9 +16,27 @@ use super::connect::note_refusal;
 use super::handler::NodeHandler;
 use super::log_throttle::LogThrottle;
 use super::serve::{NodeService, Scope};
+use crate::inbound::memory::Accounts;
 use crate::inbound::{Authenticator, Caller, Counters, Identity, NodeAccess, count};
-use crate::roles::cache::Hit;
+use crate::roles::cache::{Hit, TOGETHER};
 use crate::security::{Admission, Security};
+
+/// The keys of a request are worked on side by side.
+fn memory_for_keys(request: &CacheRequest) -> usize {
+    const EACH: usize = 4 * 1024;
+    let keys = if let CacheRequest::Get { keys, .. } = request {
+        keys.len()
+    } else if let CacheRequest::Do { changes } = request {
+        changes.len()
+    } else if let CacheRequest::Key(KeyRequest::Get { keys, .. }) = request {
+        keys.len()
+    } else if let CacheRequest::Key(KeyRequest::Do { changes }) = request {
+        changes.len()
+    } else {
+        0
+    };
+    keys.min(TOGETHER).saturating_sub(1) * EACH
+}
 
 impl<N: NodeHandler> NodeAccess for NodeService<N> {
     fn caller(&self) -> &Caller {
@@ -33,7 +51,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     ) -> BoxFuture<'_, NodeAnswer<LockReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.lock(call, head, request);
-        Box::pin(self.scope.answer("lock", head, request, handle))
+        Box::pin(self.scope.answer(("lock", 0), head, request, handle))
     }
 
     fn queue(
@@ -44,7 +62,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     ) -> BoxFuture<'_, NodeAnswer<QueueReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.queue(call, head, request);
-        Box::pin(self.scope.answer("queue", head, request, handle))
+        Box::pin(self.scope.answer(("queue", 0), head, request, handle))
     }
 
     fn cache(
@@ -55,7 +73,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     ) -> BoxFuture<'_, NodeAnswer<CacheReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.cache(call, head, request);
-        Box::pin(self.scope.answer("cache", head, request, handle))
+        Box::pin(self.scope.answer(("cache", memory_for_keys(&request)), head, request, handle))
     }
 
     fn admin(
@@ -66,7 +84,11 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     ) -> BoxFuture<'_, NodeAnswer<AdminReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.admin(call, head, request);
-        Box::pin(self.scope.answer("admin", head, request, handle))
+        Box::pin(self.scope.answer(("admin", 0), head, request, handle))
+    }
+
+    fn audit(&self, action: &str) {
+        self.scope.audit(action, None);
     }
 
     fn hit(&self, key: &str) -> Option<Hit> {
@@ -100,6 +122,7 @@ pub(super) struct NodeAuthenticator<N> {
     pub(super) address: SocketAddr,
     /// Number of the connection.
     pub(super) connection: u64,
+    pub(super) memory: Accounts,
     /// What everybody gets, if everybody is let in.
     pub(super) open: OnceLock<Arc<dyn NodeAccess>>,
 }
@@ -115,7 +138,8 @@ impl<N: NodeHandler> NodeAuthenticator<N> {
             admission,
         };
         let (identity, counters) = (Arc::clone(&self.identity), Arc::clone(&self.counters));
-        let scope = Scope { caller: Arc::new(caller), identity, counters };
+        let scope =
+            Scope { caller: Arc::new(caller), identity, counters, memory: self.memory.clone() };
         Arc::new(NodeService { handler: self.handler.clone(), scope })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -28,6 +29,7 @@ use super::serve::{NodeService, PeerService, Scope};
 use super::visitors::{self, HttpConnection, RespConnection};
 use crate::gateways::{http, resp};
 use crate::inbound::handshake_slots::Slot;
+use crate::inbound::memory::Accounts;
 use crate::inbound::{Caller, Counters, Gauge, count};
 use crate::security::Admission;
 
@@ -91,9 +93,17 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
     });
     let inbound_budget = (plane == Plane::Client).then(|| shared.intake.of(caller.admission.right));
     let link = Link { stream, leftover, peer_format: format, stall_timeouts, inbound_budget };
-    let ended = tokio::select! {
-        ended = talk(shared, link, &caller) => ended,
-        () = token_invalidated(shared, &caller) => Ok(()),
+    let memory = shared.budgets.open(connection);
+    let talking = pin!(async {
+        tokio::select! {
+            biased;
+            () = token_invalidated(shared, &caller) => Ok(()),
+            ended = talk(shared, link, &caller, &memory) => ended,
+        }
+    });
+    let ended = match plane {
+        Plane::Client => shared.costly_connections.run_if_costly(talking, &memory.in_flight).await,
+        Plane::Forward | Plane::Peer | Plane::Bulk => talking.await,
     };
     note_end(&shared.counters, &caller, ended);
     drop(slot_permit);
@@ -103,9 +113,10 @@ async fn talk<N: NodeHandler, P: PeerHandler>(
     shared: &Shared<N, P>,
     mut link: Link,
     caller: &Arc<Caller>,
+    memory: &Accounts,
 ) -> io::Result<()> {
     if first_bytes(shared, &mut link).await? {
-        return serve_plane(shared, link, caller).await;
+        return serve_plane(shared, link, caller, memory).await;
     }
     Ok(())
 }
@@ -320,12 +331,14 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
     shared: &Shared<N, P>,
     link: Link,
     caller: &Arc<Caller>,
+    memory: &Accounts,
 ) -> io::Result<()> {
     let (limits, counters) = (&shared.limits, &shared.counters);
     let scope = Scope {
         caller: Arc::clone(caller),
         identity: Arc::clone(&shared.identity),
         counters: Arc::clone(counters),
+        memory: memory.clone(),
     };
     let (frame_max, in_flight) = match caller.plane {
         Plane::Client => (FRAME_MAX_CLIENT, limits.in_flight_client),

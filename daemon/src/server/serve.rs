@@ -7,26 +7,32 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use dsync::api::{NodeAnswer, NodeRequest, NodeResponse, RequestHeader, ServiceRequest};
+use dsync::codec::{LONG, Size};
 use dsync::peer::{PeerRequest, PeerResponse};
 use dsync::preamble::Plane;
-use dsync::transport::serve::Service;
+use dsync::transport::fairly;
+use dsync::transport::serve::{Answered, Service};
 use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::{Code, Effect};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use serde::Serialize;
 use tokio::time::Instant;
 
 use super::handler::{Call, NodeHandler, PeerHandler};
+use crate::inbound::memory::{Accounts, Share};
+use crate::inbound::replies::{UNCOUNTED, crowded, within_budget};
 use crate::inbound::{Caller, Counters, Gauge, Identity, NodeAccess, count};
 use crate::telemetry::ADMIN;
 
 /// What the requests of one connection share.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(super) struct Scope {
     pub(super) caller: Arc<Caller>,
     pub(super) identity: Arc<Identity>,
     pub(super) counters: Arc<Counters>,
+    pub(super) memory: Accounts,
 }
 
 impl Scope {
@@ -42,15 +48,7 @@ impl Scope {
             if self.caller.plane == Plane::Client
                 && let Some(action) = request.audit()
             {
-                tracing::info!(
-                    target: ADMIN,
-                    event = %NodeEvent::AdminAction,
-                    who = %self.caller.admission.who,
-                    caller = %self.caller.id,
-                    address = %self.caller.address,
-                    request = format!("{:032x}", head.request_id),
-                    "admin action: {action}"
-                );
+                self.audit(&action, Some(head.request_id));
             }
             return Ok(());
         }
@@ -58,6 +56,34 @@ impl Scope {
         let text = format!("this needs a token with role {needs}; the token used has role {has}");
         let hint = format!("ask the cluster's operator for one: `dsctl token show --role {needs}`");
         Err(Fault::new(Code::Denied, text).hint(hint))
+    }
+
+    pub(super) fn audit(&self, action: &str, request_id: Option<u128>) {
+        tracing::info!(
+            target: ADMIN,
+            event = %NodeEvent::AdminAction,
+            who = %self.caller.admission.who,
+            caller = %self.caller.id,
+            address = %self.caller.address,
+            request = request_id.map(|id| format!("{id:032x}")),
+            "admin action: {action}"
+        );
+    }
+
+    /// Takes the memory for a client's request and its copies, and `work` bytes more.
+    fn reserve(&self, request: &impl Serialize, work: usize) -> Result<Option<Share>, Fault> {
+        // The first node has counted a request that it forwards.
+        if self.caller.plane != Plane::Client {
+            return Ok(None);
+        }
+        let size = Size::of(request);
+        // The bytes of a long message count as arriving until it is answered.
+        let bytes = work + if size.bytes > LONG { size.overhead } else { size.in_memory() };
+        if bytes <= UNCOUNTED {
+            return Ok(None);
+        }
+        let share = self.memory.requests.share();
+        if share.try_grow(3 * bytes) { Ok(Some(share)) } else { Err(crowded("requests")) }
     }
 
     /// Runs a handler: counts it, and answers the request if it panics. It is pinned, or each layer would copy it.
@@ -69,9 +95,9 @@ impl Scope {
         failed: impl FnOnce(Fault) -> T,
     ) -> T {
         count(&self.counters.requests);
-        let _in_flight = Gauge::up(&self.counters.in_flight);
+        let _in_flight = [&self.counters.in_flight, &self.memory.in_flight].map(Gauge::up);
         let mut dropped = CountDrop { counters: &self.counters, armed: true };
-        let result = AssertUnwindSafe(handler).catch_unwind().await;
+        let result = AssertUnwindSafe(fairly(handler)).catch_unwind().await;
         dropped.armed = false;
         result.unwrap_or_else(|panic| {
             count(&self.counters.panics);
@@ -88,17 +114,22 @@ impl Scope {
         })
     }
 
-    /// Checks the caller's right, and passes a client request to its handler.
-    pub(super) async fn answer<R: ServiceRequest, F: Future<Output = NodeAnswer<R::Reply>>>(
+    /// Checks the caller's right, and passes a client request to its handler, which needs `work` bytes for it.
+    pub(super) async fn answer<
+        R: ServiceRequest + Serialize,
+        F: Future<Output = NodeAnswer<R::Reply>>,
+    >(
         &self,
-        what: &str,
+        (what, work): (&str, usize),
         head: RequestHeader,
         request: R,
         handle: impl FnOnce(RequestHeader, R) -> F,
     ) -> NodeAnswer<R::Reply> {
-        if let Err(fault) = self.allow(&head, &request) {
-            return self.refuse(fault);
-        }
+        let _memory = match self.allow(&head, &request).and_then(|()| self.reserve(&request, work))
+        {
+            Ok(memory) => memory,
+            Err(fault) => return self.refuse(fault),
+        };
         let id = Some(head.request_id);
         let handled = pin!(handle(head, request));
         self.guard(what, id, handled, |fault| self.refuse(fault)).await
@@ -151,23 +182,27 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
         &self,
         until: Instant,
         request: Box<NodeRequest>,
-    ) -> BoxFuture<'_, Box<NodeResponse>> {
-        Box::pin(async move {
-            Box::new(match *request {
-                NodeRequest::Lock { head, request } => {
-                    NodeResponse::Lock(self.lock(until, head, request).await)
-                }
-                NodeRequest::Admin { head, request } => {
-                    NodeResponse::Admin(self.admin(until, head, request).await)
-                }
-                NodeRequest::Queue { head, request } => {
-                    NodeResponse::Queue(self.queue(until, head, request).await)
-                }
-                NodeRequest::Cache { head, request } => {
-                    NodeResponse::Cache(self.cache(until, head, request).await)
-                }
-            })
-        })
+    ) -> BoxFuture<'_, Answered<NodeResponse>> {
+        macro_rules! by {
+            ($service:ident, $response:ident, $head:ident, $request:ident) => {
+                Box::pin(async move {
+                    let kept = self.scope.memory.replies.share();
+                    let ask = |request| self.$service(until, $head.clone(), request);
+                    let answer = within_budget(&kept, ($request, until), ask).await;
+                    let reply = Box::new(NodeResponse::$response(answer));
+                    Answered {
+                        reply,
+                        memory: if kept.bytes() > 0 { Some(Arc::new(kept)) } else { None },
+                    }
+                })
+            };
+        }
+        match *request {
+            NodeRequest::Lock { head, request } => by!(lock, Lock, head, request),
+            NodeRequest::Admin { head, request } => by!(admin, Admin, head, request),
+            NodeRequest::Queue { head, request } => by!(queue, Queue, head, request),
+            NodeRequest::Cache { head, request } => by!(cache, Cache, head, request),
+        }
     }
 
     fn answer_at_once(&self, request: &NodeRequest) -> Option<Box<NodeResponse>> {
@@ -194,7 +229,7 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
         &self,
         until: Instant,
         request: Box<PeerRequest>,
-    ) -> BoxFuture<'_, Box<PeerResponse>> {
+    ) -> BoxFuture<'_, Answered<PeerResponse>> {
         let Self { handler, scope } = self;
         let call = scope.call(until);
         // A separate future for each kind, so that frequent requests are not as large as a
@@ -202,23 +237,23 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
         match *request {
             PeerRequest::Hello { from } => Box::pin(async move {
                 let handled = pin!(handler.hello(call, from));
-                Box::new(PeerResponse::Hello(scope.guard("hello", None, handled, Err).await))
+                Box::new(PeerResponse::Hello(scope.guard("hello", None, handled, Err).await)).into()
             }),
             PeerRequest::Raft { to, call: request } => Box::pin(async move {
                 let handled = pin!(handler.raft(call, to, request));
-                Box::new(PeerResponse::Raft(scope.guard("raft", None, handled, Err).await))
+                Box::new(PeerResponse::Raft(scope.guard("raft", None, handled, Err).await)).into()
             }),
             PeerRequest::Cache { from, call: request } => Box::pin(async move {
                 let handled = pin!(handler.cache(call, from, request));
-                Box::new(PeerResponse::Cache(scope.guard("cache", None, handled, Err).await))
+                Box::new(PeerResponse::Cache(scope.guard("cache", None, handled, Err).await)).into()
             }),
             PeerRequest::Exits { exit } => Box::pin(async move {
                 let handled = pin!(handler.ends(call, exit));
-                Box::new(PeerResponse::Exits(scope.guard("ends", None, handled, Err).await))
+                Box::new(PeerResponse::Exits(scope.guard("ends", None, handled, Err).await)).into()
             }),
             PeerRequest::Ends { words } => Box::pin(async move {
                 let handled = pin!(handler.ends(call, words.into()));
-                Box::new(PeerResponse::Ends(scope.guard("ends", None, handled, Err).await))
+                Box::new(PeerResponse::Ends(scope.guard("ends", None, handled, Err).await)).into()
             }),
         }
     }

@@ -1,13 +1,20 @@
-//! Lets TLS handshakes take turns. Each needs the processor for a while, and a burst of them would
+//! Lets TLS handshakes and costly connections take turns. Each needs the processor for a while, and a burst of them would
 //! fill the runtime's queue for so long that Raft misses its heartbeats.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
-/// Maximum number of handshakes that compute at the same time.
+/// Maximum number of them that compute at the same time.
 const AT_ONCE: usize = 2;
+/// A connection with a longer step is costly.
+const COSTLY: Duration = Duration::from_millis(2);
+/// It then waits for a turn before so many steps: reading a long request takes many cheap ones.
+const STEPS_IN_TURN: u32 = 32;
 
 /// The turns of one server.
 #[derive(Debug)]
@@ -21,13 +28,38 @@ impl Turns {
     /// Runs `work`, and waits for a turn before each of its steps. It has none while it waits for the network, so a
     /// silent client holds up nobody.
     pub(super) async fn run<F: Future>(&self, work: F) -> F::Output {
-        let mut work = pin!(work);
+        self.take_turns(pin!(work), u32::MAX, &AtomicU64::new(0)).await
+    }
+
+    /// The same for a connection, after a costly step. It does not wait while it has requests `in_flight`: their
+    /// replies would pile up before they are counted.
+    pub(super) async fn run_if_costly<F: Future>(
+        &self,
+        work: Pin<&mut F>,
+        in_flight: &AtomicU64,
+    ) -> F::Output {
+        self.take_turns(work, 0, in_flight).await
+    }
+
+    async fn take_turns<F: Future>(
+        &self,
+        mut work: Pin<&mut F>,
+        mut in_turn: u32,
+        in_flight: &AtomicU64,
+    ) -> F::Output {
         loop {
-            let turn = self.0.acquire().await;
-            // Timers, sockets and all other tasks come first.
-            tokio::task::yield_now().await;
+            let mut turn = None;
+            if in_turn > 0 && in_flight.load(Ordering::Relaxed) == 0 {
+                (turn, in_turn) = (Some(self.0.acquire().await), in_turn - 1);
+                // Timers, sockets and all other tasks come first.
+                tokio::task::yield_now().await;
+            }
+            let begun = Instant::now();
             if let Poll::Ready(output) = futures::poll!(work.as_mut()) {
                 return output;
+            }
+            if begun.elapsed() > COSTLY {
+                in_turn = in_turn.max(STEPS_IN_TURN);
             }
             drop(turn);
             // Until `work` wakes this task.

@@ -12,6 +12,7 @@ use super::accept::Shared;
 use super::access::NodeAuthenticator;
 use super::handler::NodeHandler;
 use crate::gateways::{http, resp};
+use crate::inbound::memory::Accounts;
 use crate::inbound::{Authenticator, Gauge, count};
 
 /// A connection with an HTTP request.
@@ -35,6 +36,7 @@ fn authenticator<N: NodeHandler, P>(
     shared: &Shared<N, P>,
     protocol: &'static str,
     (address, connection): (SocketAddr, u64),
+    memory: &Accounts,
 ) -> Arc<dyn Authenticator> {
     Arc::new(NodeAuthenticator {
         handler: shared.handlers.node.clone(),
@@ -45,6 +47,7 @@ fn authenticator<N: NodeHandler, P>(
         security: shared.lock.as_ref().map(|lock| Arc::clone(&lock.security)),
         address,
         connection,
+        memory: memory.clone(),
         open: OnceLock::new(),
     })
 }
@@ -59,8 +62,9 @@ pub(super) async fn http<N: NodeHandler, P>(
     let HttpConnection { stream, head, slot_permit } = http_connection;
     tracing::debug!(%from, connection, "connected by HTTP");
     let _open = slot_permit.is_some().then(|| Gauge::up(&shared.counters.clients));
+    let memory = shared.budgets.open(connection);
     let state = http::HttpState {
-        authenticator: authenticator(shared, "http", (from, connection)),
+        authenticator: authenticator(shared, "http", (from, connection), &memory),
         node: Arc::clone(&shared.identity),
         limits: shared.limits,
         waits: Arc::clone(&shared.connection_slots.waits),
@@ -68,10 +72,14 @@ pub(super) async fn http<N: NodeHandler, P>(
         sampler: Arc::clone(&shared.sampler),
         sqs: http::LastAttributes::default(),
         intake: shared.intake.clone(),
+        replies: Arc::clone(&memory.replies),
         keep_alive: slot_permit.is_some(),
         stop: shared.stop.clone(),
     };
-    if let Err(error) = Box::pin(http::serve(stream, head, state)).await {
+    let mut serving = Box::pin(http::serve(stream, head, state));
+    if let Err(error) =
+        shared.costly_connections.run_if_costly(serving.as_mut(), &memory.in_flight).await
+    {
         if error.kind() == io::ErrorKind::TimedOut {
             count(&shared.counters.stalled);
         }
@@ -90,12 +98,14 @@ pub(super) async fn resp<N: NodeHandler, P>(
     let RespConnection { stream, head, local, slot_permit } = resp_connection;
     tracing::debug!(%from, connection, "connected by the Redis protocol");
     let _open = Gauge::up(&shared.counters.clients);
+    let memory = shared.budgets.open(connection);
     let state = resp::RespState {
-        authenticator: authenticator(shared, "resp", (from, connection)),
+        authenticator: authenticator(shared, "resp", (from, connection), &memory),
         node: Arc::clone(&shared.identity),
         limits: shared.limits,
         common: Arc::clone(&shared.resp),
         intake: shared.intake.clone(),
+        memory: memory.clone(),
         counters: Arc::clone(&shared.counters),
         connection,
         from,
@@ -103,7 +113,10 @@ pub(super) async fn resp<N: NodeHandler, P>(
         // Its own, or all connections would share one lock for each wait.
         stop: shared.stop.child_token(),
     };
-    if let Err(error) = Box::pin(resp::serve(stream, head, state)).await {
+    let mut serving = Box::pin(resp::serve(stream, head, state));
+    if let Err(error) =
+        shared.costly_connections.run_if_costly(serving.as_mut(), &memory.in_flight).await
+    {
         if error.kind() == io::ErrorKind::TimedOut {
             count(&shared.counters.stalled);
         } else if error.kind() == io::ErrorKind::InvalidData {

@@ -28,6 +28,8 @@ use tokio_util::task::TaskTracker;
 
 use super::Telemetry;
 use crate::inbound::handshake_slots::{HandshakeSlots, Slot};
+use crate::inbound::origin;
+use crate::inbound::web_token::token;
 use crate::security::Security;
 
 /// Maximum number of silent connections, and of active ones: half of all connections each.
@@ -88,7 +90,7 @@ pub struct HttpServer {
 
 impl HttpServer {
     /// Listens on `address` and runs in its own task. With a secret, metrics require a token, but
-    /// health checks do not. HTTPS is supported on the same port.
+    /// health checks do not. HTTPS is supported on the same port. `names` are the node's host names.
     ///
     /// # Errors
     /// The address cannot be used.
@@ -99,6 +101,7 @@ impl HttpServer {
         address: &str,
         telemetry: Telemetry,
         security: Option<Arc<Security>>,
+        names: Vec<String>,
     ) -> Result<Self, CannotListen> {
         let cannot = |error: io::Error| CannotListen {
             address: address.to_owned(),
@@ -115,7 +118,8 @@ impl HttpServer {
             beginning: FuturesUnordered::new(),
         };
         let stop = CancellationToken::new();
-        let task = tokio::spawn(serve(listener, Pages { telemetry, security }, stop.clone()));
+        let task =
+            tokio::spawn(serve(listener, Pages { telemetry, security, names }, stop.clone()));
         Ok(Self { address, stop: stop.drop_guard(), task })
     }
 
@@ -183,6 +187,7 @@ type Page = Response<Full<Bytes>>;
 struct Pages {
     telemetry: Telemetry,
     security: Option<Arc<Security>>,
+    names: Vec<String>,
 }
 
 impl Pages {
@@ -195,19 +200,30 @@ impl Pages {
             let allow = (header::ALLOW, HeaderValue::from_static("GET,HEAD"));
             return with(page(StatusCode::METHOD_NOT_ALLOWED, ""), allow);
         }
-        let knows = self.is_open_to(request.headers());
-        match path {
-            "/metrics" if knows => self.metrics(),
-            "/metrics" => denied(),
-            "/readyz" => self.readyz(knows),
+        if let Err(why) = origin::check_page(request.headers(), true) {
+            return page(StatusCode::FORBIDDEN, format!("{why}\n"));
+        }
+        match (path, self.admit(request.headers())) {
+            ("/metrics", None) => self.metrics(),
+            ("/metrics", Some(refusal)) => refusal,
+            ("/readyz", refusal) => self.readyz(refusal.is_none()),
             _ => page(StatusCode::OK, "ok\n"),
         }
     }
 
-    fn is_open_to(&self, headers: &HeaderMap) -> bool {
-        let shown = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let token = shown.and_then(|value| value.strip_prefix("Bearer "));
-        self.security.as_ref().is_none_or(|it| token.is_some_and(|token| it.knows(token)))
+    /// The refusal for a caller that may not learn about the cluster.
+    fn admit(&self, headers: &HeaderMap) -> Option<Page> {
+        let Some(security) = &self.security else {
+            // Scrapers use whatever name they were given. Every browser sends this header, and no script can remove it.
+            headers.get(header::ACCEPT_LANGUAGE)?;
+            let why = origin::check_host(headers, &self.names).err()?;
+            return Some(page(StatusCode::MISDIRECTED_REQUEST, format!("{why}: see TLS_NAMES\n")));
+        };
+        match security.admit_web(token(headers).as_deref()) {
+            Ok(caller) if caller.sees_all() => None,
+            Ok(_) => Some(page(StatusCode::FORBIDDEN, "metrics need a token without a prefix\n")),
+            Err(_) => Some(denied()),
+        }
     }
 
     fn metrics(&self) -> Page {
@@ -241,6 +257,7 @@ fn denied() -> Page {
 fn page(status: StatusCode, text: impl Into<Bytes>) -> Page {
     let mut page = Response::new(Full::new(text.into()));
     *page.status_mut() = status;
+    origin::forbid_embedding(page.headers_mut());
     with(page, (header::CONTENT_TYPE, TEXT))
 }
 

@@ -9,7 +9,8 @@ use super::{HttpServer, Recent, Telemetry};
 
 async fn server() -> (HttpServer, Telemetry) {
     let telemetry = Telemetry::new(Recent::default());
-    let server = HttpServer::start("127.0.0.1:0", telemetry.clone(), None).await.unwrap();
+    let server =
+        HttpServer::start("127.0.0.1:0", telemetry.clone(), None, Vec::new()).await.unwrap();
     (server, telemetry)
 }
 
@@ -90,13 +91,15 @@ async fn silent_connections_keep_nobody_out() {
 async fn an_address_that_cannot_be_had_is_named_with_its_fix() {
     let holder = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = holder.local_addr().unwrap().to_string();
-    let error =
-        HttpServer::start(&address, Telemetry::new(Recent::default()), None).await.unwrap_err();
+    let error = HttpServer::start(&address, Telemetry::new(Recent::default()), None, Vec::new())
+        .await
+        .unwrap_err();
     let text = error.to_string();
     assert!(text.starts_with(&format!("METRICS_ADDR={address}: cannot listen: ")), "{text}");
     assert!(text.ends_with("set another port, or stop the process that uses that one"), "{text}");
     let nowhere = "no-such-host.invalid:1";
-    let error =
-        HttpServer::start(nowhere, Telemetry::new(Recent::default()), None).await.unwrap_err();
+    let error = HttpServer::start(nowhere, Telemetry::new(Recent::default()), None, Vec::new())
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains(nowhere), "{error}");
 }

@@ -11,6 +11,8 @@ extern crate self as dsync_core;
 #[cfg_attr(promised, doc(hidden))]
 pub mod access;
 #[cfg_attr(promised, doc(hidden))]
+pub mod budget;
+#[cfg_attr(promised, doc(hidden))]
 pub mod cache;
 #[cfg_attr(promised, doc(hidden))]
 pub mod config;

@@ -36,9 +36,12 @@ use tarpc::{ClientMessage, Response, ServerError};
 use tokio_util::codec::{Decoder, Encoder};
 
 mod reply;
+mod size;
 
 pub use self::reply::Reply;
+pub use self::size::Size;
 use crate::api::ReplyFields;
+use crate::transport::time_slice::spend_bytes;
 
 /// Maximum frame size from and to clients.
 pub const FRAME_MAX_CLIENT: usize = 1024 * 1024;
@@ -46,6 +49,8 @@ pub const FRAME_MAX_CLIENT: usize = 1024 * 1024;
 pub const FRAME_MAX_PEER: usize = 16 * 1024 * 1024;
 /// Messages of at least this size are long: the receiver may first reserve memory for them.
 pub const LONG: usize = 64 * 1024;
+/// Maximum number of names and other texts in a request: a thousand jobs with 64 headers each have fewer.
+const TEXTS_MAX: usize = 140_000;
 /// Maximum timeout of a request, whatever it asks for.
 pub const DEADLINE_MAX_S: u64 = 600;
 /// Minimum timeout in nanoseconds, so that a handler can still return an answer that is ready.
@@ -210,6 +215,7 @@ fn frame(from: &mut BytesMut, max: usize) -> io::Result<Option<Frame>> {
 fn body<'a>(from: &'a BytesMut, frame: &Frame) -> io::Result<&'a [u8]> {
     let body = from.get(HEADER..HEADER + frame.length);
     let body = body.ok_or_else(|| bad("a frame is truncated".to_owned()))?;
+    spend_bytes(body.len());
     if crc32c::crc32c(body) == frame.checksum {
         Ok(body)
     } else {
@@ -219,8 +225,15 @@ fn body<'a>(from: &'a BytesMut, frame: &Frame) -> io::Result<&'a [u8]> {
 
 /// Decodes a value that must use all bytes.
 fn whole<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    match postcard::take_from_bytes(bytes) {
+    all_used(postcard::take_from_bytes(bytes))
+}
+
+fn all_used<T>(decoded: postcard::Result<(T, &[u8])>) -> io::Result<T> {
+    match decoded {
         Ok((value, [])) => Ok(value),
+        Err(postcard::Error::SerializeBufferFull) => {
+            Err(bad(format!("it has more than {TEXTS_MAX} names and texts")))
+        }
         Ok((_, rest)) => Err(bad(format!("a frame has {} extra bytes", rest.len()))),
         Err(error) => Err(undecodable(&error)),
     }
@@ -264,7 +277,7 @@ fn request<Req: DeserializeOwned, Resp>(
     bytes: &[u8],
 ) -> io::Result<Inbound<ClientMessage<Req>, Response<Resp>>> {
     let bytes = clamp_deadline(bytes);
-    whole(&bytes).map(Inbound::Message).or_else(|error| {
+    all_used(size::decode(&bytes, TEXTS_MAX)).map(Inbound::Message).or_else(|error| {
         let Ok((Envelope::Request { id, .. }, _)) = postcard::take_from_bytes(&bytes) else {
             return Err(error);
         };
@@ -318,6 +331,7 @@ fn put<T: Serialize>(item: &T, max: usize, to: &mut BytesMut) -> Result<(), PutE
     to.put_bytes(0, HEADER);
     let error = match postcard::serialize_with_flavor(item, Into { to, size: 0, max }) {
         Ok(size) if size <= max => {
+            spend_bytes(size);
             if let Some((header, body)) =
                 to.get_mut(start..).and_then(<[u8]>::split_first_chunk_mut::<HEADER>)
             {

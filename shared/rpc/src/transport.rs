@@ -17,6 +17,7 @@
 mod backpressure;
 mod inbound_budget;
 pub mod serve;
+pub(crate) mod time_slice;
 
 use std::future::Future;
 use std::io;
@@ -35,6 +36,7 @@ use tokio_util::codec::{Decoder, Encoder, Framed, FramedParts};
 pub use self::backpressure::{InFlightLimit, Permit};
 pub use self::inbound_budget::InboundBudget;
 use self::inbound_budget::Share;
+pub use self::time_slice::fairly;
 use crate::codec::Inbound;
 use crate::net::Stream;
 

@@ -3,6 +3,7 @@
 mod abuse;
 mod addresses;
 mod admin_latency;
+mod admission;
 mod alerts;
 mod attacks;
 mod authority;
@@ -68,5 +69,6 @@ mod tap;
 mod top;
 mod transcript;
 mod upgrade;
+mod user_text;
 mod version;
 mod well_behaved;

@@ -4,7 +4,7 @@
 //! - Whichever node a request reaches answers it, within 10 s plus its `wait`.
 //! - What a caller was given is taken back if it disconnects before the response: [`rollback`].
 //! - A token with a prefix neither changes nor learns anything outside it: [`super::node`].
-//! - Web pages of other sites cannot use a node through a browser: [`origin`].
+//! - Web pages of other sites cannot use a node through a browser, and a request ends with its token: [`admission`].
 //! - The SDKs of AWS are answered as by Amazon SQS: [`sqs`].
 //! - Browsers get a page, which uses the same routes as everybody: [`page`].
 //!
@@ -12,15 +12,16 @@
 //! connection ── slow_client ──▶ request: origin, route, token, body ──▶ verb, over [`backend`] ──▶ reply
 //! ```
 
+mod admission;
 mod backend;
 mod cache;
 mod cause;
 mod cluster;
 mod context;
 mod index;
+mod json_body;
 mod lock;
 mod openapi;
-mod origin;
 mod page;
 mod probes;
 mod problem;
@@ -60,6 +61,7 @@ use self::problem::Problem;
 use self::slow_client::{Progress, TimeoutStream};
 pub(crate) use self::sqs::LastAttributes;
 pub(crate) use self::used_keys::UsedKeys;
+use crate::inbound::memory::Account;
 use crate::inbound::{Authenticator, Identity, Limits, MessageBudget};
 
 /// Maximum size of the first line and the headers of a request.
@@ -85,6 +87,8 @@ pub(crate) struct HttpState {
     pub(crate) sqs: LastAttributes,
     /// Memory for long bodies, shared by all connections.
     pub(crate) intake: MessageBudget,
+    /// Memory for its replies.
+    pub(crate) replies: Arc<Account>,
     /// Whether further requests may follow the first one.
     pub(crate) keep_alive: bool,
     /// Cancelled when the node stops.

@@ -198,10 +198,19 @@ fn parameters(endpoint: &Endpoint) -> Vec<Value> {
     all.extend(endpoint.headers.iter().map(|(name, about)| text(name, "header", about)));
     match (endpoint.route.method, endpoint.route.takes_idempotency_key) {
         (Method::Get, _) => {}
-        (_, true) => all.push(text("Idempotency-Key", "header", IDEMPOTENCY_KEY)),
+        (_, true) => {
+            let schema = json!({"type": "string", "pattern": "^[!-~]([ -~]{0,253}[!-~])?$"});
+            all.push(joined(
+                text("Idempotency-Key", "header", IDEMPOTENCY_KEY),
+                json!({"schema": schema}),
+            ));
+        }
         (_, false) => {
             let refused = text("Idempotency-Key", "header", "This route refuses it");
-            all.push(joined(refused, json!({"deprecated": true})));
+            all.push(joined(
+                refused,
+                json!({"deprecated": true, "schema": {"type": "string", "not": {}}}),
+            ));
         }
     }
     all
@@ -214,7 +223,10 @@ fn parameter(spec: &Spec, may_be_in_body: bool) -> Option<Value> {
         Location::Query => (spec.name, "query", spec.is_required && !may_be_in_body),
     };
     let (about, schema) = match spec.shape {
-        Shape::Objects => (format!("{}, as JSON text", spec.about), json!({"type": "string"})),
+        Shape::Objects => (
+            format!("{}, as JSON text", spec.about),
+            json!({"type": "string", "pattern": r"^\[\{.*\}\]$"}),
+        ),
         Shape::Pairs => (format!("{} [as NAME=VALUE]", spec.about), spec.schema()),
         Shape::Scalar | Shape::Duration | Shape::List => (spec.description(), spec.schema()),
     };
@@ -228,6 +240,26 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn it_allows_no_name_key_or_field_that_is_always_refused() {
+        let document = document();
+        let paths = document["paths"].as_object().unwrap().values();
+        for operation in paths.flat_map(|methods| methods.as_object().unwrap().values()) {
+            let id = &operation["operationId"];
+            for parameter in operation["parameters"].as_array().unwrap() {
+                let schema = &parameter["schema"];
+                if parameter["name"] == "Idempotency-Key" || schema["maxLength"].is_number() {
+                    assert!(
+                        schema["pattern"].is_string() || schema["not"].is_object(),
+                        "{id}: {parameter}"
+                    );
+                }
+            }
+            let body = operation.pointer("/requestBody/content/application~1json/schema");
+            assert!(body.is_none_or(|body| body["additionalProperties"] == false), "{id}");
+        }
+    }
 
     #[test]
     fn references_lead_somewhere() {

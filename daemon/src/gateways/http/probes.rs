@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::reply::Reply;
 use super::route::{self, Endpoint, Handler};
-use super::{HttpState, request};
+use super::{HttpState, admission};
 use crate::gateways::node::ANSWER_TIMEOUT;
 
 /// The path of the readiness probe.
@@ -43,7 +43,7 @@ pub(crate) fn is_probe(head: &[u8]) -> bool {
 async fn readiness(state: &HttpState, headers: &HeaderMap) -> Result<Reply> {
     let (node, until) = (state.authenticator.for_probe(), Instant::now() + ANSWER_TIMEOUT);
     let answer = node.admin(until, RequestHeader::default(), AdminRequest::NodeInfo).await;
-    let is_trusted = request::is_trusted(state, headers);
+    let is_trusted = admission::is_trusted(state, headers);
     let why = match answer.result {
         Ok(AdminReply::Node(info)) if info.state == "serving" => {
             return Ok(Reply::text("ok\n").by(if is_trusted { &info.node } else { "" }));

@@ -1,17 +1,26 @@
 //! Responses: documents, single fields of them, and bytes.
 
 use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use dsync_ops::documents::Document;
 use dsync_ops::documents::ids::hex_id;
+use futures::stream::{BoxStream, Stream, StreamExt as _};
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Empty, Full};
+use http_body_util::{BodyExt as _, Empty, Full, StreamBody};
+use hyper::body::{Frame, SizeHint};
 use serde_json::Value;
 
+use super::json_body::JsonBody;
 use super::problem::{Problem, Result};
 use super::rollback::Rollback;
+use crate::gateways::node::Node;
+use crate::inbound::memory::Share;
+use crate::inbound::origin::forbid_embedding;
 
 /// Content types.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -34,7 +43,6 @@ fn whole(bytes: impl Into<Bytes>) -> Body {
 }
 
 /// A successful answer.
-#[derive(Debug)]
 pub(super) struct Reply {
     pub(super) status: StatusCode,
     content: Content,
@@ -43,6 +51,8 @@ pub(super) struct Reply {
     headers: Vec<(HeaderName, HeaderValue)>,
     /// It runs if the response cannot be written.
     pub(super) rollback: Option<Rollback>,
+    /// Its memory, until the body is written.
+    kept: Option<Arc<Share>>,
 }
 
 /// A response that is ready to be written.
@@ -55,17 +65,17 @@ pub(super) struct Outgoing {
     pub(super) endless: bool,
 }
 
-#[derive(Debug)]
 enum Content {
     Document(Document),
     Bytes(HeaderValue, Bytes),
-    Events(Body),
+    Json(HeaderValue, JsonBody),
+    Events(BoxStream<'static, String>),
     Nothing,
 }
 
 impl Reply {
     fn new(status: StatusCode, content: Content) -> Self {
-        Self { status, content, served_by: None, headers: Vec::new(), rollback: None }
+        Self { status, content, served_by: None, headers: Vec::new(), rollback: None, kept: None }
     }
 
     /// Answers with a document of that node.
@@ -85,10 +95,29 @@ impl Reply {
     }
 
     /// Answers with server-sent events, until the client disconnects.
-    pub(super) fn events(
-        events: impl hyper::body::Body<Data = Bytes, Error = Infallible> + Send + 'static,
-    ) -> Self {
-        Self::new(StatusCode::OK, Content::Events(events.boxed_unsync()))
+    pub(super) fn events(events: impl Stream<Item = String> + Send + 'static) -> Self {
+        Self::new(StatusCode::OK, Content::Events(events.boxed()))
+    }
+
+    /// Answers with JSON of that type.
+    pub(super) fn json(of: HeaderValue, body: JsonBody) -> Self {
+        Self::new(StatusCode::OK, Content::Json(of, body))
+    }
+
+    /// Keeps the memory that the caller's request has taken, and ends a stream with its token.
+    #[must_use]
+    pub(super) fn for_caller(mut self, node: &Node) -> Self {
+        self.content = match self.content {
+            Content::Events(all) => Content::Events(all.take_until(node.token_ended()).boxed()),
+            whole @ (Content::Document(_)
+            | Content::Bytes(..)
+            | Content::Json(..)
+            | Content::Nothing) => {
+                self.kept.clone_from(&node.kept);
+                whole
+            }
+        };
+        self
     }
 
     /// Answers without a body.
@@ -131,14 +160,22 @@ impl Reply {
     /// # Errors
     /// The document has no such field. The rollback then runs.
     pub(super) fn respond(self, field: Option<&str>, request_id: u128) -> Result<Outgoing> {
-        let Self { status, content, served_by, headers, rollback } = self;
+        let Self { status, content, served_by, headers, rollback, kept } = self;
         let endless = matches!(content, Content::Events(_));
         let (of, body) = match (content, field) {
-            (Content::Document(document), None) => (JSON, line(&document.whole())),
-            (Content::Document(document), Some(field)) => (TEXT, whole(one(&document, field)?)),
+            (Content::Document(document), None) => (JSON, line(document.into_whole())),
+            (Content::Document(document), Some(field)) => (TEXT, one(document, field)?),
             (Content::Bytes(of, bytes), _) => (of, whole(bytes)),
-            (Content::Events(body), _) => (EVENTS, body),
+            (Content::Json(of, body), _) => (of, body.boxed_unsync()),
+            (Content::Events(texts), _) => (
+                EVENTS,
+                StreamBody::new(texts.map(|text| Ok(Frame::data(text.into())))).boxed_unsync(),
+            ),
             (Content::Nothing, _) => (TEXT, Empty::new().boxed_unsync()),
+        };
+        let body = match kept.filter(|kept| kept.bytes() > 0) {
+            Some(kept) => Kept { body, _memory: kept }.boxed_unsync(),
+            None => body,
         };
         let mut response = respond(status, of, body, request_id);
         let into = response.headers_mut();
@@ -156,24 +193,50 @@ impl Reply {
     }
 }
 
+/// A body with its memory.
+struct Kept {
+    body: Body,
+    _memory: Arc<Share>,
+}
+
+impl hyper::body::Body for Kept {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<std::result::Result<Frame<Bytes>, Infallible>>> {
+        Pin::new(&mut self.body).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
 /// A JSON value as a line.
-fn line(value: &Value) -> Body {
-    let mut text = value.to_string();
-    text.push('\n');
-    whole(text)
+fn line(value: Value) -> Body {
+    let mut body = JsonBody::of(value);
+    body.add_raw("\n");
+    body.boxed_unsync()
 }
 
 /// One field as text with a line end, so that a shell needs no parser.
-fn one(document: &Document, field: &str) -> Result<String> {
-    let whole = document.whole();
-    match whole.get(field) {
-        Some(Value::String(text)) => Ok(format!("{text}\n")),
-        Some(Value::Null) => Ok("\n".to_owned()),
-        Some(other) => Ok(format!("{other}\n")),
+fn one(document: Document, field: &str) -> Result<Body> {
+    let (kind, mut all) = (document.kind, document.into_whole());
+    match all.get_mut(field).map(Value::take) {
+        Some(Value::String(text)) => Ok(whole(text + "\n")),
+        Some(Value::Null) => Ok(whole("\n")),
+        Some(other) => Ok(line(other)),
         None => {
-            let fields = whole.as_object().map(|all| all.keys().cloned().collect::<Vec<_>>());
+            let fields = all.as_object().map(|all| all.keys().cloned().collect::<Vec<_>>());
             let known = fields.unwrap_or_default().join(", ");
-            Err(Problem::usage(format!("{} has no field {field:?}", document.kind))
+            Err(Problem::usage(format!("{kind} has no field {field:?}"))
                 .hint(format!("it has {known}")))
         }
     }
@@ -187,6 +250,7 @@ fn respond(status: StatusCode, of: HeaderValue, body: Body, request_id: u128) ->
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     // Values and payloads are the users', so a browser must not take one for a page.
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    forbid_embedding(headers);
     if let Ok(id) = HeaderValue::try_from(hex_id(request_id)) {
         headers.insert(REQUEST_ID, id);
     }
@@ -195,7 +259,7 @@ fn respond(status: StatusCode, of: HeaderValue, body: Body, request_id: u128) ->
 
 /// The response for a failure. `is_from_script`: a script in a browser has sent the request.
 pub(super) fn failed(problem: &Problem, request_id: u128, is_from_script: bool) -> Response<Body> {
-    let body = line(&problem.document(request_id));
+    let body = line(problem.document(request_id));
     let mut response = respond(problem.status, PROBLEM, body, request_id);
     let headers = response.headers_mut();
     if problem.fault.retryable

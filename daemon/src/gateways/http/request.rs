@@ -3,8 +3,6 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use bytes::{Bytes, BytesMut};
 use dsync::codec::LONG;
 use dsync::transport::InboundBudget;
@@ -19,16 +17,16 @@ use hyper::body::{Body as _, Incoming};
 use ring::digest;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::admission::{Admitted, Audience, check_origin};
 use super::backend::NodeBackend;
 use super::context::Context;
-use super::origin::{self, OriginError};
 use super::problem::{Problem, Result};
 use super::reply::{Body, Outgoing, failed};
 use super::route::{self, Endpoint, Handler};
 use super::slow_client::Progress;
 use super::used_keys::KeyUsage;
-use super::{HttpState, abandoned, page, sqs};
-use crate::gateways::node::Node;
+use super::{HttpState, page, sqs};
+use crate::inbound::web_token::token;
 
 /// Maximum size of a body.
 const BODY_MAX: usize = 1024 * 1024;
@@ -88,31 +86,30 @@ async fn answer(
             .respond(None, *id);
     }
     if let Some(file) = page::file(&head) {
-        check_origin(state, &head.headers, true)?;
+        check_origin(state, &head.headers, Audience::Public)?;
         return file.respond(None, *id);
     }
-    let found = route::find(&head.method, head.uri.path());
-    let is_probe = matches!(found, Ok((Endpoint { handler: Handler::Probe(_), .. }, _)));
-    check_origin(state, &head.headers, !is_probe)?;
-    let (endpoint, name) = found?;
+    let (endpoint, name) = route::find(&head.method, head.uri.path()).map_err(|problem| {
+        check_origin(state, &head.headers, Audience::Private).err().unwrap_or(problem)
+    })?;
     let handler = match endpoint.handler {
         Handler::Private(handler) => handler,
-        Handler::Public(handler) => return handler(state, &head.headers)?.respond(None, *id),
-        Handler::Probe(handler) => return handler(state, &head.headers).await?.respond(None, *id),
+        Handler::Public(handler) => {
+            check_origin(state, &head.headers, Audience::Public)?;
+            return handler(state, &head.headers)?.respond(None, *id);
+        }
+        Handler::Probe(handler) => {
+            check_origin(state, &head.headers, Audience::Probe)?;
+            return handler(state, &head.headers).await?.respond(None, *id);
+        }
     };
-    let node = admit(state, token(&head.headers))?;
+    let caller = (&head, token(&head.headers));
+    let admitted = Admitted::receive((state, progress), caller, (body, BODY_MAX)).await?;
     let key = key(&head.headers)?;
     check_conditions(endpoint, &head.headers)?;
-    let arrivals = state.intake.of(node.access.caller().admission.right);
-    let (body, _space) = receive(&arrivals, &head.headers, body, BODY_MAX).await?;
-    progress.request_received();
-    // A node that was frozen finds requests whose callers have long gone on.
-    if progress.is_abandoned() && endpoint.route.method != Method::Get {
-        return Err(abandoned());
-    }
     let query = head.uri.query().unwrap_or_default();
-    let given = Given::of_request(endpoint.specs, name, query, &body)?;
-    let (field, backend) = (given.field()?, NodeBackend::new(node, *id));
+    let given = Given::of_request(endpoint.specs, name, query, &admitted.body)?;
+    let (field, backend) = (given.field()?, NodeBackend::new(admitted.node.clone(), *id));
     let (waits, sampler) = (Arc::clone(&state.waits), Arc::clone(&state.sampler));
     let mut context = Context { backend, given, headers: head.headers, waits, sampler };
     let mut usage = None;
@@ -121,7 +118,8 @@ async fn answer(
         (context.backend.id, context.backend.has_key) = (*id, true);
         usage = KeyUsage::of(endpoint, &context);
     }
-    let reply = state.used_keys.guard(usage, handler(context)).await?;
+    let reply = admitted.run(state.used_keys.guard(usage, handler(context))).await??;
+    let reply = reply.for_caller(&admitted.node);
     let stays = endpoint.route.method != Method::Get && reply.rollback.is_none();
     reply.respond(field.as_deref(), *id).map_err(|mut problem| {
         if stays {
@@ -141,66 +139,6 @@ fn check_conditions(endpoint: &Endpoint, headers: &HeaderMap) -> Result<()> {
         }
         Some(_) | None => Ok(()),
     }
-}
-
-/// Whether the caller would be let in to a route that needs a token for all names.
-pub(super) fn is_trusted(state: &HttpState, headers: &HeaderMap) -> bool {
-    let access = state.authenticator.admit(token(headers).as_deref());
-    access.is_ok_and(|access| access.caller().admission.prefixes.is_none())
-        && check_origin(state, headers, true).is_ok()
-}
-
-/// Refuses what a web page of another site may have sent.
-pub(super) fn check_origin(
-    state: &HttpState,
-    headers: &HeaderMap,
-    needs_own_name: bool,
-) -> Result<()> {
-    let header = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    let (host, origin) = (header(header::HOST), header(header::ORIGIN));
-    let checked = if needs_own_name && state.authenticator.is_open() {
-        let own = std::iter::once(&state.node.address).chain(&state.node.names);
-        origin::check(host, origin, own.map(String::as_str))
-    } else {
-        origin::check_page(host, origin)
-    };
-    checked.map_err(|stranger| match stranger {
-        OriginError::Page(page) => {
-            Problem::new(Code::Denied, format!("web pages of {page} may not use this node"))
-                .hint("let the server of that page ask the node")
-        }
-        OriginError::Name(name) => {
-            Problem::new(Code::Denied, format!("{name} is not known to be a name of this node"))
-                .named(StatusCode::MISDIRECTED_REQUEST, "misdirected")
-                .hint("use its address, or a name in NODE_ADVERTISE or TLS_NAMES")
-        }
-    })
-}
-
-/// Authenticates the caller by its token.
-pub(super) fn admit(state: &HttpState, token: Option<String>) -> Result<Node> {
-    let access = state.authenticator.admit(token.as_deref()).map_err(|refusal| {
-        state.authenticator.turned_away(&refusal);
-        Problem::new(Code::Denied, refusal.text)
-            .named(StatusCode::UNAUTHORIZED, "denied")
-            .hint("send Authorization: Bearer TOKEN; `dsctl token create` makes tokens")
-    })?;
-    let (authenticator, stop) = (Arc::clone(&state.authenticator), state.stop.clone());
-    Ok(Node { access, authenticator, token: token.map(Arc::from), stop })
-}
-
-/// The bearer token, or the password of basic authentication with any user.
-pub(super) fn token(headers: &HeaderMap) -> Option<String> {
-    let shown = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, value) = shown.split_once(' ')?;
-    if scheme.eq_ignore_ascii_case("bearer") {
-        return Some(value.trim().to_owned());
-    }
-    if !scheme.eq_ignore_ascii_case("basic") {
-        return None;
-    }
-    let pair = String::from_utf8(BASE64_STANDARD.decode(value.trim()).ok()?).ok()?;
-    pair.split_once(':').map(|(_, password)| password.to_owned())
 }
 
 /// The `Idempotency-Key`, if there is one.
@@ -279,27 +217,4 @@ fn too_large(most: usize) -> Problem {
     Problem::new(Code::LimitReached, format!("the body has more than {most} bytes"))
         .named(StatusCode::PAYLOAD_TOO_LARGE, "too_large")
         .hint("store it elsewhere, and a reference to it here")
-}
-
-#[cfg(test)]
-mod tests {
-    use http::HeaderValue;
-
-    use super::*;
-
-    #[test]
-    fn a_token_is_shown_in_two_ways() {
-        let shown = |value: &str| {
-            let value = HeaderValue::from_str(value).unwrap();
-            token(&HeaderMap::from_iter([(header::AUTHORIZATION, value)]))
-        };
-        let basic = BASE64_STANDARD.encode("anybody:secret:1");
-        assert_eq!(shown("Bearer secret").as_deref(), Some("secret"));
-        assert_eq!(shown("bearer  secret").as_deref(), Some("secret"));
-        assert_eq!(shown(&format!("Basic {basic}")).as_deref(), Some("secret:1"));
-        for bad in ["secret", "Digest x", "Basic %", "Basic YQ=="] {
-            assert_eq!(shown(bad), None, "{bad}");
-        }
-        assert_eq!(token(&HeaderMap::new()), None);
-    }
 }

@@ -33,7 +33,9 @@ pub(in crate::gateways) struct Limited<'a> {
 }
 
 /// How the requests of a service are kept within the prefixes of a token.
-pub(in crate::gateways) trait Confined: ServiceRequest {
+pub(in crate::gateways) trait Confined:
+    ServiceRequest<Reply: serde::Serialize>
+{
     /// The names that it reads or changes.
     fn scope(&self) -> NameScope<'_>;
 

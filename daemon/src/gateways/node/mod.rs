@@ -25,6 +25,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::limited::{Confined, Limited};
 use self::scope::NameScope;
+use crate::inbound::memory::Share;
+use crate::inbound::replies::within_budget;
 use crate::inbound::{Authenticator, NodeAccess};
 
 /// Time limit of a request, not counting its `wait`.
@@ -74,15 +76,16 @@ dispatch! {
 pub(super) struct Node {
     pub(super) access: Arc<dyn NodeAccess>,
     pub(super) authenticator: Arc<dyn Authenticator>,
-    pub(super) token: Option<Arc<str>>,
+    /// The memory of the replies that it gets; `None`: the gateway counts what it keeps of them.
+    pub(super) kept: Option<Arc<Share>>,
     /// Cancelled when the node stops.
     pub(super) stop: CancellationToken,
 }
 
 impl Node {
-    /// Whether the caller's token is still valid: it may have been revoked.
-    pub(super) fn is_authorized(&self) -> bool {
-        self.authenticator.admit(self.token.as_deref()).is_ok()
+    /// Returns when the caller's token is revoked, or expires.
+    pub(super) fn token_ended(&self) -> BoxFuture<'static, ()> {
+        self.authenticator.invalidated(self.access.caller())
     }
 
     /// The description of the sessions that this caller opens. By it a limited token finds its own.
@@ -135,7 +138,11 @@ impl Node {
         let (begun, mut doubt) = (Instant::now(), UnknownOutcome::new(request.rules().known_for()));
         loop {
             let sent = begun.elapsed();
-            let answer = request.clone().ask(&*self.access, until, head.clone()).await;
+            let ask = move |request: R| request.ask(&*self.access, until, head.clone());
+            let answer = match &self.kept {
+                Some(kept) => within_budget(kept, (request.clone(), until), ask).await,
+                None => ask(request.clone()).await,
+            };
             let mut fault = match answer.result {
                 Ok(reply) => return Ok(Served { reply, by: answer.served_by }),
                 Err(fault) => fault,

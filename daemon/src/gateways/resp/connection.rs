@@ -9,16 +9,21 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dsync::net::Stream;
+use dsync::transport::fairly;
 use dsync_core::resp::batch::Batch;
 use dsync_core::resp::frame::{Decoder, Frame, ProtocolError};
-use dsync_core::resp::reply::Reply;
+use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::Request;
+use futures::future::OptionFuture;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::WaitForCancellationFuture;
 
 use super::RespState;
 use super::session::Session;
 use super::wire::{OWN_BYTES, Wire};
+use crate::gateways::node::Node;
+use crate::inbound::memory::Share;
 
 /// Maximum time between the first and the last byte of a command, as in dsync's own protocol.
 const WHOLE: Duration = Duration::from_secs(20);
@@ -28,6 +33,10 @@ const UNATTENDED: Duration = Duration::from_millis(500);
 const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 /// A batch takes no further command when its commands have this length.
 const BATCH_BYTES: usize = 1024 * 1024;
+/// About the memory that a word of a command takes until the reply, besides its bytes.
+const WORD_BYTES: usize = 640;
+/// Commands that take less are not counted: a batch has few of them.
+const UNCOUNTED: usize = 8 * 1024;
 
 /// Cancelled when the node stops.
 type Stop<'a, 'b> = Pin<&'a mut WaitForCancellationFuture<'b>>;
@@ -39,6 +48,7 @@ struct Connection {
     /// Commands that were read, and wait for more of their kind.
     batch: Batch,
     batch_bytes: usize,
+    batch_memory: Share,
     /// When the command that is arriving must be complete.
     due: Option<Instant>,
     /// Hits that were not counted yet.
@@ -53,22 +63,46 @@ struct Connection {
 pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> io::Result<()> {
     let wire = Wire::new((stream, head), Arc::clone(&state.common), state.limits.write_stall);
     let stop = state.stop.clone();
+    let (from, (caller, callers)) = (state.from, watch::channel(None));
+    let is_open = state.authenticator.is_open();
     let mut connection = Connection {
         wire,
         decoder: Decoder::default(),
-        session: Session::new(state),
+        batch_memory: state.memory.requests.share(),
+        session: Session::new(state, caller),
         batch: Batch::default(),
         batch_bytes: 0,
         due: None,
         hits: 0,
     };
-    let ended = connection.run(pin!(stop.cancelled())).await;
+    let stopped = pin!(stop.cancelled());
+    let ended = tokio::select! {
+        biased;
+        () = token_ended(callers), if !is_open => {
+            tracing::info!(%from, "disconnected: its token is no longer valid");
+            Err(io::ErrorKind::PermissionDenied.into())
+        }
+        ended = connection.run(stopped) => ended,
+    };
     connection.count_hits();
     // A client that does not read would be waited for a second time.
     if ended.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::InvalidData) {
         connection.wire.close().await;
     }
     ended
+}
+
+/// Returns when the token of the latest `AUTH` is revoked, or expires.
+async fn token_ended(mut callers: watch::Receiver<Option<Node>>) {
+    loop {
+        let ended = callers.borrow_and_update().as_ref().map(Node::token_ended);
+        tokio::select! {
+            biased;
+            Ok(()) = callers.changed() => {}
+            Some(()) = OptionFuture::from(ended) => return,
+            else => return,
+        }
+    }
 }
 
 impl Connection {
@@ -88,12 +122,12 @@ impl Connection {
                     }
                 }
                 // Boxed, so that the loop of hits stays small.
-                Frame::Command(length) => Box::pin(self.command(length)).await?,
+                Frame::Command(length) => fairly(Box::pin(self.command(length)).as_mut()).await?,
                 Frame::Skip(length) => self.wire.consume(length),
                 Frame::TooLong(length, refusal) => {
                     self.wire.consume(length);
                     let request = self.session.refuse(refusal);
-                    Box::pin(self.request(request, 0)).await?;
+                    Box::pin(self.request(request, 0, None)).await?;
                 }
                 Frame::Partial(_) if !self.batch.is_empty() => Box::pin(self.run_batch()).await?,
                 Frame::Partial(length) => self.receive(length, stop.as_mut()).await?,
@@ -127,7 +161,7 @@ impl Connection {
 
     /// Notices what ends a connection, which otherwise happens only while it waits for input.
     fn look_up(&mut self) {
-        self.session.ends |= self.session.is_revoked() || self.session.state.stop.is_cancelled();
+        self.session.ends |= self.session.state.stop.is_cancelled();
     }
 
     fn count_hits(&mut self) {
@@ -137,6 +171,16 @@ impl Connection {
     }
 
     async fn command(&mut self, length: usize) -> io::Result<()> {
+        let bytes = self.decoder.arguments(&self.wire.input).count() * WORD_BYTES + 2 * length;
+        let memory = (bytes > UNCOUNTED).then(|| self.batch_memory.account().share());
+        if let Some(memory) = memory.as_ref().filter(|memory| !memory.try_grow(bytes)) {
+            self.run_batch().await?;
+            if !memory.grow(bytes, usize::MAX, Instant::now() + WHOLE).await {
+                self.wire.consume(length);
+                let request = self.session.refuse(Failure::Crowded.reply());
+                return self.request(request, 0, None).await;
+            }
+        }
         let words = self.decoder.arguments(&self.wire.input).to_vec();
         // A web page can make a browser send these, followed by commands.
         let is_web =
@@ -146,10 +190,15 @@ impl Connection {
         }
         let request = self.session.read(&words, length);
         self.wire.consume(length);
-        self.request(request, length).await
+        self.request(request, length, memory).await
     }
 
-    async fn request(&mut self, request: Request, length: usize) -> io::Result<()> {
+    async fn request(
+        &mut self,
+        request: Request,
+        length: usize,
+        memory: Option<Share>,
+    ) -> io::Result<()> {
         let has_room = self.batch.steps() < self.session.state.limits.in_flight_client
             && self.batch_bytes < BATCH_BYTES;
         if !(has_room && matches!(&request, Request::Keys(command) if self.batch.admits(command))) {
@@ -161,6 +210,9 @@ impl Connection {
         if let Request::Keys(command) = request {
             self.batch.push(command);
             self.batch_bytes += length;
+            if let Some(memory) = &memory {
+                self.batch_memory.join(memory);
+            }
             return Ok(());
         }
         let is_out = self.session.is_out_of_cache();
@@ -176,13 +228,16 @@ impl Connection {
         self.batch_bytes = 0;
         let is_out = self.session.is_out_of_cache();
         let replies = attend(&mut self.wire, is_out, self.session.run(batch)).await?;
-        self.reply(&replies).await
+        self.reply(&replies).await?;
+        self.batch_memory.shrink_to(0);
+        Ok(())
     }
 
     async fn reply(&mut self, replies: &[Reply]) -> io::Result<()> {
         for reply in replies {
             self.wire.reply(reply, self.session.client.version).await?;
         }
+        self.session.kept.shrink_to(0);
         self.look_up();
         Ok(())
     }
@@ -209,10 +264,10 @@ impl Connection {
         Box::pin(self.receive_in_time(length, stop)).await
     }
 
-    /// Waits for input, for the node to stop, or for the token to be revoked.
+    /// Waits for input, or for the node to stop.
     async fn more(&mut self, mut stop: Stop<'_, '_>) -> io::Result<()> {
         poll_fn(|cx| {
-            if stop.as_mut().poll(cx).is_ready() || self.session.poll_revoked(cx) {
+            if stop.as_mut().poll(cx).is_ready() {
                 self.session.ends = true;
                 return Poll::Ready(Ok(()));
             }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dsync::api::{CacheReply, CacheRequest, KeyRequest};
 use dsync_core::cache::command::Selector;
-use dsync_core::logs::NodeEvent;
 use dsync_core::resp::reply::Failure;
 use dsync_core::resp::{glob, keys};
 use tokio::time::{Instant, sleep};
@@ -14,7 +13,6 @@ use super::listing::Walk;
 use super::store::Store;
 use crate::gateways::node::ANSWER_TIMEOUT;
 use crate::gateways::node::scope::narrowed;
-use crate::telemetry::ADMIN;
 
 /// Time limit of an invalidation.
 const WITHIN: Duration = Duration::from_secs(600);
@@ -24,16 +22,6 @@ const CHECK: Duration = Duration::from_secs(1);
 impl Store<'_> {
     /// Deletes the keys of a database, or of all.
     pub(super) async fn flush(self, db: Option<u8>) -> Result<(), Failure> {
-        let caller = self.node.access.caller();
-        tracing::info!(
-            target: ADMIN,
-            event = %NodeEvent::AdminAction,
-            who = %caller.admission.who,
-            caller = %caller.id,
-            address = %caller.address,
-            "admin action: {}",
-            db.map_or_else(|| "FLUSHALL".to_owned(), |db| format!("FLUSHDB of database {db}"))
-        );
         match db {
             None => self.invalidate(&[String::new()]).await,
             Some(0) => self.flush_first_database().await,
@@ -60,7 +48,10 @@ impl Store<'_> {
     /// Deletes the keys that match a pattern.
     pub(super) async fn clear(self, db: u8, pattern: &[u8]) -> Result<(), Failure> {
         let begin = glob::literal_prefix(pattern);
-        if !begin.is_empty() && pattern.strip_suffix(b"*") == Some(&begin) {
+        if pattern == b"*" {
+            return self.flush(Some(db)).await;
+        }
+        if pattern.strip_suffix(b"*") == Some(&begin) {
             return self.invalidate(&keys::prefixes(db, &begin)).await;
         }
         Walk::new(self, db, pattern, None).delete().await

@@ -79,6 +79,8 @@ impl<'a> Walk<'a> {
         let mut found = Vec::new();
         for _ in 0..pages {
             let Some(page) = self.next().await? else { break };
+            let bytes = page.iter().map(|(_, key)| size_of::<Reply>() * 2 + key.len()).sum();
+            self.store.keep(bytes).await?;
             found.extend(page.into_iter().map(|(_, key)| Reply::bulk(key)));
             if found.len() >= keys {
                 break;
@@ -113,6 +115,9 @@ impl<'a> Walk<'a> {
 
 impl Store<'_> {
     pub(super) async fn list(self, db: u8, listing: Listing) -> Result<Reply, Failure> {
+        if let Some(action) = listing.admin_action(db) {
+            self.node.access.audit(&action);
+        }
         let walk = |pattern| Walk::new(self, db, pattern, None);
         Ok(match &listing {
             Listing::Keys(pattern) => {

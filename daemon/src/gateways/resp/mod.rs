@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::common::Common;
 pub(crate) use self::connection::serve;
+use crate::inbound::memory::Accounts;
 use crate::inbound::{Authenticator, Counters, Identity, Limits, MessageBudget};
 
 /// What the commands on one connection need.
@@ -45,6 +46,8 @@ pub(crate) struct RespState {
     pub(crate) common: Arc<Common>,
     /// Memory for long commands, shared with the other protocols.
     pub(crate) intake: MessageBudget,
+    /// Memory for its commands and their replies.
+    pub(crate) memory: Accounts,
     /// The counters of the server.
     pub(crate) counters: Arc<Counters>,
     /// Number of the connection.

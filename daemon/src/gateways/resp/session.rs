@@ -1,8 +1,8 @@
 //! The state of one client: who it is, and what it has begun.
 
 use std::sync::Arc;
-use std::task::{Context, Waker};
 
+use dsync_core::access::Right;
 use dsync_core::error::Fault;
 use dsync_core::resp::batch::Batch;
 use dsync_core::resp::client::{Client, Credentials};
@@ -11,7 +11,7 @@ use dsync_core::resp::keys::name_of_text;
 use dsync_core::resp::reply::{Failure, Reply, Version};
 use dsync_core::resp::request::{self, Control, Request};
 use dsync_core::resp::table::{self, Command, Kind};
-use futures::future::BoxFuture;
+use tokio::sync::watch;
 
 use super::sentinel::Sentinel;
 use super::store::Store;
@@ -19,6 +19,8 @@ use super::transaction::Transaction;
 use super::{RespState, now_us};
 use crate::gateways::node::Node;
 use crate::gateways::node::scope::NameScope;
+use crate::inbound::NodeAccess;
+use crate::inbound::memory::Share;
 use crate::roles::cache::Hit;
 
 const NO_PASSWORD: &str = "AUTH <password> called without any password configured for the default \
@@ -36,8 +38,10 @@ pub(super) struct Session {
     /// The connection ends after the replies so far.
     pub(super) ends: bool,
     pub(super) transaction: Transaction,
-    /// Ends when the token does. Behind a lock only so that a session can be shared.
-    revoked: parking_lot::Mutex<Option<BoxFuture<'static, ()>>>,
+    /// The memory of the replies that are not written yet.
+    pub(super) kept: Share,
+    /// Tells the connection whose token it must end with.
+    caller: watch::Sender<Option<Node>>,
     sentinel: Sentinel,
     /// For the name of a key in the cache.
     name: String,
@@ -48,14 +52,15 @@ fn not_authenticated() -> Reply {
 }
 
 impl Session {
-    pub(super) fn new(state: RespState) -> Self {
+    pub(super) fn new(state: RespState, caller: watch::Sender<Option<Node>>) -> Self {
         let mut session = Self {
             client: Client::default(),
+            kept: state.memory.replies.share(),
             state,
             node: None,
             ends: false,
             transaction: Transaction::default(),
-            revoked: parking_lot::Mutex::default(),
+            caller,
             sentinel: Sentinel::default(),
             name: String::new(),
         };
@@ -66,15 +71,14 @@ impl Session {
     fn reset(&mut self) {
         self.client = Client::new(self.state.connection, self.state.from.to_string());
         (self.transaction, self.sentinel) = Default::default();
-        let open = self.state.authenticator.admit(None).ok();
-        self.node = open.map(|access| self.node_for(access, None));
-        *self.revoked.get_mut() = None;
+        self.admit(self.state.authenticator.admit(None).ok());
     }
 
-    fn node_for(&self, access: Arc<dyn crate::inbound::NodeAccess>, token: Option<&str>) -> Node {
+    fn admit(&mut self, access: Option<Arc<dyn NodeAccess>>) {
         let (authenticator, stop) =
             (Arc::clone(&self.state.authenticator), self.state.stop.clone());
-        Node { access, authenticator, token: token.map(Arc::from), stop }
+        self.node = access.map(|access| Node { access, authenticator, stop, kept: None });
+        self.caller.send_replace(self.node.clone());
     }
 
     /// Whether it may be silent for any time, and expects nothing meanwhile.
@@ -84,22 +88,6 @@ impl Session {
 
     pub(super) fn is_out_of_cache(&self) -> bool {
         self.node.as_ref().is_some_and(|node| node.access.is_out_of_cache())
-    }
-
-    /// Whether its token is no longer valid.
-    pub(super) fn poll_revoked(&mut self, cx: &mut Context<'_>) -> bool {
-        let revoked = self.revoked.get_mut();
-        let is_over = revoked.take_if(|revoked| revoked.as_mut().poll(cx).is_ready()).is_some();
-        if is_over {
-            tracing::info!(from = %self.state.from, "disconnected: its token is no longer valid");
-            self.node = None;
-        }
-        is_over
-    }
-
-    /// The same without waiting.
-    pub(super) fn is_revoked(&mut self) -> bool {
-        self.poll_revoked(&mut Context::from_waker(Waker::noop()))
     }
 
     /// Reads a key, if that needs nothing but a copy at this node.
@@ -175,8 +163,16 @@ impl Session {
         self.client.version == Version::Resp2 && !self.sentinel.subscriptions.is_empty()
     }
 
-    /// Checks all keys of a command before any is changed.
+    /// Checks what depends on the arguments of a command: all of its keys, before any is changed.
     fn permit(&self, request: &Request) -> Result<(), Reply> {
+        if let (Some(node), Request::Listing(db, listing)) = (&self.node, request)
+            && listing.admin_action(*db).is_some()
+            && node.access.caller().admission.right < Right::Admin
+        {
+            self.state.authenticator.denied();
+            let why = "only an admin may delete keys by a pattern without a prefix, as by FLUSHDB";
+            return Err(Failure::Denied(why.to_owned()).reply());
+        }
         let (Some(node), Request::Keys(command)) = (&self.node, request) else { return Ok(()) };
         if node.prefixes().is_none() {
             return Ok(());
@@ -191,7 +187,8 @@ impl Session {
     /// The cache, with the client's rights.
     pub(super) fn store(&self) -> Result<Store<'_>, Failure> {
         let node = self.node.as_ref().ok_or_else(|| Failure::Refused("no token".to_owned()))?;
-        Ok(Store { node, common: &self.state.common, together: self.state.limits.in_flight_client })
+        let (common, together) = (&*self.state.common, self.state.limits.in_flight_client);
+        Ok(Store { node, common, kept: &self.kept, together })
     }
 
     /// Carries out commands on keys.
@@ -206,6 +203,7 @@ impl Session {
         result.unwrap_or_else(|failure| {
             let is_cache = self.state.node.role == dsync_core::node::Role::Cache;
             self.ends |= failure.is_outage() && (!is_cache || self.is_out_of_cache());
+            self.transaction.is_crowded |= failure == Failure::Crowded;
             failure.reply()
         })
     }
@@ -312,8 +310,7 @@ impl Session {
             authenticator.turned_away(&refusal);
             wrong()
         })?;
-        *self.revoked.get_mut() = Some(authenticator.invalidated(access.caller()));
-        self.node = Some(self.node_for(access, Some(token.trim())));
+        self.admit(Some(access));
         Ok(())
     }
 }

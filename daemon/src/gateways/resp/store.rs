@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::common::Common;
 use super::now_us;
 use crate::gateways::node::{ANSWER_TIMEOUT, Node};
+use crate::inbound::memory::{REPLIES_MAX, Share};
 
 /// How often a key is read and changed, while others are faster.
 const ATTEMPTS_MAX: u64 = 64;
@@ -24,12 +25,18 @@ const ATTEMPTS_MAX: u64 = 64;
 const LATE: Duration = Duration::from_millis(100);
 /// Time limit of questions about the cache: clients ask them while they connect.
 const GLANCE: Duration = Duration::from_millis(500);
+/// A batch with more steps lets other tasks in while it looks for hits.
+const LONG_BATCH: usize = 1_024;
+/// A smaller reply to a key is part of the memory of its command.
+const UNCOUNTED: usize = 128;
 
 /// The cache, with the rights of one client.
 #[derive(Clone, Copy)]
 pub(super) struct Store<'a> {
     pub(super) node: &'a Node,
     pub(super) common: &'a Common,
+    /// The memory of the replies so far.
+    pub(super) kept: &'a Share,
     /// Maximum number of keys in progress.
     pub(super) together: usize,
 }
@@ -38,7 +45,28 @@ pub(super) fn unexpected() -> Failure {
     Failure::Unknown("the cache sent an unexpected reply".to_owned())
 }
 
+/// Takes memory for replies, if there is room now.
+fn try_grow(share: &Share, bytes: usize) -> bool {
+    bytes <= UNCOUNTED || (share.account().holds() + bytes <= REPLIES_MAX && share.try_grow(bytes))
+}
+
+/// Waits for that memory.
+async fn grow(share: &Share, bytes: usize) -> Result<(), Failure> {
+    if try_grow(share, bytes)
+        || share.grow(bytes, REPLIES_MAX, Instant::now() + ANSWER_TIMEOUT).await
+    {
+        return Ok(());
+    }
+    let is_too_long = share.account().holds() + bytes > REPLIES_MAX;
+    Err(if is_too_long { Failure::TooLong(REPLIES_MAX) } else { Failure::Crowded })
+}
+
 impl Store<'_> {
+    /// Takes the memory for a further part of the replies.
+    pub(super) async fn keep(self, bytes: usize) -> Result<(), Failure> {
+        grow(self.kept, bytes).await
+    }
+
     pub(super) async fn ask(
         self,
         request: impl Into<CacheRequest>,
@@ -118,8 +146,45 @@ impl Store<'_> {
         steps: &[Step],
         watched: Condition,
     ) -> Result<Option<Vec<Reply>>, Failure> {
+        let room = self.kept.account().share();
+        let replies = self.plan_and_change(key, (steps, watched), &room).await?;
+        room.shrink_to(replies.iter().flatten().map(Reply::bytes).sum());
+        self.kept.join(&room);
+        Ok(replies)
+    }
+
+    /// Reads a key, and makes a plan for which `room` has the memory. While it waits for that, it keeps no value.
+    async fn plan(
+        self,
+        key: &Key,
+        (steps, watched): (&[Step], Condition),
+        room: &Share,
+    ) -> Result<Option<Plan>, Failure> {
+        loop {
+            let held = self.read(key).await?;
+            if watched != Condition::Always && held.unchanged() != watched {
+                return Ok(None);
+            }
+            let plan = plan::after_reading(steps, held, now_us() / 1_000);
+            let bytes = plan.bytes();
+            if try_grow(room, bytes.saturating_sub(room.bytes())) {
+                return Ok(Some(plan));
+            }
+            drop(plan);
+            room.shrink_to(0);
+            Box::pin(grow(room, bytes)).await?;
+        }
+    }
+
+    async fn plan_and_change(
+        self,
+        key: &Key,
+        (steps, watched): (&[Step], Condition),
+        room: &Share,
+    ) -> Result<Option<Vec<Reply>>, Failure> {
         if watched == Condition::Always
             && let Some(plan) = plan::without_reading(steps, now_us() / 1_000)
+            && try_grow(room, plan.bytes())
             && let Some(replies) = self.carry_out(key, plan).await?
         {
             return Ok(Some(replies));
@@ -134,11 +199,7 @@ impl Store<'_> {
                 tokio::time::sleep(Duration::from_micros(rand::random_range(0..attempt * 500)))
                     .await;
             }
-            let held = self.read(key).await?;
-            if watched != Condition::Always && held.unchanged() != watched {
-                return Ok(None);
-            }
-            let plan = plan::after_reading(steps, held, now_us() / 1_000);
+            let Some(plan) = self.plan(key, (steps, watched), room).await? else { return Ok(None) };
             if let Some(replies) = self.carry_out(key, plan).await? {
                 return Ok(Some(replies));
             }
@@ -149,6 +210,7 @@ impl Store<'_> {
     /// The result of each command. `is_atomic`: all steps on a key are one change.
     pub(super) async fn run(self, batch: Batch, is_atomic: bool) -> Vec<Result<Reply, Failure>> {
         let mut results = vec![Ok(Reply::Nil); batch.steps()];
+        let is_long = batch.steps() > LONG_BATCH;
         let (keys, pending) = batch.split();
         let mut enter = |done: Vec<(usize, Result<Reply, Failure>)>| {
             for (place, result) in done {
@@ -162,6 +224,9 @@ impl Store<'_> {
             match self.hit(&key, &steps) {
                 Some(done) => enter(done),
                 None => work.push((key, steps)),
+            }
+            if is_long {
+                tokio::task::coop::consume_budget().await;
             }
         }
         let mut work = futures::stream::iter(work)
@@ -179,23 +244,24 @@ impl Store<'_> {
             return None;
         }
         let reply = Reply::value(self.node.access.hit(key.as_str())?.0);
+        try_grow(self.kept, reply.bytes()).then_some(())?;
         self.node.access.count_hits(1);
         Some(of_key.places.iter().map(|place| (*place, Ok(reply.clone()))).collect())
     }
 
-    /// Once the cache is found `down`, further steps fail at once: each would wait for its whole time.
+    /// Once the cache is found `down`, or without memory, further steps fail at once: each would wait for its whole time.
     async fn on_key(
         self,
         key: Key,
         of_key: KeySteps,
         is_atomic: bool,
-        down: &OnceLock<()>,
+        down: &OnceLock<Failure>,
     ) -> Vec<(usize, Result<Reply, Failure>)> {
         let each = if is_atomic || of_key.are_better_together() { of_key.steps.len() } else { 1 };
         let mut results = Vec::with_capacity(of_key.steps.len());
         for steps in of_key.steps.chunks(each.max(1)) {
-            let done = if down.get().is_some() {
-                Err(Failure::Unavailable("the cache has just failed another key".to_owned()))
+            let done = if let Some(failure) = down.get() {
+                Err(failure.clone())
             } else {
                 self.atomically(&key, steps, Condition::Always).await
             };
@@ -203,7 +269,10 @@ impl Store<'_> {
                 Ok(replies) => results.extend(replies.into_iter().map(Ok)),
                 Err(failure) => {
                     if failure.is_outage() {
-                        down.get_or_init(|| ());
+                        let why = "the cache has just failed another key";
+                        down.get_or_init(|| Failure::Unavailable(why.to_owned()));
+                    } else if matches!(failure, Failure::Crowded | Failure::TooLong(_)) {
+                        down.get_or_init(|| failure.clone());
                     }
                     results.extend(steps.iter().map(|_| Err(failure.clone())));
                 }

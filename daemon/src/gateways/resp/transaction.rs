@@ -10,15 +10,18 @@ use dsync_core::resp::batch::Batch;
 use dsync_core::resp::client::ClientCommand;
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::Request;
+use tokio::time::Instant;
 
 use super::common::{BACKLOG_EACH, Backlog, Common};
 use super::session::Session;
 use super::wire::OWN_BYTES;
+use crate::gateways::node::ANSWER_TIMEOUT;
 
 /// Memory of a queued command for each of its keys, besides its bytes.
 const STEP_BYTES: usize = 256;
 /// A transaction with more commands is a bulk load: in its order, it would outlast the timeouts of clients.
 const IN_ORDER_MAX: usize = 100;
+const TOO_LONG: &str = "not carried out: the replies are too long";
 const SEVERAL_WATCHED: &str =
     "WATCH of several keys is not possible: dsync changes each key by itself";
 const OTHER_THAN_WATCHED: &str = "EXECABORT Transaction discarded: after WATCH it can use only \
@@ -29,6 +32,8 @@ const OTHER_THAN_WATCHED: &str = "EXECABORT Transaction discarded: after WATCH i
 pub(super) struct Transaction {
     queue: Option<Queue>,
     watch: Watch,
+    /// A command has found no memory for its reply since `EXEC`.
+    pub(super) is_crowded: bool,
 }
 
 #[derive(Default)]
@@ -141,6 +146,7 @@ impl Session {
         let Some(queue) = self.transaction.queue.take() else {
             return Reply::error("EXEC without MULTI");
         };
+        self.transaction.is_crowded = false;
         let (key, unchanged) = match std::mem::take(&mut self.transaction.watch) {
             Watch::Nothing if !queue.is_spoiled => (None, Condition::Always),
             Watch::Key(key, unchanged) if !queue.is_spoiled => (Some(key), unchanged),
@@ -151,6 +157,7 @@ impl Session {
         };
         let (mut keys, mut lists) = (key.iter().collect::<BTreeSet<_>>(), false);
         for request in &queue.requests {
+            tokio::task::coop::consume_budget().await;
             lists |= matches!(request, Request::Listing(..));
             if let Request::Keys(command) = request {
                 keys.extend(command.keys());
@@ -185,35 +192,53 @@ impl Session {
         let mut replies = Vec::with_capacity(others.len());
         for other in others {
             replies.push(match other {
-                Some(request) => self.answer(request).await,
+                Some(request) => self.answer_queued(request).await,
                 None => self.reply_for(of_keys.next().unwrap_or(Ok(Reply::Nil))),
             });
         }
         Reply::Array(replies)
     }
 
+    /// The reply to a queued command that is not about keys.
+    async fn answer_queued(&mut self, request: Request) -> Reply {
+        tokio::task::coop::consume_budget().await;
+        if self.is_out_of_memory() {
+            return Reply::error(TOO_LONG);
+        }
+        // A listing counts its pages.
+        let is_counted = matches!(request, Request::Listing(..));
+        let reply = self.answer(request).await;
+        let bytes = if is_counted { 0 } else { reply.bytes() };
+        if self.kept.try_grow(bytes)
+            || self.kept.grow(bytes, usize::MAX, Instant::now() + ANSWER_TIMEOUT).await
+        {
+            return reply;
+        }
+        self.reply_for(Err(Failure::Crowded))
+    }
+
+    /// Whether the rest of a transaction is not run. After one wait in vain, each of its commands would wait.
+    fn is_out_of_memory(&self) -> bool {
+        self.transaction.is_crowded || self.kept.bytes() > BACKLOG_EACH
+    }
+
     /// An error of `EXEC` itself would say that nothing was done, so each stands in the array.
     async fn exec_in_order(&mut self, all: Vec<Request>) -> Reply {
         let (mut replies, mut is_down) = (Vec::with_capacity(all.len()), false);
         let (is_bulk, together) = (all.len() > IN_ORDER_MAX, self.state.limits.in_flight_client);
-        let (mut held, mut counted) = (0, 0);
         let mut all = all.into_iter().peekable();
         while let Some(request) = all.next() {
-            held += replies.iter().skip(counted).map(Reply::bytes).sum::<usize>();
-            counted = replies.len();
-            if (is_down || held > BACKLOG_EACH)
-                && matches!(request, Request::Keys(_) | Request::Listing(..))
-            {
-                let why = if is_down {
-                    "an earlier command has failed"
-                } else {
-                    "the replies are too long"
-                };
-                replies.push(Reply::error(format!("not carried out: {why}")));
+            tokio::task::coop::consume_budget().await;
+            if is_down && matches!(request, Request::Keys(_) | Request::Listing(..)) {
+                replies.push(Reply::error("not carried out: an earlier command has failed"));
+                continue;
+            }
+            if self.is_out_of_memory() {
+                replies.push(Reply::error(TOO_LONG));
                 continue;
             }
             let Request::Keys(first) = request else {
-                replies.push(self.answer(request).await);
+                replies.push(self.answer_queued(request).await);
                 continue;
             };
             let mut batch = Batch::default();

@@ -68,6 +68,7 @@ use self::journal::Journal;
 use self::members::{Members, ViewNotifier};
 pub use self::peers::Peers;
 use self::remote_calls::{Cache, Counters, Shared};
+pub(crate) use self::requests::TOGETHER;
 use self::requests::admit;
 use self::table::Table;
 use crate::cluster::forward::Forwarder;

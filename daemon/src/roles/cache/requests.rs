@@ -17,6 +17,7 @@ use dsync_core::cache::op::{Action, Key, Op, check_stored};
 use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use super::loads::LoadRequest;
@@ -29,7 +30,7 @@ const REPLY_BYTES: usize = 900 * 1024;
 /// Size of the other data for each value.
 const VALUE_OVERHEAD: usize = 64;
 /// Maximum number of keys that are read or changed in parallel.
-const TOGETHER: usize = 64;
+pub(crate) const TOGETHER: usize = 64;
 /// The same at the beginning of a request for many keys: their values may be large.
 const TOGETHER_FIRST: usize = 4;
 /// A request stops waiting for a loader so long before its time is over.
@@ -143,41 +144,47 @@ impl CacheRole {
         let (mut rest, mut some) = (keys, TOGETHER_FIRST);
         while !rest.is_empty() {
             let (now, later) = rest.split_at(some.min(rest.len()));
-            for got in self.read_some(now, max_stale_ms, until).await? {
-                let bytes = size(&got);
-                // The first value always fits. The client requests the rest again.
-                if bytes > room && !all.is_empty() {
-                    return Ok(CacheReply::Read(all));
-                }
-                room = room.saturating_sub(bytes);
-                all.push(got);
+            let read = self.read_some((now, room), max_stale_ms, until).await?;
+            let is_full = read.len() < now.len();
+            room -= read.iter().map(size).sum::<usize>();
+            all.extend(read);
+            // The first value always fits. The client requests the rest again.
+            if is_full {
+                break;
             }
             (rest, some) = (later, (some * 2).min(TOGETHER));
         }
         Ok(CacheReply::Read(all))
     }
 
+    /// Reads keys side by side, and returns the first ones that fit into `room`. The others are dropped as they come.
     async fn read_some(
         &self,
-        keys: &[Key],
+        (keys, room): (&[Key], usize),
         max_stale_ms: Option<u64>,
         until: Instant,
     ) -> Result<Vec<GetResult>, Fault> {
         let mut read: Vec<Option<GetResult>> =
             keys.iter().map(|key| self.cache.hit(key.as_str())).collect();
-        let missing = keys.iter().zip(&read).filter(|(_, got)| got.is_none());
-        let fetched = missing.map(|(key, _)| {
+        let missing = keys.iter().zip(&read).enumerate().filter(|(_, (_, got))| got.is_none());
+        let fetches = missing.map(|(place, (key, _))| {
             let (cache, key) = (self.cache.clone(), key.clone());
-            async move { cache.get(&key, max_stale_ms, until).await }
+            async move { (place, cache.get(&key, max_stale_ms, until).await) }
         });
-        // Collected here, because a future that borrows from each key is not general enough for a
-        // handler.
-        let fetched: Vec<_> = fetched.collect();
-        let fetched = futures::future::join_all(fetched).await;
-        for (place, got) in read.iter_mut().filter(|got| got.is_none()).zip(fetched) {
-            *place = Some(got?);
+        let mut fetches: FuturesUnordered<_> = fetches.collect();
+        let mut bytes: usize = read.iter().flatten().map(size).sum();
+        loop {
+            while bytes > room {
+                bytes -= read.pop().flatten().as_ref().map_or(0, size);
+            }
+            if read.iter().all(Option::is_some) {
+                return Ok(read.into_iter().flatten().collect());
+            }
+            let (place, got) = fetches.next().await.ok_or_else(unexpected)?;
+            if let Some(place) = read.get_mut(place) {
+                bytes += size(place.insert(got?));
+            }
         }
-        Ok(read.into_iter().flatten().collect())
     }
 
     /// Executes the changes of one key in order, and those of different keys in parallel.

@@ -34,7 +34,7 @@ type PopKey = (Name, u128);
 /// The pops in progress. A repetition waits for the answer to the first one.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pops {
-    running: Arc<Mutex<HashMap<PopKey, Vec<oneshot::Sender<PopResult>>>>>,
+    running: Arc<Mutex<HashMap<PopKey, Vec<oneshot::Sender<Arc<PopResult>>>>>>,
 }
 
 /// A pop request.
@@ -66,7 +66,9 @@ impl Pops {
             let (pops, store) = (self.clone(), store.clone());
             spawn(async move { pops.run(store, pop).await });
         }
-        receiver.await.unwrap_or_else(|_| Err(Fault::unknown("the pop was abandoned")))
+        receiver
+            .await
+            .map_or_else(|_| Err(Fault::unknown("the pop was abandoned")), Arc::unwrap_or_clone)
     }
 
     async fn run<S: Store>(&self, store: S, pop: Pop) {
@@ -80,8 +82,8 @@ impl Pops {
         let taken = given.as_ref().is_ok_and(|popped| !popped.jobs.is_empty());
         let senders = asking.end();
         let mut received = false;
-        // The last one, which is usually the only one, needs no copy.
-        for (given, sender) in std::iter::repeat_n(given, senders.len()).zip(senders) {
+        // Each makes its copy when it can count it. The last one, which is usually the only one, needs none.
+        for (given, sender) in std::iter::repeat_n(Arc::new(given), senders.len()).zip(senders) {
             received |= sender.send(given).is_ok();
         }
         if received || !taken {
@@ -103,7 +105,7 @@ struct PopWaiters<'a> {
 }
 
 impl PopWaiters<'_> {
-    fn end(&self) -> Vec<oneshot::Sender<PopResult>> {
+    fn end(&self) -> Vec<oneshot::Sender<Arc<PopResult>>> {
         self.pops.running.lock().remove(&self.key).unwrap_or_default()
     }
 }

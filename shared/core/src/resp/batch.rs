@@ -150,7 +150,9 @@ impl Batch {
         self.has_changes |= command.class() != Class::Read;
         self.commands.push((command.gather, command.class(), command.steps.len()));
         for (key, step) in command.steps {
-            let of_key = self.keys.entry(key).or_default();
+            // Most keys have one step, and a list would begin with room for four.
+            let new = || KeySteps { steps: Vec::with_capacity(1), places: Vec::with_capacity(1) };
+            let of_key = self.keys.entry(key).or_insert_with(new);
             of_key.steps.push(step);
             of_key.places.push(self.steps);
             self.steps += 1;

@@ -65,6 +65,11 @@ impl<'a> Arguments<'a> {
         self.bytes.get(key.clone()).filter(|_| is_get)
     }
 
+    /// Their number.
+    pub const fn count(self) -> usize {
+        self.spans.len()
+    }
+
     /// All of them, beginning with the name.
     pub fn to_vec(self) -> Vec<&'a [u8]> {
         self.spans.iter().filter_map(|span| self.bytes.get(span.clone())).collect()

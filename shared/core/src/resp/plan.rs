@@ -10,7 +10,7 @@ use super::reply::{Failure, Reply};
 use super::step::{End, SetReply, Slot, Step, When, Written};
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::item::Expiry;
-use crate::cache::op::{Condition, Outcome, Value};
+use crate::cache::op::{Condition, Outcome, VALUE_MAX, Value};
 
 /// Maximum size of all values that the steps of one change compute: the node does nothing else meanwhile.
 const COMPUTED_MAX: usize = 16 * 1024 * 1024;
@@ -42,6 +42,8 @@ pub struct Plan {
     pub edit: Option<Edit>,
     /// When the key expires after it, if a client has named that moment.
     pub moment: Option<i64>,
+    /// The size of the values that it has computed.
+    computed: usize,
     replies: Replies,
 }
 
@@ -58,6 +60,12 @@ enum Replies {
 }
 
 impl Plan {
+    /// About the memory of its replies, and of the value that it has computed.
+    pub fn bytes(&self) -> usize {
+        let replies = if let Replies::Known(all) = &self.replies { &all[..] } else { &[] };
+        self.computed.min(VALUE_MAX) + replies.iter().map(Reply::bytes).sum::<usize>()
+    }
+
     /// The replies to the steps, given the outcome of the change; `None`: nothing was done, and the key must be read.
     ///
     /// # Errors
@@ -116,7 +124,7 @@ pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
         [Step::Add(by), expire @ Step::Expire(..)] => {
             let plan = native(expire, now_ms).filter(|plan| plan.moment.is_none())?;
             let edit = plan.edit.map(|edit| Edit { kind: EditKind::Increment(*by), ..edit });
-            Some(Plan { edit, moment: None, replies: Replies::OfCounter })
+            Some(Plan { edit, moment: None, computed: 0, replies: Replies::OfCounter })
         }
         [only] => native(only, now_ms),
         _ => None,
@@ -151,7 +159,7 @@ fn native(step: &Step, now_ms: i64) -> Option<Plan> {
         None => Expiry::Never,
     };
     let edit = Some(Edit { kind, condition, expiry, fence: None });
-    let plan = Plan { edit, moment: end.moment(), replies: Replies::OfOutcome(reply) };
+    let plan = Plan { edit, moment: end.moment(), computed: 0, replies: Replies::OfOutcome(reply) };
     (reply != SetReply::Previous).then_some(plan)
 }
 
@@ -171,7 +179,7 @@ fn evaluate(steps: &[Step], held: Held, (condition, now_ms): (Condition, i64)) -
     for step in steps {
         replies.push(slot.apply(step).unwrap_or_else(|error| error));
         if slot.computed > COMPUTED_MAX {
-            return Plan { edit: None, moment: None, replies: Replies::TooLarge };
+            return Plan { edit: None, moment: None, computed: 0, replies: Replies::TooLarge };
         }
     }
     let expiry = match slot.ttl_ms {
@@ -193,7 +201,7 @@ fn evaluate(steps: &[Step], held: Held, (condition, now_ms): (Condition, i64)) -
         }
     };
     let edit = kind.map(|kind| Edit { kind, condition, expiry, fence: None });
-    Plan { edit, moment: slot.moment, replies: Replies::Known(replies) }
+    Plan { edit, moment: slot.moment, computed: slot.computed, replies: Replies::Known(replies) }
 }
 
 /// The change that makes a key expire at this moment, which may have passed. Both times are since 1970.

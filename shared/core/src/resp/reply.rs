@@ -192,6 +192,10 @@ pub enum Failure {
     Unavailable(String),
     /// Nothing was done, because others kept changing the key.
     Contended,
+    /// Nothing was done: the node has no memory for the reply now.
+    Crowded,
+    /// Nothing was done: the replies that the client waits for would be longer than this.
+    TooLong(usize),
     /// It may have been done.
     Unknown(String),
     /// Nothing was done: the store has no room.
@@ -253,6 +257,14 @@ impl Failure {
         match self {
             Self::Unavailable(why) => format!("MASTERDOWN {why}"),
             Self::Contended => "TRYAGAIN others keep changing the key: nothing was done".to_owned(),
+            Self::Crowded => {
+                "TRYAGAIN the node has no memory for this now: nothing was done".to_owned()
+            }
+            Self::TooLong(most) => {
+                format!(
+                    "ERR not carried out: the replies are too long, at most {most} bytes are possible"
+                )
+            }
             Self::Unknown(why) => format!("ERR outcome unknown: {why}"),
             Self::Full => "OOM command not allowed when used memory > 'maxmemory'.".to_owned(),
             Self::Denied(why) => format!("NOPERM {why}"),

@@ -2,6 +2,7 @@
 
 use super::batch::{Gather, KeyCommand};
 use super::client::{self, ClientCommand, Credentials, Hello};
+use super::glob;
 use super::key_commands::{is, key_command};
 use super::keys::stored;
 use super::number::integer;
@@ -84,6 +85,20 @@ pub enum Listing {
     Clear(Vec<u8>),
 }
 
+impl Listing {
+    /// What the audit log says, if it goes through a whole database to delete keys. Only an admin may do that.
+    pub fn admin_action(&self, db: u8) -> Option<String> {
+        match self {
+            Self::FlushAll => Some("FLUSHALL".to_owned()),
+            Self::Flush => Some(format!("FLUSHDB of database {db}")),
+            Self::Clear(pattern) if glob::literal_prefix(pattern).is_empty() => {
+                Some(format!("clear {} of database {db}", shown(pattern)))
+            }
+            Self::Clear(_) | Self::Keys(_) | Self::Scan(..) | Self::Random | Self::Count => None,
+        }
+    }
+}
+
 /// The scripts that clients have sent to a node, by their SHA-1 in lower case.
 pub trait LoadedScripts {
     /// Remembers a script, and returns its digest.
@@ -160,7 +175,8 @@ fn read<S: LoadedScripts>(
         ("config", [get, patterns @ ..])
             if is(get, "get") && (1..=SETTINGS_MAX).contains(&patterns.len()) =>
         {
-            patterns.iter().map(|it| pattern(it)).collect::<Result<_, _>>().map(Request::Config)
+            // Each is matched against every setting.
+            pattern(&patterns.concat()).map(|_| Request::Config(owned(patterns)))
         }
         ("sentinel", [subcommand, rest @ ..]) => {
             sentinel::question(subcommand, rest).map(Request::Sentinel)

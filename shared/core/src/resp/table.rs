@@ -31,6 +31,9 @@ pub struct Command {
     keys: [i8; 3],
 }
 
+/// Maximum number of words of a command without keys. The reply to each may be a hundred times as long.
+const WORDS_MAX: usize = 1_024;
+
 const NONE: [i8; 3] = [0, 0, 0];
 const ONE: [i8; 3] = [1, 1, 1];
 const ALL: [i8; 3] = [1, -1, 1];
@@ -105,6 +108,10 @@ pub fn called(words: &[&[u8]]) -> Result<&'static Command, Reply> {
     let least = usize::from(command.arity.unsigned_abs());
     if words.len() < least || (command.arity > 0 && words.len() > least) {
         return Err(Reply::arity(command.name));
+    }
+    if command.keys == NONE && words.len() > WORDS_MAX {
+        let name = command.name;
+        return Err(Reply::error(format!("'{name}' takes at most {WORDS_MAX} arguments")));
     }
     Ok(command)
 }

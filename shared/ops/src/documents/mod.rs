@@ -58,18 +58,23 @@ impl Document {
 
     /// All of it.
     pub fn whole(&self) -> Value {
-        whole(self.kind, &self.fields)
+        whole(self.kind, self.fields.clone())
+    }
+
+    /// The same without a copy.
+    pub fn into_whole(self) -> Value {
+        whole(self.kind, self.fields)
     }
 
     /// A document for each record.
     pub fn lines(&self) -> Vec<Value> {
         let kind = self.item_kind.unwrap_or(self.kind);
-        self.records().iter().map(|fields| whole(kind, fields)).collect()
+        self.records().iter().map(|fields| whole(kind, fields.clone())).collect()
     }
 }
 
-fn whole(kind: &str, fields: &Value) -> Value {
-    joined(json!({"apiVersion": API_VERSION, "kind": kind}), fields.clone())
+fn whole(kind: &str, fields: Value) -> Value {
+    joined(json!({"apiVersion": API_VERSION, "kind": kind}), fields)
 }
 
 /// An object with the fields of another one after its own.

@@ -11,6 +11,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
+use super::limits::{AtMost, VALUES_MAX, has_more_values};
 use super::types::{LONGEST_MS, text, wrong};
 use super::{Location, Parameter, RawObject, Shape, Spec};
 use crate::{Error, Result};
@@ -150,6 +151,11 @@ impl Given {
             (Entry::Occupied(mut entry), Value::Array(more)) if may_repeat => {
                 if let Value::Array(all) = entry.get_mut() {
                     all.extend(more);
+                    if all.len() > VALUES_MAX {
+                        return Err(Error::usage(format!(
+                            "{own} has more than {VALUES_MAX} values"
+                        )));
+                    }
                 }
             }
             (Entry::Occupied(_), _) if name != own => {
@@ -165,10 +171,12 @@ impl Given {
 fn of_json(specs: &[Spec], name: &str, json: &str) -> std::result::Result<Value, &'static str> {
     match specs.iter().find(|spec| spec.is_verbatim && spec.name == name) {
         Some(spec) if spec.shape == Shape::Objects => {
-            let all: Option<Vec<&RawValue>> = serde_json::from_str(json).map_err(|_| "a list")?;
-            Ok(all.into_iter().flatten().map(RawValue::get).collect())
+            let all: Option<AtMost<&RawValue, VALUES_MAX>> =
+                serde_json::from_str(json).map_err(|_| "a list of at most 10000 objects")?;
+            Ok(all.unwrap_or_default().iter().map(|one| one.get()).collect())
         }
         Some(_) => Ok(json.into()),
+        None if has_more_values(json.as_bytes(), VALUES_MAX) => Err("JSON of at most 10000 values"),
         None => serde_json::from_str(json).map_err(|_| "JSON that can be read"),
     }
 }
@@ -250,6 +258,9 @@ fn object(body: &[u8]) -> Result<RawObject<'_>> {
     let hint = "parameters are in the query, or in a JSON object such as {\"ttl\": \"30s\"}";
     match serde_json::from_slice(body) {
         Ok(fields) => Ok(fields),
+        Err(error) if error.is_data() && body.trim_ascii_start().starts_with(b"{") => {
+            Err(Error::usage(format!("the body is too large: {error}")))
+        }
         Err(_) if serde_json::from_slice::<&RawValue>(body).is_ok() => {
             Err(Error::usage("the body is JSON, but not an object").hint(hint))
         }

@@ -1,6 +1,7 @@
 //! The parameters of a verb, as a query or a JSON object gives them.
 
 mod given;
+mod limits;
 mod raw;
 #[cfg(test)]
 mod tests;
@@ -11,6 +12,7 @@ use std::ops::RangeInclusive;
 use serde_json::{Map, Value, json};
 
 pub use self::given::Given;
+pub use self::limits::{AtMost, has_more_values};
 pub(crate) use self::raw::{RawObject, Verbatim};
 pub(crate) use self::types::word_parameters;
 pub use self::types::{Base64, Object, word, words};
@@ -162,6 +164,9 @@ impl Spec {
             fields.insert("minimum".to_owned(), json!(range.start()));
             fields.insert("maximum".to_owned(), json!(range.end()));
         }
+        if self.is_required && matches!(self.shape, Shape::List | Shape::Objects) {
+            return crate::documents::joined(schema, json!({"minItems": 1}));
+        }
         schema
     }
 
@@ -196,5 +201,13 @@ pub fn object_schema(specs: &[Spec]) -> Value {
     };
     let properties: Map<_, _> = own().map(property).collect();
     let required: Vec<_> = own().filter(|spec| spec.is_required).map(|spec| spec.name).collect();
-    json!({"type": "object", "properties": properties, "required": required})
+    let durations = own().filter(|spec| spec.shape == Shape::Duration);
+    let numbers = durations.map(|spec| (format!("^{}_ms$", spec.name), u64::schema()));
+    json!({
+        "type": "object",
+        "properties": properties,
+        "patternProperties": numbers.collect::<Map<_, _>>(),
+        "additionalProperties": false,
+        "required": required,
+    })
 }

@@ -2,12 +2,13 @@
 
 use std::fmt;
 
-use serde::de::{MapAccess, Visitor};
+use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::Parameter;
+use super::limits::VALUES_MAX;
 use super::types::text;
 use crate::{Error, Result};
 
@@ -37,6 +38,9 @@ impl<'de> Visitor<'de> for RawObject<'de> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> std::result::Result<Self, A::Error> {
         while let Some(field) = map.next_entry()? {
+            if self.0.len() == VALUES_MAX {
+                return Err(A::Error::custom(format!("it has more than {VALUES_MAX} fields")));
+            }
             self.0.push(field);
         }
         Ok(self)

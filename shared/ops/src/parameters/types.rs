@@ -11,12 +11,15 @@ use dsync_core::name::Name;
 use dsync_core::queue::{JobId, LONG_DELAY_MAX_MS, Receipt};
 use serde_json::{Value, json};
 
+use super::limits::VALUES_MAX;
 use super::{Given, Parameter, Parameters, Shape, object_schema};
 use crate::documents::joined;
 use crate::{Error, Result, human, parse};
 
 /// The longest duration, in milliseconds. Most parameters have a lower limit, which the core checks.
 pub(super) const LONGEST_MS: u64 = LONG_DELAY_MAX_MS;
+
+const NO_CONTROLS: &str = r"^[^\x00-\x1f\x7f-\x9f]+$";
 
 /// A value as a string. A whole number counts as one, so that an id or a token can be either.
 pub(super) fn text(name: &str, value: &Value) -> Result<String> {
@@ -69,17 +72,17 @@ scalars! {
     u32: {"type": "integer", "minimum": 0, "maximum": u32::MAX}, |name, value| number(name, value);
     u64: {"type": "integer", "minimum": 0}, |name, value| number(name, value);
     i64: {"type": "integer"}, |name, value| number(name, value);
-    Name: {"type": "string", "minLength": 1, "maxLength": 255, "description": "At most 255 bytes, without control characters"},
+    Name: {"type": "string", "minLength": 1, "maxLength": 255, "pattern": NO_CONTROLS, "description": "At most 255 bytes, without control characters"},
         |name, value| Ok(Self::parse(name, &text(name, value)?)?);
-    LongKey: {"type": "string", "minLength": 1, "maxLength": 1024, "description": "At most 1024 bytes, without control characters"},
+    LongKey: {"type": "string", "minLength": 1, "maxLength": 1024, "pattern": NO_CONTROLS, "description": "At most 1024 bytes, without control characters"},
         |name, value| Ok(Self::parse(name, &text(name, value)?)?);
-    JobId: {"type": "string", "pattern": "^\\S{1,128}$"}, no_blanks: true,
+    JobId: {"type": "string", "pattern": r"^[^\s\x00-\x1f\x7f-\x9f]{1,128}$"}, no_blanks: true,
         |name, value| Ok(Self::parse(&text(name, value)?)?);
-    Receipt: {"type": "string", "pattern": "^.+:[0-9]+$"}, no_blanks: true,
+    Receipt: {"type": "string", "pattern": r"^[^\s\x00-\x1f\x7f-\x9f]{1,128}:[0-9]{1,20}$"}, no_blanks: true,
         |name, value| Ok(Self::parse(&text(name, value)?)?);
-    Token: {"type": "string", "pattern": "^[1-9][0-9]*$"},
+    Token: {"type": "string", "pattern": "^[1-9][0-9]{0,19}$"},
         |name, value| parsed(name, value, parse::token);
-    SessionId: {"type": "string", "pattern": "^[0-9]+$"},
+    SessionId: {"type": "string", "pattern": "^[0-9]{1,20}$"},
         |name, value| parsed(name, value, parse::session);
     Mode: {"type": "string", "pattern": "^[1-9][0-9]*/[1-9][0-9]*$"},
         |name, value| parsed(name, value, parse::permits);
@@ -89,7 +92,7 @@ scalars! {
         |name, value| parsed(name, &decimal(value), parse::rate);
     parse::Priority: {"type": "integer", "minimum": 0, "maximum": 9},
         |name, value| parsed(name, &whole(value), parse::priority);
-    parse::Version: {"type": "string", "pattern": "^[0-9]+$"},
+    parse::Version: {"type": "string", "pattern": "^[0-9]{1,20}$"},
         |name, value| number(name, value).map(Self);
     Base64: {"type": "string", "contentEncoding": "base64"}, |name, value| {
         let bytes = BASE64_STANDARD.decode(text(name, value)?);
@@ -218,7 +221,7 @@ impl<T: Parameter> Parameter for Vec<T> {
     const IS_VERBATIM: bool = T::IS_VERBATIM;
 
     fn schema() -> Value {
-        json!({"type": "array", "items": T::schema()})
+        json!({"type": "array", "items": T::schema(), "maxItems": VALUES_MAX})
     }
 
     fn parse(name: &str, value: &Value) -> Result<Self> {
@@ -241,7 +244,7 @@ impl Parameter for (String, String) {
     const SHAPE: Shape = Shape::Pairs;
 
     fn schema() -> Value {
-        json!({"type": "string", "pattern": "^[^=]+="})
+        json!({"type": "string", "pattern": r"^[^=\x00-\x1f\x7f-\x9f]+="})
     }
 
     fn parse(name: &str, value: &Value) -> Result<Self> {

@@ -2,6 +2,7 @@
 //!
 //! Nothing generic leaves this file, so tarpc's server is compiled once, here, with this crate's optimization.
 
+use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
@@ -37,11 +38,26 @@ const FIRST_REQUEST: Duration = Duration::from_millis(250);
 /// tarpc moves the request, the reply and the future between them several times, so all three come in boxes.
 pub trait Service<Req, Resp>: Sync {
     /// The reply for a caller that waits until that time. The future is dropped if the caller cancels the request.
-    fn answer(&self, until: Instant, request: Box<Req>) -> BoxFuture<'_, Box<Resp>>;
+    fn answer(&self, until: Instant, request: Box<Req>) -> BoxFuture<'_, Answered<Resp>>;
 
     /// The reply, if it needs no waiting. Then the request costs no future, timer or span.
     fn answer_at_once(&self, _request: &Req) -> Option<Box<Resp>> {
         None
+    }
+}
+
+/// A reply that waits to be written.
+#[derive(Debug)]
+pub struct Answered<Resp> {
+    /// The reply.
+    pub reply: Box<Resp>,
+    /// Its share of the node's memory, which is dropped when it is in the connection's buffer.
+    pub memory: Option<Arc<dyn Any + Send + Sync>>,
+}
+
+impl<Resp> From<Box<Resp>> for Answered<Resp> {
+    fn from(reply: Box<Resp>) -> Self {
+        Self { reply, memory: None }
     }
 }
 
@@ -112,13 +128,13 @@ struct TarpcAdapter<'a, Req, Resp>(&'a dyn Service<Req, Resp>);
 
 impl<Req: RequestName, Resp> Serve for TarpcAdapter<'_, Req, Resp> {
     type Req = Box<Req>;
-    type Resp = Box<Resp>;
+    type Resp = Answered<Resp>;
 
     async fn serve(
         self,
         context: tarpc::context::Context,
         request: Box<Req>,
-    ) -> Result<Box<Resp>, ServerError> {
+    ) -> Result<Answered<Resp>, ServerError> {
         Ok(self.0.answer(deadline_of(&context), request).await)
     }
 }
@@ -130,28 +146,34 @@ struct Answering<'a, Req, Resp> {
 }
 
 impl<Req: DeserializeOwned, Resp> Decoder for Answering<'_, Req, Resp> {
-    type Item = Inbound<ClientMessage<Box<Req>>, Response<Box<Resp>>>;
+    type Item = Inbound<ClientMessage<Box<Req>>, Response<Answered<Resp>>>;
     type Error = io::Error;
 
     fn decode(&mut self, from: &mut BytesMut) -> io::Result<Option<Self::Item>> {
-        let inbound = self.codec.decode(from)?;
-        if let Some(Inbound::Message(ClientMessage::Request(request))) = &inbound
-            && let Some(reply) = self.service.answer_at_once(&request.message)
-        {
-            return Ok(Some(Inbound::Answer(Response {
-                request_id: request.id,
-                message: Ok(reply),
-            })));
-        }
-        Ok(inbound)
+        let Some(inbound) = self.codec.decode(from)? else { return Ok(None) };
+        let answer = |request_id, reply: Result<Box<Resp>, _>| {
+            Inbound::Answer(Response { request_id, message: reply.map(Answered::from) })
+        };
+        Ok(Some(match inbound {
+            Inbound::Message(ClientMessage::Request(request)) => {
+                match self.service.answer_at_once(&request.message) {
+                    Some(reply) => answer(request.id, Ok(reply)),
+                    None => Inbound::Message(ClientMessage::Request(request)),
+                }
+            }
+            Inbound::Message(other) => Inbound::Message(other),
+            Inbound::Answer(Response { request_id, message }) => answer(request_id, message),
+            Inbound::Long(bytes) => Inbound::Long(bytes),
+        }))
     }
 }
 
-impl<Req, Resp: Reply> Encoder<Response<Box<Resp>>> for Answering<'_, Req, Resp> {
+impl<Req, Resp: Reply> Encoder<Response<Answered<Resp>>> for Answering<'_, Req, Resp> {
     type Error = io::Error;
 
-    fn encode(&mut self, reply: Response<Box<Resp>>, to: &mut BytesMut) -> io::Result<()> {
-        self.codec.encode(reply, to)
+    fn encode(&mut self, reply: Response<Answered<Resp>>, to: &mut BytesMut) -> io::Result<()> {
+        let message = reply.message.map(|answered| answered.reply);
+        self.codec.encode(Response { request_id: reply.request_id, message }, to)
     }
 }
 
@@ -177,8 +199,11 @@ async fn serve<Req: DeserializeOwned + RequestName, Resp: Reply>(
     turns.drive(run(channel, service, (&limit, busy), room, stop)).await
 }
 
-type Wire<'a, Req, Resp> =
-    BaseChannel<Box<Req>, Box<Resp>, Transport<Answering<'a, Req, Resp>, Response<Box<Resp>>>>;
+type Wire<'a, Req, Resp> = BaseChannel<
+    Box<Req>,
+    Answered<Resp>,
+    Transport<Answering<'a, Req, Resp>, Response<Answered<Resp>>>,
+>;
 
 async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
     channel: Wire<'_, Req, Resp>,

@@ -24,3 +24,5 @@ mod sqs;
 mod stops;
 mod stores;
 mod verbs;
+
+pub(crate) use self::verbs::route;

@@ -116,7 +116,7 @@ fn masked(value: &Value, except: &[&str]) -> Value {
 }
 
 /// The path and the method of the operation that a request is for.
-pub(super) fn route(contract: &Value, request: &str) -> (String, String) {
+pub(crate) fn route(contract: &Value, request: &str) -> (String, String) {
     let (method, target) = request.split_once(' ').unwrap();
     let (method, path) = (method.to_lowercase(), target.split('?').next().unwrap());
     let matches =

@@ -4,15 +4,12 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use bytes::Bytes;
 use dsync::api::{LockReply, LockRequest, RequestHeader};
 use dsync_core::lock::{Event, EventKind};
 use dsync_ops::lock::{Events, LockEvent};
 use dsync_ops::{Answer as _, Error, Result, Route};
 use futures::stream;
 use http::HeaderName;
-use http_body_util::StreamBody;
-use hyper::body::Frame;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -91,7 +88,8 @@ async fn watch(mut context: Context) -> Result<Reply> {
     let permit = context.wait(WAIT_MAX)?;
     let head = RequestHeader { request_id: context.backend.id, hops: 0, target: None };
     let mut watch = Watch {
-        node: context.backend.node.clone(),
+        // It has one page at a time.
+        node: Node { kept: None, ..context.backend.node.clone() },
         head,
         prefix,
         next,
@@ -105,11 +103,9 @@ async fn watch(mut context: Context) -> Result<Reply> {
         // Without an id, a client could not resume a stream that ends before its first event.
         watch.ready.push_back(format!("id: {}\n\n", watch.next.index));
     }
-    let texts = stream::unfold(watch, |mut watch| async move {
-        let text = watch.next().await?;
-        Some((Ok(Frame::data(Bytes::from(text))), watch))
-    });
-    Ok(Reply::events(StreamBody::new(texts)))
+    let texts =
+        stream::unfold(watch, |mut watch| async move { Some((watch.next().await?, watch)) });
+    Ok(Reply::events(texts))
 }
 
 impl Watch {
@@ -119,7 +115,7 @@ impl Watch {
                 self.last_sent = Instant::now();
                 return Some(text);
             }
-            if self.node.stop.is_cancelled() || !self.node.is_authorized() {
+            if self.node.stop.is_cancelled() {
                 return None;
             }
             if let Err(error) = self.fetch(SLICE).await {

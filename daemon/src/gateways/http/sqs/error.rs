@@ -102,7 +102,7 @@ impl Error {
         let whose = if self.kind.is_of_sender() { "Sender" } else { "Receiver" };
         let body =
             json!({ "__type": format!("com.amazonaws.sqs#{name}"), "message": self.message });
-        super::reply(&body)
+        super::reply(body)
             .status(self.kind.status())
             .header(QUERY_ERROR, &format!("{old_name};{whose}"))
     }

@@ -18,6 +18,7 @@ use std::time::Duration;
 use dsync_core::name::Name;
 use dsync_core::queue::{PAYLOAD_MAX, SqsSettings};
 use dsync_ops::documents::ids::hex_id;
+use dsync_ops::parameters::{AtMost, has_more_values};
 use dsync_ops::queue::service::{details, if_supported};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
@@ -28,18 +29,26 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use self::error::{Kind, Result};
+use super::HttpState;
+use super::admission::Admitted;
 use super::backend::NodeBackend;
+use super::json_body::JsonBody;
 use super::reply::Reply;
 use super::slow_client::Progress;
-use super::{HttpState, abandoned, request};
+use crate::inbound::web_token::token;
 
 const TARGET: &str = "x-amz-target";
 const JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 /// Maximum size of a request: SDKs escape all that is not ASCII, which makes a batch up to three times as long.
 const BODY_MAX: usize = 7 * PAYLOAD_MAX;
+/// Maximum number of values in a request: ten messages with a hundred attributes each have a third of that.
+const VALUES_MAX: usize = 10_000;
 /// For this time a connection goes by the attributes that it has read.
 const ATTRIBUTES_KEPT: Duration = Duration::from_secs(1);
+
+/// The names of the attributes that a caller asks for. Each is compared with all that there are.
+type Names = AtMost<String, 100>;
 
 /// The attributes that a connection has read last, so that a producer does not read them for each message.
 #[derive(Debug, Default)]
@@ -56,6 +65,11 @@ struct Call<'a> {
 impl Call<'_> {
     fn parameters<P: DeserializeOwned>(&self) -> Result<P> {
         let body = if self.body.is_empty() { b"{}" } else { self.body };
+        // Also those of unknown fields, which serde keeps while it reads an entry.
+        if has_more_values(body, VALUES_MAX) {
+            let text = format!("the request has more than {VALUES_MAX} values");
+            return Err(Kind::InvalidParameter.because(text));
+        }
         serde_json::from_slice(body).map_err(|error| {
             let is_missing = error.to_string().starts_with("missing field");
             let kind = if is_missing { Kind::MissingParameter } else { Kind::InvalidParameter };
@@ -131,16 +145,12 @@ async fn admit(
     if head.method != Method::POST {
         return Err(Kind::Unsupported.because("SQS takes only POST"));
     }
-    request::check_origin(state, &head.headers, true)?;
-    let token = access_key(&head.headers).map(str::to_owned);
-    let node = request::admit(state, token.or_else(|| request::token(&head.headers)))?;
-    let arrivals = state.intake.of(node.access.caller().admission.right);
-    let (body, _space) = request::receive(&arrivals, &head.headers, body, BODY_MAX).await?;
-    progress.request_received();
-    if progress.is_abandoned() {
-        return Err(abandoned().into());
-    }
-    act(Call { state, backend: NodeBackend::new(node, id), head, body: &body }).await
+    let key = access_key(&head.headers).map(str::to_owned);
+    let caller = (head, key.or_else(|| token(&head.headers)));
+    let admitted = Admitted::receive((state, progress), caller, (body, BODY_MAX)).await?;
+    let backend = NodeBackend::new(admitted.node.clone(), id);
+    let reply = admitted.run(act(Call { state, backend, head, body: &admitted.body })).await??;
+    Ok(reply.for_caller(&admitted.node))
 }
 
 async fn act(call: Call<'_>) -> Result<Reply> {
@@ -165,9 +175,9 @@ async fn act(call: Call<'_>) -> Result<Reply> {
         other => Err(Kind::Unsupported
             .because(format!("dsync does not have the action {other}: see docs/sqs.md"))),
     };
-    Ok(reply(&document?).by(call.backend.served_by()))
+    Ok(reply(document?).by(call.backend.served_by()))
 }
 
-fn reply(document: &Value) -> Reply {
-    Reply::bytes(JSON, document.to_string())
+fn reply(document: Value) -> Reply {
+    Reply::json(JSON, JsonBody::of(document))
 }

@@ -6,10 +6,10 @@ use dsync_ops::queue::service::{details, execute, find, if_supported, query};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Call;
 use super::attributes::{self, Attributes};
 use super::error::{Kind, Result, within};
 use super::url::{self, QueueUrl};
+use super::{Call, Names};
 
 /// Maximum number of queues in one answer.
 const PAGE: u32 = 1_000;
@@ -26,7 +26,7 @@ struct ByName {
 struct ByUrl {
     queue_url: QueueUrl,
     attributes: Option<Attributes>,
-    attribute_names: Option<Vec<String>>,
+    attribute_names: Option<Names>,
 }
 
 #[derive(Deserialize)]

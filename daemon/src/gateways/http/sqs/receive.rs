@@ -1,9 +1,11 @@
 //! `ReceiveMessage`.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync::transport::fairly;
 use dsync_core::Effect;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Delivery, GROUP_HEADER, Outcome};
@@ -20,7 +22,8 @@ use super::message::{self, MessageAttributes, TRACE_HEADER};
 use super::send::is_uuid;
 use super::settle::visible_again;
 use super::url::{ACCOUNT, QueueUrl};
-use super::{Call, reply};
+use super::{Call, JSON, Names};
+use crate::gateways::http::json_body::JsonBody;
 use crate::gateways::http::queue::give_back;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::rollback::Rollback;
@@ -38,9 +41,9 @@ struct Poll {
     visibility_timeout: Option<i64>,
     wait_time_seconds: Option<i64>,
     /// The older name of the next one.
-    attribute_names: Option<Vec<String>>,
-    message_system_attribute_names: Option<Vec<String>>,
-    message_attribute_names: Option<Vec<String>>,
+    attribute_names: Option<Names>,
+    message_system_attribute_names: Option<Names>,
+    message_attribute_names: Option<Names>,
 }
 
 /// A message, as it is received.
@@ -93,8 +96,11 @@ impl Poll {
             ("AWSTraceHeader", header(TRACE_HEADER)),
         ];
         let names = || self.attribute_names.iter().chain(&self.message_system_attribute_names);
-        let is_wanted =
-            |name| names().flatten().any(|one| one == name || one.eq_ignore_ascii_case("all"));
+        let is_wanted = |name| {
+            names()
+                .flat_map(|names| names.iter())
+                .any(|one| one == name || one.eq_ignore_ascii_case("all"))
+        };
         let wanted = all.into_iter().filter(|(name, _)| is_wanted(*name));
         wanted.filter_map(|(name, value)| Some((name, value?))).collect()
     }
@@ -116,9 +122,13 @@ pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
     };
     make_visible(call, &queue, &jobs).await;
     let now_ms = human::millis(human::since_1970());
-    let messages: Vec<_> = jobs.into_iter().map(|job| poll.received(job, now_ms)).collect();
-    let document = if messages.is_empty() { json!({}) } else { json!({ "Messages": messages }) };
-    Ok(reply(&document).by(call.backend.served_by()).with_rollback(rollback))
+    let (mut body, is_empty) = (JsonBody::default(), jobs.is_empty());
+    for (at, job) in jobs.into_iter().enumerate() {
+        body.add_raw(if at == 0 { r#"{"Messages":["# } else { "," });
+        fairly(pin!(async { body.add(json!(poll.received(job, now_ms))) })).await;
+    }
+    body.add_raw(if is_empty { "{}" } else { "]}" });
+    Ok(Reply::json(JSON, body).by(call.backend.served_by()).with_rollback(rollback))
 }
 
 /// Returns at once the jobs whose visibility timeout is 0. Those that a late delete would not remove keep their short lease.

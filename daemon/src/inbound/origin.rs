@@ -1,0 +1,190 @@
+//! Protection against cross-site requests and DNS rebinding.
+//!
+//! A browser sends requests to any address on behalf of the page that it shows. So `Origin` must be this node,
+//! and so must `Sec-Fetch-Site`, which comes also with an image or a frame: whether that loads would tell which names
+//! exist. And `Host` must be a name that an outsider cannot register: otherwise a site could point its own name at the
+//! node's address, and pass as the same origin.
+
+use std::net::IpAddr;
+
+use http::{HeaderMap, HeaderValue, header};
+
+/// Endings of names that only exist inside a network.
+const PRIVATE: [&str; 12] = [
+    ".localhost",
+    ".local",
+    ".internal",
+    ".home.arpa",
+    ".lan",
+    ".test",
+    ".corp",
+    ".home",
+    ".svc",
+    ".consul",
+    ".default",
+    ".dsync",
+];
+
+/// Why a request is refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum OriginError {
+    /// It comes from a page of another site.
+    Page(String),
+    /// It is for a name that is not known to be this node's.
+    Name(String),
+}
+
+impl std::fmt::Display for OriginError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Page(page) => write!(f, "web pages of {page} may not use this node"),
+            Self::Name(name) => write!(f, "{name} is not known to be a name of this node"),
+        }
+    }
+}
+
+fn text(headers: &HeaderMap, name: impl header::AsHeaderName) -> Option<&str> {
+    headers.get(name).map(|value| value.to_str().unwrap_or("?"))
+}
+
+/// Refuses a request for another host than this node, whose names are `own`. Requests that need a token need no
+/// such check, because other sites do not have one.
+pub(crate) fn check_host<'a>(
+    headers: &HeaderMap,
+    own: impl IntoIterator<Item = &'a String>,
+) -> Result<(), OriginError> {
+    // Browsers always send it.
+    match text(headers, header::HOST) {
+        Some(host) if !is_ours(name_of(host), own.into_iter().map(String::as_str)) => {
+            Err(OriginError::Name(host.to_owned()))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Refuses a request that a page of another site has made. `is_public`: the answer says nothing of the cluster, so
+/// such a page may link to it.
+pub(crate) fn check_page(headers: &HeaderMap, is_public: bool) -> Result<(), OriginError> {
+    if let Some(origin) = text(headers, header::ORIGIN) {
+        let site = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
+        if site.zip(text(headers, header::HOST)).is_none_or(|(a, b)| !a.eq_ignore_ascii_case(b)) {
+            return Err(OriginError::Page(origin.to_owned()));
+        }
+    }
+    match text(headers, "sec-fetch-site") {
+        None | Some("none" | "same-origin") => Ok(()),
+        Some(_) if is_public && text(headers, "sec-fetch-dest") == Some("document") => Ok(()),
+        Some(_) => Err(OriginError::Page("other sites".to_owned())),
+    }
+}
+
+/// Forbids other sites to embed a response. By plain HTTP, browsers send no `Sec-Fetch-Site` to another machine.
+pub(crate) fn forbid_embedding(response: &mut HeaderMap) {
+    response.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
+    response.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+}
+
+/// The name in `name:port`.
+fn name_of(host: &str) -> &str {
+    if host.starts_with('[') {
+        return host.split(']').next().unwrap_or_default().trim_start_matches('[');
+    }
+    host.rsplit_once(':').map_or(host, |(name, _)| name)
+}
+
+fn is_ours<'a>(name: &str, own: impl IntoIterator<Item = &'a str>) -> bool {
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    // Nobody can register a name without a dot, and an address is not a name.
+    name.parse::<IpAddr>().is_ok()
+        || !name.contains('.')
+        || PRIVATE.iter().any(|ending| name.ends_with(ending))
+        || name.rsplit('.').next().is_some_and(is_no_top_level_domain)
+        || own.into_iter().any(|own| name_of(own).eq_ignore_ascii_case(&name))
+}
+
+/// Top-level domains have only letters, or begin with `xn--`. Many namespaces of Kubernetes and all
+/// services of a Swarm stack have other characters.
+fn is_no_top_level_domain(label: &str) -> bool {
+    !label.starts_with("xn--") && label.contains(|c: char| c.is_ascii_digit() || "-_".contains(c))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(all: &[(&'static str, &str)]) -> HeaderMap {
+        let one = |(name, value): &(_, &str)| {
+            (header::HeaderName::from_static(name), value.parse().unwrap())
+        };
+        all.iter().map(one).collect()
+    }
+
+    #[test]
+    fn a_node_has_names_that_strangers_cannot_have() {
+        let own = ["locks.example.org:8001".to_owned()];
+        for host in [
+            "127.0.0.1:8001",
+            "10.0.0.7",
+            "[::1]:8001",
+            "localhost:8001",
+            "LOCALHOST",
+            "node_lock_1:8001",
+            "dsync.default.svc.cluster.local:8001",
+            "dsync.default.svc:8001",
+            "dsync.service.consul",
+            "dsync.default",
+            "dsync.team-a:8001",
+            "tasks.dsync",
+            "tasks.shop_dsync",
+            "locks.example.org:8001",
+            "Locks.Example.org.",
+        ] {
+            assert_eq!(check_host(&headers(&[("host", host)]), &own), Ok(()), "{host}");
+        }
+        for host in [
+            "evil.example:8001",
+            "127.0.0.1.evil.example",
+            "x.example.org",
+            "evil-1.xn--p1ai",
+            "dsync.prod",
+            "tasks.com",
+        ] {
+            let refused = check_host(&headers(&[("host", host)]), &own);
+            assert_eq!(refused, Err(OriginError::Name(host.to_owned())), "{host}");
+        }
+        assert_eq!(check_host(&HeaderMap::new(), &own), Ok(()), "no browser sends that");
+    }
+
+    #[test]
+    fn no_page_of_another_site_gets_in() {
+        let from =
+            |origin| check_page(&headers(&[("host", "localhost:8001"), ("origin", origin)]), true);
+        assert_eq!(from("http://localhost:8001"), Ok(()));
+        assert_eq!(from("https://LOCALHOST:8001"), Ok(()));
+        for origin in [
+            "http://localhost:3000",
+            "http://localhost",
+            "https://evil.example",
+            "null",
+            "",
+            "file://",
+        ] {
+            assert_eq!(from(origin), Err(OriginError::Page(origin.to_owned())), "{origin}");
+        }
+        assert!(check_page(&headers(&[("origin", "http://a")]), true).is_err());
+        assert_eq!(check_page(&headers(&[("host", "anything.example")]), false), Ok(()));
+    }
+
+    #[test]
+    fn another_site_may_only_link_to_what_is_public() {
+        let is_let_in = |site, target, is_public| {
+            let all = [("sec-fetch-site", site), ("sec-fetch-dest", target)];
+            check_page(&headers(&all), is_public).is_ok()
+        };
+        assert!(is_let_in("none", "document", false) && is_let_in("same-origin", "empty", false));
+        assert!(is_let_in("cross-site", "document", true));
+        assert!(
+            !is_let_in("cross-site", "document", false) && !is_let_in("same-site", "object", true)
+        );
+    }
+}

@@ -1,0 +1,98 @@
+//! Limits of JSON from outside. Decoded, a list of small values takes forty times its length.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::Deref;
+
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+/// Maximum number of the values in a parameter, and of the fields of a body. Each verb has a lower one for its lists.
+pub(super) const VALUES_MAX: usize = 10_000;
+
+/// A list of at most `MAX` items. A longer one is refused while it is read.
+#[derive(Debug)]
+pub struct AtMost<T, const MAX: usize>(Vec<T>);
+
+impl<T, const MAX: usize> Default for AtMost<T, MAX> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T, const MAX: usize> Deref for AtMost<T, MAX> {
+    type Target = [T];
+
+    fn deref(&self) -> &[T] {
+        &self.0
+    }
+}
+
+impl<T, const MAX: usize> From<AtMost<T, MAX>> for Vec<T> {
+    fn from(list: AtMost<T, MAX>) -> Self {
+        list.0
+    }
+}
+
+impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for AtMost<T, MAX> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_seq(Items::<T, MAX>(PhantomData))
+    }
+}
+
+struct Items<T, const MAX: usize>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for Items<T, MAX> {
+    type Value = AtMost<T, MAX>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+        let mut all = Vec::new();
+        while let Some(item) = items.next_element()? {
+            if all.len() == MAX {
+                return Err(A::Error::custom(format!("a list has more than {MAX} items")));
+            }
+            all.push(item);
+        }
+        Ok(AtMost(all))
+    }
+}
+
+/// Whether JSON has more than about so many values, at all its levels together. Nothing is decoded for that.
+pub fn has_more_values(json: &[u8], most: usize) -> bool {
+    if json.len() <= most {
+        return false;
+    }
+    let (mut values, mut is_text, mut is_escaped) = (0, false, false);
+    json.iter().any(|byte| {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_text = !is_text,
+            b',' | b'[' | b'{' if !is_text => values += 1,
+            _ => {}
+        }
+        values > most
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_counted_at_every_level_but_not_in_texts() {
+        let json = br#"{"a": [1, [2, 3]], "b,,,,": "\",,,,[\\"}"#;
+        assert!(has_more_values(json, 5) && !has_more_values(json, 6));
+    }
+
+    #[test]
+    fn a_list_ends_at_its_maximum() {
+        let read = |json| serde_json::from_str::<AtMost<u8, 2>>(json).map(Vec::from);
+        assert_eq!(read("[1, 2]").unwrap(), [1, 2]);
+        assert!(read("[1, 2, 3]").unwrap_err().to_string().contains("more than 2 items"));
+    }
+}

@@ -1,0 +1,44 @@
+//! What users have written makes no line of its own in the output of `dsctl`, and controls no terminal.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use dsync_core::node::Role;
+use dsync_tests::process::{Cluster, Plan};
+
+const TEXT: &str = "a\nforged: \u{9b}2J\u{202e}";
+
+#[tokio::test]
+async fn results_errors_reasons_and_payloads_are_escaped() {
+    let cluster =
+        Cluster::start_plan(Plan { size: 1, role: Some(Role::Queue), ..Plan::default() }).await;
+    let queue = async |line: &str| {
+        let words = line.split(' ').map(|word| if word == "TEXT" { TEXT } else { word });
+        cluster.dsctl(&["queue"].into_iter().chain(words).collect::<Vec<_>>()).await
+    };
+    for (id, end) in [("done", "ack q {} --result TEXT"), ("dead", "reject q {} --error TEXT")] {
+        queue(&format!("push q TEXT --id {id}")).await.expect(0);
+        let receipt = queue("pop q -o name").await.expect(0).stdout.trim().to_owned();
+        queue(&end.replace("{}", &receipt)).await.expect(0);
+    }
+    queue("push q TEXT").await.expect(0);
+    queue("pause q --reason TEXT").await.expect(0);
+    for line in [
+        "job wait q done",
+        "job wait q dead",
+        "job wait q done -o json",
+        "pop q",
+        "peek q -o json",
+        "peek q -o jsonl",
+        "peek q -o yaml",
+        "export q",
+    ] {
+        let run = queue(line).await;
+        let said = format!("{}{}", run.stdout, run.stderr);
+        assert!(said.contains("forged"), "{line}: {said}");
+        assert!(
+            !said.contains("\nforged") && !said.contains(['\u{9b}', '\u{202e}']),
+            "{line}: {said:?}"
+        );
+    }
+    assert_eq!(queue("job wait q done -o plain").await.stdout, TEXT);
+    assert_eq!(queue("peek q -o json").await.ok().pointer("/items/0/payload").unwrap(), TEXT);
+}
