@@ -27,7 +27,7 @@ const ARROWS: [(&str, &[&str]); 8] = [
     ("dsync-ops", &["dsync", "dsync-core", "dsync-derive"]),
     ("dsd", &["dsync", "dsync-commit", "dsync-core", "dsync-ops"]),
     ("dsctl", &["dsync", "dsync-commit", "dsync-core", "dsync-ops"]),
-    ("dsync-tests", &["dsync", "dsync-core", "dsd"]),
+    ("dsync-tests", &["dsync", "dsync-core", "dsync-ops", "dsd"]),
 ];
 
 /// All that the pure core builds on. A crate that opens files or sockets must not slip in here.

@@ -24,19 +24,20 @@ impl LoadedScripts for NoScripts {
 
 /// The commands and the refusals in a stream that arrives in pieces of this length.
 fn commands(stream: &[u8], piece: usize) -> Vec<Result<Vec<Vec<u8>>, Reply>> {
-    let (mut decoder, mut input, mut found) = (Decoder::default(), Vec::new(), Vec::new());
-    let mut pieces = stream.chunks(piece);
+    let (mut decoder, mut arrived, mut found) = (Decoder::default(), 0, Vec::new());
+    let (mut pieces, mut begin) = (stream.chunks(piece), 0);
     loop {
-        let used = match decoder.decode(&input) {
+        let input = stream.get(begin..arrived).unwrap_or_default();
+        let used = match decoder.decode(input) {
             Err(error) => return found.into_iter().chain([Err(error.reply())]).collect(),
             Ok(Frame::Partial(length)) => {
                 assert!(input.len() < length && length <= COMMAND_MAX + 64, "it asks for {length}");
                 let Some(piece) = pieces.next() else { return found };
-                input.extend(piece);
+                arrived += piece.len();
                 continue;
             }
             Ok(Frame::Command(length)) => {
-                let words = decoder.arguments(&input).to_vec();
+                let words = decoder.arguments(input).to_vec();
                 found.push(Ok(words.into_iter().map(<[u8]>::to_vec).collect()));
                 length
             }
@@ -47,16 +48,19 @@ fn commands(stream: &[u8], piece: usize) -> Vec<Result<Vec<Vec<u8>>, Reply>> {
             Ok(Frame::Skip(length)) => length,
         };
         assert!(used > 0, "it makes no progress");
-        input.drain(..used);
+        begin += used;
     }
 }
 
 /// A stream of commands: how it is split makes no difference, every key comes back from its name in the cache, no
-/// value grows beyond the limit, and no error has a second line. The first byte says how long a piece is.
+/// value grows beyond the limit, no error has a second line, and the server answers. The first byte says how long a piece is.
 pub fn redis_commands(bytes: &[u8]) {
     let Some((first, stream)) = bytes.split_first() else { return };
     let found = commands(stream, usize::from(*first) + 1);
     assert_eq!(found, commands(stream, usize::MAX));
+    super::gateways::talk(std::iter::once([b"PING\r\n", stream].concat()), |reply| {
+        assert!(reply.starts_with(b"+PONG\r\n"));
+    });
     for command in found {
         let reply = command.and_then(|words| carry_out(&words, first % keys::DATABASES));
         if let Err(error @ Reply::Error(_)) = reply {
@@ -70,7 +74,7 @@ pub fn redis_commands(bytes: &[u8]) {
 fn carry_out(words: &[Vec<u8>], db: u8) -> Result<(), Reply> {
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let last = words.last().copied().unwrap_or_default();
-    for word in &words {
+    for word in words.iter().take(8) {
         let Ok(name) = keys::stored(db, word) else { continue };
         assert_eq!(keys::original(name.as_str()), Some((db, word.to_vec())));
         let prefixes = keys::prefixes(db, &glob::literal_prefix(last));

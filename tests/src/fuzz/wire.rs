@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::BytesMut;
 use dsync::api::{NodeRequest, NodeResponse, ServiceRequest};
-use dsync::codec::{ClientCodec, ServerCodec};
+use dsync::codec::{ClientCodec, FRAME_MAX_CLIENT, ServerCodec};
 use dsync::peer::{PeerRequest, PeerResponse};
 use dsync::preamble::{ClientHello, LINE_MAX, MAGIC, parse_reply};
 use dsync::protocol_sniff::{
@@ -76,9 +76,14 @@ const FRAME_MAX: usize = 4_096;
 
 /// A stream of frames that arrives in pieces, read by both sides of both planes: no more than the limit
 /// is kept for a frame that is not whole. The first byte says how long a piece is, and whether the rest
-/// is frames as they are or bodies that get a sound frame each.
+/// is frames as they are or bodies that get a sound frame each. After 255 it is one request of any length.
 pub fn frames(bytes: &[u8]) {
     let Some((first, rest)) = bytes.split_first() else { return };
+    if *first == u8::MAX {
+        let mut codec =
+            ServerCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX_CLIENT, Format::LATEST);
+        return drop(codec.decode(&mut frame(rest).as_slice().into()));
+    }
     let piece = usize::from(first >> 1) * 8 + 1;
     let stream = if first & 1 == 0 { rest.to_vec() } else { framed(rest) };
     // The errors of a released peer are read by their texts.

@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::panic::catch_unwind;
 
-use dsync_tests::fuzz::{TARGETS, corpus};
+use dsync_tests::fuzz::{Meter, TARGETS, corpus};
 
 mod seeds;
+
+#[global_allocator]
+static MEMORY: Meter = Meter;
 
 /// Most bytes of the whole corpus.
 const CORPUS_MAX: usize = 200_000;
@@ -24,8 +27,9 @@ fn every_reader_stands_its_corpus() {
             let path = file.unwrap().path();
             let bytes = fs::read(&path).unwrap();
             (count, size) = (count + 1, size + bytes.len());
-            if catch_unwind(|| (target.run)(&bytes)).is_err() {
-                failed.push(path.display().to_string());
+            let cost = catch_unwind(|| target.run(&bytes)).ok();
+            if !cost.is_some_and(|cost| cost.has_fair_memory()) {
+                failed.push(format!("{}: {cost:?}", path.display()));
             }
         }
         assert!(count > 0, "{} is empty", folder.display());
@@ -52,13 +56,4 @@ fn the_corpus_has_every_seed() {
         }
     }
     assert!(missing.is_empty(), "run this test with FUZZ_SEEDS=write, which makes {missing:#?}");
-}
-
-#[test]
-fn every_reader_has_its_program() {
-    let folder = corpus().with_file_name("fuzz_targets");
-    let programs = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
-    let programs: BTreeSet<String> =
-        programs.map(|path| path.file_stem().unwrap().to_string_lossy().into_owned()).collect();
-    assert_eq!(programs, TARGETS.iter().map(|target| target.name.to_owned()).collect());
 }

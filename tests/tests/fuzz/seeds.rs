@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use bytes::Bytes;
-use dsync::api::{NodeRequest, NodeResponse};
+use dsync::api::{NodeRequest, NodeResponse, QueueRequest, RequestHeader};
 use dsync::peer::{Entry, LogId, Member, Membership, Payload, PeerRequest, PeerResponse, Vote};
 use dsync_core::access::Right;
 use dsync_core::cache::command::{Command as Memory, WritePayload, Writer};
@@ -44,6 +44,7 @@ pub(super) fn all() -> Vec<Seed> {
         "huge".to_owned(),
         [&[0, 0xff, 0xff, 0xff, 0xff], &frame(b"")[..]].concat(),
     ));
+    seeds.push(("frames", "nested".to_owned(), nested()));
     seeds.extend(texts());
     for (role, entries) in [(0, locks()), (1, queues()), (2, memory())] {
         let bytes = [&[role][..], &entries].concat();
@@ -54,6 +55,17 @@ pub(super) fn all() -> Vec<Seed> {
     }
     seeds.extend(disk());
     seeds
+}
+
+/// A request with 100 000 commands, each within the one before.
+fn nested() -> Vec<u8> {
+    let command = Queue::Once { key: 1, command: Box::new(Queue::Resume) };
+    let queue = Name::parse("queue", "q").unwrap();
+    let request = QueueRequest::Do { queue, command, wait_ms: 0, durability: None };
+    let message = bytes(&NodeRequest::Queue { head: RequestHeader::default(), request });
+    let body = request_frame(7, (30, 0), &message).split_off(8);
+    let (head, rest) = body.split_at(body.len() - 5);
+    [&[u8::MAX], head, "«100000:".as_bytes(), &rest[..2], "»".as_bytes(), &rest[2..]].concat()
 }
 
 fn bytes<T: Serialize>(value: &T) -> Vec<u8> {

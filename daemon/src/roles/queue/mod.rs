@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::raft::{COMMAND_MAX, QueueState, RaftQueues};
 pub use self::redis::{NodeIdentity, RedisQueues};
+pub use self::schedules::calendar::Times;
 use super::leader::stopping;
 
 /// Maximum time that a request waits here for a leader or for the store, in addition to its own

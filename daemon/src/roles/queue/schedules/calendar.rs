@@ -15,13 +15,22 @@ static ZONES: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::bundl
 
 /// The times of a schedule.
 #[derive(Debug)]
-pub(super) enum Times {
+pub enum Times {
+    /// Those of an expression, in a zone.
     Cron(Box<Cron>, TimeZone),
-    Every { interval_ms: u64 },
+    /// The multiples of an interval.
+    Every {
+        /// The interval.
+        interval_ms: u64,
+    },
 }
 
 impl Times {
-    pub(super) fn of(timing: &Timing) -> Result<Self, Fault> {
+    /// Reads a timing.
+    ///
+    /// # Errors
+    /// Its expression or its zone is not valid.
+    pub fn of(timing: &Timing) -> Result<Self, Fault> {
         match timing {
             Timing::Every { interval_ms } => Ok(Self::Every { interval_ms: *interval_ms }),
             Timing::Cron { expression, zone } => {
@@ -35,7 +44,7 @@ impl Times {
     }
 
     /// The first time after this one.
-    pub(super) fn after(&self, ms: u64) -> Option<u64> {
+    pub fn after(&self, ms: u64) -> Option<u64> {
         match self {
             Self::Every { interval_ms } => {
                 (ms.checked_div(*interval_ms)? + 1).checked_mul(*interval_ms)

@@ -1,7 +1,7 @@
 //! Schedules, for every store: reads a record, lets the core decide, and swaps the record. Nodes that
 //! do so at the same time cannot harm each other, for only one swap succeeds.
 
-mod calendar;
+pub(super) mod calendar;
 mod requests;
 mod scheduler;
 

@@ -1,0 +1,98 @@
+//! Holds the time and the memory of an input against its size.
+//!
+//! A cost that grows faster than the input shows only in long ones, which a fuzzer would not find. So `«N:text»` in an
+//! input stands for N times that text, and a `§` there for its number.
+
+use std::time::Duration;
+
+pub use peak_alloc::PeakAlloc as Meter;
+use rustix::time::{ClockId, clock_gettime};
+
+use super::Target;
+
+const MIB: usize = 1024 * 1024;
+/// Maximum length of what an input stands for.
+const STRETCHED_MAX: usize = MIB / 4;
+
+/// What an input has taken.
+#[derive(Debug, Clone, Copy)]
+pub struct Cost {
+    length: usize,
+    memory: usize,
+    /// The memory that its reader may take for any input.
+    granted: usize,
+    time: Duration,
+}
+
+impl Target {
+    /// Reads an input. Memory is counted only in a program whose allocator is the [`Meter`].
+    pub fn run(&self, bytes: &[u8]) -> Cost {
+        let processor_time = || {
+            Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("it is not negative")
+        };
+        let input = stretched(bytes);
+        Meter.reset_peak_usage();
+        let (memory, time) = (Meter.current_usage(), processor_time());
+        (self.read)(&input);
+        Cost {
+            length: input.len(),
+            memory: Meter.peak_usage().saturating_sub(memory),
+            // A transaction may have 32 MiB of commands, and as much of replies.
+            granted: if self.name == "redis_commands" { 80 * MIB } else { 8 * MIB },
+            time: processor_time().saturating_sub(time),
+        }
+    }
+}
+
+impl Cost {
+    /// Whether its memory is in proportion to its length.
+    pub const fn has_fair_memory(&self) -> bool {
+        self.memory <= self.granted + 100 * self.length
+    }
+
+    /// The same for its time, in a program that is built for fuzzing, and ten times slower.
+    pub fn has_fair_time(&self) -> bool {
+        self.time.as_micros() <= 500_000 + 40 * u128::try_from(self.length).unwrap_or(0)
+    }
+}
+
+fn split<'a>(bytes: &'a [u8], mark: &str) -> Option<(&'a [u8], &'a [u8])> {
+    let at = bytes.windows(mark.len()).position(|window| window == mark.as_bytes())?;
+    Some((bytes.get(..at)?, bytes.get(at + mark.len()..)?))
+}
+
+fn stretched(mut rest: &[u8]) -> Vec<u8> {
+    let mut all = Vec::new();
+    while let Some((before, after)) = split(rest, "«")
+        && let Some((inside, after)) = split(after, "»")
+        && let Some((times, text)) = split(inside, ":")
+    {
+        all.extend(before);
+        let (numbered, times) = (split(text, "§"), String::from_utf8_lossy(times).parse());
+        for number in 0..times.unwrap_or(1_usize) {
+            if text.is_empty() || all.len() > STRETCHED_MAX {
+                break;
+            }
+            match numbered {
+                Some((head, tail)) => {
+                    all.extend([head, number.to_string().as_bytes(), tail].concat());
+                }
+                None => all.extend(text),
+            }
+        }
+        rest = after;
+    }
+    all.extend(rest);
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_marked_text_is_repeated() {
+        assert_eq!(stretched("a«3:k§,»b«2:x»«".as_bytes()), "ak0,k1,k2,bxx«".as_bytes());
+        assert!(stretched("«99999999999:ab»".as_bytes()).len() <= STRETCHED_MAX + 2);
+    }
+}

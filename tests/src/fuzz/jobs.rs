@@ -1,0 +1,69 @@
+//! Exports of queues, and schedules.
+
+use dsd::roles::queue::Times;
+use dsync_core::queue::JobId;
+use dsync_core::schedule::{Missed, Record, Schedule, Timing};
+use dsync_ops::human::printable_json;
+use dsync_ops::queue::{blank, read_job};
+
+use self::format::{Line, for_earlier_nodes, job_line};
+
+/// The format of `dsctl`, which is no library: it builds on nothing else of that crate.
+#[path = "../../../cli/src/queue/export/format.rs"]
+#[expect(dead_code, reason = "what only an export needs")]
+mod format;
+
+/// The lines of an export: a job that is read is written as a line that is read as the same.
+pub fn exports(bytes: &[u8]) {
+    for line in String::from_utf8_lossy(bytes).lines() {
+        for_earlier_nodes(line.as_bytes());
+        if Line::is_one(line) {
+            if let Ok(Line::Schedule(schedule)) = serde_json::from_str(line)
+                && let Ok((name, new)) = schedule.read()
+            {
+                drop(new.schedule.check(&name));
+            }
+        } else if let Ok(job) = read_job(line, &blank(), 1) {
+            let written = job_line(&job);
+            let again = read_job(&printable_json(&written), &blank(), 1);
+            assert_eq!(
+                again.map(|job| job_line(&job)).map_err(dsync_ops::Error::into_fault),
+                Ok(written)
+            );
+        }
+    }
+}
+
+/// An expression, its zone, a time and the time since then in minutes, each on a line: the times of a schedule rise,
+/// and one that is behind finds the next.
+pub fn schedules(bytes: &[u8]) {
+    const YEAR_2020_MS: u64 = 1_577_836_800_000;
+    let text = String::from_utf8_lossy(bytes);
+    let mut lines = text.lines().map(str::to_owned);
+    let [expression, zone, from, behind] =
+        std::array::from_fn(|_| lines.next().unwrap_or_default());
+    let ms = |minutes: String| minutes.parse::<u64>().unwrap_or(0) % 20_000_000 * 60_000;
+    let timing = Timing::Cron { expression, zone };
+    let schedule = Schedule { timing, missed: Missed::RunOnce, job: blank() };
+    let name = JobId::parse("s").expect("a name");
+    let Ok(times) =
+        schedule.check(&name).map_err(Into::into).and_then(|()| Times::of(&schedule.timing))
+    else {
+        return;
+    };
+    let (calendar, from) = (|ms| times.after(ms), YEAR_2020_MS + ms(from));
+    let (next_ms, now) = (calendar(from), from + ms(behind));
+    let record = Record {
+        schedule,
+        is_paused: false,
+        next_ms,
+        last_ms: None,
+        problem: None,
+        requests: Vec::new(),
+    };
+    if let Some(fired) = record.fire(now, &calendar) {
+        assert!(fired.time_ms.is_some_and(|time| time <= now), "{fired:?}");
+        assert!(fired.record.next_ms.is_none_or(|next| next > now), "{fired:?}");
+    }
+    assert!(record.view(name, &calendar).next_ms.is_sorted_by(|one, next| one < next));
+}
