@@ -223,4 +223,5 @@ async fn an_id_is_refused_for_a_request_with_another_note_or_hold() {
         by_dsctl(flags).await.expect(if is_same { 0 } else { 73 });
         by_http(query).await.expect(if is_same { 200 } else { 409 });
     }
+    by_dsctl("--max-hold 10m --owner another").await.expect(73);
 }

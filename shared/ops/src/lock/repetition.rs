@@ -10,7 +10,7 @@ use dsync_core::lock::{Grant, HolderDetails};
 use super::refusal::id_reused;
 use crate::{Backend, Result, Served, human};
 
-/// Refuses a request whose id has got grants with another note, or another maximum hold time.
+/// Refuses a request whose id has got grants with another owner, note or maximum hold time.
 pub async fn check(
     backend: &dyn Backend,
     request: &AcquireRequest,
@@ -40,5 +40,7 @@ fn is_as_asked(held: &HolderDetails, request: &AcquireRequest) -> bool {
         (Some(held), Some(left @ 1..)) => asked == Some(held + left),
         (_, left) => left.is_some() == asked.is_some(),
     };
-    has_hold && held.note.as_deref().unwrap_or_default() == request.note
+    has_hold
+        && held.holder.owner == request.owner
+        && held.note.as_deref().unwrap_or_default() == request.note
 }
