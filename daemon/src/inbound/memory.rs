@@ -7,17 +7,19 @@ use std::time::Duration;
 use dsync_core::budget::{Holder, Ledger, Sizes};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 const MIB: usize = 1024 * 1024;
 /// The most that the replies of one connection can take.
 pub(crate) const REPLIES_MAX: usize = 72 * MIB;
 /// For replies, until they are written.
-const REPLIES: Sizes = Sizes { shared: 32 * MIB, largest: REPLIES_MAX };
+const REPLIES: Sizes = Sizes { shared: 48 * MIB, largest: REPLIES_MAX };
 /// For requests, from their decoding until their answer.
 const REQUESTS: Sizes = Sizes { shared: 48 * MIB, largest: 64 * MIB };
-/// Maximum wait for memory.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Maximum wait for memory. Until then, clients that do not read have been disconnected.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// A gateway needs milliseconds for replies of this size.
+const LARGE: usize = MIB / 4;
 
 /// The budgets of a node.
 pub(crate) struct Budgets {
@@ -85,6 +87,11 @@ impl Account {
         self.holds.load(Relaxed)
     }
 
+    /// Whether they are so large that the work on them should wait for a turn.
+    pub(crate) fn holds_much(&self) -> bool {
+        self.holds() > LARGE
+    }
+
     fn holder(&self) -> Holder {
         Holder { id: self.id, holds: self.holds() }
     }
@@ -126,7 +133,7 @@ impl Share {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(crate) async fn grow(&self, more: usize, most: usize, until: Instant) -> bool {
+    pub(crate) async fn grow(&self, more: usize, most: usize, within: Duration) -> bool {
         let waiting = async {
             let _turn = self.account.turn.lock().await;
             while self.account.holds() + more <= most {
@@ -138,7 +145,7 @@ impl Share {
             }
             false
         };
-        timeout_at(until.min(Instant::now() + PATIENCE), Box::pin(waiting)).await.unwrap_or(false)
+        timeout(within.min(PATIENCE), Box::pin(waiting)).await.unwrap_or(false)
     }
 
     /// Takes over the bytes of another share of its connection.

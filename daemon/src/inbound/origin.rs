@@ -72,10 +72,20 @@ pub(crate) fn check_page(headers: &HeaderMap, is_public: bool) -> Result<(), Ori
         }
     }
     match text(headers, "sec-fetch-site") {
+        // By plain HTTP, a browser does not say whether a frame of another site has asked, or its user.
+        None if !is_public && headers.contains_key(header::UPGRADE_INSECURE_REQUESTS) => {
+            Err(OriginError::Page("unknown sites".to_owned()))
+        }
         None | Some("none" | "same-origin") => Ok(()),
         Some(_) if is_public && text(headers, "sec-fetch-dest") == Some("document") => Ok(()),
         Some(_) => Err(OriginError::Page("other sites".to_owned())),
     }
+}
+
+/// Whether a browser has sent a request.
+pub(crate) fn is_of_a_browser(headers: &HeaderMap) -> bool {
+    text(headers, header::USER_AGENT).is_some_and(|agent| agent.starts_with("Mozilla/"))
+        || text(headers, header::ACCEPT_LANGUAGE).is_some_and(|languages| languages != "*")
 }
 
 /// Forbids other sites to embed a response. By plain HTTP, browsers send no `Sec-Fetch-Site` to another machine.
@@ -183,6 +193,8 @@ mod tests {
         };
         assert!(is_let_in("none", "document", false) && is_let_in("same-origin", "empty", false));
         assert!(is_let_in("cross-site", "document", true));
+        let frame = headers(&[("upgrade-insecure-requests", "1")]);
+        assert!(check_page(&frame, true).is_ok() && check_page(&frame, false).is_err());
         assert!(
             !is_let_in("cross-site", "document", false) && !is_let_in("same-site", "object", true)
         );

@@ -1,14 +1,15 @@
 //! Keeps the replies to clients within their budget.
 //!
 //! The size of a reply is known only when it is there, and a megabyte for every request that waits would leave room
-//! for a handful. So a reply without room is dropped at once. A read is then made again, after its memory was taken.
-//! The reply to a change counts as lost: clients get that again by the id of their request.
+//! for a handful. So a reply without room is dropped at once. The request is then made again, after its memory was taken:
+//! a pop gets the same jobs by its id. The other changes have small replies, which count as lost.
 
 use dsync::api::{NodeAnswer, ServiceRequest};
 use dsync::codec::Size;
 use dsync_core::Effect;
 use dsync_core::budget::MESSAGE;
 use dsync_core::error::Fault;
+use dsync_core::spec::{Idempotency, RequestKind};
 use futures::future::BoxFuture;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -35,26 +36,36 @@ pub(crate) async fn within_budget<'a, R: ServiceRequest<Reply: Serialize>>(
     let size = |answer: &NodeAnswer<R::Reply>| {
         let bytes = answer.result.as_ref().map_or(0, |reply| Size::of(reply).in_memory());
         let is_counted = bytes > UNCOUNTED && kept.bytes() < KEPT_MAX;
-        if is_counted { bytes.min(MESSAGE) } else { 0 }
+        if is_counted { bytes } else { 0 }
     };
-    if !request.rules().is_read() {
-        let mut answer = ask(request).await;
-        if !kept.try_grow(size(&answer)) {
-            answer.result = Err(Fault { effect: Effect::Unknown, ..crowded("replies") });
-        }
-        return answer;
+    let lost = |mut answer: NodeAnswer<R::Reply>, effect| {
+        answer.result = Err(Fault { effect, ..crowded("replies") });
+        answer
+    };
+    let spec = request.spec();
+    let is_read = spec.idempotency == Idempotency::ReadOnly;
+    if !is_read && !matches!(spec.kind, RequestKind::Pop | RequestKind::Load) {
+        let answer = ask(request).await;
+        return if kept.try_grow(size(&answer)) { answer } else { lost(answer, Effect::Unknown) };
     }
-    let reserved = kept.account().share();
+    let (reserved, mut dropped) = (kept.account().share(), None);
     loop {
         let mut answer = ask(request.clone()).await;
+        if let (Err(fault), Some(_), false) = (&mut answer.result, dropped, is_read) {
+            fault.effect = Effect::Unknown;
+        }
         let bytes = size(&answer);
         if reserved.try_grow(bytes.saturating_sub(reserved.bytes())) {
             kept.join(&reserved);
             return answer;
         }
-        answer.result = Err(crowded("replies"));
+        let answer = lost(answer, if is_read { Effect::None } else { Effect::Unknown });
         reserved.shrink_to(0);
-        if !reserved.grow(bytes, usize::MAX, until).await {
+        // The store must still know the id then.
+        let since = dropped.get_or_insert_with(Instant::now).elapsed();
+        let known = (spec.idempotency.window() / 2).saturating_sub(since);
+        let within = known.min(until.saturating_duration_since(Instant::now()));
+        if within.is_zero() || !reserved.grow(bytes, usize::MAX, within).await {
             return answer;
         }
     }

@@ -138,8 +138,13 @@ impl<N: NodeHandler> NodeAuthenticator<N> {
             admission,
         };
         let (identity, counters) = (Arc::clone(&self.identity), Arc::clone(&self.counters));
-        let scope =
-            Scope { caller: Arc::new(caller), identity, counters, memory: self.memory.clone() };
+        let scope = Scope {
+            caller: Arc::new(caller),
+            identity,
+            counters,
+            memory: self.memory.clone(),
+            conversions: Arc::default(),
+        };
         Arc::new(NodeService { handler: self.handler.clone(), scope })
     }
 }

@@ -29,7 +29,6 @@ use super::serve::{NodeService, PeerService, Scope};
 use super::visitors::{self, HttpConnection, RespConnection};
 use crate::gateways::{http, resp};
 use crate::inbound::handshake_slots::Slot;
-use crate::inbound::memory::Accounts;
 use crate::inbound::{Caller, Counters, Gauge, count};
 use crate::security::Admission;
 
@@ -93,16 +92,25 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
     });
     let inbound_budget = (plane == Plane::Client).then(|| shared.intake.of(caller.admission.right));
     let link = Link { stream, leftover, peer_format: format, stall_timeouts, inbound_budget };
-    let memory = shared.budgets.open(connection);
+    let scope = Scope {
+        caller: Arc::clone(&caller),
+        identity: Arc::clone(&shared.identity),
+        counters: Arc::clone(&shared.counters),
+        memory: shared.budgets.open(connection),
+        conversions: Arc::default(),
+    };
     let talking = pin!(async {
         tokio::select! {
             biased;
-            () = token_invalidated(shared, &caller) => Ok(()),
-            ended = talk(shared, link, &caller, &memory) => ended,
+            () = token_invalidated(shared, &caller) => {}
+            ended = talk(shared, link, &scope) => return ended,
         }
+        let service = NodeService { handler: shared.handlers.node.clone(), scope: scope.clone() };
+        Box::pin(service.withdraw_conversions()).await;
+        Ok(())
     });
     let ended = match plane {
-        Plane::Client => shared.costly_connections.run_if_costly(talking, &memory.in_flight).await,
+        Plane::Client => shared.costly_connections.run_if_costly(talking, &scope.memory).await,
         Plane::Forward | Plane::Peer | Plane::Bulk => talking.await,
     };
     note_end(&shared.counters, &caller, ended);
@@ -112,11 +120,10 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
 async fn talk<N: NodeHandler, P: PeerHandler>(
     shared: &Shared<N, P>,
     mut link: Link,
-    caller: &Arc<Caller>,
-    memory: &Accounts,
+    scope: &Scope,
 ) -> io::Result<()> {
     if first_bytes(shared, &mut link).await? {
-        return serve_plane(shared, link, caller, memory).await;
+        return serve_plane(shared, link, scope).await;
     }
     Ok(())
 }
@@ -330,16 +337,9 @@ async fn first_bytes<N, P>(shared: &Shared<N, P>, link: &mut Link) -> io::Result
 async fn serve_plane<N: NodeHandler, P: PeerHandler>(
     shared: &Shared<N, P>,
     link: Link,
-    caller: &Arc<Caller>,
-    memory: &Accounts,
+    scope: &Scope,
 ) -> io::Result<()> {
-    let (limits, counters) = (&shared.limits, &shared.counters);
-    let scope = Scope {
-        caller: Arc::clone(caller),
-        identity: Arc::clone(&shared.identity),
-        counters: Arc::clone(counters),
-        memory: memory.clone(),
-    };
+    let (limits, caller, scope) = (&shared.limits, &scope.caller, scope.clone());
     let (frame_max, in_flight) = match caller.plane {
         Plane::Client => (FRAME_MAX_CLIENT, limits.in_flight_client),
         Plane::Forward | Plane::Peer | Plane::Bulk => (FRAME_MAX_PEER, limits.in_flight_peer),

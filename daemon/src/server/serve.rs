@@ -1,22 +1,29 @@
 //! Passes the requests of one connection to their handlers: checks rights, counts, and survives panics.
 
 use std::any::Any;
+use std::collections::VecDeque;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::time::Duration;
 
-use dsync::api::{NodeAnswer, NodeRequest, NodeResponse, RequestHeader, ServiceRequest};
+use dsync::api::{
+    LockRequest, NodeAnswer, NodeRequest, NodeResponse, RequestHeader, ServiceRequest,
+};
 use dsync::codec::{LONG, Size};
+use dsync::oneshot_acquire::new_key;
 use dsync::peer::{PeerRequest, PeerResponse};
 use dsync::preamble::Plane;
 use dsync::transport::fairly;
 use dsync::transport::serve::{Answered, Service};
 use dsync_core::error::Fault;
+use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::logs::NodeEvent;
 use dsync_core::{Code, Effect};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -26,6 +33,11 @@ use crate::inbound::replies::{UNCOUNTED, crowded, within_budget};
 use crate::inbound::{Caller, Counters, Gauge, Identity, NodeAccess, count};
 use crate::telemetry::ADMIN;
 
+/// `dsctl` has one conversion at a time.
+const CONVERSIONS_KEPT: usize = 8;
+/// Time for withdrawing one.
+const WITHDRAWAL: Duration = Duration::from_secs(10);
+
 /// What the requests of one connection share.
 #[derive(Clone)]
 pub(super) struct Scope {
@@ -33,6 +45,8 @@ pub(super) struct Scope {
     pub(super) identity: Arc<Identity>,
     pub(super) counters: Arc<Counters>,
     pub(super) memory: Accounts,
+    /// The latest conversions that may wait. They have the lease of their grant, and would outlast the token.
+    pub(super) conversions: Arc<Mutex<VecDeque<RequestKey>>>,
 }
 
 impl Scope {
@@ -68,6 +82,17 @@ impl Scope {
             request = request_id.map(|id| format!("{id:032x}")),
             "admin action: {action}"
         );
+    }
+
+    fn note_conversion(&self, request: &NodeRequest) {
+        if let NodeRequest::Lock { request: LockRequest::Do(request), .. } = request
+            && let (RequestKey::Detached(_), Command::Convert { wait_ms: 1.., .. }) =
+                (request.key, &request.command)
+        {
+            let mut all = self.conversions.lock();
+            all.truncate(CONVERSIONS_KEPT - 1);
+            all.push_front(request.key);
+        }
     }
 
     /// Takes the memory for a client's request and its copies, and `work` bytes more.
@@ -177,6 +202,21 @@ pub(super) struct NodeService<N> {
     pub(super) scope: Scope,
 }
 
+impl<N: NodeHandler> NodeService<N> {
+    /// Withdraws the conversions of a caller whose token has ended. Those that are done stay.
+    pub(super) async fn withdraw_conversions(&self) {
+        let all = std::mem::take(&mut *self.scope.conversions.lock());
+        for target in all {
+            let (key, command) = (new_key(), Command::Cancel { target });
+            let request = LockRequest::Do(Request { key, first_outstanding: 0, command });
+            let until = Instant::now() + WITHDRAWAL;
+            if let Err(fault) = self.lock(until, RequestHeader::default(), request).await.result {
+                tracing::debug!("a conversion was not withdrawn: {fault}");
+            }
+        }
+    }
+}
+
 impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
     fn answer(
         &self,
@@ -197,6 +237,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
                 })
             };
         }
+        self.scope.note_conversion(&request);
         match *request {
             NodeRequest::Lock { head, request } => by!(lock, Lock, head, request),
             NodeRequest::Admin { head, request } => by!(admin, Admin, head, request),

@@ -2,12 +2,14 @@
 //! fill the runtime's queue for so long that Raft misses its heartbeats.
 
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
+
+use crate::inbound::memory::Accounts;
 
 /// Maximum number of them that compute at the same time.
 const AT_ONCE: usize = 2;
@@ -28,29 +30,30 @@ impl Turns {
     /// Runs `work`, and waits for a turn before each of its steps. It has none while it waits for the network, so a
     /// silent client holds up nobody.
     pub(super) async fn run<F: Future>(&self, work: F) -> F::Output {
-        self.take_turns(pin!(work), u32::MAX, &AtomicU64::new(0)).await
+        self.take_turns(pin!(work), u32::MAX, None).await
     }
 
-    /// The same for a connection, after a costly step. It does not wait while it has requests `in_flight`: their
+    /// The same for a connection, after a costly step, or with large replies. It does not wait while it has requests in flight: their
     /// replies would pile up before they are counted.
     pub(super) async fn run_if_costly<F: Future>(
         &self,
         work: Pin<&mut F>,
-        in_flight: &AtomicU64,
+        memory: &Accounts,
     ) -> F::Output {
-        self.take_turns(work, 0, in_flight).await
+        self.take_turns(work, 0, Some(memory)).await
     }
 
     async fn take_turns<F: Future>(
         &self,
         mut work: Pin<&mut F>,
         mut in_turn: u32,
-        in_flight: &AtomicU64,
+        memory: Option<&Accounts>,
     ) -> F::Output {
         loop {
             let mut turn = None;
-            if in_turn > 0 && in_flight.load(Ordering::Relaxed) == 0 {
-                (turn, in_turn) = (Some(self.0.acquire().await), in_turn - 1);
+            let is_costly = in_turn > 0 || memory.is_some_and(|it| it.replies.holds_much());
+            if is_costly && memory.is_none_or(|it| it.in_flight.load(Ordering::Relaxed) == 0) {
+                (turn, in_turn) = (Some(self.0.acquire().await), in_turn.saturating_sub(1));
                 // Timers, sockets and all other tasks come first.
                 tokio::task::yield_now().await;
             }

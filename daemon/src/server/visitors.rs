@@ -77,9 +77,7 @@ pub(super) async fn http<N: NodeHandler, P>(
         stop: shared.stop.clone(),
     };
     let mut serving = Box::pin(http::serve(stream, head, state));
-    if let Err(error) =
-        shared.costly_connections.run_if_costly(serving.as_mut(), &memory.in_flight).await
-    {
+    if let Err(error) = shared.costly_connections.run_if_costly(serving.as_mut(), &memory).await {
         if error.kind() == io::ErrorKind::TimedOut {
             count(&shared.counters.stalled);
         }
@@ -114,9 +112,7 @@ pub(super) async fn resp<N: NodeHandler, P>(
         stop: shared.stop.child_token(),
     };
     let mut serving = Box::pin(resp::serve(stream, head, state));
-    if let Err(error) =
-        shared.costly_connections.run_if_costly(serving.as_mut(), &memory.in_flight).await
-    {
+    if let Err(error) = shared.costly_connections.run_if_costly(serving.as_mut(), &memory).await {
         if error.kind() == io::ErrorKind::TimedOut {
             count(&shared.counters.stalled);
         } else if error.kind() == io::ErrorKind::InvalidData {

@@ -214,8 +214,8 @@ impl Pages {
     /// The refusal for a caller that may not learn about the cluster.
     fn admit(&self, headers: &HeaderMap) -> Option<Page> {
         let Some(security) = &self.security else {
-            // Scrapers use whatever name they were given. Every browser sends this header, and no script can remove it.
-            headers.get(header::ACCEPT_LANGUAGE)?;
+            // Scrapers use whatever name they were given.
+            origin::is_of_a_browser(headers).then_some(())?;
             let why = origin::check_host(headers, &self.names).err()?;
             return Some(page(StatusCode::MISDIRECTED_REQUEST, format!("{why}: see TLS_NAMES\n")));
         };

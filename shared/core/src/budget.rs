@@ -1,8 +1,8 @@
 //! Memory that the connections of a node share: who may take how much.
 //!
 //! - **B1** All together take at most [`Sizes::shared`].
-//! - **B2** Beyond that, one connection at a time may go on, up to [`Sizes::largest`]. Otherwise several that have
-//!   a part of what they need would wait for each other for ever.
+//! - **B2** Beyond that, one connection at a time may go on, up to [`Sizes::largest`], and then has nothing of the
+//!   shared part. Otherwise several that have a part of what they need would wait for each other for ever.
 //! - **B3** A connection that holds next to nothing always gets one ordinary message. So clients that do not read
 //!   slow others down, but do not stop them.
 
@@ -35,7 +35,7 @@ pub struct Ledger {
     sizes: Sizes,
     taken: usize,
     /// The connection of B2.
-    overdrawn_by: Option<u64>,
+    overdrawn_by: Option<Holder>,
 }
 
 impl Ledger {
@@ -47,12 +47,17 @@ impl Ledger {
     /// Takes more for a connection; false if there is no room.
     pub fn take(&mut self, by: Holder, more: usize) -> bool {
         let is_first = by.holds < LITTLE && more <= MESSAGE;
-        if !is_first && self.taken + more > self.sizes.shared {
-            let is_other = self.overdrawn_by.is_some_and(|id| id != by.id);
-            if is_other || by.holds + more > self.sizes.largest {
+        let grown = Holder { holds: by.holds + more, ..by };
+        let other = self.overdrawn_by.filter(|other| other.id != by.id);
+        let is_shared =
+            self.taken - other.map_or(0, |other| other.holds) + more <= self.sizes.shared;
+        if other.is_none() && (self.overdrawn_by.is_some() || !(is_shared || is_first)) {
+            if grown.holds > self.sizes.largest {
                 return false;
             }
-            self.overdrawn_by = Some(by.id);
+            self.overdrawn_by = Some(grown);
+        } else if !is_shared && !is_first {
+            return false;
         }
         self.taken += more;
         true
@@ -61,10 +66,10 @@ impl Ledger {
     /// Frees a part of what a connection holds.
     pub fn give_back(&mut self, by: Holder, less: usize) {
         self.taken -= less;
-        let is_repaid = self.overdrawn_by == Some(by.id) && by.holds == less;
-        if is_repaid || self.taken <= self.sizes.shared {
-            self.overdrawn_by = None;
+        if let Some(overdrawn) = self.overdrawn_by.as_mut().filter(|other| other.id == by.id) {
+            overdrawn.holds -= less;
         }
+        self.overdrawn_by.take_if(|other| other.holds == 0 || self.taken <= self.sizes.shared);
     }
 }
 
@@ -99,6 +104,13 @@ mod tests {
             }
             prop_assert_eq!((ledger.taken, ledger.overdrawn_by), (0, None));
         }
+    }
+
+    #[test]
+    fn one_large_reply_leaves_the_shared_part_to_the_others() {
+        let (mut ledger, by) = (Ledger::new(SIZES), |id, holds| Holder { id, holds });
+        assert!(ledger.take(by(1, 0), SIZES.shared) && ledger.take(by(1, SIZES.shared), 1));
+        assert!(ledger.take(by(2, 0), SIZES.shared) && !ledger.take(by(2, SIZES.shared), 1));
     }
 
     #[test]

@@ -1,5 +1,4 @@
 //! What users have written makes no line of its own in the output of `dsctl`, and controls no terminal.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::node::Role;
 use dsync_tests::process::{Cluster, Plan};

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use dsync_ops::documents::Document;
 use dsync_ops::documents::ids::hex_id;
+use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt as _};
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -51,8 +52,8 @@ pub(super) struct Reply {
     headers: Vec<(HeaderName, HeaderValue)>,
     /// It runs if the response cannot be written.
     pub(super) rollback: Option<Rollback>,
-    /// Its memory, until the body is written.
-    kept: Option<Arc<Share>>,
+    /// The memory of a long body, and the end of its caller's token.
+    kept: Option<(Arc<Share>, BoxFuture<'static, ()>)>,
 }
 
 /// A response that is ready to be written.
@@ -104,7 +105,7 @@ impl Reply {
         Self::new(StatusCode::OK, Content::Json(of, body))
     }
 
-    /// Keeps the memory that the caller's request has taken, and ends a stream with its token.
+    /// Keeps the memory that the caller's request has taken, and ends a long body with its token.
     #[must_use]
     pub(super) fn for_caller(mut self, node: &Node) -> Self {
         self.content = match self.content {
@@ -113,7 +114,8 @@ impl Reply {
             | Content::Bytes(..)
             | Content::Json(..)
             | Content::Nothing) => {
-                self.kept.clone_from(&node.kept);
+                let memory = node.kept.clone().filter(|kept| kept.bytes() > 0);
+                self.kept = memory.map(|memory| (memory, node.token_ended()));
                 whole
             }
         };
@@ -173,8 +175,10 @@ impl Reply {
             ),
             (Content::Nothing, _) => (TEXT, Empty::new().boxed_unsync()),
         };
-        let body = match kept.filter(|kept| kept.bytes() > 0) {
-            Some(kept) => Kept { body, _memory: kept }.boxed_unsync(),
+        let body = match kept {
+            Some((memory, token_ended)) => {
+                Kept { body, token_ended, _memory: memory }.boxed_unsync()
+            }
             None => body,
         };
         let mut response = respond(status, of, body, request_id);
@@ -196,6 +200,7 @@ impl Reply {
 /// A body with its memory.
 struct Kept {
     body: Body,
+    token_ended: BoxFuture<'static, ()>,
     _memory: Arc<Share>,
 }
 
@@ -207,6 +212,11 @@ impl hyper::body::Body for Kept {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<std::result::Result<Frame<Bytes>, Infallible>>> {
+        if self.token_ended.as_mut().poll(cx).is_ready() {
+            // A body that is shorter than announced ends the connection.
+            self.token_ended = Box::pin(std::future::ready(()));
+            return Poll::Ready(None);
+        }
         Pin::new(&mut self.body).poll_frame(cx)
     }
 

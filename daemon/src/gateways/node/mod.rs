@@ -143,6 +143,10 @@ impl Node {
                 Some(kept) => within_budget(kept, (request.clone(), until), ask).await,
                 None => ask(request.clone()).await,
             };
+            if self.kept.as_ref().is_some_and(|kept| kept.account().holds_much()) {
+                // The server gives it a turn for the work on that.
+                tokio::task::yield_now().await;
+            }
             let mut fault = match answer.result {
                 Ok(reply) => return Ok(Served { reply, by: answer.served_by }),
                 Err(fault) => fault,

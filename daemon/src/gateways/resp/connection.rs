@@ -23,7 +23,7 @@ use super::RespState;
 use super::session::Session;
 use super::wire::{OWN_BYTES, Wire};
 use crate::gateways::node::Node;
-use crate::inbound::memory::Share;
+use crate::inbound::memory::{PATIENCE, Share};
 
 /// Maximum time between the first and the last byte of a command, as in dsync's own protocol.
 const WHOLE: Duration = Duration::from_secs(20);
@@ -175,7 +175,7 @@ impl Connection {
         let memory = (bytes > UNCOUNTED).then(|| self.batch_memory.account().share());
         if let Some(memory) = memory.as_ref().filter(|memory| !memory.try_grow(bytes)) {
             self.run_batch().await?;
-            if !memory.grow(bytes, usize::MAX, Instant::now() + WHOLE).await {
+            if !memory.grow(bytes, usize::MAX, PATIENCE).await {
                 self.wire.consume(length);
                 let request = self.session.refuse(Failure::Crowded.reply());
                 return self.request(request, 0, None).await;

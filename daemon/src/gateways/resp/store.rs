@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::common::Common;
 use super::now_us;
 use crate::gateways::node::{ANSWER_TIMEOUT, Node};
-use crate::inbound::memory::{REPLIES_MAX, Share};
+use crate::inbound::memory::{PATIENCE, REPLIES_MAX, Share};
 
 /// How often a key is read and changed, while others are faster.
 const ATTEMPTS_MAX: u64 = 64;
@@ -52,9 +52,7 @@ fn try_grow(share: &Share, bytes: usize) -> bool {
 
 /// Waits for that memory.
 async fn grow(share: &Share, bytes: usize) -> Result<(), Failure> {
-    if try_grow(share, bytes)
-        || share.grow(bytes, REPLIES_MAX, Instant::now() + ANSWER_TIMEOUT).await
-    {
+    if try_grow(share, bytes) || share.grow(bytes, REPLIES_MAX, PATIENCE).await {
         return Ok(());
     }
     let is_too_long = share.account().holds() + bytes > REPLIES_MAX;
@@ -148,7 +146,7 @@ impl Store<'_> {
     ) -> Result<Option<Vec<Reply>>, Failure> {
         let room = self.kept.account().share();
         let replies = self.plan_and_change(key, (steps, watched), &room).await?;
-        room.shrink_to(replies.iter().flatten().map(Reply::bytes).sum());
+        room.shrink_to(Reply::bytes_of(replies.as_deref().unwrap_or_default()));
         self.kept.join(&room);
         Ok(replies)
     }

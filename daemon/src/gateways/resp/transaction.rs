@@ -10,12 +10,11 @@ use dsync_core::resp::batch::Batch;
 use dsync_core::resp::client::ClientCommand;
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::Request;
-use tokio::time::Instant;
 
 use super::common::{BACKLOG_EACH, Backlog, Common};
 use super::session::Session;
 use super::wire::OWN_BYTES;
-use crate::gateways::node::ANSWER_TIMEOUT;
+use crate::inbound::memory::PATIENCE;
 
 /// Memory of a queued command for each of its keys, besides its bytes.
 const STEP_BYTES: usize = 256;
@@ -209,9 +208,7 @@ impl Session {
         let is_counted = matches!(request, Request::Listing(..));
         let reply = self.answer(request).await;
         let bytes = if is_counted { 0 } else { reply.bytes() };
-        if self.kept.try_grow(bytes)
-            || self.kept.grow(bytes, usize::MAX, Instant::now() + ANSWER_TIMEOUT).await
-        {
+        if self.kept.try_grow(bytes) || self.kept.grow(bytes, usize::MAX, PATIENCE).await {
             return reply;
         }
         self.reply_for(Err(Failure::Crowded))

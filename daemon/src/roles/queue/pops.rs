@@ -28,13 +28,15 @@ pub(super) trait Store: Clone + Send + Sync + 'static {
 
 type PopResult = Result<Popped, Fault>;
 
+type Asker = oneshot::Sender<Arc<PopResult>>;
+
 /// Which pop it is: one caller may use a request id for several queues.
 type PopKey = (Name, u128);
 
 /// The pops in progress. A repetition waits for the answer to the first one.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pops {
-    running: Arc<Mutex<HashMap<PopKey, Vec<oneshot::Sender<Arc<PopResult>>>>>>,
+    running: Arc<Mutex<HashMap<PopKey, Vec<Asker>>>>,
 }
 
 /// A pop request.
@@ -105,7 +107,7 @@ struct PopWaiters<'a> {
 }
 
 impl PopWaiters<'_> {
-    fn end(&self) -> Vec<oneshot::Sender<Arc<PopResult>>> {
+    fn end(&self) -> Vec<Asker> {
         self.pops.running.lock().remove(&self.key).unwrap_or_default()
     }
 }

@@ -68,7 +68,8 @@ impl JobEventCounts {
 pub(super) fn fitting(jobs: impl Iterator<Item = JobView>, mut more: bool) -> (Vec<JobView>, bool) {
     let (mut items, mut bytes) = (Vec::new(), 0);
     for job in jobs {
-        bytes += job.size();
+        // In memory, a short header takes ten times its length.
+        bytes += job.size() + job.headers.len() * 64;
         if bytes > BATCH_BYTES_MAX && !items.is_empty() {
             more = true;
             break;

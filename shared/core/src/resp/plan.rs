@@ -63,7 +63,7 @@ impl Plan {
     /// About the memory of its replies, and of the value that it has computed.
     pub fn bytes(&self) -> usize {
         let replies = if let Replies::Known(all) = &self.replies { &all[..] } else { &[] };
-        self.computed.min(VALUE_MAX) + replies.iter().map(Reply::bytes).sum::<usize>()
+        self.computed.min(VALUE_MAX) + Reply::bytes_of(replies)
     }
 
     /// The replies to the steps, given the outcome of the change; `None`: nothing was done, and the key must be read.

@@ -137,6 +137,17 @@ impl Reply {
             }
     }
 
+    /// The same for the replies about one key, which share its value until it changes.
+    pub fn bytes_of(replies: &[Self]) -> usize {
+        let mut last = None;
+        let own = |reply: &Self| {
+            let (Self::Bulk(value) | Self::Part(value, _)) = reply else { return reply.bytes() };
+            let place = value.as_slice().as_ptr();
+            if last.replace(place) == Some(place) { size_of::<Self>() } else { reply.bytes() }
+        };
+        replies.iter().map(own).sum()
+    }
+
     /// Appends all of it.
     pub fn write(&self, version: Version, out: &mut Vec<u8>) {
         for element in self.write_head(version, out) {

@@ -210,6 +210,52 @@ mod seldom {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn pages_of_jobs_with_many_headers() {
+        let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
+        let headers: serde_json::Value = (0..2_000).map(|at| (format!("{at:x}"), "")).collect();
+        let batch =
+            json!({"jobs": vec![json!({"payload": "x", "headers": headers}); 10]}).to_string();
+        for _ in 0..10 {
+            ask(nodes.entry(), "POST /v1/queue/push-batch/q", batch.as_bytes()).await.expect(200);
+        }
+        for route in ["search/q?contains=x", "peek/q?max=100"] {
+            flood(
+                &nodes,
+                Role::Queue,
+                route,
+                http(&format!("GET /v1/queue/{route}"), "", &json!({})),
+            )
+            .await;
+        }
+    }
+
+    /// It is no flood: the client reads, but later than its replies come.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn pops_beyond_the_budget_get_their_jobs() {
+        let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
+        let (node, mut consumers) = (nodes.of(Role::Queue), Vec::new());
+        for _ in 0..384 {
+            ask(&node.listen, "POST /v1/queue/push/q", &VALUE).await.expect(201);
+        }
+        for _ in 0..3 {
+            let mut raw = Raw::greeted(&node.listen).await;
+            for id in 0..128 {
+                let (request, consumer) = (rand::random(), name("c"));
+                let pop = Command::Pop { request, max: 1, lease_ms: 600_000, ack: false, consumer };
+                raw.request(id, &of_queue(pop)).await.unwrap();
+            }
+            consumers.push(raw);
+        }
+        node.until_logged("the memory for the replies of clients is used up").await;
+        let read = async |mut raw: Raw| {
+            for _ in 0..128 {
+                assert!(dsync::codec::Size::of(&raw.reply().await.unwrap()).bytes > VALUE.len());
+            }
+        };
+        futures::future::join_all(consumers.into_iter().map(read)).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn many_headers() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         let mut one = job("a", "");

@@ -6,7 +6,7 @@ use dsync_tests::process::local::wait_until;
 use dsync_tests::process::resp::frame;
 use rustix::process::Signal;
 
-use super::{Nodes, send, token_of};
+use super::{Nodes, dsctl, send, token_of};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_ends_and_nothing_goes_to_it_afterwards() {
@@ -62,4 +62,30 @@ async fn a_command_of_redis_that_waits_gets_no_value() {
     .await;
     cache.signal(Signal::CONT);
     assert_eq!(client.reply().await, "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_conversion_is_withdrawn_although_its_lease_is_long() {
+    let nodes = Nodes::closed().await;
+    let token = nodes.create("gone --role writer").await;
+    let share = async |lock: &str| {
+        let acquire = format!("POST /v1/lock/acquire/{lock}?shared&ttl=24h");
+        nodes.as_admin(&acquire).await;
+        nodes.ask(&token, &acquire).await.expect(200)["token"].as_str().unwrap().to_owned()
+    };
+    let line = format!("POST /v1/lock/convert/a?to=exclusive&wait=20s&token={}", share("a").await);
+    let _by_http = send(nodes.entry(), &token, &line, &[("Idempotency-Key", "k")]).await;
+    let line = format!("lock convert b --to exclusive --wait 1h --token {}", share("b").await);
+    let mut command = dsctl::command(nodes.entry(), &line.split(' ').collect::<Vec<_>>());
+    command.env("DSCTL_TOKEN", &token);
+    let by_dsctl = tokio::spawn(dsctl::run_command(command));
+    let waiting = async || {
+        nodes.as_admin("GET /v1/lock/list?waiting").await["items"].as_array().unwrap().len()
+    };
+    wait_until("both to wait", async || (waiting().await == 2).then_some(())).await;
+    nodes.revoke("gone", &token).await;
+    by_dsctl.await.unwrap().expect(77);
+    wait_until("both to be withdrawn", async || (waiting().await == 0).then_some(())).await;
+    let shown = nodes.as_admin("GET /v1/lock/show/b").await;
+    assert_eq!(shown["holders"].as_array().unwrap().len(), 2);
 }

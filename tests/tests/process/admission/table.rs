@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dsync::NodeConnection;
-use dsync::api::{NodeRequest, ServiceRequest};
+use dsync::api::{NodeRequest, RequestHeader, ServiceRequest};
 use dsync::preamble::Plane;
 use dsync::secure::Token;
 use dsync_core::Code;
@@ -150,7 +150,8 @@ async fn missing(nodes: &Nodes) -> Vec<String> {
 async fn refuse(connections: &[NodeConnection], request: impl ServiceRequest + std::fmt::Debug) {
     let lower = Right::ALL.into_iter().take_while(|right| *right < request.rules().needs);
     for (right, connection) in lower.zip(connections) {
-        let sent = connection.send(Default::default(), request.clone(), Duration::from_secs(30));
+        let sent =
+            connection.send(RequestHeader::default(), request.clone(), Duration::from_secs(30));
         let code = sent.await.unwrap().result.err().map(|fault| fault.code);
         assert_eq!(code, Some(Code::Denied), "{right}: {request:?}");
     }
@@ -256,11 +257,11 @@ async fn an_open_node_answers_no_other_site() {
             "{line} {target}"
         );
     }
-    for (sign_of_a_browser, status) in [("Accept-Language: en\r\n", 421), ("", 200)] {
+    for (header, status) in [("User-Agent: Mozilla/5.0\r\n", 421), ("Accept-Language: *\r\n", 200)]
+    {
         let mut web = Web::open(&node.metrics).await;
         web.send(
-            format!("GET /metrics HTTP/1.1\r\nHost: other.example\r\n{sign_of_a_browser}\r\n")
-                .as_bytes(),
+            format!("GET /metrics HTTP/1.1\r\nHost: other.example\r\n{header}\r\n").as_bytes(),
         )
         .await;
         assert_eq!(web.answer().await.unwrap().status, status);

@@ -61,6 +61,7 @@ fn in_doubt(mut error: Error) -> Error {
 async fn wait_for(backend: &NodeBackend, verb: &Convert) -> Result<Outcome> {
     let waiter = NodeWaiter::new(backend);
     let mut pending = Pending::new(backend, waiter.until_decided(verb.wait));
+    let _rollback = pending.end_with_token();
     if let Some((session, lease)) = verb.lease(backend, waiter.now()).await? {
         pending.wait.keep(session, lease);
     }

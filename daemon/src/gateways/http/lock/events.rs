@@ -88,8 +88,7 @@ async fn watch(mut context: Context) -> Result<Reply> {
     let permit = context.wait(WAIT_MAX)?;
     let head = RequestHeader { request_id: context.backend.id, hops: 0, target: None };
     let mut watch = Watch {
-        // It has one page at a time.
-        node: Node { kept: None, ..context.backend.node.clone() },
+        node: context.backend.node.clone(),
         head,
         prefix,
         next,
@@ -131,6 +130,8 @@ impl Watch {
 
     /// Waits for the next events.
     async fn fetch(&mut self, wait: Duration) -> Result<()> {
+        // The previous page was sent.
+        self.node.kept.iter().for_each(|kept| kept.shrink_to(0));
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(0);
         let request = LockRequest::Events { from_index: self.next.index, wait_ms };
         let until = Instant::now() + wait + ANSWER_TIMEOUT;

@@ -9,6 +9,7 @@ use dsync_core::lock::wait::{Limits, Wait, Withdrawal};
 use dsync_core::lock::{DAY_MS, Lease, RequestKey, SessionView};
 use dsync_ops::lock::service::Locks;
 use dsync_ops::{Backend as _, Error, Result};
+use futures::FutureExt as _;
 use tokio::time::Instant;
 
 use crate::gateways::http::backend::NodeBackend;
@@ -95,6 +96,17 @@ impl<'a> Pending<'a> {
     pub(super) fn rollback(&mut self) -> Option<Rollback> {
         let withdrawal = self.wait.withdrawal().filter(|_| std::mem::take(&mut self.is_armed))?;
         Some(Rollback::by(give_back(self.backend.clone(), withdrawal)))
+    }
+
+    /// Withdraws a conversion, also one with a key, if this is dropped after the caller's token has ended. It has no
+    /// short lease that would end it, and a withdrawal takes back no conversion that is done.
+    pub(super) fn end_with_token(&self) -> Rollback {
+        let (backend, key) = (self.backend.clone(), RequestKey::Detached(self.backend.id));
+        Rollback::by(async move {
+            if backend.node.token_ended().now_or_never().is_some() {
+                give_back(backend, Withdrawal::Cancel(key)).await;
+            }
+        })
     }
 }
 
