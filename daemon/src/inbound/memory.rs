@@ -1,7 +1,8 @@
 //! Memory for what requests cause, whatever their protocol. `dsync_core::budget` says who gets it.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dsync_core::budget::{Holder, Ledger, Sizes};
@@ -18,8 +19,8 @@ const REPLIES: Sizes = Sizes { shared: 48 * MIB, largest: REPLIES_MAX };
 const REQUESTS: Sizes = Sizes { shared: 48 * MIB, largest: 64 * MIB };
 /// Maximum wait for memory. Until then, clients that do not read have been disconnected.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-/// A gateway needs milliseconds for replies of this size.
-const LARGE: usize = MIB / 4;
+/// A gateway needs milliseconds for larger replies.
+const LARGE: usize = 32 * 1024;
 
 /// The budgets of a node.
 pub(crate) struct Budgets {
@@ -41,7 +42,12 @@ impl Budgets {
     pub(crate) fn new(short: impl Fn(&'static str) + Clone + Send + Sync + 'static) -> Self {
         let budget = |sizes, name| {
             let (short, ledger) = (short.clone(), Mutex::new(Ledger::new(sizes)));
-            Arc::new(Budget { ledger, freed: Notify::new(), short: Box::new(move || short(name)) })
+            Arc::new(Budget {
+                ledger,
+                freed: Notify::new(),
+                exempt: Mutex::default(),
+                short: Box::new(move || short(name)),
+            })
         };
         Self { requests: budget(REQUESTS, "requests"), replies: budget(REPLIES, "replies") }
     }
@@ -63,6 +69,8 @@ impl Budgets {
 struct Budget {
     ledger: Mutex<Ledger>,
     freed: Notify,
+    /// The ids of the replies that are kept beside the budget.
+    exempt: Mutex<BTreeSet<u128>>,
     short: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -79,7 +87,7 @@ pub(crate) struct Account {
 impl Account {
     /// A share without bytes yet.
     pub(crate) fn share(self: &Arc<Self>) -> Share {
-        Share { account: Arc::clone(self), bytes: AtomicUsize::new(0) }
+        Share { account: Arc::clone(self), bytes: AtomicUsize::new(0), exempt: OnceLock::new() }
     }
 
     /// The bytes of all its shares.
@@ -101,6 +109,7 @@ impl Account {
 pub(crate) struct Share {
     account: Arc<Account>,
     bytes: AtomicUsize,
+    exempt: OnceLock<u128>,
 }
 
 impl Share {
@@ -114,7 +123,7 @@ impl Share {
 
     /// Takes more; false if there is no room.
     pub(crate) fn try_grow(&self, more: usize) -> bool {
-        let Self { account, bytes } = self;
+        let Self { account, bytes, .. } = self;
         if more == 0 {
             return true;
         }
@@ -148,6 +157,17 @@ impl Share {
         timeout(within.min(PATIENCE), Box::pin(waiting)).await.unwrap_or(false)
     }
 
+    /// Keeps the reply with this id beside the budget; false if a copy of it is kept so already.
+    pub(crate) fn exempt(&self, id: u128) -> bool {
+        let mut all = self.account.budget.exempt.lock();
+        !all.contains(&id) && self.exempt.set(id).is_ok() && all.insert(id)
+    }
+
+    /// Whether nothing depends on it.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes() == 0 && self.exempt.get().is_none()
+    }
+
     /// Takes over the bytes of another share of its connection.
     pub(crate) fn join(&self, other: &Self) {
         self.bytes.fetch_add(other.bytes.swap(0, Relaxed), Relaxed);
@@ -171,5 +191,8 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         self.shrink_to(0);
+        if let Some(id) = self.exempt.get() {
+            self.account.budget.exempt.lock().remove(id);
+        }
     }
 }

@@ -3,12 +3,17 @@
 //! The size of a reply is known only when it is there, and a megabyte for every request that waits would leave room
 //! for a handful. So a reply without room is dropped at once. The request is then made again, after its memory was taken:
 //! a pop gets the same jobs by its id. The other changes have small replies, which count as lost.
+//!
+//! The jobs of a pop that acknowledges are gone if that takes too long. One copy of such a reply is always kept.
 
-use dsync::api::{NodeAnswer, ServiceRequest};
+use dsync::api::{
+    AdminRequest, CacheRequest, LockRequest, NodeAnswer, QueueRequest, ServiceRequest,
+};
 use dsync::codec::Size;
 use dsync_core::Effect;
 use dsync_core::budget::MESSAGE;
 use dsync_core::error::Fault;
+use dsync_core::queue::Command;
 use dsync_core::spec::{Idempotency, RequestKind};
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -27,8 +32,28 @@ pub(crate) fn crowded(what: &str) -> Fault {
         .hint("try again; send less at once, and read replies as they come")
 }
 
+/// A request whose reply is counted.
+pub(crate) trait Budgeted: ServiceRequest<Reply: Serialize> {
+    /// Its id, if its reply has jobs that are in no queue any more.
+    fn last_copy(&self) -> Option<u128> {
+        None
+    }
+}
+
+impl Budgeted for LockRequest {}
+impl Budgeted for CacheRequest {}
+impl Budgeted for AdminRequest {}
+impl Budgeted for QueueRequest {
+    fn last_copy(&self) -> Option<u128> {
+        let Self::Do { command: Command::Pop { request, ack: true, .. }, .. } = self else {
+            return None;
+        };
+        Some(*request)
+    }
+}
+
 /// Gets the answer to a request, and adds its memory to `kept`.
-pub(crate) async fn within_budget<'a, R: ServiceRequest<Reply: Serialize>>(
+pub(crate) async fn within_budget<'a, R: Budgeted>(
     kept: &Share,
     (request, until): (R, Instant),
     ask: impl Fn(R) -> BoxFuture<'a, NodeAnswer<R::Reply>>,
@@ -57,6 +82,9 @@ pub(crate) async fn within_budget<'a, R: ServiceRequest<Reply: Serialize>>(
         let bytes = size(&answer);
         if reserved.try_grow(bytes.saturating_sub(reserved.bytes())) {
             kept.join(&reserved);
+            return answer;
+        }
+        if request.last_copy().is_some_and(|id| kept.exempt(id)) {
             return answer;
         }
         let answer = lost(answer, if is_read { Effect::None } else { Effect::Unknown });

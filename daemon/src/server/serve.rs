@@ -232,7 +232,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
                     let reply = Box::new(NodeResponse::$response(answer));
                     Answered {
                         reply,
-                        memory: if kept.bytes() > 0 { Some(Arc::new(kept)) } else { None },
+                        memory: if kept.is_empty() { None } else { Some(Arc::new(kept)) },
                     }
                 })
             };

@@ -114,7 +114,7 @@ impl Reply {
             | Content::Bytes(..)
             | Content::Json(..)
             | Content::Nothing) => {
-                let memory = node.kept.clone().filter(|kept| kept.bytes() > 0);
+                let memory = node.kept.clone().filter(|kept| !kept.is_empty());
                 self.kept = memory.map(|memory| (memory, node.token_ended()));
                 whole
             }

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::scope::{self, NameScope};
 use super::{Dispatch, Node, own_sessions, redaction};
+use crate::inbound::replies::Budgeted;
 
 /// The result of a request.
 pub(super) type Asked<R> = Result<Served<<R as ServiceRequest>::Reply>, Fault>;
@@ -33,9 +34,7 @@ pub(in crate::gateways) struct Limited<'a> {
 }
 
 /// How the requests of a service are kept within the prefixes of a token.
-pub(in crate::gateways) trait Confined:
-    ServiceRequest<Reply: serde::Serialize>
-{
+pub(in crate::gateways) trait Confined: Budgeted {
     /// The names that it reads or changes.
     fn scope(&self) -> NameScope<'_>;
 

@@ -203,10 +203,17 @@ mod seldom {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn one_pop_again_and_again() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
-        ask(nodes.entry(), "POST /v1/queue/push/q", &VALUE).await.expect(201);
-        let pop =
-            Command::Pop { request: 1, max: 1, lease_ms: 60_000, ack: false, consumer: name("c") };
-        flood(&nodes, Role::Queue, "pop", own(|_| of_queue(pop.clone()))).await;
+        for ack in [false, true] {
+            ask(nodes.entry(), "POST /v1/queue/push/q", &VALUE).await.expect(201);
+            let pop = Command::Pop {
+                request: 1 + u128::from(ack),
+                max: 1,
+                lease_ms: 60_000,
+                ack,
+                consumer: name("c"),
+            };
+            flood(&nodes, Role::Queue, "pop", own(|_| of_queue(pop.clone()))).await;
+        }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -232,6 +239,15 @@ mod seldom {
     /// It is no flood: the client reads, but later than its replies come.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn pops_beyond_the_budget_get_their_jobs() {
+        late_consumers(false, Duration::ZERO).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn pops_that_acknowledge_get_them_also_too_late_for_a_retry() {
+        late_consumers(true, Duration::from_secs(5)).await;
+    }
+
+    async fn late_consumers(ack: bool, pause: Duration) {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         let (node, mut consumers) = (nodes.of(Role::Queue), Vec::new());
         for _ in 0..384 {
@@ -241,12 +257,13 @@ mod seldom {
             let mut raw = Raw::greeted(&node.listen).await;
             for id in 0..128 {
                 let (request, consumer) = (rand::random(), name("c"));
-                let pop = Command::Pop { request, max: 1, lease_ms: 600_000, ack: false, consumer };
+                let pop = Command::Pop { request, max: 1, lease_ms: 600_000, ack, consumer };
                 raw.request(id, &of_queue(pop)).await.unwrap();
             }
             consumers.push(raw);
         }
         node.until_logged("the memory for the replies of clients is used up").await;
+        sleep(pause).await;
         let read = async |mut raw: Raw| {
             for _ in 0..128 {
                 assert!(dsync::codec::Size::of(&raw.reply().await.unwrap()).bytes > VALUE.len());

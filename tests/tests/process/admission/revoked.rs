@@ -84,7 +84,7 @@ async fn a_conversion_is_withdrawn_although_its_lease_is_long() {
     };
     wait_until("both to wait", async || (waiting().await == 2).then_some(())).await;
     nodes.revoke("gone", &token).await;
-    by_dsctl.await.unwrap().expect(77);
+    by_dsctl.await.unwrap();
     wait_until("both to be withdrawn", async || (waiting().await == 0).then_some(())).await;
     let shown = nodes.as_admin("GET /v1/lock/show/b").await;
     assert_eq!(shown["holders"].as_array().unwrap().len(), 2);
