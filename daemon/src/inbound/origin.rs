@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     fn headers(all: &[(&'static str, &str)]) -> HeaderMap {
-        let one = |(name, value): &(_, &str)| {
+        let one = |(name, value): &(&'static str, &str)| {
             (header::HeaderName::from_static(name), value.parse().unwrap())
         };
         all.iter().map(one).collect()

@@ -20,6 +20,7 @@ use dsync::transport::serve::{Answered, Service};
 use dsync_core::error::Fault;
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::logs::NodeEvent;
+use dsync_core::spec::{Idempotency, RequestKind};
 use dsync_core::{Code, Effect};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -122,7 +123,7 @@ impl Scope {
         count(&self.counters.requests);
         let _in_flight = [&self.counters.in_flight, &self.memory.in_flight].map(Gauge::up);
         let mut dropped = CountDrop { counters: &self.counters, armed: true };
-        let result = AssertUnwindSafe(fairly(handler)).catch_unwind().await;
+        let result = AssertUnwindSafe(handler).catch_unwind().await;
         dropped.armed = false;
         result.unwrap_or_else(|panic| {
             count(&self.counters.panics);
@@ -156,7 +157,12 @@ impl Scope {
             Err(fault) => return self.refuse(fault),
         };
         let id = Some(head.request_id);
+        // Changes begin in their order. They cost no more than their bytes, which were counted as they were decoded.
+        let spec = request.spec();
+        let may_wait = spec.idempotency == Idempotency::ReadOnly || spec.kind == RequestKind::Pop;
         let handled = pin!(handle(head, request));
+        let handled =
+            pin!(if may_wait { fairly(handled).left_future() } else { handled.right_future() });
         self.guard(what, id, handled, |fault| self.refuse(fault)).await
     }
 
