@@ -2,12 +2,13 @@
 
 use std::sync::LazyLock;
 
-use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
+use croner::{Cron, Weekday};
 use dsync_core::Code;
 use dsync_core::error::Fault;
 use dsync_core::schedule::Timing;
 use jiff::Timestamp;
+use jiff::civil::{Date, date};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 /// Not those of the machine: nodes with other rules for a zone would run one time twice.
@@ -18,6 +19,8 @@ static ZONES: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::bundl
 pub enum Times {
     /// Those of an expression, in a zone.
     Cron(Box<Cron>, TimeZone),
+    /// None, as on 30 February. A search would go through three thousand years.
+    Never,
     /// The multiples of an interval.
     Every {
         /// The interval.
@@ -38,7 +41,8 @@ impl Times {
                     Fault::new(Code::InvalidArgument, format!("there is no time zone {zone:?}"))
                         .hint("use a name such as Europe/Berlin, America/New_York or UTC")
                 })?;
-                Ok(Self::Cron(Box::new(parse(expression)?), zone))
+                let cron = parse(expression)?;
+                Ok(if has_a_date(&cron) { Self::Cron(Box::new(cron), zone) } else { Self::Never })
             }
         }
     }
@@ -46,6 +50,7 @@ impl Times {
     /// The first time after this one.
     pub fn after(&self, ms: u64) -> Option<u64> {
         match self {
+            Self::Never => None,
             Self::Every { interval_ms } => {
                 (ms.checked_div(*interval_ms)? + 1).checked_mul(*interval_ms)
             }
@@ -77,6 +82,20 @@ fn parse(expression: &str) -> Result<Cron, Fault> {
     let rule = if wild_time { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
     let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(wild_day).build();
     parser.parse(expression).map_err(|error| invalid(error.to_string()))
+}
+
+/// In 28 years, every date falls on every day of the week.
+fn has_a_date(cron: &Cron) -> bool {
+    let matches = |date: Date| {
+        let number = |part: i8| u32::from(part.unsigned_abs());
+        let weekday =
+            Weekday::from_days_from_sunday(number(date.weekday().to_sunday_zero_offset()));
+        let (month, day) = (number(date.month()), number(date.day()));
+        cron.pattern.month_match(month).unwrap_or(true)
+            && cron.pattern.day_match(date.year().into(), month, day, weekday).unwrap_or(true)
+    };
+    let days = std::iter::successors(Some(date(2000, 1, 1)), |day| day.tomorrow().ok());
+    days.take_while(|day| day.year() < 2028).any(matches)
 }
 
 fn whole_seconds(ms: u64) -> Option<Timestamp> {
@@ -136,6 +155,13 @@ mod tests {
             assert_eq!(next(daily, "01-01T00:00"), "01-01T23:00 01-02T23:00 01-03T23:00");
         }
         assert_eq!(next("0 0 30 2 *", "01-01T00:00"), "");
+    }
+
+    #[test]
+    fn a_date_that_does_not_exist_is_not_searched_for() {
+        let is_never = |expression| matches!(times(expression, "UTC").unwrap(), Times::Never);
+        assert!(["0 0 30 feb */5", "0 0 31 4,6 *"].into_iter().all(is_never));
+        assert!(!["0 0 29 2 */7", "0 0 30 2 1", "0 0 L 2 *", "@yearly"].into_iter().any(is_never));
     }
 
     #[test]
