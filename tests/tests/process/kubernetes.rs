@@ -1,4 +1,4 @@
-//! The manifest for Kubernetes, and the steps of its page. A network namespace with a name server stands for the cluster:
+//! The manifest with nine pods, and the steps of its page. A network namespace with a name server stands for the cluster:
 //! each pod runs the command of its container with its variables and volumes, and has a new address at each start.
 #![expect(
     clippy::indexing_slicing,
@@ -171,6 +171,8 @@ impl Kubernetes {
     /// Follows the lines of the page that begin with `kubectl`, below that heading.
     async fn follow(&mut self, heading: &str) {
         let page = fs::read_to_string(root().join("docs/kubernetes.md")).unwrap();
+        // As the page tells those who run nine pods.
+        let page = page.replace("dsync", "dsync-lock");
         let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
         for line in section.lines().filter(|line| line.starts_with("kubectl ")) {
             match &line.split('#').next().unwrap().split_whitespace().collect::<Vec<_>>()[1..] {
