@@ -1,6 +1,6 @@
 """Runs the tests, each class in a process of its own: they mostly wait, so side by side they take little time.
 
-    DSYNC_NODES=HOST:PORT DSYNC_DSD=… DSYNC_DSCTL=… DSYNC_PORT=… PYTHONPATH=src python3 tests/run.py [MODULE…]
+    DSYNC_NODES=HOST:PORT DSYNC_DSD=… DSYNC_DSCTL=… DSYNC_PORT=… DSYNC_SECOND_PORT=… PYTHONPATH=src python3 tests/run.py [MODULE…]
 """
 
 from __future__ import annotations

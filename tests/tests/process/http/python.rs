@@ -9,7 +9,7 @@ use dsync_tests::source::root;
 #[test]
 fn the_python_client_passes_its_tests() {
     let dev = Dev::start();
-    // For a node with a secret, which the tests start themselves.
+    // For the nodes that the tests start themselves.
     let mut ports = Ports::claim();
     let folder = root().join("shared/python");
     let output = Command::new("python3")
@@ -20,6 +20,7 @@ fn the_python_client_passes_its_tests() {
         .env("DSYNC_DSD", binaries::dsd())
         .env("DSYNC_DSCTL", binaries::dsctl())
         .env("DSYNC_PORT", ports.take().to_string())
+        .env("DSYNC_SECOND_PORT", ports.take().to_string())
         .output()
         .unwrap();
     let said = [output.stdout, output.stderr].concat();
